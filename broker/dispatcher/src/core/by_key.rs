@@ -15,6 +15,8 @@ impl<B: Batch> Core<B> {
         }
         let any = self.offsets.unacked() < self.terms.limits().unacked_messages_max;
         let (consumer, first, batch, end) = loop {
+            // A caller that is not admitted is no longer free.
+            self.seat_caller();
             let (consumer, first, batch) = if any { self.next_turn()? } else { self.owed_turn()? };
             if let Some(end) = self.admit(consumer, first, batch.end()) {
                 break (consumer, first, batch, end);

@@ -157,6 +157,7 @@ impl<B: Batch> Core<B> {
         };
         let call_until = self.terms.now().saturating_add(wait_ms);
         let until = if stays { self.terms.grace_from(call_until) } else { call_until };
+        self.relieve_answered(id, None);
         self.link_call(id, until, call_until, stays);
         let lease_ms = if lease_ms == 0 { self.terms.policy().lease_ms } else { lease_ms };
         self.change_consumer(id, |known| {
@@ -173,7 +174,18 @@ impl<B: Batch> Core<B> {
         self.set_credit(consumer, 0, 0);
         let now = self.terms.now();
         let until = if stays { self.terms.grace_from(now) } else { now };
+        self.relieve_answered(consumer, Some(consumer));
         self.link_call(consumer, until, now + SHARE_STAYS_MS, stays);
+        self.seat_caller();
+    }
+
+    /// One caller is enough to keep the pool's share, so the one that was answered last may leave when another calls or is answered.
+    fn relieve_answered(&mut self, by: u64, next: Option<u64>) {
+        if self.members.get(by).is_some_and(|known| known.is_of_pool)
+            && let Some(earlier) = std::mem::replace(&mut self.members.answered_last, next)
+        {
+            self.link_call(earlier, self.terms.now(), 0, false);
+        }
     }
 
     fn link_call(&mut self, consumer: u64, until: u64, share_until: u64, stays: bool) {
@@ -183,18 +195,9 @@ impl<B: Batch> Core<B> {
         });
     }
 
-    /// A name for a caller that gives none, which no consumer can choose. On key-shared subscriptions it is the first unused one,
-    /// so that the next caller inherits this one's keys.
+    /// A name for a caller that gives none, which no consumer can choose.
     #[must_use]
-    pub fn name_for_call(&mut self, instance: u64) -> String {
-        if !self.terms.by_key() {
-            return format!("{NAMELESS}{instance:016x}");
-        }
-        let name = self.members.unused_name();
-        if let Some(id) = self.members.named(&name) {
-            // The next caller is another instance, so this one's handles are not valid for any message that it receives.
-            self.let_go(id, false);
-        }
-        name
+    pub fn name_for_call(&self, instance: u64) -> String {
+        format!("{NAMELESS}{instance:016x}")
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Batch, Change, Core, Delivery, State,
-    parts::{Consumer, Link, StateRun, What},
+    parts::{Consumer, Link, POOL, StateRun, What},
 };
 use crate::KeyRange;
 
@@ -133,6 +133,15 @@ impl<B: Batch> Core<B> {
         }
     }
 
+    /// Callers without a name take turns on one seat of the key table, so that no key waits for a call that is over (L5).
+    pub(super) fn seat_caller(&mut self) {
+        let (before, next) = (self.keys.caller(), self.members.first_free_of_pool());
+        if before != next {
+            let both = [before, next].into_iter().filter_map(|id| self.members.get(id?));
+            self.keys.seat_caller(next, both.flat_map(|known| known.held().iter()));
+        }
+    }
+
     /// Consumers that have not reconnected by now lose their place and their messages. Consumers that waited for more messages get
     /// more capacity.
     pub(super) fn lose_consumers(&mut self) {
@@ -174,7 +183,12 @@ impl<B: Batch> Core<B> {
         for owner in owners {
             self.change_consumer(owner, Consumer::key_table_changes);
         }
-        let named = |name: &str| self.members.named(name).map(|id| (id, self.members.is_free(id)));
+        self.seat_caller();
+        let caller = self.keys.caller();
+        let named = |name: &str| {
+            let id = if name == POOL { caller } else { self.members.named(name) }?;
+            Some((id, self.members.is_free(id)))
+        };
         let moved = self.keys.set_table(table, named);
         self.out.count(|tally| tally.key_ranges_moved += moved);
     }

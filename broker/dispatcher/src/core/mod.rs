@@ -209,6 +209,7 @@ impl<B: Batch> Core<B> {
         self.retry_records();
         self.record_decision();
         self.follow_candidates();
+        self.seat_caller();
         self.choose_active();
         if self.has_pending_acks() {
             self.follow_reader();

@@ -85,7 +85,11 @@ impl<B: Batch> Core<B> {
         let taker = self.keys.head_taker(offset).and_then(|id| self.members.get(id));
         let Some(consumer) = taker else {
             // The next table may give its hash to a consumer that is there.
-            let by = if self.keys.table_changes() { HeldBy::Key } else { HeldBy::Grace };
+            let by = match () {
+                () if self.keys.table_changes() => HeldBy::Key,
+                () if self.keys.is_head_of_pool(offset) => HeldBy::NoCredit,
+                () => HeldBy::Grace,
+            };
             return (by, "");
         };
         let by = match () {

@@ -14,6 +14,7 @@ mod model;
 mod open_transactions;
 mod order;
 mod pending_acks;
+mod pool;
 mod rate;
 mod records;
 mod rules;

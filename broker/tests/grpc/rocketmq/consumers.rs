@@ -81,6 +81,21 @@ async fn a_fifo_group_has_its_type_and_attempts_on_each_further_topic_of_its_nam
 }
 
 #[tokio::test]
+async fn a_receive_of_a_fifo_group_gets_every_message_group_that_nobody_holds() {
+    let (cluster, client) = started().await;
+    create_group(&cluster.client().await, TOPIC, "g", settings(SubscriptionType::KeyShared)).await;
+    let send = async |key: &str| {
+        client.send(key, System { message_group: Some(key.into()), ..System::default() }).await;
+    };
+    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for key in ["held", "held"].iter().chain(&keys) {
+        send(key).await;
+    }
+    only(&client, pb::ReceiveRequest { batch_size: 1, ..simple("t", "g") }).await;
+    assert_eq!(bodies(&client.receive(without_waiting(simple("t", "g"))).await), keys);
+}
+
+#[tokio::test]
 async fn on_an_old_topic_only_the_first_group_begins_at_the_earliest_message() {
     let (mut cluster, _) = started().await;
     let (key, store) = (keys::topic(cluster.topic_id(TOPIC).await), cluster.own_store());

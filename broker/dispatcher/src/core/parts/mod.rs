@@ -49,7 +49,7 @@ pub(crate) use drops::Drops;
 pub(crate) use expiry::{Expiry, First};
 pub(crate) use keys::Keys;
 pub(crate) use levels::Levels;
-pub(crate) use members::{Consumer, Link, Members, NAMELESS, Start};
+pub(crate) use members::{Consumer, Link, Members, NAMELESS, POOL, Start};
 pub(crate) use offsets::{Offsets, StateRun, UnheldRun};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use pending_acks::{AbortReport, PendingAcks};

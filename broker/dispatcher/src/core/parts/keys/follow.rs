@@ -1,7 +1,7 @@
 //! Updates the key state when offsets or consumers change.
 
 use super::{
-    super::{State, offsets::Changed},
+    super::{POOL, State, offsets::Changed},
     Keys, Turns,
 };
 
@@ -102,6 +102,24 @@ impl Keys {
     pub(crate) fn stand_up(&mut self, consumer: u64) {
         self.turns.set(consumer, None);
         self.seats.stand_up(consumer);
+    }
+
+    /// Passes the pool's seat to another caller, which is free. `held` has the messages of that caller and of the one before.
+    pub(crate) fn seat_caller(
+        &mut self,
+        next: Option<u64>,
+        held: impl Iterator<Item = (u64, u64)>,
+    ) {
+        if let Some(before) = std::mem::replace(&mut self.caller, next) {
+            self.stand_up(before);
+        }
+        if let Some(next) = next {
+            self.sit_down(POOL, next);
+            self.set_free(next, true);
+        }
+        let known = held.flat_map(|(start, end)| self.hash_of.range(start..end));
+        let hashes: Vec<u32> = known.map(|(_, hash)| *hash).collect();
+        hashes.into_iter().for_each(|hash| self.find_head(hash));
     }
 
     /// Sets whether a consumer can take messages now.

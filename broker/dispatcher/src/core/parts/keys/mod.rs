@@ -8,7 +8,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::{seats::Seats, turns::Turns};
-use super::StateRun;
+use super::{POOL, StateRun};
 use crate::{KeyRange, RangeSet, looked::look};
 
 /// The most messages that are skipped because their consumer or key is not ready.
@@ -33,6 +33,8 @@ pub(crate) struct Keys {
     /// The names of the consumers that should have keys.
     candidates: BTreeSet<String>,
     seats: Seats,
+    /// The caller that has the turn on the pool's seat, even while the table has no such seat.
+    caller: Option<u64>,
     /// The hash of each unsettled message that was scanned.
     hash_of: BTreeMap<u64, u32>,
     /// Index: messages with a consumer, as (hash, offset), and that consumer.
@@ -65,6 +67,7 @@ impl Keys {
             outdated: true,
             candidates: BTreeSet::new(),
             seats,
+            caller: None,
             hash_of: BTreeMap::new(),
             held: BTreeMap::new(),
             acked: BTreeSet::new(),
@@ -134,6 +137,15 @@ impl Keys {
     fn head_seat(&self, offset: u64) -> Option<u32> {
         let head = self.hash_of.get(&offset).and_then(|hash| self.head_of.get(hash))?;
         (head.1 == offset).then_some(head.0)
+    }
+
+    /// Whether the next caller without a name may get this message.
+    pub(crate) fn is_head_of_pool(&self, offset: u64) -> bool {
+        self.head_seat(offset).is_some_and(|seat| Some(seat) == self.seats.of_name(POOL))
+    }
+
+    pub(crate) fn caller(&self) -> Option<u64> {
+        self.caller
     }
 
     /// The consumer that may get this message now, if it is there.

@@ -61,6 +61,10 @@ impl Seats {
         self.ranges.get(at).map(|range| range.1)
     }
 
+    pub(super) fn of_name(&self, name: &str) -> Option<u32> {
+        self.names.get(name).copied()
+    }
+
     pub(super) fn of_consumer(&self, consumer: u64) -> Option<u32> {
         self.of_consumer.get(&consumer).copied()
     }
@@ -72,7 +76,7 @@ impl Seats {
 
     /// Returns the consumer that had the seat before.
     pub(super) fn sit_down(&mut self, name: &str, consumer: u64) -> Option<u64> {
-        let seat = *self.names.get(name)?;
+        let seat = self.of_name(name)?;
         self.of_consumer.insert(consumer, seat);
         self.taken.insert(seat, (consumer, false)).map(|before| before.0)
     }

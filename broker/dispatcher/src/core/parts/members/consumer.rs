@@ -73,8 +73,8 @@ pub(crate) struct Consumer {
     pub(super) idle: bool,
     /// Whether it was a candidate at the last check.
     pub(super) candidate: bool,
-    /// The number in its name, if it is a caller that gave none.
-    pub(super) number: Option<u64>,
+    /// It is a caller without a name on a key-shared subscription.
+    pub(crate) is_of_pool: bool,
 }
 
 impl Consumer {
@@ -109,7 +109,7 @@ impl Consumer {
             wants: (0, 0),
             idle: false,
             candidate: false,
-            number: None,
+            is_of_pool: false,
         }
     }
 
@@ -334,11 +334,6 @@ impl Consumer {
             Kind::Failover => self.is_here(),
             Kind::Exclusive | Kind::Shared => false,
         }
-    }
-
-    /// Whether its call is in progress, or it holds messages.
-    pub(super) fn is_at_work(&self, now_ms: u64) -> bool {
-        matches!(self.link, Link::Pull { until, .. } if until > now_ms) || !self.held.is_empty()
     }
 
     /// The lease for messages delivered to it now, given the lease of other consumers; 0: as long as it is connected.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{super::Terms, Consumer};
-use crate::RangeSet;
+use super::{super::Terms, Consumer, POOL};
 
 /// Indexes and sums over the consumers. Each consumer stores its own contribution, so only differences are applied.
 #[derive(Debug, Default)]
@@ -20,8 +19,9 @@ pub(super) struct Indexes {
     pub(super) timed: BTreeSet<(u64, u64)>,
     /// Names that may have become candidates, or ceased to be.
     pub(super) changed: BTreeSet<String>,
-    /// The numbers of nameless callers that are at work.
-    pub(super) numbers: RangeSet,
+    /// The pool's callers that are free, as (arrival, consumer), and the number of those that are candidates.
+    pub(super) free_of_pool: BTreeSet<(u64, u64)>,
+    pub(super) candidates_of_pool: usize,
 }
 
 impl Indexes {
@@ -34,7 +34,6 @@ impl Indexes {
         self.set_hoards(id, known.hoards(terms.kind()));
         self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
         self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));
-        self.set_at_work(known, known.is_at_work(terms.now()));
     }
 
     /// Removes a consumer from the indexes.
@@ -44,7 +43,6 @@ impl Indexes {
         self.set_hoards(id, false);
         self.set_due(id, known, None);
         self.set_candidate(known, false);
-        self.set_at_work(known, false);
     }
 
     fn set_wants(&mut self, id: u64, known: &mut Consumer, wants: (u64, u64)) {
@@ -53,8 +51,10 @@ impl Indexes {
         self.wanted.1 = self.wanted.1 + u128::from(wants.1) - u128::from(before.1);
         if before.0 == 0 && wants.0 > 0 {
             self.free.insert((known.priority, id));
+            self.free_of_pool.extend(known.is_of_pool.then_some((known.arrival, id)));
         } else if before.0 > 0 && wants.0 == 0 {
             self.free.remove(&(known.priority, id));
+            self.free_of_pool.remove(&(known.arrival, id));
         }
     }
 
@@ -82,16 +82,14 @@ impl Indexes {
     }
 
     fn set_candidate(&mut self, known: &mut Consumer, candidate: bool) {
-        if std::mem::replace(&mut known.candidate, candidate) != candidate {
-            self.changed.insert(known.name().to_owned());
+        let before = std::mem::replace(&mut known.candidate, candidate);
+        if before == candidate {
+            return;
         }
-    }
-
-    fn set_at_work(&mut self, known: &Consumer, at_work: bool) {
-        match known.number {
-            Some(number) if at_work => self.numbers.insert(number, number + 1),
-            Some(number) => self.numbers.remove(number, number + 1),
-            None => {}
+        if known.is_of_pool {
+            self.candidates_of_pool =
+                self.candidates_of_pool + usize::from(candidate) - usize::from(before);
         }
+        self.changed.insert(if known.is_of_pool { POOL } else { known.name() }.to_owned());
     }
 }

@@ -15,11 +15,14 @@ pub(crate) use self::{
     consumer::{Consumer, Link},
     suspects::Start,
 };
-use super::offsets::Changed;
+use super::{Terms, offsets::Changed};
 use crate::{Batch, Core, RangeSet, looked::look};
 
 /// The prefix of the names of callers that gave no name.
 pub(crate) const NAMELESS: &str = "pull#";
+/// The name that those callers have together in the key table (L5). Released versions number them from this name on, so a
+/// move between versions keeps its share.
+pub(crate) const POOL: &str = "pull#1";
 
 /// The consumers that are here or may come back, by their instance.
 ///
@@ -31,6 +34,8 @@ pub(crate) struct Members {
     by_name: BTreeMap<String, u64>,
     /// Those that pull, and have no stream.
     callers: BTreeSet<u64>,
+    /// The caller of the pool that keeps its share until the next call.
+    pub(crate) answered_last: Option<u64>,
     indexes: Indexes,
     /// Whether new consumers get a prefetch window.
     windows: bool,
@@ -57,6 +62,7 @@ impl Members {
             consumers: BTreeMap::new(),
             by_name: BTreeMap::new(),
             callers: BTreeSet::new(),
+            answered_last: None,
             indexes: Indexes::default(),
             windows: false,
             suspects: Suspects::default(),
@@ -135,13 +141,18 @@ impl Members {
     #[inline]
     pub(crate) fn take_changed(&mut self) -> Option<(String, bool)> {
         let name = self.indexes.changed.pop_first()?;
-        let known = self.named(&name).and_then(|id| self.get(id));
-        Some((name, known.is_some_and(|known| known.candidate)))
+        let is_one = match name.as_str() {
+            POOL => self.indexes.candidates_of_pool > 0,
+            name => {
+                self.named(name).and_then(|id| self.get(id)).is_some_and(|known| known.candidate)
+            }
+        };
+        Some((name, is_one))
     }
 
-    /// The first name for unnamed callers that no working caller uses.
-    pub(crate) fn unused_name(&self) -> String {
-        format!("{NAMELESS}{}", self.indexes.numbers.next_outside(1))
+    /// The caller of the pool that has waited longest, among those that can take messages.
+    pub(crate) fn first_free_of_pool(&self) -> Option<u64> {
+        self.indexes.free_of_pool.first().map(|(_, id)| *id)
     }
 
     /// A consumer that hoards while another one is idle.
@@ -233,10 +244,9 @@ impl Members {
     }
 
     /// Adds a consumer under this name. A consumer that had the name before must be removed next.
-    fn enter(&mut self, id: u64, name: &str, link: Link, may_have_window: bool) {
-        let mut consumer = Consumer::new(name, link, self.windows && may_have_window);
-        let number = name.strip_prefix(NAMELESS).and_then(|number| number.parse::<u32>().ok());
-        consumer.number = number.map(u64::from);
+    fn enter(&mut self, id: u64, name: &str, link: Link, terms: &Terms) {
+        let mut consumer = Consumer::new(name, link, self.windows && !terms.whole_batches());
+        consumer.is_of_pool = terms.by_key() && name.starts_with(NAMELESS);
         let earlier = self.named(name).and_then(|earlier| self.consumers.get(&earlier));
         consumer.arrival = earlier.map_or(self.arrivals, |earlier| earlier.arrival);
         self.arrivals += 1;
@@ -263,7 +273,7 @@ impl<B: Batch> Core<B> {
     /// Adds a consumer. Any other consumer with its name must be removed next.
     pub(crate) fn enter_consumer(&mut self, id: u64, name: &str, link: Link) {
         self.keys.sit_down(name, id);
-        self.members.enter(id, name, link, !self.terms.whole_batches());
+        self.members.enter(id, name, link, &self.terms);
         let is_standby = self.terms.has_single_consumer();
         self.change_consumer(id, |known| known.set_standby(is_standby));
     }

@@ -109,17 +109,21 @@ fn an_event_costs_the_same_however_many_consumers_wait_for_a_read_of_their_keys(
 }
 
 #[test]
-fn a_name_for_a_call_costs_the_same_however_many_calls_wait() {
+fn a_call_by_key_costs_the_same_however_many_calls_wait() {
     let cost = |calls: u64| {
-        let ManyConsumers { mut core, .. } = ManyConsumers::new(Kind::KeyShared, 0, 0);
+        let mut many = ManyConsumers::new(Kind::KeyShared, 0, 0);
         for call in 1..=calls {
-            let name = core.name_for_call(call);
-            core.attach_pull(call, &name, (1_000, 1_000, false)).expect("capacity");
+            let name = many.core.name_for_call(call);
+            many.core.attach_pull(call, &name, (1_000, 1_000, false)).expect("capacity");
+            many.core.set_credit(call, 1, 1);
         }
-        core.on_call_over(calls - 1);
-        looked_at(|| assert_eq!(core.name_for_call(NEW), format!("pull#{}", calls - 1)))
+        many.run();
+        looked_at(|| {
+            many.core.on_call_over(1);
+            many.run();
+        })
     };
-    same(cost(10), cost(1_000), "one name");
+    same(cost(10), cost(1_000), "one call");
 }
 
 #[test]
