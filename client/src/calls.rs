@@ -274,7 +274,7 @@ impl PullBuilder {
         }
     }
 
-    /// A name for the consumer, as `sub explain` shows it; by default a random one.
+    /// Makes calls with this name one consumer, as `sub explain` shows it. By default each call is a consumer of its own.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
@@ -327,15 +327,12 @@ impl PullBuilder {
     pub async fn send(self) -> Result<Vec<Pulled>, Error> {
         let topic = topic_name(&self.topic)?;
         let subscription = SubscriptionName::parse(&self.subscription)?;
-        let name = match &self.name {
-            Some(name) => ConsumerName::parse(name)?,
-            None => ConsumerName::parse(&format!("pull-{:016x}", self.parts.random.u64()))?,
-        };
+        let name = self.name.as_deref().map(ConsumerName::parse).transpose()?;
         let request = PullRequest {
             topic: topic.to_string(),
             segment: self.segment,
             subscription: subscription.to_string(),
-            consumer_name: name.to_string(),
+            consumer_name: name.map(|name| name.to_string()).unwrap_or_default(),
             messages_max: self.messages_max,
             bytes_max: self.bytes_max,
             wait_ms: self.wait.as_millis() as u64, // at most 30 s

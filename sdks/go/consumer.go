@@ -99,7 +99,7 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 		return nil, err
 	}
 	open := &pb.OpenConsume{Subscription: subscription, Settings: o.Settings.frame(), ReportsStarts: true}
-	if open.ConsumerName, err = consumerName(o.Name, "consumer"); err != nil {
+	if open.ConsumerName, err = consumerName(o.Name); err != nil {
 		return nil, err
 	}
 	if o.Queue != (QueueSettings{}) {

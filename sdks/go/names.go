@@ -45,9 +45,9 @@ func subscriptionOf(topic, subscription string) (string, error) {
 }
 
 // consumerName is the given name, or a random one.
-func consumerName(name, prefix string) (string, error) {
+func consumerName(name string) (string, error) {
 	if name == "" {
-		return fmt.Sprintf("%s-%016x", prefix, rand.Uint64()), nil
+		return fmt.Sprintf("consumer-%016x", rand.Uint64()), nil
 	}
 	return name, checkName("consumer", name)
 }

@@ -13,7 +13,7 @@ const pullWaitMax = 30 * time.Second
 
 // PullOptions are the settings of [Client.Pull].
 type PullOptions struct {
-	// Name is the consumer's, as Explain shows it. Default: a random one.
+	// Name makes the calls that have it one consumer, as Explain shows it. Default: each call is a consumer of its own.
 	Name string
 	// Segment is the only one to take from. Default: the server chooses one that has messages.
 	Segment *uint32
@@ -55,8 +55,10 @@ func (c *Client) Pull(ctx context.Context, topic, subscription string, options *
 		Topic: topic, Subscription: subscription, Segment: o.Segment,
 		MessagesMax: toUint32(o.MessagesMax), BytesMax: uint64(max(o.BytesMax, 0)), WaitMs: toMillis(wait), LeaseMs: toMillis(o.Lease),
 	}
-	if request.ConsumerName, err = consumerName(o.Name, "pull"); err != nil {
-		return nil, err
+	if o.Name != "" {
+		if request.ConsumerName, err = consumerName(o.Name); err != nil {
+			return nil, err
+		}
 	}
 	var reply pb.PullResponse
 	if _, err := c.call(ctx, c.openTimeout+wait, pb.Subscriber_Pull_FullMethodName, request, &reply); err != nil {

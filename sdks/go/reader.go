@@ -72,7 +72,7 @@ func (c *Client) Reader(ctx context.Context, topic string, options *ReaderOption
 	if err != nil {
 		return nil, err
 	}
-	name, _ := consumerName("", "consumer") // a random one is valid
+	name, _ := consumerName("") // a random one is valid
 	open := &pb.OpenConsume{ConsumerName: name, Reader: o.From.frame(), Compacted: o.Compacted, Filter: o.Filter}
 	f := &feed{topic: topic, isReader: true, window: newWindow(o.WindowMessages, o.WindowBytes), open: open}
 	if err := f.start(ctx, c, o.Segments, false); err != nil {

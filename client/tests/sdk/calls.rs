@@ -17,7 +17,7 @@ async fn a_pull_gives_messages_that_are_settled_one_by_one() {
     let script = async {
         let (Asked::Pull(asked), answer) = server.call().await else { panic!("a pull") };
         assert_eq!((asked.messages_max, asked.wait_ms), (7, 30_000), "no longer than may be");
-        assert!(asked.consumer_name.starts_with("pull-") && asked.segment.is_none());
+        assert!(asked.consumer_name.is_empty() && asked.segment.is_none());
         let deliveries = vec![
             Delivery { attempt: 2, ..delivery(5, 2, "h") },
             Delivery { deliver: vec![OffsetRange { first: 9, last: 9 }], ..delivery(8, 3, "i") },

@@ -302,7 +302,7 @@ class Client:
             topic=check.topic_name(topic),
             subscription=check.name("subscription", subscription),
             segment=_segment(segment),
-            consumer_name=f"pull-{secrets.token_hex(8)}" if name is None else check.name("consumer", name),
+            consumer_name="" if name is None else check.name("consumer", name),
             messages_max=check.unsigned("messages_max", messages_max, 32),
             bytes_max=check.unsigned("bytes_max", bytes_max),
             wait_ms=min(check.millis("wait", wait), 30_000),
