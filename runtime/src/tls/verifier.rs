@@ -71,7 +71,7 @@ pub(super) fn in_words(error: io::Error) -> io::Error {
         Some(Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         )) => {
-            "its certificate is of a CA that is not trusted here, or comes without its intermediates: check the file of CAs, or for a standalone without TLS settings try http://"
+            "its certificate is of a CA that is not trusted here, or comes without its intermediates: check the file of CAs, or for a server without TLS settings try http://"
         }
         Some(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
             "its certificate has expired"

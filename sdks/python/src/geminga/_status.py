@@ -57,7 +57,7 @@ def error_of(status: grpc.aio.AioRpcError, server: Address | None = None) -> Gem
     if code in _BARE:
         return _BARE[code](printable(words))
     if any(sign in words for sign in _DISTRUST):
-        return Distrusted(printable(f"check the CAs, or for a standalone without TLS settings try http:// ({words})"))
+        return Distrusted(printable(f"check the CAs, or for a server without TLS settings try http:// ({words})"))
     return Unavailable(printable(words) or code.name)
 
 
