@@ -498,7 +498,7 @@ type ReceiveRequest struct {
 	// The time for which the caller holds the messages; 0: the subscription's lease.
 	LeaseMs uint64 `protobuf:"varint,5,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	// Sequential calls with the same name act as one consumer, which exclusive and failover subscriptions require. Empty: each call
-	// is a separate consumer.
+	// is a separate consumer, but on a key-shared subscription all such calls share their keys.
 	ConsumerName  string `protobuf:"bytes,6,opt,name=consumer_name,json=consumerName,proto3" json:"consumer_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
