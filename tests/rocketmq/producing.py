@@ -55,6 +55,15 @@ def a_recalled_message_is_never_delivered(test: Test) -> None:
     test.backlog_empties()
 
 
+@scenario(*EVERYWHERE, group=None, is_long=True)
+def new_groups_get_the_delayed_messages_that_were_not_recalled(test: Test) -> None:
+    producer, due = test.producer(), int(time.time()) + 20
+    producer.recall(producer.send("recalled", due=due).handle)
+    producer.send("kept", due=due + 1)
+    test.simple().expect("kept")
+    test.simple(group=f"{test.name}-inspect").expect("kept")
+
+
 @scenario(*GEMINGA)
 def a_recall_handle_works_only_on_its_own_topic(test: Test) -> None:
     other = f"{test.name}-other"

@@ -190,6 +190,10 @@ async fn performed(
             reply.cancelled =
                 subscription::cancel_delayed_here(context, &segment, name, ranges).await?;
         }
+        Verb::Recall(asked) => {
+            let segment = ownership.segment(id).await?;
+            Box::pin(subscription::recall_here(context, &segment, *asked)).await?;
+        }
         Verb::TakeOffLetters(asked) => {
             let segment = ownership.segment(id).await?;
             reply.letters = Some(take_off_here(context, &segment, asked).await?);

@@ -13,8 +13,8 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     offset_set::{OffsetSet, unpack},
     storage::v1::{
-        Acked, AckedRuns, AcksEnded, BarrierOpened, Commit, CursorState, DeadLettered, Idle,
-        KeyTable, Leased, PendingAck, Redelivered, Reset, cursor_record::Record,
+        Acked, AckedRuns, AcksEnded, BarrierOpened, Commit, CursorState, DeadLettered, DueStart,
+        Idle, KeyTable, Leased, PendingAck, Redelivered, Reset, cursor_record::Record,
     },
     txn::TxnId,
 };
@@ -47,6 +47,7 @@ pub struct Cursor {
     commit: Option<Commit>,
     idle: Option<Idle>,
     is_barrier_open: bool,
+    due_start: Option<DueStart>,
 }
 
 /// Why a settlement was refused.
@@ -112,6 +113,28 @@ impl Cursor {
     pub fn without_offset(mut self) -> Self {
         self.note_commit(Some(&NO_OFFSET));
         self
+    }
+
+    /// The same cursor, which has settled nothing else yet, for a subscription that begins at `start` (C8). Below that it leaves only
+    /// these ascending runs unsettled.
+    #[must_use]
+    pub(crate) fn with_delayed(mut self, start: DueStart, runs: &[(u64, u64)]) -> Self {
+        let mut open = OffsetSet::default();
+        open.extend(runs.iter().copied());
+        self.marks.settle_all(open.gaps(self.marks.next(), start.end_offset));
+        self.due_start = (!runs.is_empty()).then_some(start);
+        self
+    }
+
+    /// The start of the subscription, while messages from before it are unsettled (C8).
+    pub(crate) fn due_start(&self) -> Option<DueStart> {
+        self.due_start.filter(|start| self.marks.next() < start.end_offset)
+    }
+
+    /// The first offset that counts against a backlog quota. Messages from before the start may be unsettled only because nobody has
+    /// read them yet (C8).
+    pub(crate) fn quota_start(&self) -> Offset {
+        self.due_start().map_or(self.mark_delete_next(), |start| Offset(start.end_offset))
     }
 
     /// The first offset that is not settled.
@@ -563,7 +586,7 @@ impl Cursor {
     /// Everything from `next` on is unsettled, and has no history.
     fn move_back(&mut self, next: u64) {
         self.marks = MarkDelete::new(next);
-        self.is_barrier_open = false;
+        (self.is_barrier_open, self.due_start) = (false, None);
         self.redelivery.reset();
         self.pending_acks.forget(0, u64::MAX);
     }
@@ -592,6 +615,7 @@ impl Cursor {
             had_pending_acks: self.pending_acks.had_acks,
             idle: self.idle,
             barrier_open: self.is_barrier_open,
+            due_start: self.due_start,
             ..Default::default()
         };
         let more = self.redelivery.encode(id, &mut state);
@@ -618,6 +642,7 @@ impl Cursor {
             commit: state.commit.clone(),
             idle: state.idle,
             is_barrier_open: state.barrier_open,
+            due_start: state.due_start,
         }
     }
 

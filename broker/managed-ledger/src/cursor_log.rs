@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
+    offset_set::OffsetSet,
     storage::v1::{
         Birth, CursorLogEntry, CursorRecord, DedupSnapshot, Removed, SnapshotBegin, SnapshotEnd,
         cursor_record::Record,
@@ -12,7 +13,10 @@ use geminga_proto::{
 };
 use prost::Message;
 
-use crate::cursor::{self, Cursor};
+use crate::{
+    cursor::{self, Cursor},
+    recalls,
+};
 
 const FORMAT: u32 = 1;
 /// Bytes after which a snapshot goes on in another entry.
@@ -21,25 +25,28 @@ const SNAPSHOT_ENTRY_BYTES: usize = 1 << 20;
 /// Producers, and open transactions, in one record of a snapshot.
 const DEDUP_PART_PRODUCERS: usize = 1_000;
 
-/// The state in the log: every subscription's cursor, and the deduplication state.
+/// The state in the log: every subscription's cursor, the recalls, and the deduplication state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LogState {
     pub(crate) cursors: BTreeMap<SubscriptionId, Cursor>,
+    pub(crate) recalled: OffsetSet,
     pub(crate) dedup: DedupSnapshot,
     /// Entries lost to damage since the last complete snapshot.
     pub(crate) lost: u64,
 }
 
 impl LogState {
-    /// The offset after the last one that a cursor has settled or may settle, or the deduplication state covers. The segment reached at least this
-    /// offset.
+    /// The offset after the last one that a cursor has settled or may settle, that is recalled, or that the deduplication state covers.
+    /// The segment reached at least this offset.
     pub(crate) fn offsets_used(&self) -> Offset {
         let used = self.cursors.values().map(|cursor| {
             let last_run = cursor.settled_above().last();
             let settled = last_run.map_or(cursor.mark_delete_next(), |(_, end)| Offset(end));
-            settled.max(cursor.pending_acks().end())
+            let began_at = cursor.due_start().map_or(0, |start| start.end_offset);
+            settled.max(cursor.pending_acks().end()).max(Offset(began_at))
         });
-        used.fold(Offset(self.dedup.next_offset), Offset::max)
+        let recalled = self.recalled.last().map(|(_, end)| Offset(end));
+        used.chain(recalled).fold(Offset(self.dedup.next_offset), Offset::max)
     }
 }
 
@@ -80,13 +87,14 @@ pub(crate) fn birth(entry: &[u8]) -> Option<Birth> {
     }
 }
 
-/// A full snapshot as log entries: begin, every cursor, the deduplication state (in parts), end.
+/// A full snapshot as log entries: begin, every cursor, the recalls and the deduplication state (both in parts), end.
 pub(crate) fn snapshot(id: u64, state: &LogState) -> Vec<Bytes> {
     let mut entries = Vec::new();
     let mut records = vec![Record::Begin(SnapshotBegin { snapshot: id })];
     let mut bytes = 0;
     let cursors = state.cursors.iter().flat_map(|(id, cursor)| cursor.encode(*id));
-    for record in cursors.chain(dedup_parts(&state.dedup).map(Record::Dedup)) {
+    let recalled = recalls::records(&state.recalled).map(Record::Recalled);
+    for record in cursors.chain(recalled).chain(dedup_parts(&state.dedup).map(Record::Dedup)) {
         bytes += record.encoded_len();
         records.push(record);
         if bytes >= SNAPSHOT_ENTRY_BYTES {
@@ -100,7 +108,7 @@ pub(crate) fn snapshot(id: u64, state: &LogState) -> Vec<Bytes> {
     entries
 }
 
-/// There is at least one part, which says how far the state goes. The last one has the aborts.
+/// There is at least one part, which says how far the state goes. The last one has the aborts and the delayed spans.
 fn dedup_parts(whole: &DedupSnapshot) -> impl Iterator<Item = DedupSnapshot> {
     fn part<T: Clone>(all: &[T], n: usize) -> Vec<T> {
         all.chunks(DEDUP_PART_PRODUCERS).nth(n).unwrap_or_default().to_vec()
@@ -110,6 +118,7 @@ fn dedup_parts(whole: &DedupSnapshot) -> impl Iterator<Item = DedupSnapshot> {
         producers: part(&whole.producers, n),
         open: part(&whole.open, n),
         aborts: if n == last { whole.aborts.clone() } else { None },
+        delayed: if n == last { whole.delayed.clone() } else { Vec::new() },
         ..*whole
     })
 }
@@ -167,6 +176,7 @@ impl Fold {
             Record::Removed(Removed { subscription }) => {
                 drop(target.cursors.remove(&SubscriptionId(subscription)))
             }
+            Record::Recalled(record) => recalls::apply(&mut target.recalled, &record),
             Record::Dedup(dedup) => match &mut self.staged {
                 Some((_, staged)) => {
                     let mut producers = std::mem::take(&mut staged.dedup.producers);
@@ -202,7 +212,10 @@ impl Fold {
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::storage::v1::{Acked, dedup_snapshot::ProducerState};
+    use geminga_proto::storage::v1::{
+        Acked, DueStart,
+        dedup_snapshot::{DelayedSpan, ProducerState},
+    };
 
     use super::*;
 
@@ -215,7 +228,9 @@ mod tests {
         for id in [1, 2] {
             state.cursors.insert(SubscriptionId(id), Cursor::starting_at(Offset(id * 10), 0));
         }
+        state.recalled.insert(40, 42);
         state.dedup.next_offset = 99;
+        state.dedup.delayed.push(DelayedSpan { first_offset: 40, end_offset: 50, due_ms: 7 });
         state
     }
 
@@ -234,6 +249,17 @@ mod tests {
         entries.push(acked(1, 14));
         expected.cursors.insert(SubscriptionId(1), Cursor::starting_at(Offset(15), 0));
         assert_eq!(fold(&entries).into_state(), expected);
+    }
+
+    #[test]
+    fn no_new_message_gets_a_recalled_offset_or_one_below_the_start_of_a_cursor() {
+        let mut state = two_cursors();
+        state.recalled.insert(120, 121);
+        assert_eq!(state.offsets_used(), Offset(121));
+        let start = DueStart { end_offset: 200, time_ms: 1 };
+        let cursor = Cursor::starting_at(Offset(0), 0).with_delayed(start, &[(150, 200)]);
+        state.cursors.insert(SubscriptionId(3), cursor);
+        assert_eq!(state.offsets_used(), Offset(200));
     }
 
     #[test]

@@ -12,13 +12,14 @@ use std::collections::BTreeMap;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     offset_set::OffsetSet,
-    storage::v1::{EntryHeader, entry_header::control::Kind},
+    storage::v1::{EntryHeader, dedup_snapshot::DelayedSpan, entry_header::control::Kind},
     txn::{TxnId, TxnOutcome},
 };
 use prost::Message as _;
 
 use crate::{
     addressed::{Addressed, NOBODY, Run},
+    delayed_spans::DelayedSpans,
     run_map::RunMap,
 };
 
@@ -42,6 +43,8 @@ pub(crate) struct Dues {
     unseen: RunMap<()>,
     /// The batches of open transactions, by transaction and first offset.
     undecided: BTreeMap<(TxnId, u64), Run>,
+    /// Unlike `spans`, these also cover what has not been inspected.
+    pub(crate) stored_spans: DelayedSpans,
     pub(crate) addressed: Addressed,
     /// Inspected offsets of which no copy is left, in ledgers that are not lost as a whole.
     pub(crate) lost: OffsetSet,
@@ -95,8 +98,8 @@ pub(crate) fn of(header: &EntryHeader, payload_bytes: usize) -> Option<Due> {
 
 impl Dues {
     /// Creates the state in which nothing below `seen_from` has been inspected.
-    pub(crate) fn unseen_below(seen_from: Offset) -> Self {
-        let mut dues = Self::default();
+    pub(crate) fn unseen_below(seen_from: Offset, stored: &[DelayedSpan]) -> Self {
+        let mut dues = Self { stored_spans: DelayedSpans::restore(stored), ..Self::default() };
         dues.unseen.insert(0, seen_from.0, ());
         dues
     }
@@ -136,7 +139,10 @@ impl Dues {
             }
             _ => self.delayed.extend(runs),
         }
-        spans.into_iter().for_each(|(first, end, _, due_ms)| self.add_span(first, end, due_ms));
+        for (first_offset, end_offset, _, due_ms) in spans {
+            self.add_span(first_offset, end_offset, due_ms);
+            self.stored_spans.add(DelayedSpan { first_offset, end_offset, due_ms }, published_ms);
+        }
     }
 
     fn note_undecided(&mut self, txn: TxnId, run: Run) {
@@ -249,6 +255,31 @@ impl Dues {
         left
     }
 
+    /// The ascending runs of `first..end` outside of which every message is due. After `runs_max` runs they are whole stored spans.
+    pub(crate) fn maybe_not_due(
+        &self,
+        (first, end): (u64, u64),
+        now_ms: u64,
+        runs_max: usize,
+    ) -> Vec<(u64, u64)> {
+        let covered = self.stored_spans.offsets(now_ms);
+        let mut runs = OffsetSet::default();
+        for (first, end) in covered.within(first, end) {
+            self.unseen.within(first, end).for_each(|(first, end, ())| runs.insert(first, end));
+        }
+        let parts = self.parts(covered.within(first, end));
+        for (first, part_end, _) in
+            parts.filter(|part| part.2.is_some_and(|due_ms| due_ms > now_ms))
+        {
+            if runs.runs() >= runs_max {
+                runs.extend(covered.within(first, end));
+                break;
+            }
+            runs.insert(first, part_end);
+        }
+        runs.iter().collect()
+    }
+
     /// The number of messages in these runs that are known not to be due.
     pub(crate) fn not_due(&self, runs: impl Iterator<Item = (u64, u64)>, now_ms: u64) -> u64 {
         let end = self.spans.last_key_value().map_or(0, |(_, span)| span.0);
@@ -334,6 +365,20 @@ mod tests {
         assert_eq!(dues.not_due([(0, batches * 10)].into_iter(), 0), batches);
     }
 
+    #[test]
+    fn what_may_not_be_due_is_exact_where_it_was_inspected_and_has_a_limited_number_of_runs() {
+        let before_load = DelayedSpan { first_offset: 2, end_offset: 6, due_ms: 900 };
+        let mut dues = Dues::unseen_below(Offset(10), &[before_load]);
+        for (first, due_ms) in [(10, 900), (12, 100), (14, 900), (16, 900), (18, 900)] {
+            dues.note(batch(first, 0, &[due_ms, 0]).expect("it has a delay"));
+        }
+        let runs = |range, now_ms, runs_max| dues.maybe_not_due(range, now_ms, runs_max);
+        assert_eq!(runs((3, 18), 500, 9), [(3, 6), (10, 11), (14, 15), (16, 17)]);
+        assert_eq!(runs((0, 20), 900, 9), []);
+        dues.note(batch(20, 0, &[900, 0, 900, 0, 900, 0]).expect("it has delays"));
+        assert_eq!(dues.maybe_not_due((20, 26), 500, 1), [(20, 21), (22, 25)]);
+    }
+
     proptest! {
         #[test]
         fn ages_count_from_when_messages_are_due(
@@ -364,6 +409,9 @@ mod tests {
             let expected: Vec<u64> = open.iter().copied()
                 .filter(|at| offsets[*at as usize].1.is_none_or(|due| due < ms(from))).collect();
             prop_assert_eq!(left, expected);
+            let later = dues.maybe_not_due((0, offsets.len() as u64), ms(now + 20), usize::MAX);
+            let is_later = |at: &u64| offsets[*at as usize].1.is_some_and(|due| due > ms(now + 20));
+            prop_assert!(later.into_iter().flat_map(|(a, b)| a..b).eq((0..offsets.len() as u64).filter(is_later)));
             dues.forget_below(Offset(offsets.len() as u64));
             prop_assert!(dues.is_empty() && dues.delayed.is_empty());
         }

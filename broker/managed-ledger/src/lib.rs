@@ -18,11 +18,13 @@
 mod addressed;
 mod config;
 pub mod dedup;
+mod delayed_spans;
 mod length;
 mod metrics;
 mod moment;
 mod newer;
 mod policy;
+mod recalls;
 mod run_map;
 mod transactions;
 
@@ -92,6 +94,7 @@ pub use metrics::ManagedLedgerMetrics;
 pub use newer::Newer;
 pub use offload::{ColdStorage, ColdStorageConfig, ColdStorageError, SweepError};
 pub use policy::{BacklogAction, CompactionPolicy, TierPolicy};
+pub use recalls::Recalls;
 pub use resources::ManagedLedgersParts;
 pub use segment::{DeliveryRules, Joining, ManagedLedger, Traffic};
 pub use transactions::{JoinError, Joiner, OpenTxn};

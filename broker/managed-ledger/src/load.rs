@@ -61,12 +61,17 @@ pub(crate) async fn load(
     );
     let current = Current { list: taken.list, revision: taken.revision };
     let dedup_next = Offset(state.dedup.next_offset);
-    let lost = state.lost;
     let lineage = Lineage::new(segment, current.list.epoch, origin, resources.config.quorum);
-    let loaded =
-        Loaded { current, window, dues, transactions, replayed_bytes: bytes, dedup_next, lost };
-    let ledger =
-        segment::start(Arc::clone(resources), segment, view, state.cursors, loaded, lineage);
+    let loaded = Loaded {
+        current,
+        window,
+        dues,
+        transactions,
+        replayed_bytes: bytes,
+        dedup_next,
+        lost: state.lost,
+    };
+    let ledger = segment::start(Arc::clone(resources), segment, view, state, loaded, lineage);
     resources.metrics.load_duration.observe(begun.elapsed().as_secs_f64());
     Ok(ledger)
 }
@@ -131,7 +136,7 @@ async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, 
     let mut transactions = Transactions::restore(&state.dedup, list.first_offset);
     view.restore_aborts(&state.dedup);
     let from = Offset(state.dedup.next_offset.max(list.first_offset.0));
-    let mut dues = Dues::unseen_below(from);
+    let mut dues = Dues::unseen_below(from, &state.dedup.delayed);
     dues.forget_below(list.first_offset);
     let ledgers = view.ledgers(list, move |listed| listed.end() >= from).await?;
     for listed in &ledgers {

@@ -167,6 +167,8 @@ pub enum Start {
     EarliestWithView,
     /// After the newest message.
     Latest,
+    /// As `Latest`, but with the delayed messages that are not due yet (C8).
+    LatestWithDelayed,
     /// The oldest message kept, for an external consumer that has committed no offset yet.
     NoOffset,
 }

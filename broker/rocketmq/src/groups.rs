@@ -59,7 +59,7 @@ pub(crate) async fn find(caller: &Caller, group: &Group) -> Result<(Topic, Subsc
         {
             return Ok((topic, found));
         }
-        match session.create_subscription(new(caller, &topic, group)).await {
+        match session.create_subscription_with_delayed(new(caller, &topic, group)).await {
             Ok(_) => session.until_subscriptions(|| cached(session, group).is_some()).await,
             Err(refusal) if refusal.reason == Reason::AlreadyExists => {}
             Err(refusal) => return Err(refusal),

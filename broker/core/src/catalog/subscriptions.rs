@@ -65,6 +65,8 @@ pub struct Flags {
     pub owns_topic: bool,
     /// Its dead letters go to the broker's router instead of a topic.
     pub routes_dead_letters: bool,
+    /// Its start at the latest message includes the delayed messages that are not due yet (C8).
+    pub starts_with_delayed: bool,
 }
 
 /// Options for the creation of a subscription.
@@ -179,6 +181,7 @@ impl Subscription {
                 },
                 owns_topic: value.owns_topic,
                 routes_dead_letters: value.routes_dead_letters,
+                starts_with_delayed: value.starts_with_delayed,
             },
             queue: value.queue.unwrap_or_default(),
             attributes: value.attributes,
@@ -256,6 +259,7 @@ impl Subscription {
             batch_index_clients: self.flags.batch_index_clients,
             owns_topic: self.flags.owns_topic,
             routes_dead_letters: self.flags.routes_dead_letters,
+            starts_with_delayed: self.flags.starts_with_delayed,
             attributes: self.attributes.clone(),
             queue: queue_settings::if_set(&self.queue),
         }

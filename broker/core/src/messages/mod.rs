@@ -4,7 +4,7 @@
 //! send.rs     parts.rs: a batch for each segment ─► publish
 //! receive.rs  pull ─► messages, each with one id
 //! done.rs     ids ─► a settle for each delivery and verb
-//! recall.rs   a signed handle ─► a cancel on each subscription
+//! recall.rs   a signed handle ─► a record on the segment's owner
 //! request.rs  an inbox, send.rs ─► the first message in the inbox
 //! ```
 //! `batches.rs`, `seen.rs` and `received_id.rs` convert between messages and batches; REST and the console use them too.

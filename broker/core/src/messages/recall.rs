@@ -1,21 +1,20 @@
-//! Recalls a delayed message: its producer cancels it on every subscription, with a signed handle that it got with the receipt.
+//! Recalls a delayed message: its producer shows a signed handle that it got with the receipt.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::{Buf, BufMut};
-use geminga_proto::{
-    internal::v1::segment_request::{CancelDelayed, Verb},
-    v1::{OffsetRange, SubscriptionType},
-};
+use geminga_proto::internal::v1::segment_request::{Recall, Verb};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
 use crate::{
-    catalog::{State, Topic},
+    catalog::Topic,
     context::{Context, SharedContext},
     errors::Refusal,
     relay,
 };
 
+/// The feature level since which the cursor log has recalls.
+const RECALLS_SINCE: u32 = 16;
 /// Bytes of the signature: the first half of an HMAC-SHA256.
 const SIGNATURE: usize = 16;
 /// Far more than a handle has; a longer text is not decoded.
@@ -64,7 +63,7 @@ impl RecallHandle {
     }
 }
 
-/// Returns the handle's label. A call that fails midway may be repeated.
+/// Returns the handle's label. A call that fails may be repeated.
 pub(crate) async fn recall(
     shared: &SharedContext,
     topic: &Topic,
@@ -75,31 +74,9 @@ pub(crate) async fn recall(
         return Err(Refusal::request(message));
     };
     let RecallHandle { segment, offset, due_ms, label } = handle;
-    let check_time = || match shared.catalog.now_ms() < due_ms {
-        true => Ok(()),
-        false => Err(Refusal::request("the message is due, so it can no longer be recalled")),
-    };
-    check_time()?;
-    let mut all = shared.catalog.all_subscriptions_of(topic.id).await?;
-    all.retain(|one| {
-        let kind = one.settings.r#type();
-        one.state == State::Ready
-            && matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared)
-    });
-    if all.is_empty() {
-        return Err(Refusal::request(
-            "the message is not recalled, because the topic has no consumer group (shared or key-shared subscription) yet: create the groups, then recall it again",
-        ));
-    }
-    let id = topic.segment(segment)?;
-    for subscription in all {
-        let (name, ranges) =
-            (subscription.name.to_string(), vec![OffsetRange { first: offset, last: offset }]);
-        let reply = relay::ask(shared, id, Verb::CancelDelayed(CancelDelayed { name, ranges }));
-        // Before its time, a message that is not cancelled now was settled already.
-        if Box::pin(reply).await?.cancelled == 0 {
-            check_time()?;
-        }
-    }
+    let words = "a recall is not available until every node is upgraded";
+    shared.feature_level.check(RECALLS_SINCE, words, shared.catalog.store()).await?;
+    let verb = Verb::Recall(Recall { offset, due_ms });
+    Box::pin(relay::ask(shared, topic.segment(segment)?, verb)).await?;
     Ok(label)
 }

@@ -67,6 +67,9 @@ async fn ensure(segment: &Segment, subscription: &Subscription) -> Result<bool, 
     segment.ledger().set_external(subscription.id, is_external(subscription));
     let start = match (subscription.state, subscription.start) {
         _ if is_external(subscription) => CursorStart::NoOffset,
+        (State::Creating, Start::Latest) if subscription.flags.starts_with_delayed => {
+            CursorStart::LatestWithDelayed
+        }
         (State::Creating, Start::Latest | Start::Unspecified) => CursorStart::Latest,
         _ if subscription.reads_view() => CursorStart::EarliestWithView,
         _ => CursorStart::Earliest,

@@ -271,7 +271,24 @@ impl Session {
         &self,
         request: CreateSubscriptionRequest,
     ) -> Call<'_, Subscription> {
-        self.call_with(request, |s, connection, r| async move {
+        self.create_flagged_subscription(request, catalog::Flags::default())
+    }
+
+    /// As [`Self::create_subscription`]. A start at the latest message includes the delayed messages that are not due yet.
+    pub fn create_subscription_with_delayed(
+        &self,
+        request: CreateSubscriptionRequest,
+    ) -> Call<'_, Subscription> {
+        let flags = catalog::Flags { starts_with_delayed: true, ..Default::default() };
+        self.create_flagged_subscription(request, flags)
+    }
+
+    fn create_flagged_subscription(
+        &self,
+        request: CreateSubscriptionRequest,
+        flags: catalog::Flags,
+    ) -> Call<'_, Subscription> {
+        self.call_with(request, move |s, connection, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
             let settings = catalog::settings(&r.settings.unwrap_or_default())?;
@@ -290,7 +307,7 @@ impl Session {
                 &settings,
             )
             .await?;
-            let start = catalog::Beginning { queue: r.queue, ..(start, false).into() };
+            let start = catalog::Beginning { queue: r.queue, flags, ..(start, false).into() };
             let subscription =
                 lifecycle::create_subscription(&s, &topic, &name, start, Some(&settings), &by)
                     .await?;

@@ -105,8 +105,8 @@ impl Session {
         handle.sign(&self.shared, topic)
     }
 
-    /// Cancels a delayed message on the topic's shared and key-shared subscriptions, and returns its handle's label. The caller must be
-    /// allowed to publish to the topic.
+    /// Withdraws a delayed message from the topic's present and future shared and key-shared subscriptions, and returns its handle's
+    /// label. The caller must be allowed to publish to the topic.
     pub fn recall(&self, topic: &TopicName, handle: String) -> Call<'_, String> {
         let request = SendRequest { topic: topic.to_string(), ..SendRequest::default() };
         let name = topic.clone();

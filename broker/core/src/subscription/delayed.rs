@@ -148,7 +148,9 @@ async fn look_ahead(
     }
     let ledger = segment.ledger();
     let Some((next, above)) = ledger.settled(subscription.id) else { return Ok(None) };
-    let settled = |offset: u64| offset < next.0 || above.contains(offset);
+    let is_gone = |offset: u64| {
+        offset < next.0 || above.contains(offset) || ledger.recalls().contains(offset)
+    };
     let (now, end) = (shared.catalog.now_ms(), ledger.end().borrow().0.min(end));
     let (mut at, mut looked) = (from, 0);
     while at < end {
@@ -177,7 +179,7 @@ async fn look_ahead(
             let index = batch.header.index.as_ref().filter(|_| is_stable || batch.txn().is_none());
             let dues = index.map_or(&[][..], |index| &index.deliver_at_ms);
             for (offset, due_ms) in (base..).zip(dues) {
-                if offset < at || offset >= end || *due_ms <= now || settled(offset) {
+                if offset < at || offset >= end || *due_ms <= now || is_gone(offset) {
                     continue;
                 }
                 if response.messages.len() as u32 >= most {

@@ -10,7 +10,7 @@
 //! - `barrier`: the calls between the child of a split and its parent;
 //! - `unused`: subscriptions that change their type, or are deleted, when they have no consumers;
 //! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches;
-//! - `by_offset`: the checks and acks of half messages.
+//! - `by_offset`: the checks and acks of half messages; `recall`: withdraws a delayed message from all subscriptions.
 
 mod always_on;
 mod barrier;
@@ -31,6 +31,7 @@ pub(crate) mod read_budget;
 mod reader;
 mod reader_filter;
 mod reader_throttle;
+mod recall;
 mod router;
 mod service;
 mod settings;
@@ -58,6 +59,7 @@ pub(crate) use inboxes::publish_anywhere;
 pub(crate) use leased_pull::pull_leased_here;
 pub(crate) use pull::{await_any, await_messages_here, pull, pull_admitted};
 pub(crate) use reader::offset_of;
+pub(crate) use recall::recall_here;
 pub(crate) use router::RouterSlot;
 pub use router::{DeadLetterRouter, Letter, Letters, RoutedLetter};
 pub(crate) use service::serve as serve_stream;

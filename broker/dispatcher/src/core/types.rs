@@ -19,7 +19,7 @@ pub trait Batch: Clone {
     fn deliver_at(&self, at: u32) -> u64;
     /// Whether any of its messages has such a time.
     fn has_delays(&self) -> bool;
-    /// Whether its message number `at` matches the subscription's filter.
+    /// Whether its message number `at` matches the subscription's filter, and is neither recalled nor from before the subscription's start.
     fn is_wanted(&self, _at: u32) -> bool {
         true
     }
@@ -46,8 +46,8 @@ pub trait Batch: Clone {
     fn message_bytes(&self, _at: u32) -> u64 {
         self.bytes() / u64::from(self.count())
     }
-    /// The half-open runs of its offsets that the subscription settles unseen: they are addressed to another one, aborted, or
-    /// compacted away.
+    /// The half-open runs of its offsets that the subscription settles unseen: they are addressed to another one, aborted,
+    /// compacted away, recalled, or from before its start.
     fn absent(&self) -> Vec<(u64, u64)> {
         Vec::new()
     }

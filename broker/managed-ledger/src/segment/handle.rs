@@ -5,7 +5,7 @@ use bytes::Bytes;
 use geminga_proto::{
     ids::{Epoch, LedgerId, Offset, SubscriptionId},
     offset_set::OffsetSet,
-    storage::v1::Commit,
+    storage::v1::{Commit, DueStart},
     v1::DurabilityLevel,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -17,6 +17,7 @@ use crate::{
     dedup::ProducerId,
     error::{ProducerError, PublishError, SettleError},
     list::Listed,
+    recalls::Recalls,
     types::{
         CursorView, DeadLetterCounts, LeaseRecord, Origin, Outcome, ProducerOpen, ProducerOpened,
         PublishBatch, RedeliveryView, Settlement, Start, Stats, Status, Stored, Waiting,
@@ -232,6 +233,27 @@ impl ManagedLedger {
     pub async fn remove_cursor(&self, subscription: SubscriptionId) -> Result<(), SettleError> {
         self.set_external(subscription, false);
         self.change_cursor(CursorChange::Remove(subscription)).await.map(drop)
+    }
+
+    /// Recalls the message at this offset, durably (L12). No cursor changes. Needs feature level 16.
+    ///
+    /// # Errors
+    /// [`SettleError`].
+    pub async fn recall(&self, offset: Offset) -> Result<(), SettleError> {
+        self.change_cursor(CursorChange::Recall(offset)).await.map(drop)
+    }
+
+    /// The recalled messages.
+    #[must_use]
+    pub fn recalls(&self) -> &Recalls {
+        &self.shared.recalls
+    }
+
+    /// The start of a cursor that was created with [`Start::LatestWithDelayed`], while it has unsettled messages from before. The
+    /// caller must settle those that were due at that start, instead of delivering them (C8).
+    #[must_use]
+    pub fn due_start(&self, subscription: SubscriptionId) -> Option<DueStart> {
+        self.shared.cursors.lock().get(&subscription)?.due_start()
     }
 
     fn change_cursor(&self, change: CursorChange) -> Outcome<Offset, SettleError> {

@@ -71,6 +71,7 @@ use crate::{
     metrics::ManagedLedgerMetrics,
     policy::TierPolicy,
     read::View,
+    recalls::Recalls,
     resources::Resources,
     transactions::Transactions,
     types::{
@@ -116,6 +117,8 @@ pub(crate) struct Shared {
     status: watch::Sender<Status>,
     /// The cursors as they are durable.
     cursors: Mutex<BTreeMap<SubscriptionId, Cursor>>,
+    /// No other lock is taken while this one is held.
+    recalls: Recalls,
     /// Delayed messages. If both locks are needed, this one is taken before `cursors`.
     dues: Mutex<Dues>,
     /// The number of messages that the policy settled, by cursor.
@@ -192,7 +195,7 @@ enum Command {
     Close(oneshot::Sender<()>),
 }
 
-/// A change of one cursor.
+/// A change of one cursor, or a recall.
 #[derive(Clone, Debug)]
 enum CursorChange {
     Create(SubscriptionId, Start),
@@ -200,6 +203,7 @@ enum CursorChange {
     Settle(SubscriptionId, Settlement),
     /// No consumer asked for it, so an external consumer's commit stays valid.
     SettleByPolicy(SubscriptionId, Settlement),
+    Recall(Offset),
 }
 
 /// The result of a load.
@@ -221,7 +225,7 @@ pub(crate) fn start(
     resources: Arc<Resources>,
     segment: SegmentId,
     view: Arc<View>,
-    cursors: BTreeMap<SubscriptionId, Cursor>,
+    LogState { cursors, recalled, .. }: LogState,
     mut loaded: Loaded,
     lineage: Lineage,
 ) -> ManagedLedger {
@@ -251,6 +255,7 @@ pub(crate) fn start(
         open_counts: Mutex::default(),
         status: watch::Sender::new(Status::Serving),
         cursors: Mutex::new(cursors),
+        recalls: Recalls::new(recalled),
         dues: Mutex::default(),
         evicted: Mutex::default(),
         lengths: lengths::Lengths::default(),

@@ -230,6 +230,7 @@ impl Publishing {
         let mut snapshot = self.window.snapshot(*self.shared.end.borrow());
         snapshot.open = self.shared.transactions.lock().snapshot();
         snapshot.aborts = self.shared.view.aborts_snapshot();
+        snapshot.delayed = self.shared.dues.lock().stored_spans.not_due(self.shared.now_ms());
         let (ledger, entries) = match (self.lane.writer(), list.data.last()) {
             (Some(writer), _) => (writer.id(), self.counts.entries),
             (None, Some(last)) => (last.id, last.counts.entries),

@@ -141,7 +141,7 @@ impl Owner {
             {
                 continue;
             }
-            let mark = cursor.mark_delete_next();
+            let mark = cursor.quota_start();
             let for_others = |first, end| dues.addressed.size_for_others(*id, first, end);
             let all = backlog::estimate_without(list, &open, mark, for_others);
             if mark >= end || !limits::is_over(policy, &all, now) {
@@ -155,7 +155,8 @@ impl Owner {
                 continue;
             }
             // Some messages above mark-delete are settled, and some may be delayed.
-            let own = || dues.addressed.without_others(*id, cursor.open_below(end));
+            let own =
+                || dues.addressed.without_others(*id, cursor.settled_above().gaps(mark.0, end.0));
             let oldest = match dues.is_empty() && dues.addressed.is_empty() {
                 true => Ok(all.oldest_publish_ms),
                 false => dues.oldest_ms(own(), now.now_ms, |at| from(at).oldest_publish_ms),
@@ -164,10 +165,11 @@ impl Owner {
                 unseen = Some(run);
                 None
             });
-            let messages = match dues.addressed.is_empty() && end == log_end {
-                true => cursor.backlog(end),
-                false => own().map(|(first, end)| end - first).sum(),
-            };
+            let messages =
+                match dues.addressed.is_empty() && end == log_end && cursor.due_start().is_none() {
+                    true => cursor.backlog(end),
+                    false => own().map(|(first, end)| end - first).sum(),
+                };
             let at_most = messages - dues.not_due(own(), now.now_ms);
             let at_least = at_most.saturating_sub(dues.unseen_in(own()));
             let is_too_much = |most: u64| all.part(at_most).bytes > most;
@@ -208,7 +210,7 @@ impl Owner {
         let (open, now_ms) = (*self.shared.open_counts.lock(), self.shared.now_ms());
         for (id, backlog) in over {
             // The log holds more than the subscription has left, where some of it is settled.
-            let mark = self.shared.cursors.lock().get(id).map(Cursor::mark_delete_next);
+            let mark = self.shared.cursors.lock().get(id).map(Cursor::quota_start);
             let below = {
                 let (list, dues) = (self.changes.list(), self.shared.dues.lock());
                 let for_others = |first, end| dues.addressed.size_for_others(*id, first, end);

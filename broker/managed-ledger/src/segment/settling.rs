@@ -11,7 +11,7 @@ use std::{
 use geminga_ledger::LedgerWriter;
 use geminga_proto::{
     ids::{EntryId, Offset, SubscriptionId},
-    storage::v1::{DedupSnapshot, PendingAck, cursor_record::Record},
+    storage::v1::{DedupSnapshot, DueStart, PendingAck, Recalled, cursor_record::Record},
 };
 
 use self::groups::Group;
@@ -20,6 +20,7 @@ use crate::{
     cursor::{Bounds, Cursor, CursorError, Decided, LOST_DECISIONS},
     cursor_log::LogState,
     error::SettleError,
+    recalls,
     types::{LeaseRecord, Settlement, Start},
 };
 
@@ -29,6 +30,8 @@ const LEASE_RUNS_QUEUED_MAX: usize = 16_384;
 const MANY_HOLES_SINCE: u32 = 10;
 /// Earlier versions write all runs of a cursor into one entry.
 const HOLES_MAX_BEFORE: usize = 200_000;
+/// The holes that a new cursor may have, because it is written in one entry. Its dispatcher makes the others (C8).
+const START_HOLES_MAX: usize = 100_000;
 
 impl Shared {
     /// The runs that a cursor may have settled above mark-delete: as many as every version in the cluster can store (U2).
@@ -62,6 +65,8 @@ pub(super) struct Settling {
     delta_bytes: u64,
     /// Superseded ledgers of the log may be deleted once the snapshot up to this entry is read back (C4).
     trim_after: Option<EntryId>,
+    /// This owner has logged that it forgets old recalls.
+    reported_forgotten_recalls: bool,
 }
 
 /// A cursor change that waits for its record.
@@ -95,6 +100,7 @@ pub(super) enum Resolved {
     Remove(SubscriptionId),
     /// A record, which gets the reset epoch that applies when it is written.
     Record(SubscriptionId, Decided),
+    Recall(Recalled),
 }
 
 impl Settling {
@@ -113,6 +119,7 @@ impl Settling {
             snapshot_bytes: 0,
             delta_bytes: 0,
             trim_after: None,
+            reported_forgotten_recalls: false,
         }
     }
 
@@ -157,7 +164,10 @@ impl Settling {
 
     /// The state that a snapshot of the cursor log would hold now.
     pub(super) fn log_state(&self, dedup: DedupSnapshot) -> LogState {
-        LogState { cursors: self.shared.cursors.lock().clone(), dedup, lost: 0 }
+        let view = &self.shared.view;
+        let recalled =
+            self.shared.recalls.keep_from(view.kept_from().min(view.first_offset_with_view()));
+        LogState { cursors: self.shared.cursors.lock().clone(), recalled, dedup, lost: 0 }
     }
 
     /// The first offset that some cursor has not settled, including a cursor that is about to be created, a seek in progress and
@@ -171,7 +181,7 @@ impl Settling {
             Resolved::Record(_, Decided { record: Record::PendingAck(ack), .. }) => {
                 ack.commit.as_ref().map(|commit| Offset(commit.left_at))
             }
-            Resolved::Remove(_) | Resolved::Record(..) => None,
+            Resolved::Remove(_) | Resolved::Record(..) | Resolved::Recall(_) => None,
         });
         let cursors = self.shared.cursors.lock();
         let commits = cursors.values().flat_map(|cursor| cursor.pending_acks().commit_targets());
@@ -209,27 +219,23 @@ impl Settling {
         {
             return Err(Err(SettleError::TxnNotOpen));
         }
-        let cursors = self.shared.cursors.lock();
         match change {
-            CursorChange::Create(id, start) => match cursors.get(&id) {
-                Some(cursor) if settled => Err(Ok(cursor.mark_delete_next())),
-                _ => {
-                    let at = match start {
-                        Start::Earliest | Start::NoOffset => self.shared.view.first_offset(),
-                        Start::EarliestWithView => self.shared.view.first_offset_with_view(),
-                        Start::Latest => self.shared.stable_offset(),
-                    };
-                    let lost = self.lost.saturating_mul(LOST_DECISIONS);
-                    let cursor = Cursor::starting_at(at, lost);
-                    Ok(match start {
-                        Start::NoOffset => Resolved::Create(id, cursor.without_offset()),
-                        _ => Resolved::Create(id, cursor),
-                    })
+            CursorChange::Create(id, start) => {
+                let existing = self.shared.cursors.lock().get(&id).map(Cursor::mark_delete_next);
+                match existing {
+                    Some(next) if settled => Err(Ok(next)),
+                    _ => Ok(Resolved::Create(id, self.new_cursor(start))),
                 }
-            },
-            CursorChange::Remove(id) if settled && !cursors.contains_key(&id) => Err(Ok(Offset(0))),
+            }
+            CursorChange::Remove(id)
+                if settled && !self.shared.cursors.lock().contains_key(&id) =>
+            {
+                Err(Ok(Offset(0)))
+            }
             CursorChange::Remove(id) => Ok(Resolved::Remove(id)),
+            CursorChange::Recall(offset) => self.resolve_recall(offset),
             CursorChange::Settle(id, settlement) | CursorChange::SettleByPolicy(id, settlement) => {
+                let cursors = self.shared.cursors.lock();
                 let Some(cursor) = cursors.get(&id) else {
                     return Err(Err(SettleError::UnknownCursor));
                 };
@@ -240,6 +246,45 @@ impl Settling {
                     acked.by_policy = by_policy;
                 }
                 Ok(resolved)
+            }
+        }
+    }
+
+    fn resolve_recall(&self, offset: Offset) -> Result<Resolved, Result<Offset, SettleError>> {
+        let (recalls, end) = (&self.shared.recalls, *self.shared.end.borrow());
+        // Recalls that are not due are never forgotten, so they have a limit of their own.
+        let limit = self.shared.holes_max();
+        if offset >= end {
+            Err(Err(SettleError::OutOfRange { end }))
+        } else if recalls.contains(offset.0) {
+            Err(Ok(Offset(0)))
+        } else if recalls.runs() >= limit && !self.forget_oldest_recalls(limit.saturating_sub(1)) {
+            Err(Err(SettleError::TooManyHoles { limit }))
+        } else {
+            Ok(Resolved::Recall(recalls::record(offset)))
+        }
+    }
+
+    /// Returns whether any was forgotten.
+    fn forget_oldest_recalls(&self, runs_max: usize) -> bool {
+        let not_due = self.shared.dues.lock().stored_spans.offsets(self.shared.now_ms());
+        self.shared.recalls.forget_oldest(runs_max, &not_due)
+    }
+
+    fn new_cursor(&self, start: Start) -> Cursor {
+        let (view, stable) = (&self.shared.view, self.shared.stable_offset());
+        let at = |next| Cursor::starting_at(next, self.lost.saturating_mul(LOST_DECISIONS));
+        match start {
+            Start::Earliest => at(view.first_offset()),
+            Start::EarliestWithView => at(view.first_offset_with_view()),
+            Start::NoOffset => at(view.first_offset()).without_offset(),
+            Start::Latest => at(stable),
+            Start::LatestWithDelayed => {
+                let (first, time_ms) = (view.first_offset().min(stable), self.shared.now_ms());
+                let holes_max = START_HOLES_MAX.min(self.shared.holes_max() / 2);
+                let dues = self.shared.dues.lock();
+                let runs = dues.maybe_not_due((first.0, stable.0), time_ms, holes_max);
+                at(first).with_delayed(DueStart { end_offset: stable.0, time_ms }, &runs)
             }
         }
     }

@@ -378,7 +378,7 @@ async fn expired_messages_are_counted_once_though_leases_are_recorded_in_between
 }
 
 /// A batch whose messages are due so long from now; 0: at once.
-fn mixed(world: &World, producer: &mut Producer, delays_ms: &[u64]) -> PublishBatch {
+pub(super) fn mixed(world: &World, producer: &mut Producer, delays_ms: &[u64]) -> PublishBatch {
     use geminga_runtime::clock::Clock;
     let (prev, now_ms) = (producer.last, world.clock.now().0);
     producer.last += delays_ms.len() as u64;

@@ -11,6 +11,7 @@ mod compaction;
 mod cursors;
 mod decade;
 mod dedup;
+mod delayed;
 mod entries;
 mod failures;
 mod harness;

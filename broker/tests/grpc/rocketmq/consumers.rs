@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
-use geminga_metadata::{MetadataStore, Op, Txn, keys};
+use geminga_metadata::keys;
 use geminga_proto::{
     admin::v1::CreateNamespaceRequest,
     names::SubscriptionName,
-    storage::v1::TopicValue,
     v1::{SubscriptionSettings, SubscriptionType},
 };
 use geminga_rocketmq::pb::{self, Code, Role, System};
-use prost::Message;
 
 use super::{
     TOPIC,
     client::{Mq, bodies, named, simple, system, without_waiting},
-    create_group, started,
+    create_group, restart_with_old_topic, started,
 };
 use crate::{
     harness::{Pair, TIMEOUT, eventually},
@@ -98,13 +96,7 @@ async fn a_receive_of_a_fifo_group_gets_every_message_group_that_nobody_holds() 
 #[tokio::test]
 async fn on_an_old_topic_only_the_first_group_begins_at_the_earliest_message() {
     let (mut cluster, _) = started().await;
-    let (key, store) = (keys::topic(cluster.topic_id(TOPIC).await), cluster.own_store());
-    cluster.broker.take().expect("it runs").shutdown(TIMEOUT).await;
-    let stored = store.get(&key).await.expect("read").1.expect("there");
-    let mut topic = TopicValue::decode(stored.value).expect("a topic");
-    topic.created_at_ms -= 3_600_000;
-    store.txn(Txn::new().then(Op::put(key, topic.encode_to_vec()))).await.expect("stored");
-    cluster.start_broker(|_| {}).await;
+    restart_with_old_topic(&mut cluster).await;
     let client = Mq::of(cluster.broker()).await;
     client.send("before", System::default()).await;
     assert_eq!(bodies(&client.receive(simple("t", "first")).await), ["before"]);

@@ -3,16 +3,20 @@
 pub(crate) mod adapter;
 mod client;
 mod consumers;
+mod delayed;
 mod filters;
 mod producers;
 
+use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::CreateSubscriptionRequest,
+    storage::v1::TopicValue,
     v1::{SubscriptionSettings, SubscriptionStart},
 };
+use prost::Message;
 
 use self::client::Mq;
-use crate::harness::{Client, Cluster};
+use crate::harness::{Client, Cluster, TIMEOUT};
 
 /// RocketMQ's clients call it `t`.
 const TOPIC: &str = "public/default/t";
@@ -23,6 +27,17 @@ async fn started() -> (Cluster, Mq) {
     cluster.client().await.topic(TOPIC, 1).await;
     let client = Mq::of(cluster.broker()).await;
     (cluster, client)
+}
+
+/// Restarts the broker, and makes the topic an hour older meanwhile.
+async fn restart_with_old_topic(cluster: &mut Cluster) {
+    let (key, store) = (keys::topic(cluster.topic_id(TOPIC).await), cluster.own_store());
+    cluster.broker.take().expect("it runs").shutdown(TIMEOUT).await;
+    let stored = store.get(&key).await.expect("read").1.expect("there");
+    let mut topic = TopicValue::decode(stored.value).expect("a topic");
+    topic.created_at_ms -= 3_600_000;
+    store.txn(Txn::new().then(Op::put(key, topic.encode_to_vec()))).await.expect("stored");
+    cluster.start_broker(|_| {}).await;
 }
 
 /// Creates a group beforehand, at the earliest message.

@@ -1,7 +1,6 @@
-//! Routes, settings, recall, half messages, and the answers for what is left out.
+//! Routes, settings, half messages, and the answers for what is left out.
 
 use geminga_rocketmq::pb::{self, Code, Kind, Resolution, Role, System, Time};
-use geminga_runtime::clock::{Clock, SystemClock};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -9,7 +8,6 @@ use tokio::{
 };
 
 use super::{
-    TOPIC,
     client::{Mq, bodies, code, message, named, simple, system, without_waiting},
     started,
 };
@@ -73,45 +71,6 @@ async fn a_send_of_countless_messages_is_refused_before_it_is_decoded() {
         client.code("SendMessage", pb::SendRequest { messages: mixed }).await,
         Code::BadRequest
     );
-}
-
-#[tokio::test]
-async fn a_recall_cancels_its_own_message_on_every_group_and_no_other() {
-    let (cluster, client) = started().await;
-    let at = |ms| System { deliver_at: Some(Time::of_ms(ms)), ..System::default() };
-    let recall = async |topic: &str, handle: &str| {
-        client
-            .code("RecallMessage", pb::RecallRequest { topic: named(topic), handle: handle.into() })
-            .await
-    };
-    let later = SystemClock.now().0 + 3_600_000;
-    let handle = client.send("recalled", at(later)).await.recall_handle;
-    assert_eq!(recall("t", &handle).await, Code::BadRequest, "it would have no effect");
-    let admin = cluster.client().await;
-    let shared = crate::types::settings(geminga_proto::v1::SubscriptionType::Shared);
-    for group in ["g", "h"] {
-        super::create_group(&admin, TOPIC, group, shared.clone()).await;
-    }
-    admin.topic("public/default/u", 1).await;
-    super::create_group(&admin, "public/default/u", "g", shared).await;
-    client.send("kept", at(later)).await;
-    let due = client.send("due", at(1)).await.recall_handle;
-    let forged = format!("AAAAAAAAAAAAAAAB{}", &handle[16..]); // the offset 1
-    for (topic, handle) in
-        [("t", due.as_str()), ("t", forged.as_str()), ("u", handle.as_str()), ("t", "")]
-    {
-        assert_eq!(recall(topic, handle).await, Code::BadRequest, "{topic} {handle}");
-    }
-    assert_eq!([recall("t", &handle).await, recall("t", &handle).await], [Code::Ok; 2]);
-    for group in ["g", "h"] {
-        let request = geminga_proto::admin::v1::ListDelayedRequest {
-            topic: TOPIC.into(),
-            subscription: group.into(),
-            ..Default::default()
-        };
-        let waiting = admin.admin().list_delayed(request).await.expect("listed").into_inner();
-        assert_eq!(waiting.messages.iter().map(|one| one.offset).collect::<Vec<_>>(), [1]);
-    }
 }
 
 #[tokio::test]

@@ -33,6 +33,7 @@ mod splits;
 mod transactions;
 mod unawaited;
 mod watchers;
+mod withheld;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,6 +47,7 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     names::SubscriptionName,
     reason::Reason,
+    storage::v1::DueStart,
     v1::{QueueSettings, SubscriptionSettings},
 };
 use parking_lot::Mutex;
@@ -132,6 +134,8 @@ pub(super) struct Dispatcher {
     mode: Mode,
     /// As `since` of [`ManagedLedger::read_compacted`].
     view_since: Option<Offset>,
+    /// [`ManagedLedger::due_start`] at the last read. Once it is none, it stays so.
+    due_start: Option<DueStart>,
     seen: Arc<Mutex<Seen>>,
     deleted: CancellationToken,
     settings_updates: watch::Receiver<SettingsRead>,
@@ -229,6 +233,7 @@ impl Dispatcher {
             core,
             mode: Mode::default(),
             view_since: None,
+            due_start: ledger.due_start(subscription.id),
             seen,
             deleted: token,
             settings_updates,

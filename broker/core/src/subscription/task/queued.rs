@@ -14,7 +14,10 @@ use geminga_proto::{
 use geminga_records::{StoredBatch, filter::Filter};
 use geminga_runtime::budget::Permit;
 
-use super::super::reader::part_of;
+use super::{
+    super::reader::part_of,
+    withheld::{Withheld, Withholding},
+};
 use crate::{catalog::queue_settings::parse_filter, errors::Refusal};
 
 /// A smaller batch is copied if it is kept for long, because its payload is a slice of an answer of up to 4 MiB.
@@ -29,6 +32,7 @@ pub(in crate::subscription) struct Queued {
     pub(in crate::subscription) held: Option<Arc<Permit>>,
     index: Option<Arc<OnceLock<Index>>>,
     marked: Option<Arc<Marked>>,
+    withheld: Option<Arc<Withheld>>,
     delays: bool,
     ttls: bool,
     /// The batch is addressed to another subscription, or aborted.
@@ -37,6 +41,14 @@ pub(in crate::subscription) struct Queued {
 }
 
 impl Queued {
+    pub(super) fn withholding(self, rules: Withholding<'_>) -> Self {
+        Self { withheld: rules.of(&self.stored, self.delays).map(Arc::new), ..self }
+    }
+
+    fn withholds(&self, first: u64, end: u64) -> bool {
+        self.withheld.as_ref().is_some_and(|withheld| withheld.any_in(first, end))
+    }
+
     fn schedule(&self, at: u32) -> Schedule {
         self.stored
             .header
@@ -75,11 +87,14 @@ impl Batch for Queued {
     }
 
     fn is_wanted(&self, at: u32) -> bool {
+        let offset = self.base() + u64::from(at);
         self.marked.as_ref().is_none_or(|marked| marked.wanted.get(at as usize) != Some(&false))
+            && !self.withholds(offset, offset + 1)
     }
 
     fn has_unwanted(&self) -> bool {
         self.marked.as_ref().is_some_and(|marked| !marked.wanted.is_empty())
+            || self.withholds(self.base(), self.end())
     }
 
     fn priority(&self, at: u32) -> u8 {
@@ -104,9 +119,14 @@ impl Batch for Queued {
     }
 
     fn absent(&self) -> Vec<(u64, u64)> {
-        match self.for_others {
-            true => vec![(self.base(), self.end())],
-            false => self.stored.left_out(),
+        match &self.withheld {
+            _ if self.for_others => vec![(self.base(), self.end())],
+            Some(withheld) => {
+                let mut absent = withheld.at_read.clone();
+                absent.extend(self.stored.left_out());
+                absent.iter().collect()
+            }
+            None => self.stored.left_out(),
         }
     }
 
@@ -145,6 +165,7 @@ impl Batch for Queued {
             held,
             index: None,
             marked: None,
+            withheld: None,
             delays: false,
             ttls: false,
             for_others: false,
@@ -170,6 +191,7 @@ pub(in crate::subscription) fn queued(
         held: held.map(Arc::new),
         index,
         marked: None,
+        withheld: None,
         delays,
         ttls,
         for_others,
@@ -267,10 +289,12 @@ fn inflated_part(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<StoredBatc
 
 #[cfg(test)]
 mod tests {
+    use geminga_managed_ledger::Recalls;
     use geminga_proto::{
+        offset_set::OffsetSet,
         records,
-        storage::v1::EntryHeader,
-        v1::{Record, RecordBatch},
+        storage::v1::{DueStart, EntryHeader},
+        v1::{Record, RecordBatch, RecordIndex},
     };
     use prost::Message as _;
 
@@ -354,6 +378,27 @@ mod tests {
         let cut = read.cut(&[(1_007, 1_008)]);
         assert_eq!((cut.base(), cut.count()), (1_007, 1));
         assert_eq!(cut.stored.payload, RecordBatch { records: vec![record(7)] }.encode_to_vec());
+    }
+
+    #[test]
+    fn messages_from_before_the_start_are_absent_and_a_recall_after_the_read_stops_a_delivery() {
+        let recalls = |offsets: &[u64]| {
+            let mut set = OffsetSet::default();
+            set.extend(offsets.iter().map(|offset| (*offset, offset + 1)));
+            Recalls::new(set)
+        };
+        let mut stored = StoredBatch::clone(&batch(Codec::Unspecified).stored);
+        let deliver_at_ms = (0..100).map(|n| [0, 500, 501].get(n).map_or(900, |at| *at)).collect();
+        stored.header.index = Some(RecordIndex { deliver_at_ms, ..RecordIndex::default() });
+        let start = Some(DueStart { end_offset: 1_050, time_ms: 500 });
+        let rules = Withholding { recalls: &recalls(&[1_007]), start };
+        let mut read =
+            queued(Arc::new(stored), (SubscriptionId(1), Offset(1_100)), None).withholding(rules);
+        assert_eq!(read.absent(), [(1_000, 1_002), (1_007, 1_008)]);
+        assert!(read.has_unwanted(), "a read settles nothing before the offset that it asked for");
+        let withheld = read.withheld.as_mut().and_then(Arc::get_mut).expect("it has delays");
+        withheld.recalls = recalls(&[1_007, 1_009]);
+        assert_eq!((0..100).filter(|at| !read.is_wanted(*at)).collect::<Vec<_>>(), [0, 1, 7, 9]);
     }
 
     #[test]

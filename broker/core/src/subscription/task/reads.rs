@@ -14,6 +14,7 @@ use super::{
     super::{read_budget, view},
     Dispatcher,
     queued::{Queued, queued},
+    withheld::Withholding,
 };
 use crate::{
     errors::Refusal,
@@ -51,6 +52,9 @@ impl Dispatcher {
         (bytes_max, messages_max): (u64, u64),
     ) {
         let (ledger, budget, id) = (self.segment.ledger(), &self.shared.dispatch_bytes, self.id);
+        self.due_start = self.due_start.and_then(|_| ledger.due_start(id));
+        let rules = Withholding { recalls: ledger.recalls(), start: self.due_start };
+        let waits = self.core.kind().is_shared();
         let is_scarce = read_budget::is_scarce(budget);
         // Only shared subscriptions pass open transactions. All outcomes below the stable offset are known to any later read.
         let (stable, passes) = (ledger.stable_offset(), self.core.kind() == Kind::Shared);
@@ -78,7 +82,8 @@ impl Dispatcher {
                     return None;
                 }
                 let held = budget.try_acquire(stored.payload.len() as u64)?;
-                Some(marks.apply(queued(stored, (id, stable), Some(held))))
+                let batch = queued(stored, (id, stable), Some(held));
+                Some(marks.apply(if waits { batch.withholding(rules) } else { batch }))
             });
             let mut batches = counted.peekable();
             if batches.peek().is_some_and(is_usable) {
@@ -100,6 +105,7 @@ impl Dispatcher {
         }
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
         let (holder, marks) = ((self.segment.id().topic, Some(id)), self.marks.clone());
+        let start = self.due_start;
         let needed = (of == ReadOf::Replay)
             .then(|| self.core.needed(from, from.saturating_add(messages_max)));
         self.reads.push(Box::pin(async move {
@@ -107,6 +113,7 @@ impl Dispatcher {
             let budget = &shared.dispatch_bytes;
             let mut held = read_budget::share(budget, bytes_max);
             let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
+            let rules = Withholding { recalls: ledger.recalls(), start };
             let (start, most) = (Offset(from), (bytes_max, messages_max as usize));
             let read = match needed {
                 _ if is_in_view => {
@@ -124,7 +131,8 @@ impl Dispatcher {
             let counted = |mut stored: StoredBatch| {
                 turn.attach(&mut stored.payload);
                 let part = held.as_mut().map(|held| split(held, &stored, budget));
-                queued(Arc::new(stored), (id, stable), part)
+                let batch = queued(Arc::new(stored), (id, stable), part);
+                if waits { batch.withholding(rules) } else { batch }
             };
             let result = read.map(|batches| {
                 let all: Vec<Queued> =

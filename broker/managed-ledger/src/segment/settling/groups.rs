@@ -7,7 +7,7 @@ use bytes::Bytes;
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Payload};
 use geminga_proto::{
     ids::{EntryId, LedgerId, Offset, SubscriptionId},
-    storage::v1::{DedupSnapshot, Removed, cursor_record::Record},
+    storage::v1::{DedupSnapshot, Recalled, Removed, cursor_record::Record},
 };
 use prost::Message;
 
@@ -16,6 +16,7 @@ use crate::{
     cursor::{self, Cursor, Decided},
     cursor_log,
     error::SettleError,
+    recalls,
 };
 
 /// Records that go into one entry: no more once they have so many bytes. One record alone is far below an entry's limit.
@@ -176,6 +177,7 @@ impl Settling {
                     *epoch = cursor::stamp(&mut decided.record, *epoch);
                     records.push(decided.record.clone());
                 }
+                Resolved::Recall(record) => records.push(Record::Recalled(record.clone())),
             }
             bytes += records[before..].iter().map(Record::encoded_len).sum::<usize>();
             changes.push(waiting);
@@ -237,6 +239,10 @@ impl Settling {
                     self.shared.cursors.lock().remove(&id);
                     Ok(Offset(0))
                 }
+                Resolved::Recall(record) => {
+                    self.apply_recall(&record);
+                    Ok(Offset(0))
+                }
                 Resolved::Record(id, Decided { record: outcome @ Record::AcksEnded(_), .. }) => {
                     has_outcomes = true;
                     self.apply_outcome(id, &outcome, applied);
@@ -270,6 +276,21 @@ impl Settling {
         }
         if has_outcomes {
             self.shared.announce_end();
+        }
+    }
+
+    fn apply_recall(&mut self, record: &Recalled) {
+        self.shared.recalls.apply(record);
+        if self.shared.recalls.runs() > recalls::RUNS_MAX
+            && self.forget_oldest_recalls(recalls::RUNS_MAX)
+            && !std::mem::replace(&mut self.reported_forgotten_recalls, true)
+        {
+            tracing::warn!(
+                topic = self.shared.segment.topic.0,
+                segment = self.shared.segment.segment,
+                limit = recalls::RUNS_MAX,
+                "the segment forgets its oldest recalls: a subscription that starts or seeks before them gets those messages. To prevent that, shorten the topic's retention"
+            );
         }
     }
 

@@ -1,0 +1,76 @@
+//! Recalls a delayed message on its segment's owner (L12).
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use geminga_managed_ledger::{ReadError, SettleError};
+use geminga_proto::{ids::Offset, internal::v1::segment_request::Recall};
+
+use super::calls::ask;
+use crate::{
+    context::SharedContext,
+    dispatchers::{Command, policy},
+    errors::Refusal,
+    ownership::Segment,
+    storage_errors,
+};
+
+/// After a success no shared or key-shared subscription delivers the message. The call may be repeated until the message is due.
+///
+/// # Errors
+/// INVALID_REQUEST if the message is due; an error from reading the log or writing the cursor log.
+pub(crate) async fn recall_here(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    Recall { offset, due_ms }: Recall,
+) -> Result<(), Refusal> {
+    let ledger = segment.ledger();
+    // After a restore that lost messages, the offset may be that of another message.
+    let batches = match ledger.read_uncommitted_as_stored(Offset(offset), 1, 1).await {
+        Err(ReadError::Trimmed { .. } | ReadError::Lost { .. }) => Vec::new(),
+        read => read.map_err(|error| storage_errors::of_read(&error))?,
+    };
+    let stored_due_ms = batches.first().and_then(|batch| {
+        let place = usize::try_from(offset.checked_sub(batch.base_offset.0)?).ok()?;
+        batch.header.index.as_ref()?.deliver_at_ms.get(place).copied()
+    });
+    let is_due = || shared.catalog.now_ms() >= due_ms;
+    if is_due() {
+        return Err(Refusal::request("the message is due, so it can no longer be recalled"));
+    }
+    let is_in_view = (ledger.first_offset_with_view().0..ledger.first_offset().0).contains(&offset);
+    if stored_due_ms != Some(due_ms) && !is_in_view {
+        return Ok(()); // it is no longer stored
+    }
+    ledger.recall(Offset(offset)).await.map_err(|error| match error {
+        SettleError::TooManyHoles { limit } => Refusal::request(format!(
+            "the segment has {limit} recalls of messages that are not due: recall this one again when some of those are due"
+        )),
+        error => storage_errors::of_settle(&error),
+    })?;
+    if is_due() {
+        return Err(Refusal::request(
+            "the message became due during its recall, so some consumer groups may have got it",
+        ));
+    }
+    settle_everywhere(shared, segment, offset).await;
+    Ok(())
+}
+
+/// Takes a recalled message out of the backlogs now. Where that fails, the dispatcher settles it when it is due.
+async fn settle_everywhere(shared: &SharedContext, segment: &Arc<Segment>, offset: u64) {
+    let (topic, deadline) = (segment.id().topic, shared.config.limits.busy_after);
+    let cached = segment.subscriptions().into_iter().filter_map(|(id, name)| {
+        let found = shared.metadata_cache.subscription(topic, &name)?;
+        let waits = policy(&found.settings).is_ok_and(|policy| policy.kind.is_shared());
+        (found.id == id && waits).then_some(found)
+    });
+    let settled = cached.map(|subscription| async move {
+        let run = vec![(offset, offset + 1)];
+        let cancel = |answer| Command::Cancel(run.clone(), run, answer);
+        if let Err(refusal) = ask(shared, segment, &subscription, cancel, deadline).await {
+            tracing::debug!(topic = %segment.topic(), subscription = %subscription.name, offset, %refusal, "a recalled message stays in the backlog until it is due");
+        }
+    });
+    join_all(settled).await;
+}
