@@ -84,8 +84,8 @@ async fn data_of_a_standalone_with_exchanges_and_queue_settings_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_a_standalone_with_a_split_topic_or_half_messages_opens_whole() {
-    for sample in [samples::SPLITS, samples::HALF] {
+async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_whole() {
+    for sample in [samples::SPLITS, samples::HALF, samples::DELAYED] {
         let directory = sample.unpacked();
         compare(&sample, &Server::standalone(directory.path()).await.expect("it opens"));
     }

@@ -77,6 +77,8 @@ pub(crate) const PINS: Sample = sample!("ec353cf", "pins");
 pub(crate) const SPLITS: Sample = sample!("333ecb3", "splits");
 /// The hidden topics of half messages, of the same level.
 pub(crate) const HALF: Sample = sample!("333ecb3", "half");
+/// Recalls, and a cursor that began with the delayed messages, of the same level.
+pub(crate) const DELAYED: Sample = sample!("45051ba", "delayed");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];

@@ -1,0 +1,34 @@
+"""rocketmq_client.py HOST:PORT send|join: the parts of the shape `delayed` that a RocketMQ client writes."""
+
+import sys
+
+from rocketmq import ClientConfiguration, Credentials, FilterExpression, Message, Producer, SimpleConsumer
+
+YEAR_2090 = 3_786_912_000
+
+settings = ClientConfiguration(sys.argv[-2], Credentials())
+producer = Producer(settings, ["reminders"])
+producer.startup()
+
+
+def send(body: str, due: int | None = None) -> str:
+    message = Message()
+    message.topic, message.body = "reminders", body.encode()
+    if due:
+        message.delivery_timestamp = due
+    return str(producer.send(message).recall_handle)
+
+
+if sys.argv[-1] == "send":
+    # More delayed messages than a snapshot has spans, so a span covers messages without a delay too.
+    for number in range(20):
+        send(f"now {number}")
+        handle = send(f"later {number}", YEAR_2090 + number)
+    producer.recall_message("reminders", handle)
+else:
+    producer.recall_message("reminders", send("recalled after the snapshot", YEAR_2090))
+    # A push consumer would receive, and so settle the messages from before its start.
+    consumer = SimpleConsumer(settings, "second", {"reminders": FilterExpression()})
+    consumer.startup()
+    consumer.shutdown()
+producer.shutdown()
