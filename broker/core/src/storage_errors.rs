@@ -137,6 +137,9 @@ pub(crate) fn of_settle(error: &SettleError) -> Refusal {
         SettleError::MetadataUnavailable => {
             refuse(Reason::MetadataUnavailable).after(LOADING_DELAY)
         }
+        SettleError::AlreadyDue | SettleError::TooManyRecalls { .. } => {
+            refuse(Reason::InvalidRequest)
+        }
         SettleError::TxnNotOpen => refuse(Reason::TxnNotOpen),
         SettleError::TxnConflict => refuse(Reason::TxnConflict),
         SettleError::Busy | SettleError::Outdated { .. } => refuse(Reason::Busy),

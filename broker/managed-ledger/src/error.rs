@@ -255,6 +255,14 @@ pub enum SettleError {
     /// Nothing was stored.
     #[error("an ack of a message is pending in another transaction")]
     TxnConflict,
+    /// Nothing was recalled.
+    #[error("the message is due, so it can no longer be recalled")]
+    AlreadyDue,
+    /// Nothing was recalled.
+    #[error(
+        "the segment has {limit} recalls of messages that are not due: recall this one again when some of those are due"
+    )]
+    TooManyRecalls { limit: usize },
     /// The pending commit has no effect: the offset was read under this higher fence.
     #[error("a later generation of the group has read the offset")]
     Outdated { fence: u64 },

@@ -83,6 +83,11 @@ impl Timekeeper {
         self.history.lock().at(wall_ms, passed, self.proven)
     }
 
+    /// The wall clock as it is, even after a jump. Deliveries follow it.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.clock.now().0
+    }
+
     fn passed(&self) -> Duration {
         self.clock.passed().unwrap_or_else(|| self.began.elapsed())
     }

@@ -15,7 +15,7 @@ pub(crate) const RUNS_MAX: usize = 1_000_000;
 /// Runs in each record of a snapshot.
 const PART_RUNS: usize = 65_536;
 
-/// The recalled offsets of a loaded segment, as they are durable. Clones see later recalls.
+/// The recalled offsets of a loaded segment, including those whose record is on its way. Clones see later recalls.
 #[derive(Clone, Debug, Default)]
 pub struct Recalls(Arc<Mutex<OffsetSet>>);
 
@@ -42,8 +42,15 @@ impl Recalls {
         self.0.lock().runs()
     }
 
-    pub(crate) fn apply(&self, record: &Recalled) {
-        apply(&mut self.0.lock(), record);
+    /// Adds the offset unless the message is due, and returns whether it is recalled. The clock is read under the lock, so a delivery
+    /// either sees the recall or is the reason for its refusal.
+    pub(crate) fn add(&self, offset: u64, is_due: impl FnOnce() -> bool) -> bool {
+        let mut offsets = self.0.lock();
+        let is_recalled = offsets.contains(offset) || !is_due();
+        if is_recalled {
+            offsets.insert(offset, offset + 1);
+        }
+        is_recalled
     }
 
     /// Forgets the lowest runs beyond the limit, but no offset in `not_due`. Returns whether it forgot any.

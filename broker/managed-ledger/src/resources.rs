@@ -72,7 +72,7 @@ pub(crate) struct Resources {
     pub(crate) offload_bytes: ByteBudget,
     /// The rows of index ledgers, by ledger id.
     pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
-    time: Timekeeper,
+    pub(crate) time: Timekeeper,
     /// One compaction at a time.
     compaction: Arc<Semaphore>,
     /// Published and read so far, bytes; it wraps.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use geminga_managed_ledger::{ReadError, SettleError};
+use geminga_managed_ledger::ReadError;
 use geminga_proto::{ids::Offset, internal::v1::segment_request::Recall};
 
 use super::calls::ask;
@@ -15,7 +15,8 @@ use crate::{
     storage_errors,
 };
 
-/// After a success no shared or key-shared subscription delivers the message. The call may be repeated until the message is due.
+/// After a success no shared or key-shared subscription delivers the message. After INVALID_REQUEST this call has had
+/// no effect. After any other error the recall may be in force, and a repeat tells that while the message is stored.
 ///
 /// # Errors
 /// INVALID_REQUEST if the message is due; an error from reading the log or writing the cursor log.
@@ -34,30 +35,25 @@ pub(crate) async fn recall_here(
         let place = usize::try_from(offset.checked_sub(batch.base_offset.0)?).ok()?;
         batch.header.index.as_ref()?.deliver_at_ms.get(place).copied()
     });
-    let is_due = || shared.catalog.now_ms() >= due_ms;
-    if is_due() {
-        return Err(Refusal::request("the message is due, so it can no longer be recalled"));
-    }
     let is_in_view = (ledger.first_offset_with_view().0..ledger.first_offset().0).contains(&offset);
     if stored_due_ms != Some(due_ms) && !is_in_view {
-        return Ok(()); // it is no longer stored
+        // It is no longer stored, so nobody gets it unless it was due before.
+        let message = "the message is due and no longer stored, so an earlier recall of it cannot be confirmed";
+        return if shared.catalog.now_ms() < due_ms {
+            Ok(())
+        } else {
+            Err(Refusal::request(message))
+        };
     }
-    ledger.recall(Offset(offset)).await.map_err(|error| match error {
-        SettleError::TooManyHoles { limit } => Refusal::request(format!(
-            "the segment has {limit} recalls of messages that are not due: recall this one again when some of those are due"
-        )),
-        error => storage_errors::of_settle(&error),
-    })?;
-    if is_due() {
-        return Err(Refusal::request(
-            "the message became due during its recall, so some consumer groups may have got it",
-        ));
-    }
+    ledger
+        .recall(Offset(offset), due_ms)
+        .await
+        .map_err(|error| storage_errors::of_settle(&error))?;
     settle_everywhere(shared, segment, offset).await;
     Ok(())
 }
 
-/// Takes a recalled message out of the backlogs now. Where that fails, the dispatcher settles it when it is due.
+/// Takes a recalled message out of the backlogs now. Where that fails, the dispatcher settles it at a later read or delivery.
 async fn settle_everywhere(shared: &SharedContext, segment: &Arc<Segment>, offset: u64) {
     let (topic, deadline) = (segment.id().topic, shared.config.limits.busy_after);
     let cached = segment.subscriptions().into_iter().filter_map(|(id, name)| {
@@ -69,7 +65,7 @@ async fn settle_everywhere(shared: &SharedContext, segment: &Arc<Segment>, offse
         let run = vec![(offset, offset + 1)];
         let cancel = |answer| Command::Cancel(run.clone(), run, answer);
         if let Err(refusal) = ask(shared, segment, &subscription, cancel, deadline).await {
-            tracing::debug!(topic = %segment.topic(), subscription = %subscription.name, offset, %refusal, "a recalled message stays in the backlog until it is due");
+            tracing::debug!(topic = %segment.topic(), subscription = %subscription.name, offset, %refusal, "a recalled message stays in the backlog until consumers reach it");
         }
     });
     join_all(settled).await;

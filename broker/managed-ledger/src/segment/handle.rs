@@ -235,12 +235,13 @@ impl ManagedLedger {
         self.change_cursor(CursorChange::Remove(subscription)).await.map(drop)
     }
 
-    /// Recalls the message at this offset, durably (L12). No cursor changes. Needs feature level 16.
+    /// Recalls the message at this offset, durably, if its delivery time has not come (L12). A repeat succeeds while the recall is
+    /// remembered. No cursor changes. Needs feature level 16.
     ///
     /// # Errors
     /// [`SettleError`].
-    pub async fn recall(&self, offset: Offset) -> Result<(), SettleError> {
-        self.change_cursor(CursorChange::Recall(offset)).await.map(drop)
+    pub async fn recall(&self, offset: Offset, due_ms: u64) -> Result<(), SettleError> {
+        self.change_cursor(CursorChange::Recall(offset, due_ms)).await.map(drop)
     }
 
     /// The recalled messages.

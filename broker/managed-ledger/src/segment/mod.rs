@@ -117,7 +117,6 @@ pub(crate) struct Shared {
     status: watch::Sender<Status>,
     /// The cursors as they are durable.
     cursors: Mutex<BTreeMap<SubscriptionId, Cursor>>,
-    /// No other lock is taken while this one is held.
     recalls: Recalls,
     /// Delayed messages. If both locks are needed, this one is taken before `cursors`.
     dues: Mutex<Dues>,
@@ -203,7 +202,8 @@ enum CursorChange {
     Settle(SubscriptionId, Settlement),
     /// No consumer asked for it, so an external consumer's commit stays valid.
     SettleByPolicy(SubscriptionId, Settlement),
-    Recall(Offset),
+    /// With the delivery time of the message.
+    Recall(Offset, u64),
 }
 
 /// The result of a load.

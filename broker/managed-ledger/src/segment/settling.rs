@@ -233,7 +233,7 @@ impl Settling {
                 Err(Ok(Offset(0)))
             }
             CursorChange::Remove(id) => Ok(Resolved::Remove(id)),
-            CursorChange::Recall(offset) => self.resolve_recall(offset),
+            CursorChange::Recall(offset, due_ms) => self.begin_recall(offset, due_ms).map_err(Err),
             CursorChange::Settle(id, settlement) | CursorChange::SettleByPolicy(id, settlement) => {
                 let cursors = self.shared.cursors.lock();
                 let Some(cursor) = cursors.get(&id) else {
@@ -250,18 +250,22 @@ impl Settling {
         }
     }
 
-    fn resolve_recall(&self, offset: Offset) -> Result<Resolved, Result<Offset, SettleError>> {
+    /// Unlike other changes, a recall applies at once. Whatever a dispatcher settles because of it follows its record in the log, or a
+    /// snapshot that has it. A repeat gets a record too, because the first one may have failed.
+    fn begin_recall(&self, offset: Offset, due_ms: u64) -> Result<Resolved, SettleError> {
         let (recalls, end) = (&self.shared.recalls, *self.shared.end.borrow());
+        if offset >= end {
+            return Err(SettleError::OutOfRange { end });
+        }
         // Recalls that are not due are never forgotten, so they have a limit of their own.
         let limit = self.shared.holes_max();
-        if offset >= end {
-            Err(Err(SettleError::OutOfRange { end }))
-        } else if recalls.contains(offset.0) {
-            Err(Ok(Offset(0)))
-        } else if recalls.runs() >= limit && !self.forget_oldest_recalls(limit.saturating_sub(1)) {
-            Err(Err(SettleError::TooManyHoles { limit }))
-        } else {
-            Ok(Resolved::Recall(recalls::record(offset)))
+        let is_full = recalls.runs() >= limit && !recalls.contains(offset.0);
+        if is_full && !self.forget_oldest_recalls(limit.saturating_sub(1)) {
+            return Err(SettleError::TooManyRecalls { limit });
+        }
+        match recalls.add(offset.0, || self.shared.resources.time.wall_ms() >= due_ms) {
+            true => Ok(Resolved::Recall(recalls::record(offset))),
+            false => Err(SettleError::AlreadyDue),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Recalls (L12), and cursors that begin with the delayed messages that are not due (C8).
 
+use geminga_ledger::bookie_rpc::memory::AddMode;
 use geminga_proto::ids::SubscriptionId;
 use geminga_runtime::clock::Clock;
 
@@ -9,6 +10,8 @@ use crate::{
 };
 
 const HOUR_MS: u64 = 3_600_000;
+/// A delivery time that does not come.
+const NEVER: u64 = u64::MAX;
 
 fn unsettled(log: &ManagedLedger, id: SubscriptionId) -> Vec<u64> {
     let (next, above) = log.settled(id).expect("there");
@@ -22,14 +25,14 @@ async fn recalls_need_no_cursor_and_survive_a_crash_a_snapshot_and_a_close() {
     let log = node.load().await;
     Producer::named(&log, "p", 1).await.store(&log, 3).await;
     for at in [4, 1, 1] {
-        log.recall(offset(at)).await.expect("recalled");
+        log.recall(offset(at), NEVER).await.expect("recalled");
     }
-    assert_eq!(log.recall(offset(6)).await, Err(SettleError::OutOfRange { end: offset(6) }));
+    assert_eq!(log.recall(offset(6), NEVER).await, Err(SettleError::OutOfRange { end: offset(6) }));
     node.kill();
     let node = world.node();
     let log = node.load().await;
     assert_eq!(log.recalls().within(0, 9), [(1, 2), (4, 5)]);
-    log.recall(offset(2)).await.expect("recalled in a new ledger, behind its snapshot");
+    log.recall(offset(2), NEVER).await.expect("recalled in a new ledger, behind its snapshot");
     log.close().await;
     assert!(world.list().await.cursor_log.is_empty(), "the snapshot is in the ledger list");
     assert_eq!(world.node().load().await.recalls().within(0, 9), [(1, 3), (4, 5)]);
@@ -44,7 +47,7 @@ async fn a_recall_is_forgotten_with_its_message_and_holds_no_trim_back() {
         producer.store(&log, 3).await;
     }
     for at in [0, 59] {
-        log.recall(offset(at)).await.expect("recalled");
+        log.recall(offset(at), NEVER).await.expect("recalled");
     }
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     log.settle(SUB, Settlement::UpTo(offset(50))).await.expect("settled");
@@ -118,11 +121,11 @@ async fn at_the_limit_a_recall_is_refused_until_an_earlier_one_is_due() {
         log.publish(mixed(&world, &mut producer, &[delay_ms, 0])).await.expect("stored");
     }
     for at in [0, 2] {
-        log.recall(offset(at)).await.expect("recalled");
+        log.recall(offset(at), NEVER).await.expect("recalled");
     }
-    assert_eq!(log.recall(offset(4)).await, Err(SettleError::TooManyHoles { limit: 2 }));
+    assert_eq!(log.recall(offset(4), NEVER).await, Err(SettleError::TooManyRecalls { limit: 2 }));
     pass(3_601.0).await;
-    log.recall(offset(4)).await.expect("recalled");
+    log.recall(offset(4), NEVER).await.expect("recalled");
     assert_eq!(log.recalls().within(0, 9), [(0, 1), (4, 5)]);
 }
 
@@ -142,4 +145,26 @@ async fn a_new_cursor_with_an_old_delayed_message_is_evicted_down_to_its_quota()
     pass(30.0).await;
     let left = unsettled(&log, SUB);
     assert!(left[0] == 0 && (40..80).contains(&left.len()), "half of 120 messages: {left:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recall_is_decided_before_its_record_is_written_and_a_late_one_has_no_effect() {
+    let world = World::new().await;
+    let node = world.node();
+    let log = node.load().await;
+    Producer::named(&log, "p", 1).await.store(&log, 3).await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    let due_ms = world.clock.now().0 + 500;
+    world.bookies.values().for_each(|bookie| bookie.set_mode(AddMode::Busy));
+    let slow_bookies = async {
+        pass(1.0).await;
+        assert!(log.recalls().contains(1), "a delivery at its time sees the recall");
+        world.bookies.values().for_each(|bookie| bookie.set_mode(AddMode::Writable));
+    };
+    assert_eq!(tokio::join!(log.recall(offset(1), due_ms), slow_bookies).0, Ok(()));
+    assert_eq!(log.recall(offset(2), due_ms).await, Err(SettleError::AlreadyDue));
+    node.kill();
+    let log = world.node().load().await;
+    assert_eq!(log.recall(offset(1), due_ms).await, Ok(()), "a repeat learns the outcome");
+    assert_eq!(log.recalls().within(0, 9), [(1, 2)]);
 }

@@ -117,6 +117,7 @@ async fn a_recall_holds_after_a_crash_for_later_groups_and_after_a_seek() {
         assert_eq!(until(&client, group, "kept").await, ["kept"]);
         assert_eq!(backlog(&cluster, group).await, 0);
     }
+    assert_eq!(recall(&client, "t", &handle).await, Code::Ok, "a repeat after its time");
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Payload};
 use geminga_proto::{
     ids::{EntryId, LedgerId, Offset, SubscriptionId},
-    storage::v1::{DedupSnapshot, Recalled, Removed, cursor_record::Record},
+    storage::v1::{DedupSnapshot, Removed, cursor_record::Record},
 };
 use prost::Message;
 
@@ -226,7 +226,7 @@ impl Settling {
         Some((next, (ledger, EntryRange { first, last })))
     }
 
-    /// A change is visible and answered only after its record is acknowledged (C3).
+    /// A change is visible and answered only after its record is acknowledged (C3). A recall is visible earlier (L12).
     fn apply_changes(&mut self, changes: Vec<Waiting>, applied: &mut Applied) {
         let mut has_outcomes = false;
         for Waiting { change, answer } in changes {
@@ -239,8 +239,8 @@ impl Settling {
                     self.shared.cursors.lock().remove(&id);
                     Ok(Offset(0))
                 }
-                Resolved::Recall(record) => {
-                    self.apply_recall(&record);
+                Resolved::Recall(_) => {
+                    self.limit_recalls();
                     Ok(Offset(0))
                 }
                 Resolved::Record(id, Decided { record: outcome @ Record::AcksEnded(_), .. }) => {
@@ -279,8 +279,7 @@ impl Settling {
         }
     }
 
-    fn apply_recall(&mut self, record: &Recalled) {
-        self.shared.recalls.apply(record);
+    fn limit_recalls(&mut self) {
         if self.shared.recalls.runs() > recalls::RUNS_MAX
             && self.forget_oldest_recalls(recalls::RUNS_MAX)
             && !std::mem::replace(&mut self.reported_forgotten_recalls, true)
