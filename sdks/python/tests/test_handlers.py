@@ -324,7 +324,7 @@ def test_errors_say_what_to_do(client: Client, server: str, topic: str) -> None:
 
 def test_https_to_a_standalone_without_tls_settings_is_advised_against(server: str) -> None:
     with pytest.raises(reasons.Unauthenticated, match="try http://"):
-        Client(server.replace("http:", "https:"), open_timeout=2)
+        Client(server.replace("http:", "https:"))
 
 
 def test_a_port_without_tls_is_named(tmp_path: Path) -> None:

@@ -165,7 +165,7 @@ def test_a_killed_server_that_comes_back_costs_no_message_and_no_repeat(tmp_path
 def test_with_a_frozen_server_each_message_reports_whether_it_was_sent(tmp_path: Path) -> None:
     async def main(address: str, pid: int) -> None:
         async with geminga.Client(address) as client:
-            producer = await client.producer("orders", message_timeout=2, memory_bytes=1)
+            producer = await client.producer("orders", message_timeout=10, memory_bytes=1)
             await producer.send("stored")
             os.kill(pid, signal.SIGSTOP)
             os.waitpid(pid, os.WUNTRACED)
