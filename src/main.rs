@@ -4,7 +4,7 @@
 #![cfg_attr(not(feature = "kubernetes"), allow(dead_code, unused_imports))]
 
 mod bench;
-mod cli;
+mod commands;
 mod demo;
 mod roles;
 mod settings;
@@ -19,5 +19,5 @@ use geminga_runtime::counts::CountingAllocator;
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
-    cli::main()
+    commands::main()
 }

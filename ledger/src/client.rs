@@ -10,7 +10,7 @@ use geminga_metadata::{
     Compare, LeaseStatus, Op, RangeRequest, Revision, SharedStore, StoreError, Txn, commit, keys,
 };
 use geminga_proto::ids::{EntryId, Epoch, Incarnation, LedgerId};
-use geminga_runtime::{clock::SharedClock, random::Random, tasks::Tasks};
+use geminga_runtime::{boxed, clock::SharedClock, random::Random, tasks::Tasks};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -137,6 +137,7 @@ impl LedgerClient {
         self.plan(id, quorum, owner, true).await
     }
 
+    #[boxed]
     async fn plan(
         &self,
         id: LedgerId,
@@ -204,6 +205,7 @@ impl LedgerClient {
     ///
     /// # Errors
     /// After [`RecoveryError::Incomplete`], the call may be repeated with the same arguments while the nonce is unchanged.
+    #[boxed]
     pub async fn recover(
         &self,
         started: Versioned<LedgerMetadata>,
@@ -216,6 +218,7 @@ impl LedgerClient {
     ///
     /// # Errors
     /// [`RecoveryError`].
+    #[boxed]
     pub async fn recover_and_close(
         &self,
         id: LedgerId,

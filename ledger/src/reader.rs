@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId, Slot};
+use geminga_runtime::boxed;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -67,6 +68,7 @@ impl LedgerReader {
     ///
     /// # Errors
     /// [`ReadError`]. Cancel-safe.
+    #[boxed]
     pub async fn read(
         &self,
         metadata: &LedgerMetadata,
@@ -165,6 +167,7 @@ impl LedgerReader {
     }
 
     /// The highest LAC that the bookies of the last fragment report (RD2). A hint: a higher entry may be acknowledged.
+    #[boxed]
     pub async fn read_lac(&self, metadata: &LedgerMetadata) -> Option<EntryId> {
         let parts = &self.client.parts;
         let deadline = Instant::now() + parts.config.read_timeout;

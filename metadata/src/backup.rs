@@ -6,6 +6,7 @@ use geminga_proto::storage::v1::{
     self as storage, BackupEnd, BackupHead, BackupKey, BackupRecord, ListValue,
     backup_record::Record,
 };
+use geminga_runtime::boxed;
 use prost::Message;
 
 use crate::{
@@ -63,6 +64,7 @@ impl BackupReader {
     ///
     /// # Errors
     /// [`StoreError`]; `Refused` for a store without a cluster.
+    #[boxed]
     pub async fn new(store: SharedStore, at_ms: u64) -> Result<Self, StoreError> {
         let (revision, found) = store.get(&keys::cluster()).await?;
         let found =
@@ -81,6 +83,7 @@ impl BackupReader {
     ///
     /// # Errors
     /// [`StoreError`]; `Compacted` if the store forgot the revision meanwhile: begin again.
+    #[boxed]
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         if self.ended {
             return Ok(None);

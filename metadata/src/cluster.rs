@@ -8,7 +8,7 @@ use geminga_proto::{
     names::{NamespaceName, TenantName},
     storage::v1 as storage,
 };
-use geminga_runtime::{clock::Timestamp, random::Random};
+use geminga_runtime::{boxed, clock::Timestamp, random::Random};
 use prost::Message;
 use tokio_util::sync::CancellationToken;
 
@@ -177,6 +177,7 @@ fn put_generation(key: Key) -> Op {
 ///
 /// # Errors
 /// [`ClusterError`].
+#[boxed]
 pub async fn ensure_cluster(
     store: &SharedStore,
     random: &Random,

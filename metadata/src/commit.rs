@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_runtime::boxed;
 use tokio_util::sync::CancellationToken;
 
 use crate::{KeyValue, Revision, SharedStore, StoreError, Txn, TxnOutcome};
@@ -41,6 +42,7 @@ pub enum Committed {
 /// A transaction must therefore carry conditions that its own success breaks (a modify revision, an absence).
 ///
 /// Cancel-safe in this sense: cancelling the token, or dropping the future, is the same as [`Committed::Undecided`].
+#[boxed]
 pub async fn commit(store: &SharedStore, txn: &Txn, cancel: &CancellationToken) -> Committed {
     let mut pause = BACKOFF_MIN;
     let mut undecided = false;

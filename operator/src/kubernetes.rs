@@ -3,6 +3,7 @@
 
 use std::future::Future;
 
+use geminga_runtime::boxed;
 use http::Response;
 use k8s_openapi::{NamespaceResourceScope, api::core::v1::PersistentVolumeClaim};
 use kube::{
@@ -26,6 +27,7 @@ pub const FIELD_MANAGER: &str = "geminga-operator";
 ///
 /// # Errors
 /// A message that describes the missing configuration.
+#[boxed]
 pub async fn connect() -> Result<Client, String> {
     connect_counted(&Metrics::default()).await
 }
@@ -34,6 +36,7 @@ pub async fn connect() -> Result<Client, String> {
 ///
 /// # Errors
 /// A message that describes the missing configuration.
+#[boxed]
 pub async fn connect_counted(metrics: &Metrics) -> Result<Client, String> {
     let config = Config::infer().await.map_err(|error| error.to_string())?;
     let builder = ClientBuilder::try_from(config).map_err(|error| error.to_string())?;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use geminga_runtime::clock::Timestamp;
+use geminga_runtime::{boxed, clock::Timestamp};
 use k8s_openapi::{
     api::coordination::v1::{Lease as LeaseObject, LeaseSpec},
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
@@ -104,6 +104,7 @@ impl Lease {
     ///
     /// # Errors
     /// The Kubernetes API's error. This process may still hold the lease: only the time of the last success matters.
+    #[boxed]
     pub async fn attempt(
         &self,
         election: &mut Election,
@@ -136,6 +137,7 @@ impl Lease {
     ///
     /// # Errors
     /// The Kubernetes API's error. The lease then expires by itself.
+    #[boxed]
     pub async fn release(&self, election: &Election, now: Timestamp) -> Result<(), kube::Error> {
         let found = self.api.get_opt(&self.name).await?;
         let Some(found) = found.filter(|found| record(found).holder == election.me) else {

@@ -31,3 +31,10 @@ pub mod telemetry;
 pub mod tls;
 pub mod units;
 pub mod waits;
+
+/// Makes an `async fn` return a `BoxFuture`, so that it is compiled once, for one allocation per call.
+///
+/// A plain `async fn` is compiled again wherever it is polled, with all that it awaits; `Box::pin` at the caller does not prevent
+/// that. Use this on non-generic functions that other crates or many callers await. On a message's path, box only the slow branch.
+/// An argument that the body does not use is dropped at once.
+pub use async_recursion::async_recursion as boxed;

@@ -2,11 +2,10 @@
 
 use std::io;
 
+use geminga_cli::exit::Failure;
 use geminga_runtime::tasks::Tasks;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-
-use crate::cli::exit::Failure;
 
 /// Ctrl-C, SIGTERM and SIGHUP alike.
 pub(super) struct Interrupts {

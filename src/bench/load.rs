@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::{FutureExt, Stream, StreamExt, future::try_join_all};
+use geminga_cli::{Global, exit::Failure};
 use geminga_client::{
     Batching, Client, Consumer, Error, Pending, Producer, Received, Routing, Start,
 };
@@ -25,7 +26,6 @@ use super::{
     topics::{all, on_topics, subscribe},
     values::{Stamp, Values},
 };
-use crate::cli::{Global, exit::Failure};
 
 const SUBSCRIPTION: &str = "bench";
 /// A consumer that catches up accepts so many messages of a segment at once.

@@ -12,14 +12,13 @@ mod values;
 use std::{path::PathBuf, time::Duration};
 
 use clap::value_parser;
-use serde_json::json;
-
-use crate::cli::{
-    Global, args,
+use geminga_cli::{
+    CompressionArg, Global, args,
     exit::Failure,
     output::{self, Format},
-    produce::CompressionArg,
 };
+use serde_json::json;
+
 use report::Report;
 
 #[derive(Debug, clap::Subcommand)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_cli::{Global, credentials::Credentials, output::note};
 use geminga_client::Client;
 use geminga_runtime::tls::Stream;
 use tokio::{
@@ -11,7 +12,6 @@ use tokio::{
 };
 
 use super::report::Report;
-use crate::cli::{Global, credentials::Credentials, output::note};
 
 /// The address of the metrics if `--metrics` names none.
 pub(super) const DEFAULT_ADDRESS: &str = "127.0.0.1:8651";

@@ -16,6 +16,11 @@ use futures::{
     future::{MaybeDone, maybe_done},
     stream::FuturesUnordered,
 };
+use geminga_cli::{
+    Global,
+    exit::{Code, Failure},
+    output::note,
+};
 use geminga_client::{Client, Consumer, Error, Pending, Producer};
 use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
@@ -32,11 +37,6 @@ use super::{
     server::Meter,
     topics::{all, on_topics},
     values::{Stamp, Values},
-};
-use crate::cli::{
-    Global,
-    exit::{Code, Failure},
-    output::note,
 };
 
 /// The interval at which receipts are collected. Their times are taken when they come.

@@ -3,11 +3,11 @@
 use std::{cell::OnceCell, future::ready};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use geminga_cli::{Global, exit::Failure, output::note};
 use geminga_client::{Client, Error, Reason, Start, SubscriptionName, topic_name};
 use geminga_runtime::random::Random;
 
 use super::{CommonArgs, interrupt::Interrupts, report::Report};
-use crate::cli::{Global, exit::Failure, output::note};
 
 /// Calls that are under way at a time while a bench sets up or cleans up.
 const CALLS_MAX: usize = 32;

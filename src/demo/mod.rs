@@ -7,6 +7,11 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, future::try_join_all};
+use geminga_cli::{
+    Global,
+    exit::{Code, Failure},
+    output::{self, Format, note, progress},
+};
 use geminga_client::{Client, Consumer, Message, Pending, Routing, Start, topic_name};
 use geminga_runtime::random::Random;
 use serde::Serialize;
@@ -15,14 +20,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{
-    cli::{
-        Global,
-        exit::{Code, Failure},
-        output::{self, Format, note, progress},
-    },
-    standalone::{Settings, Standalone},
-};
+use crate::standalone::{Settings, Standalone};
 use proof::{Seen, Sent, Verdict};
 
 const TOPIC: &str = "public/default/flights";

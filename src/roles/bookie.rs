@@ -8,6 +8,10 @@ use geminga_bookie::{
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::journal_file_bytes,
 };
+use geminga_cli::{
+    Global,
+    exit::{Code, Failure},
+};
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientParts, RpcMetrics,
     bookie_rpc::serve::{ServeConfig, serve},
@@ -23,13 +27,7 @@ use tokio::{net::TcpListener, time::sleep};
 use super::{
     Member, Memory, Missing, Process, cannot_listen, member_id, quorum, remote_bookies, start_again,
 };
-use crate::{
-    cli::{
-        Global,
-        exit::{Code, Failure},
-    },
-    settings::{Effective, SettingsError},
-};
+use crate::settings::{Effective, SettingsError};
 
 /// Runs until a signal, or until it cannot do its work any more.
 pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Failure> {

@@ -10,6 +10,10 @@ use geminga_broker::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
     ManagedLedgers, ManagedLedgersParts,
 };
+use geminga_cli::{
+    Global,
+    exit::{Code, Failure},
+};
 use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts};
 use geminga_metadata::{
     Cluster, ClusterError, LeaseStatus, ROLLED_BACK, RangeRequest, StoreError, keys,
@@ -22,13 +26,7 @@ use super::{
     Member, Memory, Missing, Process, access, cannot_listen, member_id, quorum, registered_bookies,
     remote_bookies, start_again, store_seen,
 };
-use crate::{
-    cli::{
-        Global,
-        exit::{Code, Failure},
-    },
-    settings::{Effective, SettingsError},
-};
+use crate::settings::{Effective, SettingsError};
 
 /// The time for which a stopping broker keeps serving while it has no successor. The pod that replaces it takes a few seconds to
 /// start.

@@ -18,6 +18,10 @@ mod pulsar;
 use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use geminga_cli::{
+    exit::{Code, Failure},
+    output::{self, Format},
+};
 use geminga_ledger::{
     Quorum, RpcMetrics,
     bookie_rpc::{
@@ -53,13 +57,7 @@ use tokio::{
 };
 
 pub(crate) use self::access::{configure_access, links, offer_tls};
-use crate::{
-    cli::{
-        exit::{Code, Failure},
-        output::{self, Format},
-    },
-    settings::{Effective, Reader, SettingsError},
-};
+use crate::settings::{Effective, Reader, SettingsError};
 pub(crate) use amqp::configure_amqp;
 pub(crate) use broker::feature_level_max;
 pub(crate) use kafka::{kafka_config, segments_max};

@@ -2,6 +2,11 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use geminga_cli::{
+    Global,
+    exit::{Code, Failure},
+    output::{self, Format},
+};
 use geminga_operator::{
     metrics::Metrics,
     operator::{OperatorConfig, OperatorParts, run as run_operator},
@@ -23,14 +28,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{STOP_GRACE, cannot_listen, links, member_id};
-use crate::{
-    cli::{
-        Global,
-        exit::{Code, Failure},
-        output::{self, Format},
-    },
-    settings::{Effective, SettingsError},
-};
+use crate::settings::{Effective, SettingsError};
 
 /// The timeout for a call to a Geminga server.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);

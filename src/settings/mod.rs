@@ -14,10 +14,12 @@ use std::{
 };
 
 pub(crate) use flags::{AllFlags, BookieFlags, BrokerFlags, Flags, OperatorFlags, StandaloneFlags};
+use geminga_cli::{
+    args::bare,
+    exit::{Code, Failure},
+};
 use geminga_runtime::units::ByteSize;
 pub(crate) use table::{Reader, SETTINGS, Setting};
-
-use crate::cli::exit::{Code, Failure};
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,13 +201,6 @@ impl Effective {
         let Value { key, text, source } = self.value(key).clone();
         SettingsError::Invalid { key, text, from: source.to_string(), why: why.into() }
     }
-}
-
-/// The value of a variable as it was meant: variables from files often keep their quotes, and the carriage return of Windows.
-pub(crate) fn bare(text: &str) -> &str {
-    let text = text.trim();
-    let quoted = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
-    quoted('"').or_else(|| quoted('\'')).unwrap_or(text)
 }
 
 /// Flattens a TOML file to `section.name` -> text.

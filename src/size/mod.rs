@@ -4,14 +4,14 @@ mod model;
 #[cfg(test)]
 mod tests;
 
+use geminga_cli::{
+    exit::Failure,
+    output::{self, Format},
+};
 use geminga_runtime::units::{ByteSize, Period};
 use serde_json::{Value, json};
 
 use self::model::{Machines, Nodes, Plan, Workload};
-use crate::cli::{
-    exit::Failure,
-    output::{self, Format},
-};
 
 const MACHINES: &str = "Machines";
 

@@ -16,7 +16,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The command, without inherited configuration.
 pub(crate) fn geminga() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_geminga"));
+    let mut command = Command::new(geminga_harness::executable());
     for name in [
         "GEMINGA_SERVER",
         "GEMINGA_DATA_DIR",

@@ -17,7 +17,7 @@ HERE = Path(os.environ["SUITE_DIRECTORY"])
 TIMEOUT = 120
 
 Words = Sequence[str | int | Path]
-# A UDP socket on each chosen port reserves its number against other tests, as in tests/cluster/harness/ports.rs.
+# A UDP socket on each chosen port reserves its number against other tests, as in tests/harness/src/ports.rs.
 _reserved: list[socket.socket] = []
 
 

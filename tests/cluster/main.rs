@@ -16,10 +16,11 @@ mod bank;
 mod crowd;
 mod failover;
 mod faults;
-mod harness;
 mod members;
 mod readme;
 mod split;
 mod storage;
 mod telemetry;
 mod zones;
+
+use geminga_harness as harness;

@@ -8,12 +8,9 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "harness/mod.rs"]
-mod harness;
-
 use std::{collections::BTreeMap, time::Duration};
 
+use geminga_harness as harness;
 use geminga_runtime::random::Random;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};

@@ -44,21 +44,21 @@ async fn restored(directory: &Path, flags: &[&str]) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd: cargo cluster"]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn tokens_and_grants_of_a_released_cluster_allow_and_refuse_as_they_did() {
     let directory = BACKUP.unpacked();
     compare(&BACKUP, &Server::cluster(directory.path()).await.expect("it opens"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd: cargo cluster"]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn a_released_backup_brings_the_whole_cluster_back() {
     let directory = BACKUP.unpacked();
     compare(&BACKUP, &restored(directory.path(), &[]).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd: cargo cluster"]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn without_any_old_bookie_a_subscription_goes_on_from_a_released_copy_of_its_cursor() {
     let directory = BACKUP.unpacked();
     std::fs::remove_dir_all(directory.path().join("bookies")).expect("the sample has them");

@@ -14,9 +14,6 @@
 )]
 
 mod backup;
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../cluster/harness/mod.rs"]
-mod harness;
 mod http;
 mod kafka;
 mod later;
@@ -24,6 +21,8 @@ mod questions;
 mod samples;
 mod servers;
 mod split;
+
+use geminga_harness as harness;
 
 use samples::{QUEUES, Sample, VERSIONS};
 use servers::Server;
@@ -92,7 +91,7 @@ async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd: cargo cluster"]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn data_of_a_cluster_opens_whole() {
     for version in VERSIONS {
         let directory = version.cluster.unpacked();
@@ -102,7 +101,7 @@ async fn data_of_a_cluster_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd: cargo cluster"]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn a_pinned_topic_of_a_cluster_is_served_by_the_broker_of_its_pin() {
     let directory = samples::PINS.unpacked();
     let server = Server::cluster(directory.path()).await.expect("it opens");

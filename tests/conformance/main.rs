@@ -17,10 +17,6 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../cluster/harness/mod.rs"]
-mod harness;
-
 mod amqp;
 mod client;
 mod consumer;
@@ -36,6 +32,8 @@ mod rows;
 mod run;
 mod timing;
 mod world;
+
+use geminga_harness as harness;
 
 use world::Shape;
 

@@ -11,10 +11,6 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../cluster/harness/mod.rs"]
-mod harness;
-
 mod access;
 mod admission;
 mod apiserver;
@@ -37,3 +33,5 @@ mod secure;
 mod stores;
 mod values;
 mod zones;
+
+use geminga_harness as harness;

@@ -11,12 +11,10 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../cluster/harness/mod.rs"]
-mod harness;
-
 mod clients;
 mod kubernetes;
 mod production;
 mod release;
 mod story;
+
+use geminga_harness as harness;

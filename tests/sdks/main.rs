@@ -9,10 +9,6 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../cluster/harness/mod.rs"]
-mod harness;
-
 mod language;
 mod page;
 mod queues;
@@ -24,6 +20,7 @@ mod transform;
 
 use std::{process::ExitCode, sync::Arc};
 
+use geminga_harness as harness;
 use libtest_mimic::{Arguments, Trial};
 
 use crate::{language::Language, page::Marks, rows::Against};

@@ -92,10 +92,10 @@ impl Context {
     }
 
     /// The first step of every handler: checks that the broker is serving and that the caller is authorized (S1).
-    pub(crate) fn admit<R: Authorized>(
+    pub(crate) fn admit(
         &self,
         connection: &Connection,
-        request: &R,
+        request: &dyn Authorized,
     ) -> Result<(), Refusal> {
         if self.draining.begun() {
             return Err(shutting_down());

@@ -19,6 +19,7 @@ use geminga_proto::{
     ids::Incarnation,
     storage::v1::{Available, Broker, Cookie},
 };
+use geminga_runtime::boxed;
 use prost::Message;
 use tokio::time::sleep;
 
@@ -60,9 +61,7 @@ impl FeatureLevel {
         store: &SharedStore,
     ) -> Result<(), Refusal> {
         if needed > self.get() {
-            let stored = store.get(&keys::cluster()).await?.1;
-            let now = stored.and_then(|found| Cluster::decode(&found.value).ok());
-            self.level.fetch_max(now.map_or(0, |cluster| cluster.feature_level), Ordering::Relaxed);
+            self.refresh(store).await?;
         }
         match self.get() {
             level if needed > level => Err(Refusal::request(words).with("feature_level", level)),
@@ -70,11 +69,20 @@ impl FeatureLevel {
         }
     }
 
+    #[boxed]
+    async fn refresh(&self, store: &SharedStore) -> Result<(), Refusal> {
+        let stored = store.get(&keys::cluster()).await?.1;
+        let now = stored.and_then(|found| Cluster::decode(&found.value).ok());
+        self.level.fetch_max(now.map_or(0, |cluster| cluster.feature_level), Ordering::Relaxed);
+        Ok(())
+    }
+
     /// As [`Self::check`], but first raises the level if every node allows it. For rare calls that an operator makes right after an
     /// upgrade.
     ///
     /// # Errors
     /// As [`Self::check`].
+    #[boxed]
     pub(crate) async fn raise_and_check(
         &self,
         needed: u32,

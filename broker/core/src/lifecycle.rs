@@ -17,6 +17,7 @@ use geminga_proto::{
     storage::v1::kafka_topic::KeyPlacement,
     v1::{Partitioner, PublishRequest, QueueSettings, SubscriptionSettings, SubscriptionType},
 };
+use geminga_runtime::boxed;
 use tokio::time::timeout;
 
 use crate::{
@@ -44,12 +45,13 @@ async fn ask_all(context: &SharedContext, topic: &Topic, verb: Verb) -> Result<b
 ///
 /// # Errors
 /// The first refusal of an owner.
+#[boxed]
 pub(crate) async fn ask_each(
     context: &SharedContext,
     topic: &Topic,
     verb: Verb,
 ) -> Result<Vec<SegmentReply>, Refusal> {
-    let ask = |id| Box::pin(relay::ask(context, id, verb.clone()));
+    let ask = |id| relay::ask(context, id, verb.clone());
     let asked: Vec<_> = topic.segment_ids().map(ask).collect();
     stream::iter(asked).buffer_unordered(SEGMENTS_AT_ONCE).try_collect().await
 }
@@ -58,6 +60,7 @@ pub(crate) async fn ask_each(
 ///
 /// # Errors
 /// INVALID_NAME for the name of a partition of a topic with Pulsar's partitioner; TOO_MANY_TOPICS; as [`create_topic_unlimited`].
+#[boxed]
 pub(crate) async fn create_topic(
     context: &SharedContext,
     name: &TopicName,
@@ -122,6 +125,7 @@ fn far_below(seen: usize, limit: Limit) -> bool {
 ///
 /// # Errors
 /// INVALID_REQUEST for too many segments; INVALID_NAME if a Pulsar partition would have another topic's name; as [`Catalog::create_topic`].
+#[boxed]
 pub(crate) async fn create_topic_unlimited(
     context: &SharedContext,
     name: &TopicName,
@@ -172,6 +176,7 @@ pub(crate) fn check_segments(context: &SharedContext, segments: u32) -> Result<(
 ///
 /// # Errors
 /// As [`Topic::grow`]; TOPIC_NOT_FOUND.
+#[boxed]
 pub(crate) async fn grow_topic(
     context: &SharedContext,
     topic: &Topic,
@@ -209,6 +214,7 @@ pub(crate) fn switch_partitioner(topic: &mut Topic) {
 ///
 /// # Errors
 /// INVALID_REQUEST during an upgrade; TOPIC_NOT_FOUND.
+#[boxed]
 pub(crate) async fn use_kafka_partitioner(
     context: &SharedContext,
     topic: &Topic,
@@ -237,6 +243,7 @@ pub(crate) async fn use_kafka_partitioner(
 ///
 /// # Errors
 /// TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND; PERMISSION_DENIED; TOO_MANY_TOPICS.
+#[boxed]
 pub(crate) async fn topic_for(
     context: &SharedContext,
     connection: &Connection,
@@ -262,6 +269,7 @@ pub(crate) async fn topic_for(
 ///
 /// # Errors
 /// PERMISSION_DENIED; as [`create_topic`].
+#[boxed]
 pub(crate) async fn create_topic_as(
     context: &SharedContext,
     pass: &Pass,
@@ -285,6 +293,7 @@ pub(crate) async fn create_topic_as(
 ///
 /// # Errors
 /// TOPIC_NOT_FOUND; any error that interrupted the deletion, in which case the call must be repeated.
+#[boxed]
 pub(crate) async fn delete_topic(context: &SharedContext, name: &TopicName) -> Result<(), Refusal> {
     let topic = match context.catalog.find_topic(name).await? {
         Some(topic) => topic,
@@ -298,6 +307,7 @@ pub(crate) async fn delete_topic(context: &SharedContext, name: &TopicName) -> R
 ///
 /// # Errors
 /// Any error that interrupted the deletion, in which case the call must be repeated.
+#[boxed]
 pub(crate) async fn finish_delete(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
     // Its hidden topics go first, because only the topic leads to them (HM1).
     for log in context.catalog.half_logs(topic.id).await? {
@@ -307,6 +317,7 @@ pub(crate) async fn finish_delete(context: &SharedContext, topic: &Topic) -> Res
     remove(context, topic).await
 }
 
+#[boxed]
 async fn remove(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
     ask_all(context, topic, Verb::Delete(Delete { name: topic.name.to_string() })).await?;
     context.catalog.remove_topic(topic).await
@@ -346,6 +357,7 @@ pub(crate) async fn create_subscription(
 ///
 /// # Errors
 /// As [`create_subscription`].
+#[boxed]
 pub(crate) async fn begin_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -370,6 +382,7 @@ pub(crate) async fn begin_subscription(
 ///
 /// # Errors
 /// As [`create_subscription`].
+#[boxed]
 pub(crate) async fn finish_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -390,6 +403,7 @@ pub(crate) async fn finish_subscription(
 ///
 /// # Errors
 /// INVALID_FILTER; INVALID_REQUEST, also during an upgrade.
+#[boxed]
 pub(crate) async fn check_queue(
     context: &SharedContext,
     queue: Option<&QueueSettings>,
@@ -407,6 +421,7 @@ pub(crate) async fn check_queue(
 ///
 /// # Errors
 /// PERMISSION_DENIED.
+#[boxed]
 pub(crate) async fn check_refusing_limit(
     context: &SharedContext,
     pass: &Pass,
@@ -415,7 +430,7 @@ pub(crate) async fn check_refusing_limit(
 ) -> Result<(), Refusal> {
     let limit_of = |queue: &QueueSettings| queue_settings::refusing_limit(name, queue);
     let Some(asked) = queue.and_then(limit_of) else { return Ok(()) };
-    let stored = Box::pin(context.catalog.subscription_of(topic.id, name)).await?;
+    let stored = context.catalog.subscription_of(topic.id, name).await?;
     if stored.and_then(|stored| limit_of(&stored.queue)) == Some(asked) {
         return Ok(());
     }
@@ -429,6 +444,7 @@ pub(crate) async fn check_refusing_limit(
 ///
 /// # Errors
 /// PERMISSION_DENIED.
+#[boxed]
 pub(crate) async fn check_dead_letter_topic(
     context: &SharedContext,
     pass: &Pass,
@@ -530,6 +546,7 @@ pub(crate) async fn update_subscription(
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND; an error from loading a segment, in which case the call must be repeated.
+#[boxed]
 pub(crate) async fn delete_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -545,16 +562,15 @@ pub(crate) async fn delete_subscription(
 ///
 /// # Errors
 /// An error of the metadata store, or from loading a segment.
+#[boxed]
 pub(crate) async fn finish_delete_subscription(
     context: &SharedContext,
     topic: &Topic,
     marked: &Subscription,
 ) -> Result<(), Refusal> {
-    if marked.flags.owns_topic
-        && Box::pin(context.catalog.mark_owned_topic_deleting(marked)).await?
-    {
+    if marked.flags.owns_topic && context.catalog.mark_owned_topic_deleting(marked).await? {
         tracing::info!(topic = %topic.name, subscription = %marked.name, "deleting a queue's topic with its subscription");
-        return Box::pin(finish_delete(context, topic)).await;
+        return finish_delete(context, topic).await;
     }
     remove_cursors(context, topic, marked).await.map_err(goes_on)?;
     context.catalog.remove_subscription(marked).await
@@ -564,6 +580,7 @@ pub(crate) async fn finish_delete_subscription(
 ///
 /// # Errors
 /// An error of the metadata store, or from loading a segment.
+#[boxed]
 pub(crate) async fn delete_if_unchanged(
     context: &SharedContext,
     topic: &Topic,
@@ -577,6 +594,7 @@ pub(crate) async fn delete_if_unchanged(
 ///
 /// # Errors
 /// As [`delete_if_unchanged`].
+#[boxed]
 pub(crate) async fn finish_if_marked(
     context: &SharedContext,
     topic: &Topic,
@@ -608,6 +626,7 @@ async fn remove_cursors(
 
 /// The owner of segment 0 finishes creations and deletions that have been incomplete for too long, because the broker that began
 /// them crashed or gave up (C6).
+#[boxed]
 pub(crate) async fn drive_stalled_subscriptions(context: SharedContext) {
     let stall = context.config.limits.subscription_stall;
     loop {

@@ -23,6 +23,7 @@ use geminga_proto::{
     v1::{publisher_client::PublisherClient, subscriber_client::SubscriberClient},
 };
 use geminga_runtime::{
+    boxed,
     budget::ByteBudget,
     tls::{Links, Member},
 };
@@ -151,6 +152,7 @@ impl Peers {
     ///
     /// # Errors
     /// That broker's refusal; SEGMENT_LOADING if it was not reached, DEADLINE_EXCEEDED if it was reached but did not answer.
+    #[boxed]
     pub(crate) async fn ask(
         &self,
         address: &str,
@@ -166,6 +168,7 @@ impl Peers {
     ///
     /// # Errors
     /// As [`Self::ask`].
+    #[boxed]
     pub(crate) async fn report(
         &self,
         address: &str,
@@ -185,6 +188,7 @@ impl Peers {
     ///
     /// # Errors
     /// As [`Self::ask`].
+    #[boxed]
     pub(crate) async fn await_topology(
         &self,
         address: &str,
@@ -199,6 +203,7 @@ impl Peers {
     ///
     /// # Errors
     /// As [`Self::ask`].
+    #[boxed]
     pub(crate) async fn list_queues(
         &self,
         address: &str,
@@ -213,6 +218,7 @@ impl Peers {
     ///
     /// # Errors
     /// As [`Self::ask`].
+    #[boxed]
     pub(crate) async fn walk(
         &self,
         address: &str,
@@ -270,6 +276,7 @@ impl Peers {
     }
 
     /// A new connection to this address.
+    #[boxed]
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, transport::Error> {
         if let Some(transport) = self.in_process.clone() {
             let link = Link::InProcess { transport, address: address.to_owned() };
@@ -292,6 +299,7 @@ impl Peers {
         Ok(Channel::new(link, self.relay_key.clone()))
     }
 
+    #[boxed]
     async fn channel(&self, address: &str, tenant: &Tenant) -> Result<Channel, Refusal> {
         let (key, certificate) = (
             (address.to_owned(), tenant.name().to_owned(), self.number),

@@ -13,6 +13,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{ReadFrom, SubscriptionStart, read_from},
 };
+use geminga_runtime::boxed;
 
 pub use crate::escapes::{escape, unescape};
 use crate::{
@@ -145,6 +146,7 @@ impl Session {
     ///
     /// # Errors
     /// INVALID_NAME; INVALID_REQUEST for another domain than `persistent`; an error of the metadata store.
+    #[boxed]
     pub async fn pulsar_topic(&self, text: &str) -> Result<PulsarTopic, Refusal> {
         let name = PulsarTopic::parse(text)?;
         let Some(partition) = name.partition.filter(|_| !name.is_coordinator()) else {
@@ -164,7 +166,7 @@ impl Session {
     }
 
     async fn topic_if_any(&self, name: &TopicName) -> Result<Option<Topic>, Refusal> {
-        match Box::pin(self.shared.catalog.topic(name)).await {
+        match self.shared.catalog.topic(name).await {
             Err(refusal) if refusal.reason == Reason::TopicNotFound => Ok(None),
             found => found.map(Some),
         }
@@ -174,6 +176,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Self::create_topic`].
+    #[boxed]
     pub async fn create_pulsar_topic(
         &self,
         name: &TopicName,
@@ -186,6 +189,7 @@ impl Session {
 
     /// # Errors
     /// As [`Self::lookup`].
+    #[boxed]
     pub async fn has_subscription(
         &self,
         topic: &TopicName,
@@ -199,6 +203,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Self::lookup`].
+    #[boxed]
     pub async fn batch_index_clients(
         &self,
         topic: &TopicName,
@@ -213,6 +218,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Self::lookup`].
+    #[boxed]
     pub async fn note_batch_index_acks(
         &self,
         topic: &TopicName,

@@ -24,7 +24,7 @@ pub(super) async fn describe(
         .collect();
     let mut sizes = Vec::with_capacity(partitions.len());
     for (_, topic, index) in &partitions {
-        sizes.push(Box::pin(client.session.segment_bytes(topic, *index)));
+        sizes.push(client.session.segment_bytes(topic, *index));
     }
     let sizes = in_turns(sizes).await;
     for ((name, _, index), size) in partitions.into_iter().zip(sizes) {

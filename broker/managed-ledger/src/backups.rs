@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use geminga_metadata::{Backup, BackupError, BackupReader, Revision, StoreError};
 use geminga_proto::ids::TopicId;
+use geminga_runtime::boxed;
 
 use crate::cold::{
     ColdStorage, ColdStorageConfig, ColdStorageError,
@@ -67,6 +68,7 @@ impl Packed {
     ///
     /// # Errors
     /// [`StoreError`].
+    #[boxed]
     pub async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
         let Some(mut encoder) = self.encoder.take() else { return Ok(None) };
         let refused = |error: std::io::Error| StoreError::Refused(error.to_string());
@@ -149,6 +151,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn clusters(
         url: &str,
         config: ColdStorageConfig,
@@ -187,6 +190,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn write(
         &self,
         name: &str,
@@ -228,6 +232,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn all(&self) -> Result<Vec<BackupFile>, BackupFileError> {
         let mut all = Vec::new();
         let each = |found: crate::cold::store::Found| {
@@ -250,6 +255,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn read(&self, name: &str) -> Result<Backup, BackupFileError> {
         let object = format!("{FOLDER}/{name}");
         let size = self.cold.size(&object).await.map_err(|error| self.failed(error))?;
@@ -261,6 +267,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn remove(&self, name: &str) -> Result<(), BackupFileError> {
         self.cold.delete(&format!("{FOLDER}/{name}")).await.map_err(|error| self.failed(error))
     }
@@ -317,6 +324,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn read_schemas(
         &self,
         log: TopicId,
@@ -340,6 +348,7 @@ impl BackupStorage {
     ///
     /// # Errors
     /// [`BackupFileError`].
+    #[boxed]
     pub async fn remove_schemas(&self, log: TopicId, below: u64) -> Result<(), BackupFileError> {
         for offset in self.schemas_offsets(log).await? {
             if offset < below {

@@ -13,7 +13,7 @@ use std::sync::{Arc, atomic::Ordering};
 use geminga_ledger::{EnsembleError, LedgerMetadata, LedgerOwner, LedgerWriter, NewLedger, Sealed};
 use geminga_metadata::{Compare, Key, Op, Revision, Txn, keys};
 use geminga_proto::ids::{LedgerId, Offset, SegmentId};
-use geminga_runtime::clock::Timestamp;
+use geminga_runtime::{boxed, clock::Timestamp};
 
 pub(crate) use self::chapters::Bound;
 use crate::{
@@ -316,6 +316,7 @@ impl Changer {
     }
 
     /// Closed -> Deleted for each, unless the cluster was restored and nobody has confirmed that yet (G3).
+    #[boxed]
     async fn deletes(&self, ledgers: &[LedgerId]) -> Result<Txn, ChangeError> {
         let confirmed = removal::confirmed(&self.resources).await.map_err(not_now)?;
         let deletes = self.delete_ledgers(ledgers).await?;

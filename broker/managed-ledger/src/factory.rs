@@ -4,6 +4,7 @@ use std::sync::{Arc, atomic::AtomicU32};
 
 use geminga_metadata::{KeyValue, Op, StoreError, keys};
 use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
+use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -39,6 +40,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// [`LoadError`]; may be repeated.
+    #[boxed]
     pub async fn load(
         &self,
         segment: SegmentId,
@@ -50,6 +52,7 @@ impl ManagedLedgers {
 
     /// Prepares, until `deadline`, the resources that the first load and its first ledger would wait for: a block of ids and
     /// connections to bookies.
+    #[boxed]
     pub async fn prepare(&self, deadline: Instant) {
         let prepare = async {
             if let Ok(unused) = self.0.ledger_ids.next().await {
@@ -64,6 +67,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// The store's error.
+    #[boxed]
     pub async fn keep_messages(&self, segments: &[SegmentId]) -> Result<Vec<bool>, StoreError> {
         if segments.is_empty() {
             return Ok(Vec::new());
@@ -91,6 +95,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// [`DeleteError`]. A segment that does not exist is not an error: there is nothing to delete.
+    #[boxed]
     pub async fn delete(&self, segment: SegmentId) -> Result<(), DeleteError> {
         delete::delete(&self.0, segment).await
     }
@@ -100,6 +105,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// [`SweepError`].
+    #[boxed]
     pub async fn sweep_objects(&self, segment: SegmentId) -> Result<usize, SweepError> {
         janitor::sweep(&self.0, segment, janitor::DELETES_MAX).await
     }
@@ -108,6 +114,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// [`SweepError`].
+    #[boxed]
     pub async fn topics_with_objects(&self) -> Result<Vec<TopicId>, SweepError> {
         inventory::topics(&self.0).await
     }
@@ -116,6 +123,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// [`SweepError`].
+    #[boxed]
     pub async fn segments_with_objects(
         &self,
         topic: TopicId,

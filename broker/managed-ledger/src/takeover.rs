@@ -17,6 +17,7 @@ use geminga_proto::{
     ids::{EntryId, Epoch, LedgerId, Offset, SegmentId, generation_base_64},
     storage::v1::EntryHeader,
 };
+use geminga_runtime::boxed;
 use tokio::time::Instant;
 
 use crate::{
@@ -51,6 +52,7 @@ struct Started {
 }
 
 /// Runs a takeover to its end. May be repeated after any error.
+#[boxed]
 pub(crate) async fn take_over(
     resources: &Resources,
     segment: SegmentId,

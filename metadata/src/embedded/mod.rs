@@ -17,7 +17,7 @@ mod tests;
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use geminga_runtime::{io::Io, tasks::Tasks};
+use geminga_runtime::{boxed, io::Io, tasks::Tasks};
 use parking_lot::RwLock;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -83,6 +83,7 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// [`OpenError`]; the files are as they were.
+    #[boxed]
     pub async fn open(directory: &Path, io: Io, tasks: &Tasks) -> Result<Self, OpenError> {
         Self::open_with_limits(directory, io, tasks, HistoryLimits::default()).await
     }
@@ -91,6 +92,7 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// As [`Self::open`].
+    #[boxed]
     pub async fn open_with_limits(
         directory: &Path,
         io: Io,
@@ -132,6 +134,7 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// [`StoreError::Unavailable`], `Unknown`.
+    #[boxed]
     pub async fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         self.ask(|answer| Command::Compact(revision, answer)).await
     }
@@ -140,11 +143,13 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// As [`MetadataStore::revoke_lease`].
+    #[boxed]
     pub async fn expire_lease(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.ask(|answer| Command::Expire(lease, answer)).await
     }
 
     /// Finishes the accepted requests and releases the directory. Every handle is unavailable afterwards. Cancel-safe.
+    #[boxed]
     pub async fn close(&self) {
         // An owner that is gone already has nothing left to settle.
         let _closed = self.ask(Command::Close).await;

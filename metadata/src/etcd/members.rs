@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -52,6 +53,7 @@ impl EtcdMembers {
     }
 
     /// Whether a quorum of the members works.
+    #[boxed]
     pub async fn has_quorum(&self) -> bool {
         self.first_list().await.is_ok()
     }
@@ -61,6 +63,7 @@ impl EtcdMembers {
     ///
     /// # Errors
     /// [`MemberError`], also while the other members have no quorum.
+    #[boxed]
     pub async fn replace(&self, peer_url: &str) -> Result<(), MemberError> {
         let (index, members) = self.first_list().await?;
         let deadline = self.0.request_deadline;
@@ -87,6 +90,7 @@ impl EtcdMembers {
     ///
     /// # Errors
     /// [`MemberError`] for the first member that is not healthy, or that is too full for the alarm to end.
+    #[boxed]
     pub async fn defragment(
         &self,
         unused_bytes_min: i64,

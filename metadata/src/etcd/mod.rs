@@ -25,6 +25,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 pub use config::{EtcdConfig, EtcdConfigError, EtcdTls, PREFIX_BYTES_MAX, Secret};
 use futures::{StreamExt, stream};
+use geminga_runtime::boxed;
 pub use members::{Defragmented, EtcdMembers, MemberError};
 
 use self::{
@@ -74,6 +75,7 @@ impl EtcdStore {
     ///
     /// # Errors
     /// [`EtcdConfigError`]; never for an etcd that is not there.
+    #[boxed]
     pub async fn connect(config: EtcdConfig) -> Result<Self, EtcdConfigError> {
         config.check()?;
         config.endpoint(0)?;

@@ -1,6 +1,6 @@
 //! A dry run of a controller: observes and plans as a reconciliation does, but applies nothing.
 
-use geminga_runtime::{clock::SharedClock, random::Random};
+use geminga_runtime::{boxed, clock::SharedClock, random::Random};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{
     Client,
@@ -87,6 +87,7 @@ macro_rules! objects {
             ///
             /// # Errors
             /// A read failed, or a Geminga server refused. Nothing was changed.
+            #[boxed]
             pub async fn preview(
                 &self,
                 object: &Object,
@@ -151,6 +152,7 @@ impl Previewer {
     ///
     /// # Errors
     /// Why they tell nothing.
+    #[boxed]
     pub async fn ask(&self, namespace: &str, name: &str) -> Result<(), Error> {
         let cluster = ClusterRef { kind: ClusterKind::GemingaCluster, name: name.to_owned() };
         self.0.reach(namespace, &cluster).await?.server()?.cluster().await?;

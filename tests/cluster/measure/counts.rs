@@ -41,7 +41,7 @@ fn under(tool: &str, options: &[&str], data: &Path, output: &Path) -> Standalone
     assert!(is_installed, "valgrind is missing: install the package of that name");
     let mut command = Command::new("valgrind");
     command.args([format!("--tool={tool}"), format!("--{tool}-out-file={}", output.display())]);
-    command.args(options).arg(env!("CARGO_BIN_EXE_geminga"));
+    command.args(options).arg(geminga_harness::executable());
     Standalone::try_start_by(command, data, 1, "127.0.0.1:0", &[]).expect("it gets ready")
 }
 

@@ -10,9 +10,6 @@
 mod access;
 mod backups;
 mod counts;
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../harness/mod.rs"]
-mod harness;
 mod least_squares;
 mod pauses;
 mod probe;
@@ -25,6 +22,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use geminga_client::{Message, Start, topic_name};
+use geminga_harness as harness;
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use tokio::time::{Instant, sleep};
 

@@ -9,10 +9,6 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
-#[allow(dead_code, unused_imports, reason = "each test target uses a part of the harness")]
-#[path = "../../cluster/harness/mod.rs"]
-mod harness;
-
 #[allow(dead_code, reason = "each test target uses a part of it")]
 #[path = "../apiserver.rs"]
 mod apiserver;
@@ -24,6 +20,7 @@ mod helm;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use geminga_harness as harness;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

@@ -189,7 +189,7 @@ async fn ask(
     parent: u32,
     split: SplitAt,
 ) -> Result<Vec<UnorderedClient>, Refusal> {
-    let asked = Box::pin(relay::ask(context, topic.segment(parent)?, Verb::SplitAt(split)));
+    let asked = relay::ask(context, topic.segment(parent)?, Verb::SplitAt(split));
     Ok(asked.await?.unordered)
 }
 

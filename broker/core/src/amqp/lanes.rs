@@ -344,7 +344,7 @@ async fn store(
     let (producer, batch) = (lanes.producer.clone(), Some(batch_of(queue, messages, first)));
     if let Some(id) = segment {
         let verb = Verb::StoreRouted(StoreRouted { producer, batch, of_clients: true });
-        return Box::pin(relay::ask(shared, id, verb)).await.map(drop);
+        return relay::ask(shared, id, verb).await.map(drop);
     }
     let topic = queue.topic.to_string();
     let request = PublishRequest {
@@ -355,7 +355,7 @@ async fn store(
         sequences_have_gaps: true,
     };
     let own = Connection::internal(&shared.config.limits);
-    Box::pin(publish_anywhere(shared, &own, request)).await.map(drop)
+    publish_anywhere(shared, &own, request).await.map(drop)
 }
 
 fn batch_of(queue: &Destination, messages: &[Arc<Pending>], first: u64) -> Batch {

@@ -132,7 +132,7 @@ async fn sweep(shared: &SharedContext, namespace: &NamespaceName) -> Result<(), 
         });
         if !is_cached {
             // It reads the store, and removes the entry if the queue is gone.
-            Box::pin(find_stored(shared, namespace, &destination.queue)).await?;
+            find_stored(shared, namespace, &destination.queue).await?;
         }
         consume_budget().await;
     }

@@ -35,7 +35,7 @@ pub(super) async fn renew_by_brokers(shared: &SharedContext) {
     for (instance, address) in &others {
         let request =
             AwaitTopologyRequest { instance: instance.clone(), version, checks_latest: true };
-        asked.push(Box::pin(shared.peers.await_topology(address, request)));
+        asked.push(shared.peers.await_topology(address, request));
     }
     let answers = timeout(lease(shared) / 5, join_all(asked)).await;
     if answers.is_ok_and(|answers| answers.iter().all(Result::is_ok)) {

@@ -10,6 +10,7 @@ use geminga_proto::{
     names::NamespaceName,
     storage::v1::AmqpQueue,
 };
+use geminga_runtime::boxed;
 
 use super::{
     arguments::Definition,
@@ -56,6 +57,7 @@ pub(crate) fn cached(cache: &MetadataCache, entry: &QueueEntry) -> Option<(Topic
 ///
 /// # Errors
 /// An error of the metadata store.
+#[boxed]
 pub(crate) async fn find_stored(
     shared: &SharedContext,
     namespace: &NamespaceName,

@@ -113,7 +113,7 @@ impl Authorizer {
     pub(crate) fn admit(
         &self,
         pass: &Pass,
-        request: &impl Authorized,
+        request: &dyn Authorized,
     ) -> Result<Option<Scope>, Refusal> {
         let needs = request.needs()?;
         // Recorded first, so that a change is seen either by the check below or by the task that watches the stream.
@@ -126,7 +126,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// As [`Self::admit`].
-    pub(crate) fn check(&self, pass: &Pass, request: &impl Authorized) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, pass: &Pass, request: &dyn Authorized) -> Result<(), Refusal> {
         self.check_all(pass, &request.needs()?)
     }
 
@@ -210,9 +210,10 @@ impl Authorizer {
     }
 
     /// The audit entry for a request, if the request changes anything.
-    pub(crate) fn change<R: Authorized>(&self, pass: &Pass, request: &R) -> Change<'_> {
-        let need =
-            (R::IS_CHANGE && self.audit.is_some()).then(|| request.needs().ok()?.pop()).flatten();
+    pub(crate) fn change(&self, pass: &Pass, request: &dyn Authorized) -> Change<'_> {
+        let need = (request.is_change() && self.audit.is_some())
+            .then(|| request.needs().ok()?.pop())
+            .flatten();
         let event = need.map(|(action, scope)| Event {
             kind: "change",
             verdict: "unknown",

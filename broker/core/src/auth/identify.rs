@@ -7,6 +7,7 @@ use geminga_proto::{
     reason::Reason,
 };
 use geminga_runtime::{
+    boxed,
     secret::Secret,
     tls::{Member, Peer},
 };
@@ -146,11 +147,12 @@ impl Authorizer {
             None if token.reveal().starts_with(TOKEN_PREFIX) => Err(unauthenticated(
                 "the token is not known: it was revoked, or belongs to another cluster",
             )),
-            None => Box::pin(self.issuers.verify(token.reveal(), hash, self.clock.now().0)).await,
+            None => self.issuers.verify(token.reveal(), hash, self.clock.now().0).await,
         }
     }
 
     /// Waits briefly for an unknown token: another broker may just have created it, and a refusal is final.
+    #[boxed]
     async fn hear_of(&self, hash: &TokenHash) {
         if self.mode() == Mode::On {
             let _or_unknown = timeout(

@@ -5,6 +5,7 @@ use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use geminga_proto::{access::TokenHash, reason::Reason};
 use geminga_runtime::{
+    boxed,
     reread::{FileError, read_text},
     tasks::Tasks,
     tls::{ClientFiles, ClientTls, Trust},
@@ -100,6 +101,7 @@ impl Issuers {
     ///
     /// # Errors
     /// UNAUTHENTICATED; BUSY while its issuer's keys are unavailable.
+    #[boxed]
     pub(super) async fn verify(
         &self,
         token: &str,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use geminga_proto::access::{Action, Principal, Scope, TokenHash};
-use geminga_runtime::tls::Peer;
+use geminga_runtime::{boxed, tls::Peer};
 use tonic::metadata::MetadataMap;
 
 use super::{
@@ -39,6 +39,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// As for [`Self::identify`].
+    #[boxed]
     pub(crate) async fn identify_by(
         &self,
         sasl_credentials: Option<SaslCredentials>,

@@ -35,7 +35,9 @@ use crate::errors::Refusal;
 /// The permissions that a request needs. A bulk call needs those of all its parts.
 pub(crate) trait Authorized: std::fmt::Debug {
     /// Whether the request is audited, with all its fields.
-    const IS_CHANGE: bool = false;
+    fn is_change(&self) -> bool {
+        false
+    }
 
     /// Every (action, resource) pair.
     ///
@@ -47,7 +49,9 @@ pub(crate) trait Authorized: std::fmt::Debug {
 macro_rules! table {
     (changes: $changes:literal; $($request:ty => |$r:ident| $action:ident, $resource:expr;)*) => {
         $(impl Authorized for $request {
-            const IS_CHANGE: bool = $changes;
+            fn is_change(&self) -> bool {
+                $changes
+            }
 
             fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
                 let $r = self;
@@ -236,7 +240,9 @@ pub(crate) struct EndForeignTransaction {
 }
 
 impl Authorized for EndForeignTransaction {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(self.needs.clone())
@@ -254,7 +260,9 @@ pub(crate) struct ChangeSchemas {
 }
 
 impl Authorized for ChangeSchemas {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(vec![self.needs.clone()])
@@ -294,7 +302,9 @@ fn granting(scope: Scope, affects_cluster: bool) -> Vec<(Action, Scope)> {
 }
 
 impl Authorized for AddGrantRequest {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     /// Any grant to `anonymous` lets unauthenticated clients past the auth layer of every broker (S4).
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
@@ -304,7 +314,9 @@ impl Authorized for AddGrantRequest {
 }
 
 impl Authorized for UpdatePrincipalRequest {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     /// Hashes are public and unique in the cluster: a tenant that could add any would take over other tenants' tokens.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
@@ -314,7 +326,9 @@ impl Authorized for UpdatePrincipalRequest {
 }
 
 impl Authorized for SetPoliciesRequest {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     /// A lower level overrides a higher one, so a tenant that could set its own limits would have none.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {

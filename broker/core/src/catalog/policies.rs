@@ -14,6 +14,7 @@ use geminga_proto::{
     storage::v1::{NamespaceValue, TenantValue, TopicValue},
     v1::{BacklogAction, Policies},
 };
+use geminga_runtime::boxed;
 use prost::Message;
 
 use super::{
@@ -287,6 +288,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn set_policies_of(
         &self,
         topics: &[(TopicId, TopicName)],
@@ -351,6 +353,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND when it is gone.
+    #[boxed]
     pub(crate) async fn set_policies(&self, topic: &Topic) -> Result<SetPolicies, Refusal> {
         let mut set = self.set_policies_of(&[(topic.id, topic.name.clone())]).await?;
         set.pop().flatten().ok_or_else(|| topic_not_found(&topic.name))
@@ -360,6 +363,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
+    #[boxed]
     pub(crate) async fn set_policies_in(
         &self,
         namespace: &NamespaceName,
@@ -369,6 +373,7 @@ impl Catalog {
 
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn set_policies_of_cluster(&self) -> Result<SetPolicies, Refusal> {
         self.set_policies_at(&Scope::Cluster).await
     }
@@ -383,6 +388,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TOPIC_NOT_FOUND, TENANT_NOT_FOUND.
+    #[boxed]
     pub(crate) async fn policies(&self, scope: &Scope) -> Result<Effective, Refusal> {
         let levels = self.levels(scope).await?;
         let (policies, sources) = laid_over(BUILT_IN, &levels);
@@ -445,6 +451,7 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Self::policies`]; INVALID_REQUEST for a policy that the scope cannot have.
+    #[boxed]
     pub(crate) async fn change_policies(
         &self,
         scope: &Scope,

@@ -12,6 +12,7 @@ use geminga_proto::{
     storage::v1::{SubscriptionValue, subscription_value},
     v1::{Overflow, QueueSettings, SubscriptionSettings, SubscriptionType},
 };
+use geminga_runtime::boxed;
 
 use super::{
     Catalog, Listing, MetadataCache, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX, Topic,
@@ -344,6 +345,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn find_subscription(
         &self,
         topic: TopicId,
@@ -362,6 +364,7 @@ impl Catalog {
     ///
     /// # Errors
     /// SUBSCRIPTION_NOT_FOUND.
+    #[boxed]
     pub(crate) async fn subscription(
         &self,
         topic: &Topic,
@@ -375,6 +378,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn subscription_of(
         &self,
         topic: TopicId,
@@ -420,6 +424,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn change_type(
         &self,
         found: &Subscription,
@@ -435,6 +440,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn note_batch_index_acks(
         &self,
         topic: TopicId,
@@ -463,6 +469,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn note_group(
         &self,
         of: &Subscription,
@@ -492,6 +499,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn mark_deleting_if_unchanged(
         &self,
         found: &Subscription,
@@ -510,6 +518,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn subscription_ready(
         &self,
         topic: &Topic,
@@ -528,6 +537,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn mark_subscription_deleting(
         &self,
         topic: TopicId,
@@ -548,6 +558,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn mark_owned_topic_deleting(
         &self,
         owner: &Subscription,
@@ -576,6 +587,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn remove_subscription(
         &self,
         subscription: &Subscription,
@@ -592,6 +604,7 @@ impl Catalog {
     ///
     /// # Errors
     /// INVALID_REQUEST for a foreign page token.
+    #[boxed]
     pub(crate) async fn subscriptions(
         &self,
         topic: &Topic,
@@ -618,6 +631,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn subscription_count(&self, topic: TopicId) -> Result<usize, Refusal> {
         self.count(keys::subscriptions_of(topic)).await
     }
@@ -627,6 +641,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn all_subscriptions_of(
         &self,
         topic: TopicId,
@@ -650,6 +665,7 @@ impl Catalog {
     ///
     /// # Errors
     /// METADATA_UNAVAILABLE.
+    #[boxed]
     pub(crate) async fn subscription_ids(
         &self,
         topic: TopicId,
@@ -661,6 +677,7 @@ impl Catalog {
     }
 
     /// The names of all subscriptions of a topic, whatever they are.
+    #[boxed]
     pub(super) async fn subscription_names(
         &self,
         topic: TopicId,

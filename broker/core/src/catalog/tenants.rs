@@ -10,6 +10,7 @@ use geminga_proto::{
     storage::v1::{NamespaceValue, TenantValue},
     v1::Policies,
 };
+use geminga_runtime::boxed;
 
 use super::{
     Catalog, Listing, PageRequest, Record, TENANTS, TOPICS, TRIES_MAX, bad_token, contended, put,
@@ -40,6 +41,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn create_tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
         let key = keys::tenant(name);
         for _ in 0..TRIES_MAX {
@@ -63,6 +65,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND.
+    #[boxed]
     pub(crate) async fn tenant(&self, name: &TenantName) -> Result<Tenant, Refusal> {
         let found = self.get::<TenantValue>(&keys::tenant(name)).await?;
         let (value, _) = found.ok_or_else(|| tenant_not_found(name))?;
@@ -73,6 +76,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn namespace_count(&self, tenant: &TenantName) -> Result<usize, Refusal> {
         self.count(keys::namespaces_of(tenant)).await
     }
@@ -81,6 +85,7 @@ impl Catalog {
     ///
     /// # Errors
     /// INVALID_REQUEST for a foreign page token.
+    #[boxed]
     pub(crate) async fn tenants(&self, page: &PageRequest) -> Result<Listing<Tenant>, Refusal> {
         let after = match page.token.as_str() {
             "" => None,
@@ -101,6 +106,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND, NOT_EMPTY.
+    #[boxed]
     pub(crate) async fn delete_tenant(&self, name: &TenantName) -> Result<(), Refusal> {
         let (key, content) = (keys::tenant(name), (TENANTS, keys::namespaces_of(name)));
         if self.delete_empty(key, content, |_: &TenantValue| None).await? {
@@ -115,6 +121,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND, ALREADY_EXISTS with another policy.
+    #[boxed]
     pub(crate) async fn create_namespace(
         &self,
         name: &NamespaceName,
@@ -155,6 +162,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, or TENANT_NOT_FOUND when not even the tenant exists.
+    #[boxed]
     pub(crate) async fn namespace(&self, name: &NamespaceName) -> Result<Namespace, Refusal> {
         match self.get::<NamespaceValue>(&keys::namespace(name)).await? {
             Some((value, _)) => Ok(Namespace::of(name, &value)),
@@ -170,6 +178,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn topic_count(&self, namespace: &NamespaceName) -> Result<usize, Refusal> {
         self.count(keys::topic_names_of(namespace)).await
     }
@@ -178,6 +187,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TENANT_NOT_FOUND; INVALID_REQUEST for a foreign page token.
+    #[boxed]
     pub(crate) async fn namespaces(
         &self,
         tenant: &TenantName,
@@ -207,6 +217,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND, NOT_EMPTY.
+    #[boxed]
     pub(crate) async fn delete_namespace(&self, name: &NamespaceName) -> Result<(), Refusal> {
         let (key, content) = (keys::namespace(name), (TOPICS, keys::topic_names_of(name)));
         let mark = |value: &NamespaceValue| super::schemas::mark_deleting(name, value);

@@ -1,6 +1,7 @@
 //! Topics: a name, an id that is never reused, and a layout of segments with an epoch.
 
 use geminga_managed_ledger::Origin;
+use geminga_runtime::boxed;
 use std::sync::Arc;
 
 use geminga_metadata::{
@@ -374,6 +375,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn create_coordinators(&self) -> Result<(), Refusal> {
         let topic = Topic { created_at_ms: self.now_ms(), ..Topic::of_transactions() };
         let key = keys::topic(topic.id);
@@ -385,6 +387,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn has_coordinators(&self) -> Result<bool, Refusal> {
         Ok(self.get::<TopicValue>(&keys::topic(TopicId::TRANSACTIONS)).await?.is_some())
     }
@@ -419,6 +422,7 @@ impl Catalog {
     /// Commits a layout change together with the ledger lists of its new segments. Lists that do not fit into that transaction are
     /// written first, under its conditions, so no segment is ever visible without its list. If the change then fails, they stay
     /// unused until the topic with that id gains such a segment or is removed.
+    #[boxed]
     async fn commit_with_lists(&self, txn: Txn, new: Vec<SegmentId>) -> Result<bool, Refusal> {
         let with_lists = |txn: Txn, some: &[SegmentId]| {
             some.iter().copied().map(self.initial_list).fold(txn, Txn::then)
@@ -437,6 +441,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn find_topic(&self, name: &TopicName) -> Result<Option<Topic>, Refusal> {
         let Some((value, _)) = self.get::<storage::TopicName>(&keys::topic_name(name)).await?
         else {
@@ -449,6 +454,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn topic_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
         if id == TopicId::TRANSACTIONS {
             return Ok(None);
@@ -465,6 +471,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn topic_to_load(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
         match id {
             TopicId::TRANSACTIONS => {
@@ -478,6 +485,7 @@ impl Catalog {
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND; NAMESPACE_NOT_FOUND or TENANT_NOT_FOUND when not even those exist.
+    #[boxed]
     pub(crate) async fn topic(&self, name: &TopicName) -> Result<Topic, Refusal> {
         let find = async {
             match self.find_topic(name).await? {
@@ -495,6 +503,7 @@ impl Catalog {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; INVALID_REQUEST for a foreign page token.
+    #[boxed]
     pub(crate) async fn topics(
         &self,
         namespace: &NamespaceName,
@@ -536,6 +545,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn topics_created_at(&self) -> Result<Revision, Refusal> {
         let (_, found) = self.read(self.store.get(&keys::counter(TOPICS))).await?;
         Ok(found.map_or(Revision(0), |found| found.mod_revision))
@@ -545,6 +555,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store. A topic that is already deleted or marked is no error.
+    #[boxed]
     pub(crate) async fn mark_topic_deleting(&self, topic: &Topic) -> Result<(), Refusal> {
         for _ in 0..TRIES_MAX {
             let Some(now) = self.topic_by_id(topic.id).await? else { return Ok(()) };
@@ -562,6 +573,7 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub(crate) async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
         let names = self.subscription_names(topic.id).await?;
         let mut left: Vec<_> =

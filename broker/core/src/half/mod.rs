@@ -140,7 +140,7 @@ pub(crate) async fn serve(
         // Without records, the segment only joins the transaction.
         Call::Store(batch) if batch.count == 0 => {
             if let Some(txn) = participant::parse(&batch.txn)? {
-                Box::pin(participant::join(shared, segment, &txn, &asked.principal, "")).await?;
+                participant::join(shared, segment, &txn, &asked.principal, "").await?;
             }
         }
         Call::Store(batch) => {

@@ -137,7 +137,7 @@ impl Settler<'_> {
                 txn: if group.0.verb == Verb::Accept { self.txn.clone() } else { String::new() },
             }),
         };
-        let settled = Box::pin(settle_admitted(self.shared, self.connection, &self.of, request));
+        let settled = settle_admitted(self.shared, self.connection, &self.of, request);
         let late = |_| Err(Refusal::new(Reason::DeadlineExceeded, "the request timed out"));
         let settled = timeout_at(self.deadline, settled).await.unwrap_or_else(late);
         settled.map(drop).map_err(|refusal| (group, refusal))

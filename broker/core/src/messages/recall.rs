@@ -77,6 +77,6 @@ pub(crate) async fn recall(
     let words = "a recall is not available until every node is upgraded";
     shared.feature_level.check(RECALLS_SINCE, words, shared.catalog.store()).await?;
     let verb = Verb::Recall(Recall { offset, due_ms });
-    Box::pin(relay::ask(shared, topic.segment(segment)?, verb)).await?;
+    relay::ask(shared, topic.segment(segment)?, verb).await?;
     Ok(label)
 }

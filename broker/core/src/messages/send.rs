@@ -55,7 +55,7 @@ pub(crate) async fn send(
     // The cache is enough: a segment refuses a batch that was routed before its split.
     let mut topic = match shared.metadata_cache.shared_topic_named(&name) {
         Some(seen) => seen,
-        None => Arc::new(Box::pin(lifecycle::topic_for(shared, connection, &name, true)).await?),
+        None => Arc::new(lifecycle::topic_for(shared, connection, &name, true).await?),
     };
     let is_misrouted = |(_, end): &Ended| {
         let reason = end.as_ref().err().map(|refusal| refusal.reason);
@@ -72,8 +72,7 @@ pub(crate) async fn send(
         if places.is_empty() {
             break;
         }
-        let Ok(stored) = Box::pin(lifecycle::topic_for(shared, connection, &name, false)).await
-        else {
+        let Ok(stored) = lifecycle::topic_for(shared, connection, &name, false).await else {
             break;
         };
         places.sort_unstable();
@@ -210,7 +209,7 @@ async fn store(
             }),
             sequences_have_gaps: !request.producer_name.is_empty(),
         };
-        ended.push((places, Box::pin(publish_anywhere(shared, connection, publish)).await));
+        ended.push((places, publish_anywhere(shared, connection, publish).await));
     }
     ended
 }

@@ -2,6 +2,7 @@
 
 use geminga_managed_ledger::{Settlement, Start as CursorStart, cursor::NO_OFFSET};
 use geminga_proto::{ids::SubscriptionId, reason::Reason, v1::SubscriptionType};
+use geminga_runtime::boxed;
 
 use super::Segment;
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
 ///
 /// # Errors
 /// SEGMENT_FENCED and the like.
+#[boxed]
 pub(crate) async fn make(
     catalog: &Catalog,
     segment: &Segment,
@@ -59,6 +61,7 @@ pub(crate) async fn open(
 ///
 /// # Errors
 /// SEGMENT_FENCED and the like.
+#[boxed]
 async fn ensure(segment: &Segment, subscription: &Subscription) -> Result<bool, Refusal> {
     segment.name_subscription(subscription);
     if segment.ledger().mark_delete_next(subscription.id).is_some() {

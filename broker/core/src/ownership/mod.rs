@@ -50,7 +50,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{tasks::Tasks, waits::Seldom};
+use geminga_runtime::{boxed, tasks::Tasks, waits::Seldom};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -307,6 +307,7 @@ impl Ownership {
     ///
     /// # Errors
     /// As [`Self::find`].
+    #[boxed]
     pub(crate) async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
         match self.segment(id).await {
             Ok(segment) => Ok(Found::Here(segment)),
@@ -439,6 +440,7 @@ impl Ownership {
     }
 
     /// Ends the segment's streams and forgets it, so that it can be deleted or served elsewhere.
+    #[boxed]
     pub(crate) async fn drop_segment(&self, id: SegmentId, why: Refusal) {
         if let Some(segment) = self.inner.registry.remove(id) {
             let _late = timeout(LEASES_MAX, segment.dispatchers().stop()).await;
@@ -452,6 +454,7 @@ impl Ownership {
     ///
     /// # Errors
     /// NOT_OWNER with the owner; any error that interrupted the deletion, which the next call resumes.
+    #[boxed]
     pub(crate) async fn delete_segment(&self, id: SegmentId, why: Refusal) -> Result<(), Refusal> {
         if let Some(to) = self.leaving(id) {
             return Err(not_owner(id, &to));

@@ -56,7 +56,7 @@ pub(crate) async fn in_topic(
         let groups: Vec<&[SegmentId]> =
             [first].into_iter().chain(rest.chunks(SEGMENTS_AT_ONCE)).collect();
         for group in groups {
-            let ask = |id: &SegmentId| Box::pin(relay::ask(shared, *id, verb.clone()));
+            let ask = |id: &SegmentId| relay::ask(shared, *id, verb.clone());
             let asked: Vec<_> = group.iter().map(ask).collect();
             for (id, reply) in group.iter().zip(try_join_all(asked).await?) {
                 let found = reply.found_keys.unwrap_or_default();

@@ -28,6 +28,7 @@ use geminga_proto::{
     storage::v1::kafka_topic::KeyPlacement,
     v1::{Batch, Partitioner, PayloadFormat},
 };
+use geminga_runtime::boxed;
 use tokio::time::timeout;
 
 use super::{batch::has_keys, key_search, unary::segments_of_keys};
@@ -112,6 +113,7 @@ fn has_rule(shared: &Context, topic: &Topic) -> bool {
 ///
 /// # Errors
 /// INVALID_REQUEST with the fact [`KeyCheck::MISPLACED`]; BUSY or METADATA_UNAVAILABLE if that cannot be decided now.
+#[boxed]
 pub(crate) async fn admit_misplaced(
     shared: &SharedContext,
     cached: &Topic,
@@ -249,6 +251,7 @@ fn serves_kafka(shared: &Context) -> bool {
 ///
 /// # Errors
 /// INVALID_REQUEST if a key would get a second segment; BUSY or METADATA_UNAVAILABLE if that cannot be decided now.
+#[boxed]
 pub(super) async fn admit_native(
     shared: &SharedContext,
     segment: &Arc<Segment>,

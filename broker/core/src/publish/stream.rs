@@ -319,7 +319,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
                     schemas::validate(&shared, &segment, batch.clone()).await?;
                 }
                 if has_new_keys {
-                    Box::pin(keys::admit_native(&shared, &segment, &batch)).await?;
+                    keys::admit_native(&shared, &segment, &batch).await?;
                 }
             }
             let words = batch::needs_upgrade(needs);

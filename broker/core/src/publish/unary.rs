@@ -156,12 +156,12 @@ pub(super) async fn store(
         Box::pin(schemas::validate(shared, segment, batch.clone())).await?;
     }
     if !connection.is_internal() && keys::needs_admission(shared, segment, &batch) {
-        Box::pin(keys::admit_native(shared, segment, &batch)).await?;
+        keys::admit_native(shared, segment, &batch).await?;
     }
     let txn = match participant::parse(&batch.txn)? {
         Some(transaction) => {
             let principal = principal_of(connection);
-            Some(Box::pin(participant::join(shared, segment, &transaction, principal, "")).await?)
+            Some(participant::join(shared, segment, &transaction, principal, "").await?)
         }
         None => None,
     };
@@ -225,7 +225,7 @@ async fn route_to(
     }
     // The broker that relays a batch has found its topic, so a missing one was deleted since.
     let creates = !connection.is_relayed();
-    let topic = Box::pin(lifecycle::topic_for(shared, connection, &topic, creates)).await?;
+    let topic = lifecycle::topic_for(shared, connection, &topic, creates).await?;
     let id = topic.segment(number(&topic)?)?;
     Ok((id, topic.layout_epoch, Box::pin(shared.ownership.find(id)).await?))
 }

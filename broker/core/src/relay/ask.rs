@@ -8,6 +8,7 @@ use geminga_proto::{
     reason::Reason,
     v1::OwnerHint,
 };
+use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -22,6 +23,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// The owner's refusal; SEGMENT_LOADING if the owner is not reached within the load deadline.
+#[boxed]
 pub(crate) async fn ask(
     context: &SharedContext,
     id: SegmentId,
@@ -32,7 +34,7 @@ pub(crate) async fn ask(
         async move {
             match owner {
                 Some(owner) => {
-                    let answer = Box::pin(context.peers.ask(&owner.address, request(id, verb)));
+                    let answer = context.peers.ask(&owner.address, request(id, verb));
                     context.ownership.while_there((id, &owner.address), answer).await
                 }
                 None => (context.owner)(context, id, &verb).await,
@@ -81,6 +83,7 @@ where
 }
 
 /// Asks a segment without loading it; none when no broker has claimed it, or the owner does not answer.
+#[boxed]
 pub(crate) async fn ask_if_claimed(
     context: &SharedContext,
     id: SegmentId,

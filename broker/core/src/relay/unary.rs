@@ -10,6 +10,7 @@ use geminga_proto::{
         PullResponse, SettleRequest, SettleResponse, subscriber_client::SubscriberClient,
     },
 };
+use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
 use super::relayed;
@@ -34,6 +35,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// # Errors
 /// The owner's refusal; BUSY if the byte budget is used up; SEGMENT_LOADING if the owner cannot be reached; NOT_OWNER if the call
 /// was already relayed; DEADLINE_EXCEEDED if the outcome is unknown.
+#[boxed]
 pub(crate) async fn publish(
     shared: &SharedContext,
     connection: &Connection,
@@ -72,6 +74,7 @@ pub(crate) async fn publish(
 ///
 /// # Errors
 /// As [`publish`].
+#[boxed]
 pub(crate) async fn settle(
     shared: &SharedContext,
     connection: &Connection,
@@ -86,6 +89,7 @@ pub(crate) async fn settle(
 ///
 /// # Errors
 /// As [`publish`].
+#[boxed]
 pub(crate) async fn pull(
     shared: &SharedContext,
     connection: &Connection,
@@ -100,6 +104,7 @@ pub(crate) async fn pull(
 ///
 /// # Errors
 /// As [`publish`].
+#[boxed]
 pub(crate) async fn peek(
     shared: &SharedContext,
     connection: &Connection,

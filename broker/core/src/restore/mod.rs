@@ -25,7 +25,7 @@ use geminga_proto::{
     storage::v1 as storage,
     txn::TxnId,
 };
-use geminga_runtime::random::Random;
+use geminga_runtime::{boxed, random::Random};
 use prost::Message;
 
 use self::topics::{make_topics, unmark_open_topics};
@@ -111,6 +111,7 @@ impl Report {
 ///
 /// # Errors
 /// [`RestoreError`].
+#[boxed]
 pub async fn begin(
     store: &SharedStore,
     random: &Random,
@@ -189,6 +190,7 @@ async fn put_all(store: &SharedStore, all: &[(Key, bytes::Bytes)]) -> Result<(),
 ///
 /// # Errors
 /// [`RestoreError`].
+#[boxed]
 pub async fn state(store: &SharedStore) -> Result<Cluster, RestoreError> {
     let found = store.get(&keys::cluster()).await?.1.ok_or(RestoreError::Empty)?;
     Ok(Cluster::decode(&found.value)?)
@@ -209,6 +211,7 @@ pub struct Away {
 ///
 /// # Errors
 /// [`RestoreError`].
+#[boxed]
 pub async fn away(store: &SharedStore) -> Result<Away, RestoreError> {
     let cluster = state(store).await?;
     let losts = read_all(store, &keys::losts()).await?.1;
@@ -240,6 +243,7 @@ pub async fn away(store: &SharedStore) -> Result<Away, RestoreError> {
 ///
 /// # Errors
 /// [`RestoreError`].
+#[boxed]
 pub async fn give_up(
     store: &SharedStore,
     bookies: &[String],
@@ -384,6 +388,7 @@ async fn end(store: &SharedStore) -> Result<(), RestoreError> {
 ///
 /// # Errors
 /// [`RestoreError`].
+#[boxed]
 pub async fn confirm(store: &SharedStore) -> Result<(), RestoreError> {
     if state(store).await?.restoring {
         return Err(RestoreError::UnderWay);

@@ -227,7 +227,7 @@ pub(super) async fn append_snapshot(
 async fn ask(context: &SharedContext, log: TopicId, verb: Verb) -> Result<SchemaEntries, Refusal> {
     let mut owners = 1;
     loop {
-        match Box::pin(relay::ask(context, segment_of(log), verb.clone())).await {
+        match relay::ask(context, segment_of(log), verb.clone()).await {
             Err(refusal)
                 if matches!(refusal.reason, Reason::SegmentFenced | Reason::ShuttingDown)
                     && owners < OWNERS_MAX =>

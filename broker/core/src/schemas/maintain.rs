@@ -55,7 +55,7 @@ async fn keep_fresh(context: &SharedContext) {
         let mut refreshes = Vec::new();
         for replica in replicas {
             refreshes.push(async move {
-                let _or_next_round = timeout(LOOK_EVERY, Box::pin(replica.catch_up(context))).await;
+                let _or_next_round = timeout(LOOK_EVERY, replica.catch_up(context)).await;
             });
         }
         stream::iter(refreshes).buffer_unordered(LOGS_AT_ONCE).collect::<()>().await;

@@ -16,6 +16,7 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::SchemaChange,
 };
+use geminga_runtime::boxed;
 use geminga_schemas::SchemaKey;
 use parking_lot::Mutex;
 use prost::Message;
@@ -143,6 +144,7 @@ impl Replica {
     ///
     /// # Errors
     /// As [`log::read_to_end`]; TOPIC_NOT_FOUND if the namespace was deleted.
+    #[boxed]
     pub(super) async fn catch_up(&self, context: &SharedContext) -> Result<View, Refusal> {
         let begun_before = self.reads.load(SeqCst);
         let mut reading = self.reading.lock().await;
@@ -196,6 +198,7 @@ pub(crate) fn in_memory(context: &Context, namespace: &NamespaceName) -> Option<
 ///
 /// # Errors
 /// NAMESPACE_NOT_FOUND; SEGMENT_LOADING or another reason why the log cannot be read now.
+#[boxed]
 pub(crate) async fn latest(
     context: &SharedContext,
     namespace: &NamespaceName,
@@ -211,7 +214,7 @@ pub(crate) async fn latest(
         return Ok(View::empty(namespace.tenant(), &registries.cache));
     };
     let replica = registries.replica(log, namespace);
-    Box::pin(replica.catch_up(context)).await.map_err(|refusal| of_log(namespace, refusal))
+    replica.catch_up(context).await.map_err(|refusal| of_log(namespace, refusal))
 }
 
 /// A view that has this schema if the registry has it. It comes from memory if it can.
@@ -264,7 +267,7 @@ where
     let replica = Registries::of(context).replica(log, namespace);
     let (_turn, refused) = (replica.writing.lock().await, |refusal| of_log(namespace, refusal));
     loop {
-        let mut view = Box::pin(replica.catch_up(context)).await.map_err(refused)?;
+        let mut view = replica.catch_up(context).await.map_err(refused)?;
         let Some(change) = decide(view.clone()).await? else { return Ok((view, None)) };
         let entry = Bytes::from(change.encode_to_vec());
         if log::append(context, log, view.replay.next, entry.clone()).await.map_err(refused)? {

@@ -6,6 +6,7 @@ use geminga_proto::{
     names::NamespaceName,
     storage::v1::KafkaAcl,
 };
+use geminga_runtime::boxed;
 
 use super::Session;
 use crate::{auth::SetKafkaAcl, errors::Refusal, limits::Pool, rights};
@@ -15,6 +16,7 @@ impl Session {
     ///
     /// # Errors
     /// An error of the metadata store.
+    #[boxed]
     pub async fn administered_acls(
         &self,
         namespace: &NamespaceName,
@@ -40,6 +42,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
+    #[boxed]
     pub async fn set_inert_acl(
         &self,
         namespace: &NamespaceName,

@@ -59,16 +59,16 @@ impl Session {
         self.run(admitted, Box::pin(work(self.shared.clone(), connection, request)))
     }
 
-    fn admit_call<R: Authorized>(
+    fn admit_call(
         &self,
         connection: &Connection,
-        request: &R,
+        request: &dyn Authorized,
     ) -> Result<Admitted<'_>, Refusal> {
         self.shared.admit(connection, request)?;
         Ok(Admitted {
             change: self.shared.authorizer.change(connection.pass(), request),
             tenant: connection.tenant(),
-            pool: if R::IS_CHANGE { Pool::Changes } else { Pool::Calls },
+            pool: if request.is_change() { Pool::Changes } else { Pool::Calls },
         })
     }
 
@@ -77,6 +77,23 @@ impl Session {
         admitted: Result<Admitted<'a>, Refusal>,
         work: Call<'a, T>,
     ) -> Call<'a, T> {
+        Box::pin(async move {
+            let mut output = None;
+            let work = Box::pin(async {
+                output = Some(work.await?);
+                Ok(())
+            });
+            self.run_admitted(admitted, work).await?;
+            Ok(output.expect("the work has succeeded"))
+        })
+    }
+
+    /// The part of [`Self::run`] that does not depend on the type of the result.
+    fn run_admitted<'a>(
+        &'a self,
+        admitted: Result<Admitted<'a>, Refusal>,
+        work: Call<'a, ()>,
+    ) -> Call<'a, ()> {
         Box::pin(async move {
             let Admitted { change, tenant, pool } = self.counted(admitted)?;
             let in_turn = async {

@@ -10,6 +10,7 @@ use geminga_proto::{
         ReceiveRequest, ReceiveResponse, SeekRequest, SeekResponse, SettleRequest, SettleResponse,
     },
 };
+use geminga_runtime::boxed;
 
 use super::{Call, Session, topics::WithDetail};
 use crate::{
@@ -54,6 +55,7 @@ impl Session {
     }
 
     /// Leases batches without a stream.
+    #[boxed]
     pub async fn pull(&self, request: PullRequest) -> Result<PullResponse, Refusal> {
         let connection = self.connection.for_request();
         self.counted(subscription::pull(&self.shared, &connection, request).await)
@@ -79,12 +81,14 @@ impl Session {
     }
 
     /// Leases single messages, each with an id for [`Self::done`].
+    #[boxed]
     pub async fn receive(&self, request: ReceiveRequest) -> Result<ReceiveResponse, Refusal> {
         let connection = self.admit_messages("receive", &request)?;
         self.counted(messages::receive(&self.shared, &connection, request).await)
     }
 
     /// Settles single messages by their ids. An accept that fails and cannot be retried aborts its transaction.
+    #[boxed]
     pub async fn done(&self, request: DoneRequest) -> Result<DoneResponse, Refusal> {
         let (txn, accepts) = (request.txn.clone(), request.accept.len());
         let done = match self.admit_messages("done", &request) {

@@ -12,7 +12,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{names::NamespaceName, storage::v1::KafkaGroupValue};
-use geminga_runtime::random::Random;
+use geminga_runtime::{boxed, random::Random};
 use prost::Message;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -130,6 +130,7 @@ impl CoreHandle {
 
     /// # Errors
     /// INVALID_REQUEST with this message while the cluster's feature level is lower.
+    #[boxed]
     pub async fn require_feature_level(&self, level: u32, message: &str) -> Result<(), Refusal> {
         Box::pin(self.shared.feature_level.check(level, message, self.shared.catalog.store())).await
     }

@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use geminga_proto::ids::{SegmentId, SubscriptionId};
+use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
 use super::CoreHandle;
@@ -27,6 +28,7 @@ impl CoreHandle {
     }
 
     /// Stores that an external consumer uses the subscription, unless the stored time is recent enough.
+    #[boxed]
     pub async fn note_activity(&self, subscription: &Subscription) {
         let (shared, now_ms) = (&self.shared, self.shared.catalog.now_ms());
         let is_due = match subscription.group_seen_at_ms {
@@ -34,7 +36,7 @@ impl CoreHandle {
             None => !subscription.used_by_group,
         };
         if is_due && shared.lease_status.confirmed() {
-            let noted = Box::pin(shared.catalog.note_group(subscription, Some(now_ms)));
+            let noted = shared.catalog.note_group(subscription, Some(now_ms));
             if let Ok(Err(refusal)) = timeout(NOTE_TIMEOUT, noted).await {
                 tracing::debug!(subscription = %subscription.name, %refusal, "failed to store the external consumer's activity; will retry");
             }

@@ -12,6 +12,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{ReadFrom, SubscriptionSettings, SubscriptionStart, read_from::From},
 };
+use geminga_runtime::boxed;
 use tokio::time::timeout;
 
 use super::{CoreHandle, Session, topics::WithDetail};
@@ -121,13 +122,14 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; an error of the metadata store.
+    #[boxed]
     pub async fn stored_subscription(
         &self,
         topic: &Topic,
         name: &SubscriptionName,
     ) -> Result<Option<Subscription>, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, name)?;
-        self.in_lookup_turn(Box::pin(self.shared.catalog.subscription_of(topic.id, name))).await
+        self.in_lookup_turn(self.shared.catalog.subscription_of(topic.id, name)).await
     }
 
     /// Waits briefly for the metadata cache to show a change of subscriptions, so that the caller's next request sees it.
@@ -141,6 +143,7 @@ impl Session {
     ///
     /// # Errors
     /// As `create_subscription`.
+    #[boxed]
     pub async fn create_group_subscription(
         &self,
         topic: &Topic,
@@ -182,7 +185,7 @@ impl Session {
             if begun.awaits_share_start() {
                 let to = Some(ReadFrom { from: Some(From::TimeMs(ms)) });
                 let verb = Verb::Seek(SeekSegment { name: name.to_string(), to });
-                let seek = |id| Box::pin(relay::ask(shared, id, verb.clone()));
+                let seek = |id| relay::ask(shared, id, verb.clone());
                 let seeks: Vec<_> = topic.segment_ids().map(seek).collect();
                 // Every seek ends before a failure is returned: a late one would undo the work of a member.
                 let sought: Vec<_> = stream::iter(seeks).buffered(SEGMENTS_AT_ONCE).collect().await;
@@ -208,6 +211,7 @@ impl Session {
     ///
     /// # Errors
     /// BUSY if it has changed; as `delete_subscription`.
+    #[boxed]
     pub async fn delete_group_subscription(
         &self,
         topic: &Topic,
@@ -230,6 +234,7 @@ impl Session {
 
     /// # Errors
     /// PERMISSION_DENIED unless the caller may describe the namespace; NAMESPACE_NOT_FOUND.
+    #[boxed]
     pub async fn group_config(
         &self,
         namespace: &NamespaceName,
@@ -279,6 +284,7 @@ impl CoreHandle {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; an error of the metadata store.
+    #[boxed]
     pub async fn group_config(
         &self,
         namespace: &NamespaceName,

@@ -33,7 +33,9 @@ const CONCURRENT: usize = 16;
 struct UnloadTopic(TopicName);
 
 impl Authorized for UnloadTopic {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(vec![(Action::Operate, Scope::Topic(self.0.clone()))])

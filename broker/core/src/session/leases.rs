@@ -13,7 +13,7 @@ use geminga_proto::{
     names::SubscriptionName,
     v1::{Delivery, Extend, OffsetRange, Release, Settle, SettleRequest, settle},
 };
-use geminga_runtime::budget::Permit;
+use geminga_runtime::{boxed, budget::Permit};
 
 use super::{Session, external::SEGMENTS_AT_ONCE};
 use crate::{
@@ -49,6 +49,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; an error of the segment's owner. Nothing stays leased then.
+    #[boxed]
     pub async fn pull_leased(
         &self,
         (topic, subscription): &(Topic, Subscription),
@@ -78,6 +79,7 @@ impl Session {
 
     /// Waits on the subscriptions of this name on several segments at once, and returns the index of one that may have messages.
     /// The index of a segment that the caller may not consume is returned at once, and its pull is refused.
+    #[boxed]
     pub async fn await_leasable(
         &self,
         segments: &[(&Topic, SegmentId)],
@@ -101,6 +103,7 @@ impl Session {
     ///
     /// # Errors
     /// INVALID_HANDLE; an error of the segment's owner. The messages then come again when their leases end.
+    #[boxed]
     pub async fn return_leased(
         &self,
         of: &(Topic, Subscription),
@@ -132,6 +135,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; an error of the segment's owner.
+    #[boxed]
     pub async fn cursor_state(
         &self,
         (topic, subscription): (&Topic, &Subscription),
@@ -139,20 +143,20 @@ impl Session {
     ) -> Result<Option<CursorState>, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
         let (id, verb) = (topic.segment(segment)?, describe_cursor(subscription));
-        Ok(Box::pin(relay::ask(&self.shared, id, verb)).await?.cursor)
+        Ok(relay::ask(&self.shared, id, verb).await?.cursor)
     }
 
     /// Whether a consumer is attached, or has pulled a moment ago, on any segment. Loads no segment.
     ///
     /// # Errors
     /// PERMISSION_DENIED.
+    #[boxed]
     pub async fn has_consumers(
         &self,
         (topic, subscription): (&Topic, &Subscription),
     ) -> Result<bool, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
-        let ask =
-            |id| Box::pin(relay::ask_if_claimed(&self.shared, id, describe_cursor(subscription)));
+        let ask = |id| relay::ask_if_claimed(&self.shared, id, describe_cursor(subscription));
         let asked: Vec<_> = topic.segment_ids().map(ask).collect();
         let replies: Vec<_> = stream::iter(asked).buffered(SEGMENTS_AT_ONCE).collect().await;
         let mut cursors = replies.into_iter().flatten().filter_map(|reply| reply.cursor);

@@ -188,9 +188,7 @@ impl Session {
         let cached = self.shared.metadata_cache.topic_named(name);
         match cached.filter(|topic| (highest as usize) < topic.segments.len()) {
             Some(topic) => Ok(topic),
-            None => {
-                Box::pin(lifecycle::topic_for(&self.shared, &self.connection, name, false)).await
-            }
+            None => lifecycle::topic_for(&self.shared, &self.connection, name, false).await,
         }
     }
 
@@ -200,7 +198,7 @@ impl Session {
     /// METADATA_UNAVAILABLE.
     pub async fn lookup_by_id(&self, id: TopicId) -> Result<Option<Topic>, Refusal> {
         let found = match self.shared.metadata_cache.topic(id) {
-            None => self.in_lookup_turn(Box::pin(self.shared.catalog.topic_by_id(id))).await?,
+            None => self.in_lookup_turn(self.shared.catalog.topic_by_id(id)).await?,
             cached => cached,
         };
         Ok(found.filter(|topic| !topic.deleting && self.is_visible(topic)))

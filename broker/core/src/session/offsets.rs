@@ -13,6 +13,7 @@ use geminga_proto::{
     },
     storage::v1::Commit,
 };
+use geminga_runtime::boxed;
 
 use super::{CoreHandle, Session, external::SEGMENTS_AT_ONCE};
 use crate::{
@@ -70,6 +71,7 @@ impl Session {
     ///
     /// # Errors
     /// CONSUMER_EXISTS if native consumers are attached; BUSY with a [`Refusal::fence`] for an outdated commit.
+    #[boxed]
     pub async fn commit_offset(
         &self,
         of: (&Topic, &Subscription),
@@ -86,6 +88,7 @@ impl Session {
     /// # Errors
     /// As [`Self::commit_offset`], where a commit is also outdated by a [`Self::stable_offset`] with a higher stamp; TXN_FENCED,
     /// TXN_NOT_OPEN or TXN_UNKNOWN.
+    #[boxed]
     pub async fn commit_offset_in(
         &self,
         of: (&Topic, &Subscription),
@@ -120,13 +123,14 @@ impl Session {
             subscription: subscription.id.0,
             ..asked
         });
-        Box::pin(relay::ask(&self.shared, topic.segment(segment)?, verb)).await
+        relay::ask(&self.shared, topic.segment(segment)?, verb).await
     }
 
     /// Removes the committed offset of a segment.
     ///
     /// # Errors
     /// As [`Self::commit_offset`].
+    #[boxed]
     pub async fn clear_offset(
         &self,
         of: (&Topic, &Subscription),
@@ -142,6 +146,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; SEGMENT_NOT_FOUND; an error of the segment's owner.
+    #[boxed]
     pub async fn committed_offset(
         &self,
         of: (&Topic, &Subscription),
@@ -155,6 +160,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Self::committed_offset`].
+    #[boxed]
     pub async fn stable_offset(
         &self,
         of: (&Topic, &Subscription),
@@ -181,7 +187,7 @@ impl Session {
             stable: stamp.is_some(),
             stamp: stamp.unwrap_or(0),
         });
-        Box::pin(relay::ask(&self.shared, topic.segment(segment)?, verb)).await
+        relay::ask(&self.shared, topic.segment(segment)?, verb).await
     }
 }
 
@@ -203,6 +209,7 @@ impl CoreHandle {
     ///
     /// # Errors
     /// An error of the segment's owner.
+    #[boxed]
     pub async fn announce_presence(
         &self,
         (segment, subscription): (SegmentId, SubscriptionId),
@@ -214,10 +221,11 @@ impl CoreHandle {
     }
 
     /// Whether native consumers are attached on any segment. Loads no segment.
+    #[boxed]
     pub async fn has_native_consumers(&self, topic: &Topic, subscription: &Subscription) -> bool {
         let ask = |id| {
             let attend = Attend { subscription: subscription.id.0, ..Attend::default() };
-            Box::pin(relay::ask_if_claimed(&self.shared, id, Verb::Attend(attend)))
+            relay::ask_if_claimed(&self.shared, id, Verb::Attend(attend))
         };
         let asked: Vec<_> = topic.segment_ids().map(ask).collect();
         let replies: Vec<_> = stream::iter(asked).buffered(SEGMENTS_AT_ONCE).collect().await;

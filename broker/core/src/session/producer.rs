@@ -20,7 +20,7 @@ use geminga_proto::{
     v1::{Batch, Codec, PayloadFormat, PublishRequest, RecordIndex},
 };
 use geminga_records::WrappingSequence;
-use geminga_runtime::budget::Permit;
+use geminga_runtime::{boxed, budget::Permit};
 use tokio::time::timeout;
 
 use super::{CoreHandle, LogView, Routed, Session, reader::log_start};
@@ -124,6 +124,7 @@ impl CoreHandle {
 impl Session {
     /// # Errors
     /// PERMISSION_DENIED if the caller may publish nowhere; METADATA_UNAVAILABLE.
+    #[boxed]
     pub async fn new_producer_id(&self, ids: &ProducerIds) -> Result<u64, Refusal> {
         if !self.may_somewhere(Action::Publish) {
             return Err(Refusal::new(
@@ -200,6 +201,7 @@ impl Producer<'_> {
     ///
     /// # Errors
     /// TXN_FENCED, TXN_NOT_OPEN, TXN_UNKNOWN, PERMISSION_DENIED; BUSY if the call may be repeated.
+    #[boxed]
     pub async fn join(&self, holder: &Holder) -> Result<(), Refusal> {
         let session = self.publisher.session;
         session.counted(join(session, &self.segment, holder.clone()).await.map(drop))
@@ -231,7 +233,7 @@ impl Producer<'_> {
             schemas::validate(shared, &segment, batch).await?;
         }
         if keys.has_misplaced()
-            && let Some(changed) = Box::pin(publish::admit_misplaced(shared, topic, keys)).await?
+            && let Some(changed) = publish::admit_misplaced(shared, topic, keys).await?
         {
             Box::pin(session.until_cached(&changed)).await;
         }
@@ -313,6 +315,7 @@ impl Appended {
     }
 
     /// The payload that is stored at the batch's offset, as long as it can be read.
+    #[boxed]
     pub async fn first_copy(&self) -> Option<Bytes> {
         let read =
             self.segment.ledger().read_uncommitted_as_stored(self.offset, 1, 1).await.ok()?;
@@ -320,6 +323,7 @@ impl Appended {
     }
 }
 
+#[boxed]
 async fn join(session: &Session, segment: &Arc<Segment>, holder: Holder) -> Result<TxnId, Refusal> {
     let transaction = TransactionRef { by: Some(By::Holder(holder)) };
     let principal = principal_of(&session.connection);

@@ -5,6 +5,7 @@ use geminga_proto::{
     inbox::InboxAddress,
     v1::{PublishFrame, PublishReply, PublishRequest, PublishResponse, SendRequest, SendResponse},
 };
+use geminga_runtime::boxed;
 
 use super::Session;
 use crate::{
@@ -53,6 +54,7 @@ impl Session {
 
     /// Stores single messages. The broker routes them by key and batches them. A failure that cannot be retried aborts their
     /// transaction.
+    #[boxed]
     pub async fn send(&self, mut request: SendRequest) -> Result<SendResponse, Refusal> {
         let messages: Vec<_> = request.messages.drain(..).map(Outgoing::from).collect();
         self.send_borrowed(&request, &messages).await

@@ -17,7 +17,7 @@ use geminga_proto::{
     v1::PeekRequest,
 };
 use geminga_records::WrappingSequence;
-use geminga_runtime::budget::Permit;
+use geminga_runtime::{boxed, budget::Permit};
 use tokio::time::sleep;
 
 use super::{Routed, Session};
@@ -138,6 +138,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED, SEGMENT_NOT_FOUND, NOT_OWNER, SEGMENT_LOADING.
+    #[boxed]
     pub async fn offset_range(
         &self,
         protocol: &'static str,
@@ -153,6 +154,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Self::offset_range`], where the caller needs the right to read.
+    #[boxed]
     pub async fn find_by_time(
         &self,
         protocol: &'static str,
@@ -188,6 +190,7 @@ impl Session {
     ///
     /// # Errors
     /// SEGMENT_NOT_FOUND, METADATA_UNAVAILABLE.
+    #[boxed]
     pub async fn segment_bytes(&self, topic: &Topic, segment: u32) -> Result<Option<u64>, Refusal> {
         if !self.may(Action::Describe, &Scope::Topic(topic.name.clone())) {
             return Ok(None);
@@ -275,6 +278,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// The segment is no longer served here.
+    #[boxed]
     pub async fn open_producers(&self) -> Result<Vec<OpenProducer>, Refusal> {
         let (ledger, mut all) = (self.segment.ledger(), Vec::new());
         for open in ledger.open_transactions() {
@@ -317,6 +321,7 @@ impl Reader<'_> {
     /// # Errors
     /// [`ReadFailure::OutOfRange`] resets a client's position, so ownership is confirmed before an offset is called too high: the
     /// client may have read further at the next owner.
+    #[boxed]
     pub async fn begin_at(&self, offset: i64) -> Result<u64, ReadFailure> {
         let (start, end) = (self.start(), self.log_end());
         if let Some(offset) = u64::try_from(offset).ok().filter(|at| (start..=end).contains(at)) {

@@ -21,6 +21,7 @@ use geminga_proto::{
     },
     reason::Reason,
 };
+use geminga_runtime::boxed;
 use tokio::{
     sync::{Mutex, mpsc},
     time::timeout,
@@ -56,6 +57,7 @@ impl Session {
     ///
     /// # Errors
     /// NOT_OWNER if that broker is gone or this one stops; the refusal of that broker.
+    #[boxed]
     pub async fn relay(&self, address: &str, request: RelayedRequest) -> Result<Bytes, Refusal> {
         let shared = &self.shared;
         let asked = Box::pin(async {

@@ -9,6 +9,7 @@ use geminga_proto::{
     storage::v1::KafkaTopic,
     v1::Policies,
 };
+use geminga_runtime::boxed;
 use tokio::time::timeout;
 
 use super::{Session, external::CACHE_TIMEOUT};
@@ -24,7 +25,9 @@ use crate::{
 pub(super) struct WithDetail<R, D>(pub(super) R, pub(super) D);
 
 impl<R: Authorized, D: Debug> Authorized for WithDetail<R, D> {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let Self(request, _only_for_the_audit) = self;
@@ -43,13 +46,15 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
+    #[boxed]
     pub async fn stored_topic(&self, name: &TopicName) -> Result<Topic, Refusal> {
         self.check_lookup(name)?;
-        Box::pin(lifecycle::topic_for(&self.shared, &self.connection, name, false)).await
+        lifecycle::topic_for(&self.shared, &self.connection, name, false).await
     }
 
     /// Waits briefly until the metadata cache has a topic as it is now, or has lost it if it is `deleting`. The caller's next request
     /// then sees its own change.
+    #[boxed]
     pub async fn until_cached(&self, topic: &Topic) {
         let metadata_cache = &self.shared.metadata_cache;
         let is_cached = |_: &u64| match topic.deleting {
@@ -64,6 +69,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND.
+    #[boxed]
     pub async fn may_auto_create(&self, name: &TopicName) -> Result<bool, Refusal> {
         self.check_lookup(name)?;
         Ok(self.shared.config.auto_create_topics
@@ -74,6 +80,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND.
+    #[boxed]
     pub async fn inherited_policies(&self, name: &TopicName) -> Result<Policies, Refusal> {
         self.check_lookup(name)?;
         Ok(self.shared.catalog.set_policies_in(name.namespace()).await?.policies)
@@ -83,6 +90,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; an error of the metadata store.
+    #[boxed]
     pub async fn has_native_subscriptions(&self, topic: &Topic) -> Result<bool, Refusal> {
         self.check_lookup(&topic.name)?;
         let all = self.shared.catalog.all_subscriptions_of(topic.id).await?;
@@ -110,6 +118,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; TOPIC_NOT_FOUND, SEGMENT_NOT_FOUND.
+    #[boxed]
     pub async fn delete_records(
         &self,
         topic: &Topic,

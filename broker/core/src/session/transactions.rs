@@ -26,6 +26,7 @@ use geminga_proto::{
         Transaction, transaction,
     },
 };
+use geminga_runtime::boxed;
 use prost::Message;
 use tokio::time::{Instant, timeout};
 
@@ -257,6 +258,7 @@ impl Session {
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; an error of the metadata store.
+    #[boxed]
     pub async fn transaction_timeout_ms_max(&self, of: &NamespaceName) -> Result<u64, Refusal> {
         Ok(self.transaction_limits(of).await?.timeout_ms_max.most)
     }
@@ -398,7 +400,7 @@ impl Session {
             kind: Some(Kind::End(End { transaction, commit: false })),
             ..CoordinatorRequest::default()
         };
-        let abort = Box::pin(transactions::request(&self.shared, txn.coordinator, request));
+        let abort = transactions::request(&self.shared, txn.coordinator, request);
         match timeout(self.config().limits.unary_deadline, abort).await {
             Ok(Ok(_) | Err(Refusal { reason: Reason::TxnUnknown | Reason::TxnCommitted, .. })) => {
                 result
@@ -576,9 +578,7 @@ impl Session {
         ids.dedup();
         for id in ids {
             let name = match self.shared.metadata_cache.with_topic(id, |topic| topic.name.clone()) {
-                None => {
-                    Box::pin(self.shared.catalog.topic_by_id(id)).await?.map(|topic| topic.name)
-                }
+                None => self.shared.catalog.topic_by_id(id).await?.map(|topic| topic.name),
                 cached => cached,
             };
             names.extend(name.map(|name| (id.0, name)));

@@ -57,7 +57,7 @@ impl ParentLink {
 
     async fn ask(&self, shared: &SharedContext, wait: Duration) -> Result<SegmentReply, Refusal> {
         let question = AwaitCut { wait_ms: wait.as_millis() as u64, ..self.question.clone() };
-        let asked = Box::pin(relay::ask(shared, self.parent, Verb::AwaitCut(question)));
+        let asked = relay::ask(shared, self.parent, Verb::AwaitCut(question));
         timeout(wait + LATE_MAX, asked).await.unwrap_or_else(|_| {
             let message = "the owner of the parent segment did not answer in time";
             Err(Refusal::new(Reason::DeadlineExceeded, message))
@@ -165,7 +165,7 @@ pub(crate) async fn skip_barrier(
     let mut segments = Vec::new();
     for id in ids {
         let verb = Verb::OpenBarrier(OpenBarrier { name: subscription.name.to_string() });
-        if Box::pin(relay::ask(shared, id, verb)).await?.stands {
+        if relay::ask(shared, id, verb).await?.stands {
             tracing::info!(
                 topic = %topic.name, segment = id.segment, subscription = %subscription.name,
                 "the barrier of a split was skipped"

@@ -21,6 +21,7 @@ use geminga_proto::{
         read_from::From, seek_response::Place,
     },
 };
+use geminga_runtime::boxed;
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
@@ -66,6 +67,7 @@ pub(super) async fn subscription_for(
 
 /// As [`subscription_for`], for a pull or a settle on these segments, or on all if none is given. A subscription in use needs no read of
 /// the store.
+#[boxed]
 pub(crate) async fn subscription_on(
     context: &Context,
     connection: &Connection,
@@ -138,6 +140,7 @@ pub(crate) async fn settle(
 }
 
 /// A settle that passed the permission check, of this topic and subscription.
+#[boxed]
 pub(crate) async fn settle_admitted(
     shared: &SharedContext,
     connection: &Connection,
@@ -360,6 +363,7 @@ pub(crate) async fn peek(
 }
 
 /// A peek that passed the permission check.
+#[boxed]
 pub(crate) async fn peek_admitted(
     shared: &SharedContext,
     connection: &Connection,

@@ -11,6 +11,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{PullRequest, PullResponse},
 };
+use geminga_runtime::boxed;
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, sleep_until, timeout_at},
@@ -64,12 +65,13 @@ pub(crate) async fn pull_admitted(
 ) -> Result<PullResponse, Refusal> {
     tokio::select! {
         biased;
-        pulled = Box::pin(pull_anywhere(shared, connection, request)) => pulled,
+        pulled = pull_anywhere(shared, connection, request) => pulled,
         // The wait ends with an empty answer, and the next call presents a new token.
         _ = shared.authorizer.lapsed(connection.pass()) => Ok(PullResponse::default()),
     }
 }
 
+#[boxed]
 async fn pull_anywhere(
     shared: &SharedContext,
     connection: &Connection,
@@ -236,13 +238,13 @@ async fn pull_at(
                 // The owner's cache may still have a narrower filter (L11).
                 let (subscription, revision) = (subscription.id.0, subscription.revision.0);
                 let known = SettingsChanged { subscription, settings: None, revision };
-                Box::pin(relay::ask(shared, id, Verb::SettingsChanged(known))).await?;
+                relay::ask(shared, id, Verb::SettingsChanged(known)).await?;
             }
             return relay::pull(shared, connection, (id, owner), request).await;
         }
     };
     let start = geminga_proto::v1::SubscriptionStart::Unspecified;
-    Box::pin(super::takeover::place(shared, &segment, subscription, start)).await?;
+    super::takeover::place(shared, &segment, subscription, start).await?;
     if subscription.filters_on_demand() {
         // Another member may have widened the filter just now. Under the old one, this pull would settle what it asks for (L11).
         segment.dispatchers().tell_settings(subscription);

@@ -242,5 +242,5 @@ async fn publish(
         sequences_have_gaps: true,
     };
     let own = Connection::internal(&shared.config.limits);
-    Box::pin(publish_anywhere(shared, &own, request)).await.map(drop)
+    publish_anywhere(shared, &own, request).await.map(drop)
 }

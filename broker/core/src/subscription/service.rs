@@ -132,7 +132,7 @@ async fn open_stream(
             timeout(shared.config.limits.unary_deadline, followed).await;
     }
     open_cursor(&shared.catalog, &segment, &subscription).await?;
-    Box::pin(takeover::place(shared, &segment, &subscription, open.create_at())).await?;
+    takeover::place(shared, &segment, &subscription, open.create_at()).await?;
     let end = attach(shared, connection, (&topic, &segment, &subscription), open, inbound, outbox)
         .await?;
     Ok(end.map(|end| (end, unordered)))

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use geminga_proto::v1::SubscriptionStart;
+use geminga_runtime::boxed;
 
 use super::calls;
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
 ///
 /// # Errors
 /// CONSUMER_EXISTS while the group has members; an error of the seek.
+#[boxed]
 pub(super) async fn place(
     shared: &SharedContext,
     segment: &Arc<Segment>,

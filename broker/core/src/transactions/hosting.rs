@@ -63,8 +63,7 @@ impl Hosting {
 /// # Errors
 /// An error of the metadata store.
 pub(crate) async fn exist(context: &Context) -> Result<bool, Refusal> {
-    Ok(context.metadata_cache.has_coordinators()
-        || Box::pin(context.catalog.has_coordinators()).await?)
+    Ok(context.metadata_cache.has_coordinators() || context.catalog.has_coordinators().await?)
 }
 
 /// Creates the coordinators' topic on first use.
@@ -74,7 +73,7 @@ pub(crate) async fn exist(context: &Context) -> Result<bool, Refusal> {
 pub(crate) async fn create(context: &Context) -> Result<(), Refusal> {
     if !exist(context).await? {
         check_level(context).await?;
-        Box::pin(context.catalog.create_coordinators()).await?;
+        context.catalog.create_coordinators().await?;
     }
     Ok(())
 }

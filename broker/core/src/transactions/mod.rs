@@ -24,6 +24,7 @@ use geminga_proto::{
     key_hash::key_hash,
     txn::{COORDINATORS, InvalidTxnId, TxnId},
 };
+use geminga_runtime::boxed;
 
 pub use self::coordinator::TRANSACTIONAL_ID_KEPT_MS;
 pub(crate) use self::{
@@ -90,6 +91,7 @@ pub(crate) fn ask_coordinator(
 ///
 /// # Errors
 /// The same.
+#[boxed]
 pub(crate) async fn request(
     context: &SharedContext,
     coordinator: u8,

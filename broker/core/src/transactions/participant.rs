@@ -15,6 +15,7 @@ use geminga_proto::{
     reason::Reason,
     txn::{TxnId, TxnOutcome},
 };
+use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
 use super::{LimitCache, ask_coordinator, check_level, coordinator_of, create};
@@ -54,6 +55,7 @@ pub(crate) fn joined(
 ///
 /// # Errors
 /// The coordinator's refusal of the transaction or the principal; INVALID_REQUEST for a timeout that the policy forbids; BUSY if the call may be repeated.
+#[boxed]
 pub(crate) async fn join(
     context: &SharedContext,
     segment: &Arc<Segment>,
@@ -209,6 +211,7 @@ pub(crate) async fn resolve_now(
 
 /// Ends those of the transactions that are decided. A coordinator forgets a commit only after this segment has its marker, so a
 /// late "aborted" for a forgotten one finds nothing open.
+#[boxed]
 async fn resolve_at(
     context: &SharedContext,
     segment: &Segment,

@@ -21,6 +21,7 @@ use geminga_proto::{
     txn::COORDINATORS,
     v1::{Partitioner, Policies},
 };
+use geminga_runtime::boxed;
 
 pub(super) use self::{
     intake::{TimeBounds, stored_form},
@@ -109,6 +110,7 @@ fn made(topic: &Topic) -> Made {
 }
 
 /// The facts that a topic's configuration depends on, except those about its subscriptions.
+#[boxed]
 pub(super) async fn surroundings(
     client: &Client,
     name: &TopicName,

@@ -232,7 +232,7 @@ impl Group<'_> {
         };
         let queue = (topic, subscription);
         check_not_native(&queue, "delete")?;
-        Box::pin(session.delete_group_subscription(&queue.0, &queue.1)).await?;
+        session.delete_group_subscription(&queue.0, &queue.1).await?;
         Ok(queue.0)
     }
 }

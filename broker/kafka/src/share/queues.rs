@@ -92,6 +92,6 @@ impl Group<'_> {
             lease_ms: lease_ms.into(),
         };
         let settings = found.is_none().then_some(&settings);
-        Ok(Box::pin(client.session.create_group_subscription(topic, name, start, settings)).await?)
+        Ok(client.session.create_group_subscription(topic, name, start, settings).await?)
     }
 }

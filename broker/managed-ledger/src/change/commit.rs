@@ -5,6 +5,7 @@ use std::time::Duration;
 use geminga_ledger::{CloseVerdict, LedgerWriter, NewLedger, Sealed, judge_close};
 use geminga_metadata::{Committed, Compare, Key, KeyValue, Op, Revision, Txn, commit, keys};
 use geminga_proto::ids::LedgerId;
+use geminga_runtime::boxed;
 
 use super::{ChangeError, Changer, Current, lists, not_now};
 use crate::list::List;
@@ -122,6 +123,7 @@ impl Changer {
     }
 
     /// Reads until the store answers, because without an answer the outcome of the change is unknown (M1).
+    #[boxed]
     async fn get(&self, key: &Key) -> Result<Option<KeyValue>, ChangeError> {
         let cancel = self.resources.tasks.token();
         let mut pause = Duration::from_millis(10);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
 use geminga_proto::ids::{EntryId, LedgerId, Offset, SegmentId};
+use geminga_runtime::boxed;
 
 use super::{
     format::{self, FOOTER_BYTES, ObjectDamage, ObjectId, Row},
@@ -162,6 +163,7 @@ impl ColdReader {
     }
 
     /// The positions of an object's blocks; fetched once.
+    #[boxed]
     pub(crate) async fn index(
         &self,
         ledger: &ObjectLedger,

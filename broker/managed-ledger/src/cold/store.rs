@@ -19,7 +19,7 @@ use std::{fmt, future::Future, io, ops::Range, path::PathBuf, sync::Arc, time::D
 
 use bytes::Bytes;
 use futures::StreamExt;
-use geminga_runtime::reread::Reread;
+use geminga_runtime::{boxed, reread::Reread};
 use object_store::{
     Error as StoreError, ObjectStore, ObjectStoreExt, PutMode, PutOptions,
     multipart::MultipartStore, path::Path,
@@ -200,6 +200,7 @@ impl ColdStorage {
 
     /// Writes a small object. An existing one with that name and size counts as written, by an earlier try whose answer was lost. A
     /// refused write is judged by what is stored, because S3 also answers 409 while another write of that name is in progress.
+    #[boxed]
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         let put = || async {
@@ -224,6 +225,7 @@ impl ColdStorage {
     }
 
     /// The object's size, bytes.
+    #[boxed]
     pub(crate) async fn size(&self, name: &str) -> Result<u64, ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         let head = self.retry(name, self.config.tries, || store.head(&path)).await;
@@ -232,12 +234,14 @@ impl ColdStorage {
 
     /// When it was written, by the store's clock.
     #[cfg(test)]
+    #[boxed]
     pub(crate) async fn modified_ms(&self, name: &str) -> u64 {
         let meta = self.client().store.head(&self.path(name)).await.expect("it is there");
         meta.last_modified.timestamp_millis() as u64
     }
 
     /// Exactly these bytes.
+    #[boxed]
     pub(crate) async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         let read = || async {
@@ -277,6 +281,7 @@ impl ColdStorage {
     }
 
     /// Names directly below `prefix` that have objects below them. A name that the listing lacks may still exist.
+    #[boxed]
     pub(crate) async fn folders(&self, prefix: &str) -> Result<Vec<String>, ColdError> {
         let (store, path) = (self.client().store, self.path(prefix));
         let list = || store.list_with_delimiter(Some(&path));
@@ -290,6 +295,7 @@ impl ColdStorage {
     }
 
     /// Removes an object; one that is not there is fine. For the janitor alone (X4).
+    #[boxed]
     pub(crate) async fn delete(&self, name: &str) -> Result<(), ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         match self.retry(name, self.config.tries, || store.delete(&path)).await {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use geminga_proto::ids::Offset;
+use geminga_runtime::boxed;
 
 use super::{View, fetch::Plan};
 use crate::{
@@ -126,6 +127,7 @@ impl View {
         });
     }
 
+    #[boxed]
     async fn fetch_into_cache(
         &self,
         compacted: Option<&Listed>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::{FutureExt, future::BoxFuture};
 use geminga_ledger::bookie_rpc::EntryRange;
 use geminga_proto::ids::{EntryId, Offset};
+use geminga_runtime::boxed;
 
 use super::{View, damaged};
 use crate::{
@@ -18,6 +19,7 @@ const ROW_BYTES: u64 = 200;
 
 impl View {
     /// The rows of an index ledger, in offset order.
+    #[boxed]
     pub(crate) async fn rows(&self, chapter: &Listed) -> Result<Arc<Vec<Listed>>, ReadError> {
         if let Some(rows) = self.resources.chapters.get(&chapter.id) {
             return Ok(rows);

@@ -9,6 +9,7 @@ use geminga_proto::{
     ids::{EntryId, Offset},
     storage::v1::EntryHeader,
 };
+use geminga_runtime::boxed;
 
 use super::{Place, SCAN_BYTES, View, batch, damaged, index::Around};
 use crate::{
@@ -65,6 +66,7 @@ impl View {
     }
 
     /// Batches of a ledger of the compacted view, which may be none; or else batches of the log.
+    #[boxed]
     pub(super) async fn fetch_batches(
         &self,
         compacted: Option<&Listed>,

@@ -11,6 +11,7 @@ use geminga_proto::{
     storage::v1::{DedupSnapshot, EntryHeader, dedup_snapshot, entry_header::control::Kind},
     txn::{TxnId, TxnOutcome},
 };
+use geminga_runtime::boxed;
 
 use super::{SCAN_BYTES, View, index::Around};
 use crate::{
@@ -132,8 +133,7 @@ impl View {
             let Some(txn) = batch.txn().filter(|txn| !is_open(*txn)) else { continue };
             let outcome = match self.indexed_outcome(txn, batch.base_offset) {
                 Some(outcome) => Ok(outcome),
-                // Boxed, so that the future of a read at the tail stays small.
-                None => Box::pin(self.scanned_outcome(txn, batch)).await,
+                None => self.scanned_outcome(txn, batch).await,
             };
             match outcome {
                 Ok(TxnOutcome::Committed) => batch.header.txn.clear(),
@@ -157,6 +157,7 @@ impl View {
         }
     }
 
+    #[boxed]
     async fn scanned_outcome(
         &self,
         txn: TxnId,

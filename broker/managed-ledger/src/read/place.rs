@@ -8,6 +8,7 @@ use geminga_ledger::{
 };
 use geminga_metadata::keys;
 use geminga_proto::ids::{EntryId, LedgerId, Offset};
+use geminga_runtime::boxed;
 
 use super::{View, damaged};
 use crate::{
@@ -87,6 +88,7 @@ impl View {
         }
     }
 
+    #[boxed]
     async fn fetch(&self, id: LedgerId) -> Result<Arc<LedgerMetadata>, ReadError> {
         let unavailable =
             |error: geminga_metadata::StoreError| ReadError::Unavailable(error.to_string());
@@ -118,6 +120,7 @@ impl View {
 
     /// Reads at least one entry, from `range.first` on. Tries bookies first, because they are closer, and objects if bookies have
     /// no good copy.
+    #[boxed]
     pub(crate) async fn entries(
         &self,
         place: &Place,
@@ -184,6 +187,7 @@ impl View {
     }
 
     /// An entry at or before the one that holds `offset`, by the objects' index; none where there is no object.
+    #[boxed]
     pub(super) async fn locate_in_objects(
         &self,
         place: &Place,

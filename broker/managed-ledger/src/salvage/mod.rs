@@ -44,7 +44,7 @@ use geminga_proto::{
     storage::v1::{self as wire, birth::Log},
     txn::TxnId,
 };
-use geminga_runtime::random::Random;
+use geminga_runtime::{boxed, random::Random};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -205,6 +205,7 @@ impl Salvage {
     ///
     /// # Errors
     /// [`SalvageError::Silent`].
+    #[boxed]
     pub async fn begin(parts: SalvageParts) -> Result<Self, SalvageError> {
         let there = part_of(&parts).await?;
         let handles: BTreeMap<_, _> = there
@@ -281,6 +282,7 @@ impl Salvage {
     ///
     /// # Errors
     /// [`SalvageError`].
+    #[boxed]
     pub async fn follow_moved(&self) -> Result<u64, SalvageError> {
         holdings::follow_moved(self).await
     }
@@ -289,6 +291,7 @@ impl Salvage {
     ///
     /// # Errors
     /// [`SalvageError`].
+    #[boxed]
     pub async fn named(&self) -> Result<BTreeSet<Incarnation>, SalvageError> {
         let mut named = BTreeSet::new();
         holdings::each_record(&self.parts.store, |_, metadata, _| {
@@ -302,6 +305,7 @@ impl Salvage {
     ///
     /// # Errors
     /// [`SalvageError`].
+    #[boxed]
     pub async fn segment(
         &self,
         segment: SegmentId,
@@ -315,6 +319,7 @@ impl Salvage {
     ///
     /// # Errors
     /// [`SalvageError`].
+    #[boxed]
     pub async fn retire_ids(&self) -> Result<(), SalvageError> {
         let (store, newest) = (&self.parts.store, self.new_id().await?);
         loop {
@@ -330,6 +335,7 @@ impl Salvage {
     ///
     /// # Errors
     /// [`SalvageError`].
+    #[boxed]
     pub async fn audit(
         &self,
         segment: SegmentId,

@@ -5,6 +5,7 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     offset_set::OffsetSet,
 };
+use geminga_runtime::boxed;
 
 use super::ManagedLedger;
 use crate::cursor::Cursor;
@@ -24,6 +25,7 @@ pub struct DeliveryRules {
 impl ManagedLedger {
     /// The number of unsettled messages that are deliverable or with a consumer; none without the cursor. Expired messages are
     /// settled. A message that was not inspected since the load counts as due.
+    #[boxed]
     pub async fn due_messages(&self, id: SubscriptionId, rules: DeliveryRules) -> Option<u64> {
         self.inspect_unsettled(id).await;
         let end =

@@ -8,6 +8,7 @@ use geminga_proto::{
     storage::v1::{Commit, DueStart},
     v1::DurabilityLevel,
 };
+use geminga_runtime::boxed;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Command, CursorChange, ManagedLedger};
@@ -218,6 +219,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`SettleError`].
+    #[boxed]
     pub async fn create_cursor(
         &self,
         subscription: SubscriptionId,
@@ -230,6 +232,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`SettleError`].
+    #[boxed]
     pub async fn remove_cursor(&self, subscription: SubscriptionId) -> Result<(), SettleError> {
         self.set_external(subscription, false);
         self.change_cursor(CursorChange::Remove(subscription)).await.map(drop)
@@ -240,6 +243,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`SettleError`].
+    #[boxed]
     pub async fn recall(&self, offset: Offset, due_ms: u64) -> Result<(), SettleError> {
         self.change_cursor(CursorChange::Recall(offset, due_ms)).await.map(drop)
     }
@@ -342,6 +346,7 @@ impl ManagedLedger {
     }
 
     /// Closes cleanly: finishes pending work and closes the ledgers. Idempotent.
+    #[boxed]
     pub async fn close(&self) {
         let (answer, done) = oneshot::channel();
         if self.commands.send(Command::Close(answer)).await.is_ok() {

@@ -2,6 +2,7 @@
 //! aborted, addressed to one subscription, or left out of the compacted view.
 
 use geminga_proto::ids::Offset;
+use geminga_runtime::boxed;
 use tokio::task::coop::consume_budget;
 
 use super::ManagedLedger;
@@ -19,6 +20,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`CompactedReadError`].
+    #[boxed]
     pub async fn first_message(
         &self,
         from: Offset,
@@ -36,6 +38,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`CompactedReadError`].
+    #[boxed]
     pub async fn last_message(
         &self,
         compacted: bool,

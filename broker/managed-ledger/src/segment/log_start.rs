@@ -10,6 +10,7 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use geminga_proto::ids::{Offset, SubscriptionId};
+use geminga_runtime::boxed;
 
 use super::{
     ManagedLedger,
@@ -231,6 +232,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`ReadError`].
+    #[boxed]
     pub async fn offset_at_time_with_view(&self, time_ms: u64) -> Result<Offset, ReadError> {
         let (stable, open) = (self.stable_offset(), *self.shared.open_counts.lock());
         self.shared.view.compacted_offset_at_time(time_ms, open, stable).await

@@ -11,6 +11,7 @@ use geminga_proto::{
     txn::{TxnId, TxnOutcome},
     v1::PayloadFormat,
 };
+use geminga_runtime::boxed;
 use tokio::time::Instant;
 
 use super::{ManagedLedger, Shared};
@@ -265,6 +266,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`ReadError`]; call again after [`ReadError::Unavailable`].
+    #[boxed]
     pub async fn offset_at_time(&self, time_ms: u64) -> Result<Offset, ReadError> {
         let (stable, open) = (self.stable_offset(), *self.shared.open_counts.lock());
         let answer = self.shared.view.offset_at_time(time_ms, open, stable).await;
@@ -283,6 +285,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`ReadError`]; call again after [`ReadError::Unavailable`].
+    #[boxed]
     pub async fn offset_of_timestamp(
         &self,
         sought: TimestampSought,

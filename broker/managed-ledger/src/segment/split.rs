@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 use geminga_metadata::Txn;
 use geminga_proto::{ids::Offset, v1};
+use geminga_runtime::boxed;
 use tokio::sync::oneshot;
 
 use super::{Command, ManagedLedger, changes::Job, jobs::Done, owner::Owner, publishing::Answer};
@@ -50,6 +51,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`SplitError`].
+    #[boxed]
     pub async fn check_split(&self) -> Result<(), SplitError> {
         self.ask_to_split(0, None).await.map(drop)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
+use geminga_runtime::boxed;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Command, ManagedLedger, Shared};
@@ -41,6 +42,7 @@ impl ManagedLedger {
     }
 
     /// Waits until a policy with these rules for compaction is in force. Cancel-safe.
+    #[boxed]
     pub async fn until_compacts_by(&self, rules: CompactionPolicy) {
         let has_rules =
             |set: &Option<TierPolicy>| set.as_ref().is_some_and(|set| set.compaction == rules);
@@ -106,6 +108,7 @@ impl ManagedLedger {
     ///
     /// # Errors
     /// [`TierError`].
+    #[boxed]
     pub async fn copy_cursors(&self) -> Result<bool, TierError> {
         let Shared { resources, segment, epoch, view, .. } = &*self.shared;
         let cold = resources.cold_storage().ok_or(TierError::NoColdStorage)?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use geminga_ledger::ensemble::{Available, zones::is_too_narrow};
 use geminga_metadata::StoreError;
+use geminga_runtime::boxed;
 
 use super::{Command, ManagedLedger, lane::Lane};
 use crate::ManagedLedgers;
@@ -16,6 +17,7 @@ impl ManagedLedgers {
     ///
     /// # Errors
     /// [`StoreError`].
+    #[boxed]
     pub async fn spread_over_zones(&self, segments: &[&ManagedLedger]) -> Result<(), StoreError> {
         if segments.is_empty() {
             return Ok(());

@@ -269,7 +269,7 @@ impl Producer {
             return Ok(header.clone());
         }
         let session = self.client.session();
-        let found = Box::pin(session.pulsar_schema(&self.partition.name.topic, Some(version)));
+        let found = session.pulsar_schema(&self.partition.name.topic, Some(version));
         let header = found.await?.map(schemas::header_of).unwrap_or_default();
         if self.schema_headers.len() >= SCHEMAS_MAX {
             self.schema_headers.pop_first();

@@ -167,7 +167,7 @@ impl<'a> Queue<'a> {
         within: Vec<OffsetRange>,
     ) -> Result<OpenLetters, Refusal> {
         let verb = Verb::TakeOffLetters(TakeOffLetters { take_off, within });
-        let reply = Box::pin(relay::ask(self.shared, self.letters.segment(segment)?, verb)).await?;
+        let reply = relay::ask(self.shared, self.letters.segment(segment)?, verb).await?;
         Ok(reply.letters.unwrap_or_default())
     }
 
@@ -197,7 +197,7 @@ impl<'a> Queue<'a> {
                 messages_max: (end - at).min(LETTERS_MAX as u64) as u32,
                 ..PeekRequest::default()
             };
-            let peeked = Box::pin(peek_admitted(self.shared, self.connection, peek)).await?;
+            let peeked = peek_admitted(self.shared, self.connection, peek).await?;
             if peeked.deliveries.is_empty() {
                 match peeked.resume_offset {
                     Some(next) if next > at => return Ok(next.min(end)), // aborted messages

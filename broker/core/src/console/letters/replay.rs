@@ -235,12 +235,8 @@ impl Replay<'_> {
     }
 
     async fn mark(&self, id: SegmentId, names: Vec<String>) -> Result<(u32, Mark), Refusal> {
-        let reply = Box::pin(relay::ask(
-            self.queue.shared,
-            id,
-            Verb::ReadProducers(ReadProducers { names }),
-        ))
-        .await?;
+        let reply =
+            relay::ask(self.queue.shared, id, Verb::ReadProducers(ReadProducers { names })).await?;
         let [own, in_order] = &reply.producers[..] else {
             return Err(Refusal::internal(
                 "a segment owner's reply lacks one of the two producers",
@@ -280,7 +276,7 @@ impl Replay<'_> {
             addressee: self.addressee,
             checkpoint: checkpoint.encode_to_vec().into(),
         });
-        Box::pin(relay::ask(self.queue.shared, self.queue.topic.segment(to)?, verb)).await?;
+        relay::ask(self.queue.shared, self.queue.topic.segment(to)?, verb).await?;
         Ok(checkpoint.offsets)
     }
 }

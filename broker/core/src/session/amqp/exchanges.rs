@@ -1,6 +1,7 @@
 //! Declares and deletes exchanges and bindings.
 
 use geminga_proto::access::{Action, Scope};
+use geminga_runtime::boxed;
 
 use super::{Call, VirtualHost, queues::Found};
 use crate::{
@@ -84,6 +85,7 @@ impl VirtualHost {
     }
 
     /// True if it is new.
+    #[boxed]
     pub(super) async fn add_binding(&self, binding: Binding) -> Result<bool, Refusal> {
         let (binding, host) = (cleaned(binding)?, self.0.name.as_str());
         amqp::not_default(&binding.source)?;

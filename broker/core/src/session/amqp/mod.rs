@@ -55,7 +55,9 @@ struct ChangeTopology {
 }
 
 impl Authorized for ChangeTopology {
-    const IS_CHANGE: bool = true;
+    fn is_change(&self) -> bool {
+        true
+    }
 
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(self.needs.clone())

@@ -17,6 +17,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{SubscriptionSettings, SubscriptionType},
 };
+use geminga_runtime::boxed;
 use prost::Message;
 use tokio::sync::Notify;
 
@@ -129,6 +130,7 @@ fn is_gone(refusal: &Refusal) -> bool {
 
 impl VirtualHost {
     /// A queue that is exclusive to another connection is an error.
+    #[boxed]
     pub(super) async fn find(&self, name: &str) -> Result<Option<Found>, Refusal> {
         if let Some(own) = self.own(name) {
             return Ok(Some(Found::Own(own)));
@@ -137,7 +139,7 @@ impl VirtualHost {
         if let Some(inbox) = InboxAddress::in_namespace(&self.0.namespace, name) {
             return if self.has_inbox(&inbox).await? { Err(queue.locked()) } else { Ok(None) };
         }
-        let stored = Box::pin(amqp::find_stored(&self.0.shared, &self.0.namespace, name)).await?;
+        let stored = amqp::find_stored(&self.0.shared, &self.0.namespace, name).await?;
         let is_exclusive = |topology: &Topology| {
             Ok(topology.queues.get(name).is_some_and(|entry| entry.inbox.is_some()))
         };
@@ -398,7 +400,7 @@ impl VirtualHost {
     }
 
     async fn unregister_if_gone(&self, name: &str) -> Result<(), Refusal> {
-        Box::pin(amqp::find_stored(&self.0.shared, &self.0.namespace, name)).await?;
+        amqp::find_stored(&self.0.shared, &self.0.namespace, name).await?;
         amqp::until_applied(&self.0.shared).await;
         Ok(())
     }

@@ -199,8 +199,7 @@ impl Session {
         if let Some((_, validates)) = cached.filter(|(at, _)| at.elapsed() < POLICY_FRESH_FOR) {
             return validates;
         }
-        let read =
-            timeout(POLICY_READ_MAX, Box::pin(self.shared.catalog.set_policies(topic))).await;
+        let read = timeout(POLICY_READ_MAX, self.shared.catalog.set_policies(topic)).await;
         let validates = !matches!(read, Ok(Ok(set)) if set.policies.schema_validation.is_none());
         let mut known = cache.lock();
         known.retain(|_, (at, _)| at.elapsed() < POLICY_FRESH_FOR);
@@ -219,9 +218,7 @@ impl Session {
         let name = TopicName::parse(name)?;
         match self.shared.metadata_cache.topic_named(&name) {
             Some(seen) => Ok(seen),
-            None => {
-                Box::pin(lifecycle::topic_for(&self.shared, &self.connection, &name, creates)).await
-            }
+            None => lifecycle::topic_for(&self.shared, &self.connection, &name, creates).await,
         }
     }
 

@@ -9,6 +9,7 @@ use geminga_proto::{
         SchemaForm, SchemaVersion,
     },
 };
+use geminga_runtime::boxed;
 
 use super::changes::incompatible;
 use crate::{errors::Refusal, schemas::value_subject, session::Session};
@@ -46,6 +47,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Self::register_schema`].
+    #[boxed]
     pub async fn register_pulsar_schema(
         &self,
         topic: &TopicName,
@@ -67,6 +69,7 @@ impl Session {
     ///
     /// # Errors
     /// INCOMPATIBLE_SCHEMA, INVALID_SCHEMA.
+    #[boxed]
     pub async fn check_pulsar_reader(
         &self,
         topic: &TopicName,
@@ -108,6 +111,7 @@ impl Session {
     ///
     /// # Errors
     /// PERMISSION_DENIED; the registry cannot be read now.
+    #[boxed]
     pub async fn pulsar_schema(
         &self,
         topic: &TopicName,

@@ -8,6 +8,7 @@ use geminga_proto::{
     storage::v1::Broker,
     v1::{PayloadFormat, PublishRequest, PublishResponse},
 };
+use geminga_runtime::boxed;
 use tokio::time::timeout;
 
 use super::{Inboxes, gone};
@@ -27,6 +28,7 @@ use crate::{
 ///
 /// # Errors
 /// The reason why the batch was not stored; for an inbox also INBOX_GONE and INBOX_FULL.
+#[boxed]
 pub(crate) async fn publish_anywhere(
     shared: &SharedContext,
     connection: &Connection,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use geminga_runtime::boxed;
 use object_store::{
     Error as StoreError, MultipartId, MultipartUpload, ObjectStore, PutMultipartOptions,
     multipart::PartId, path::Path,
@@ -62,6 +63,7 @@ impl ObjectWrite {
         Ok(())
     }
 
+    #[boxed]
     async fn send(&mut self, part: Bytes) -> Result<(), ColdError> {
         let Self { object, sent_bytes, parts, .. } = self;
         let object = &*object;

@@ -1,0 +1,480 @@
+//! `geminga tenant|namespace|topic create|ls|describe|update|delete`, and commands that inspect a topic.
+
+use clap::{ArgGroup, Subcommand, ValueEnum};
+use geminga_client::{Partitioner, Position, StoredRecord, TenantName, namespace_name, topic_name};
+use geminga_proto::admin::v1::{Namespace, SegmentState, Tenant, Topic};
+use serde_json::{Value, json};
+
+use super::{
+    Global, args,
+    confirm::confirm,
+    consume::Printer,
+    exit::{Code, Failure},
+    half, listing,
+    output::{self, Format},
+    record::Shown,
+    split, tier,
+};
+
+const TENANT: [&str; 3] = ["name", "namespaces", "created_at"];
+const NAMESPACE: [&str; 4] = ["name", "topics", "auto_create_topics", "created_at"];
+const TOPIC: [&str; 6] = ["name", "segments", "partitioner", "created_at", "id", "layout_epoch"];
+
+#[derive(Debug, Subcommand)]
+pub enum TenantCommand {
+    /// Create a tenant. Succeeds if it already exists.
+    Create { name: String },
+    /// List tenants.
+    #[command(alias = "list")]
+    Ls,
+    /// Show one tenant.
+    Describe { name: String },
+    /// Delete an empty tenant, with its grants and users.
+    Delete { name: String },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum NamespaceCommand {
+    /// Create a namespace. Succeeds if it already exists with the same settings.
+    Create {
+        /// TENANT/NAMESPACE, or a namespace in the tenant public.
+        name: String,
+        /// Whether a missing topic is created on first use.
+        #[arg(long)]
+        auto_create_topics: Option<bool>,
+    },
+    /// List the namespaces of a tenant.
+    #[command(alias = "list")]
+    Ls {
+        #[arg(default_value = "public")]
+        tenant: String,
+    },
+    /// Show one namespace.
+    Describe { name: String },
+    /// Delete an empty namespace.
+    Delete { name: String },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TopicCommand {
+    /// Create a topic. Succeeds if it already exists with the same settings.
+    Create {
+        /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
+        name: String,
+        /// The number of segments (partitions). Each is an ordered log with an equal share of the keys.
+        #[arg(long, visible_alias = "partitions", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+        segments: u32,
+        /// The partitioner, which maps keys to segments.
+        #[arg(long, value_enum, default_value_t = PartitionerArg::Ranges)]
+        partitioner: PartitionerArg,
+    },
+    /// Add segments (partitions) to a topic, or switch it to Kafka's partitioner. Segments cannot be removed later.
+    ///
+    /// A topic with hash ranges splits its widest ranges, and order per key holds. With Kafka's or Pulsar's partitioner, and at a
+    /// switch, order per key does not hold across the change: a key's new messages may be consumed before its old ones. If that
+    /// matters, stop the producers and let the subscriptions catch up first.
+    ///
+    /// To preview the split of a range, run `geminga topic split TOPIC SEGMENT --dry-run`.
+    #[command(group(ArgGroup::new("change").args(["segments", "partitioner"]).required(true).multiple(true)))]
+    Update {
+        name: String,
+        /// The new total number of segments.
+        #[arg(long, visible_alias = "partitions", value_parser = clap::value_parser!(u32).range(1..))]
+        segments: Option<u32>,
+        /// Place keys as Kafka's Java client does. A topic cannot switch back.
+        #[arg(long, value_parser = ["kafka"])]
+        partitioner: Option<String>,
+        /// Split ranges although some clients may see the messages of a key out of order.
+        #[arg(long, requires = "segments")]
+        unordered: bool,
+    },
+    /// Split a segment under load: a new segment takes the upper part of its hash range, and order per key holds.
+    ///
+    /// Stored messages do not move, and segments cannot be merged later. If order may not hold for a connected client, the command
+    /// names it and needs --unordered.
+    Split(split::SplitArgs),
+    /// List, commit and roll back half messages (transactional messages).
+    #[command(subcommand)]
+    Half(half::HalfCommand),
+    /// List the topics of a namespace.
+    #[command(alias = "list")]
+    Ls {
+        /// Default: public/default; if you may not list that, all namespaces that you may list.
+        namespace: Option<String>,
+    },
+    /// Show one topic with its segments.
+    Describe { name: String },
+    /// Show which broker serves each segment.
+    Where { name: String },
+    /// Print stored messages without a subscription. No subscription is affected.
+    Peek {
+        name: String,
+        /// earliest, latest, an offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
+        #[arg(long, default_value = "earliest", value_parser = args::position)]
+        from: Position,
+        /// Only this segment. Default: all of them.
+        #[arg(long)]
+        segment: Option<u32>,
+        /// Maximum messages per segment.
+        #[arg(short = 'n', long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+        count: u32,
+        /// Print messages that name a registered schema as JSON. With -o json, that is in the field decoded.
+        #[arg(long)]
+        decode: bool,
+    },
+    /// Compact every segment up to its current end: compacted readers then get only the latest message of each key.
+    ///
+    /// Other readers and consumers still get every message. If a key's latest message is empty (a tombstone), compacted readers no
+    /// longer see the key.
+    Compact { name: String },
+    /// Delete a topic with its messages and subscriptions. Asks for confirmation when typed in a terminal, but not in a script.
+    Delete {
+        name: String,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum PartitionerArg {
+    /// By ranges of the key's murmur3 hash.
+    Ranges,
+    /// Like Kafka's Java client.
+    Kafka,
+    /// Like Pulsar's Java client, which sees a partitioned topic even if there is one segment.
+    Pulsar,
+}
+
+pub(crate) async fn tenant(command: TenantCommand, global: &Global) -> Result<(), Failure> {
+    let admin = global.client().await?.admin();
+    match command {
+        TenantCommand::Create { name } => {
+            let created = admin.create_tenant(&TenantName::parse(&name)?).await?;
+            output::page(global.output, &TENANT, &tenant_row(&created))?;
+        }
+        TenantCommand::Ls => {
+            let rows: Vec<Value> = admin.tenants().await?.iter().map(tenant_row).collect();
+            output::list(global.output, &["name", "created_at"], &rows)?;
+        }
+        TenantCommand::Describe { name } => {
+            let found = admin.tenant(&TenantName::parse(&name)?).await?;
+            output::page(global.output, &TENANT, &tenant_row(&found))?;
+        }
+        TenantCommand::Delete { name } => {
+            admin.delete_tenant(&TenantName::parse(&name)?).await?;
+            output::note(&format!("deleted tenant {name}, with its grants and users"));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn namespace(command: NamespaceCommand, global: &Global) -> Result<(), Failure> {
+    let admin = global.client().await?.admin();
+    match command {
+        NamespaceCommand::Create { name, auto_create_topics } => {
+            let created =
+                admin.create_namespace(&namespace_name(&name)?, auto_create_topics).await?;
+            output::page(global.output, &NAMESPACE, &namespace_row(&created))?;
+        }
+        NamespaceCommand::Ls { tenant } => {
+            let found = admin.namespaces(&TenantName::parse(&tenant)?).await?;
+            let rows: Vec<Value> = found.iter().map(namespace_row).collect();
+            output::list(global.output, &["name", "auto_create_topics", "created_at"], &rows)?;
+        }
+        NamespaceCommand::Describe { name } => {
+            let found = admin.namespace(&namespace_name(&name)?).await?;
+            output::page(global.output, &NAMESPACE, &namespace_row(&found))?;
+        }
+        NamespaceCommand::Delete { name } => {
+            let name = namespace_name(&name)?;
+            admin.delete_namespace(&name).await?;
+            output::note(&format!("deleted namespace {name}"));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), Failure> {
+    let client = global.client().await?;
+    let admin = client.admin();
+    match command {
+        TopicCommand::Peek { name, from, segment, count, decode } => {
+            args::check_offset(&client, &name, segment, from).await?;
+            let name = topic_name(&name)?;
+            let found = admin.topic(&name).await?;
+            let layout = found.layout.unwrap_or_default();
+            let segments = layout.segments.iter().map(|info| info.segment);
+            for of in segments.filter(|of| segment.is_none_or(|segment| segment == *of)) {
+                let peeked = client.peek_records(&found.name, of, from, count).await?;
+                let mut out = Printer::new(global.output, decode.then_some(&client), Some(&name));
+                for StoredRecord { id, record, publish_time_ms, .. } in &peeked.messages {
+                    let (id, publish_time_ms) = (*id, *publish_time_ms);
+                    let shown = Shown {
+                        id,
+                        record,
+                        publish_time_ms,
+                        topic: None,
+                        attempt: None,
+                        decoded: None,
+                    };
+                    out.print(&shown)?;
+                }
+                out.show().await?;
+                let (shown, first) = (peeked.messages.len(), peeked.first_offset);
+                output::note(&match peeked.next_offset {
+                    next if next <= first => format!("segment {of}: no messages"),
+                    next => {
+                        format!("segment {of}: {shown} of the messages {first} to {}", next - 1)
+                    }
+                });
+            }
+        }
+        TopicCommand::Create { name, segments, partitioner } => {
+            let partitioner = match partitioner {
+                PartitionerArg::Ranges => Partitioner::Unspecified,
+                PartitionerArg::Kafka => Partitioner::Kafka,
+                PartitionerArg::Pulsar => Partitioner::Pulsar,
+            };
+            let created = admin.create_topic_as(&topic_name(&name)?, segments, partitioner).await?;
+            output::page(global.output, &TOPIC, &topic_row(&created, false))?;
+        }
+        TopicCommand::Update { name, segments, partitioner, unordered } => {
+            let name = topic_name(&name)?;
+            let updated = match (segments, partitioner) {
+                (None, _) => admin.use_kafka_partitioner(&name).await?,
+                (Some(segments), None) if unordered => {
+                    admin.grow_topic_unordered(&name, segments).await?
+                }
+                (Some(segments), None) => admin.grow_topic(&name, segments).await?,
+                (Some(segments), Some(_)) => {
+                    admin.use_kafka_partitioner(&name).await?;
+                    admin.grow_topic(&name, segments).await?
+                }
+            };
+            print_updated(&updated, global.output)?;
+            if updated.layout.is_some_and(|layout| layout.partitioner() != Partitioner::Unspecified)
+            {
+                output::note(
+                    "keys move to other segments and stored messages stay: order per key does not hold across the change",
+                );
+            }
+        }
+        TopicCommand::Split(args) => split::run(&admin, args, global.output).await?,
+        TopicCommand::Half(command) => half::run(&admin, command, global.output).await?,
+        TopicCommand::Ls { namespace } => {
+            let found = listing::topics(&admin, namespace.as_deref()).await?;
+            let rows: Vec<Value> = found.iter().map(|topic| topic_row(topic, false)).collect();
+            output::list(
+                global.output,
+                &["name", "segments", "layout_epoch", "created_at"],
+                &rows,
+            )?;
+        }
+        TopicCommand::Describe { name } => {
+            let found = admin.topic(&topic_name(&name)?).await?;
+            describe(&found, global.output)?;
+        }
+        TopicCommand::Where { name } => {
+            let places = admin.locate_topic(&topic_name(&name)?).await?;
+            let rows: Vec<Value> = places
+                .iter()
+                .map(|place| {
+                    json!({
+                        "segment": place.segment,
+                        "bundle": place.bundle,
+                        "broker": place.broker,
+                        "address": place.address,
+                        "placed": place.placed,
+                    })
+                })
+                .collect();
+            let columns = ["segment", "bundle", "broker", "address", "placed"];
+            output::list(global.output, &columns, &rows)?;
+        }
+        TopicCommand::Compact { name } => {
+            let name = topic_name(&name)?;
+            let walked = tier::watch("compact", admin.compact_topic(&name).await?).await?;
+            let segments = admin.topic(&name).await?.segments;
+            let rows: Vec<Value> = segments.iter().map(compacted_row).collect();
+            let row = json!({
+                "topic": name.to_string(),
+                "bytes_read": walked.bytes,
+                "segments": rows,
+                "problems": walked.problems,
+            });
+            output::object(global.output, &row)?;
+            if !walked.problems.is_empty() {
+                let message = format!("compaction met {} problems", walked.problems.len());
+                return Err(Failure::new(Code::Failed, message, "geminga ledger ls"));
+            }
+        }
+        TopicCommand::Delete { name, yes } => {
+            let name = topic_name(&name)?;
+            if !yes {
+                let question = format!("Delete {name} with all its messages and subscriptions?");
+                confirm(&question, &format!("geminga topic delete {name} --yes"))?;
+            }
+            admin.delete_topic(&name).await?;
+            output::note(&format!("deleted topic {name}"));
+        }
+    }
+    Ok(())
+}
+
+fn tenant_row(tenant: &Tenant) -> Value {
+    let mut row = json!({ "name": tenant.name, "created_at": output::time(tenant.created_at_ms) });
+    if let Some(namespaces) = tenant.namespaces {
+        row["namespaces"] = namespaces.into();
+    }
+    row
+}
+
+fn namespace_row(namespace: &Namespace) -> Value {
+    let mut row = json!({
+        "name": namespace.name,
+        "auto_create_topics": namespace.auto_create_topics,
+        "created_at": output::time(namespace.created_at_ms),
+    });
+    if let Some(topics) = namespace.topics {
+        row["topics"] = topics.into();
+    }
+    row
+}
+
+/// The state of a segment's compacted view.
+fn compacted_row(state: &SegmentState) -> Value {
+    json!({
+        "segment": state.segment,
+        "compacted_to": state.compacted_to,
+        "next_offset": state.next_offset,
+        "messages": state.compacted_messages,
+        "bytes": state.compacted_bytes,
+    })
+}
+
+/// The topic, and its hash ranges if it has any.
+fn print_updated(topic: &Topic, format: Format) -> Result<(), Failure> {
+    let layout =
+        topic.layout.iter().filter(|layout| layout.partitioner() == Partitioner::Unspecified);
+    let ranges = layout.flat_map(|layout| &layout.segments).map(|info| {
+        let keys = info.keys.unwrap_or_default();
+        json!({
+            "segment": info.segment,
+            "hashes": format!("{:08x}-{:08x}", keys.first, keys.last),
+            "parent": info.split.map(|split| split.parent),
+            "cut": info.split.map(|split| split.cut),
+        })
+    });
+    let ranges: Vec<Value> = ranges.collect();
+    let mut row = topic_row(topic, false);
+    row["ranges"] = ranges.clone().into();
+    output::page(format, &TOPIC, &row)?;
+    if format == Format::Table && !ranges.is_empty() {
+        output::line("\n")?;
+        output::list(format, &["segment", "hashes", "parent", "cut"], &ranges)?;
+    }
+    Ok(())
+}
+
+/// A page for people, everything for programs.
+fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
+    let row = topic_row(topic, true);
+    if format != Format::Table {
+        return Ok(output::document(format, &row)?);
+    }
+    let sum = |of: fn(&SegmentState) -> u64| topic.segments.iter().map(of).sum::<u64>();
+    let kept = sum(|state| state.next_offset.saturating_sub(state.first_offset));
+    let (all, loaded) = (topic.segments.len(), topic.segments.iter().filter(|state| state.loaded));
+    // The size of a segment that is not loaded is unknown.
+    let counts = format!("{kept} of {} published", sum(|state| state.next_offset));
+    let stored = output::size(sum(|state| state.stored_bytes));
+    let (messages, stored) = match loaded.count() {
+        loaded if loaded == all => (counts, stored),
+        0 => ("unknown: no segment is loaded yet".to_owned(), "unknown".to_owned()),
+        loaded => (
+            format!("{counts}, on {loaded} of {all} segments: the others are not loaded yet"),
+            stored,
+        ),
+    };
+    output::fields(&[
+        ("topic", topic.name.clone()),
+        ("messages", messages),
+        ("stored", stored),
+        ("created", output::time(topic.created_at_ms)),
+        ("id", topic.id.to_string()),
+        ("partitioner", row["partitioner"].as_str().unwrap_or_default().to_owned()),
+        ("layout epoch", row["layout_epoch"].to_string()),
+    ])?;
+    let segments = row["segments"].as_array().cloned().unwrap_or_default();
+    let mut columns =
+        vec!["segment", "keys", "first_offset", "next_offset", "stored_bytes", "ledgers"];
+    if segments.iter().any(|segment| !segment["parent"].is_null()) {
+        columns.extend(["parent", "cut"]);
+    }
+    if segments.iter().any(|segment| !segment["compacted_to"].is_null()) {
+        columns.extend(["compacted_to", "compacted_messages", "compacted_bytes"]);
+    }
+    columns.extend(["loaded", "epoch"]);
+    output::line("\n")?;
+    Ok(output::list(format, &columns, &segments)?)
+}
+
+fn topic_row(topic: &Topic, full: bool) -> Value {
+    let layout = topic.layout.clone().unwrap_or_default();
+    let partitioner = Partitioner::try_from(layout.partitioner).ok();
+    let mut row = json!({
+        "name": topic.name,
+        "id": topic.id,
+        "segments": layout.segments.len(),
+        "partitioner": match partitioner {
+            Some(Partitioner::Unspecified) => "ranges",
+            Some(Partitioner::Kafka) => "kafka",
+            Some(Partitioner::Pulsar) => "pulsar",
+            None => "unknown",
+        },
+        "layout_epoch": layout.epoch,
+        "created_at": output::time(topic.created_at_ms),
+    });
+    if full {
+        let states: Vec<Value> = layout
+            .segments
+            .iter()
+            .map(|info| {
+                let keys = if partitioner == Some(Partitioner::Kafka) {
+                    format!("murmur2%{}={}", layout.segments.len(), info.segment)
+                } else if partitioner == Some(Partitioner::Pulsar) {
+                    format!("hashCode%{}={}", layout.segments.len(), info.segment)
+                } else {
+                    let keys = info.keys.unwrap_or_default();
+                    format!("{:08x}-{:08x}", keys.first, keys.last)
+                };
+                let mut state = json!({ "segment": info.segment, "keys": keys });
+                if let Some(split) = info.split {
+                    (state["parent"], state["cut"]) = (split.parent.into(), split.cut.into());
+                }
+                if let Some(found) =
+                    topic.segments.iter().find(|state| state.segment == info.segment)
+                {
+                    state["loaded"] = found.loaded.into();
+                    let known = |value: u64| if found.loaded { value.into() } else { Value::Null };
+                    state["epoch"] = known(found.epoch);
+                    state["first_offset"] = known(found.first_offset);
+                    state["next_offset"] = known(found.next_offset);
+                    state["stable_offset"] =
+                        known(found.stable_offset.unwrap_or(found.next_offset));
+                    state["stored_bytes"] = known(found.stored_bytes);
+                    state["ledgers"] = known(found.ledgers.into());
+                    if found.compacted_to > 0 {
+                        state["compacted_to"] = found.compacted_to.into();
+                        state["compacted_messages"] = found.compacted_messages.into();
+                        state["compacted_bytes"] = found.compacted_bytes.into();
+                    }
+                }
+                state
+            })
+            .collect();
+        row["segments"] = states.into();
+    }
+    row
+}

@@ -1,0 +1,298 @@
+//! `geminga consume`: prints the messages of a subscription, or of a topic without one, one per line.
+
+mod pattern;
+mod pipe;
+mod printed;
+mod printer;
+mod reading;
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use futures::{FutureExt, StreamExt};
+use geminga_client::{
+    Client, Consumer, ConsumerBuilder, Position, QueueSettings, Reason, Received, Retry, Start,
+    SubscriptionName, SubscriptionSettings, SubscriptionType,
+};
+use geminga_runtime::{
+    telemetry::{LogFormat, init_logging},
+    units::Period,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::printed::{Next, Printed, Source, print_all};
+pub(crate) use self::printer::Printer;
+use super::{
+    Global, args,
+    exit::Failure,
+    output,
+    sub::{self, Kind},
+};
+
+/// Silence after which the server is asked whether the backlog is empty.
+const QUIET: Duration = Duration::from_millis(300);
+/// Credit per segment for a consumer that stops after some messages.
+const WINDOW_MESSAGES: u64 = 20_000;
+const WINDOW_BYTES: u64 = 8 * 1024 * 1024;
+/// The time to wait for a missing dead-letter topic, which is created shortly after the first reject.
+const DEAD_LETTERS_WAIT: Duration = Duration::from_secs(5);
+/// The idle time after which `--exit-when-empty` reports what it is still waiting for.
+const TELL_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+pub struct ConsumeArgs {
+    /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
+    #[arg(required_unless_present = "pattern")]
+    topic: Option<String>,
+    /// The subscription, which records the messages that were accepted (acknowledged).
+    #[arg(short, long, value_name = "NAME", required_unless_present = "reader")]
+    subscription: Option<String>,
+    /// Read without a subscription: no message is acknowledged, and no position is stored.
+    #[arg(long, conflicts_with_all = ["subscription", "kind", "then", "no_ack", "name"])]
+    reader: bool,
+    /// With --reader: read only the latest message of each key up to the compaction horizon, and every message after it.
+    #[arg(long, requires = "reader", conflicts_with = "subscription")]
+    compacted: bool,
+    /// Instead of one topic, consume all topics in the namespace whose whole name matches this regular expression, from their first
+    /// message. Includes topics that are created later.
+    #[arg(long, value_name = "REGEX", conflicts_with_all = ["topic", "reader", "from", "name", "exit_when_empty", "segments"])]
+    pattern: Option<String>,
+    /// The namespace for --pattern: TENANT/NAMESPACE, or a namespace in the tenant public.
+    #[arg(long, default_value = "public/default", value_name = "NAMESPACE")]
+    namespace: String,
+    /// Create a missing subscription at this position: earliest or latest. With --reader, the start position, which may also be an
+    /// offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
+    #[arg(long, value_name = "WHERE", value_parser = args::position)]
+    from: Option<Position>,
+    /// Create a missing topic without printing a note. By default --from creates it, if its namespace allows that, and prints a
+    /// note.
+    #[arg(long, requires = "from")]
+    create_topic: bool,
+    /// Fail if the topic is missing, for example because its name is mistyped.
+    #[arg(long, conflicts_with = "create_topic")]
+    no_create_topic: bool,
+    /// The subscription's type, if it has to be created.
+    #[arg(long = "type", value_enum)]
+    kind: Option<Kind>,
+    /// Only messages for which this is true, such as "subject MATCHES 'order.*.eu'". With a subscription: its filter, if it has to be
+    /// created; one that exists with other queue settings is refused.
+    #[arg(long, value_name = "CONDITION")]
+    filter: Option<String>,
+    /// A name for this consumer; it replaces another one of the same name.
+    #[arg(long)]
+    name: Option<String>,
+    /// Stop after this many messages.
+    #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Print messages that name a registered schema as JSON. With -o json, that is in the field decoded.
+    #[arg(long)]
+    decode: bool,
+    /// The action to take on each printed message.
+    #[arg(long, value_enum, default_value_t = Then::Accept)]
+    then: Then,
+    /// The reason to record with `--then reject`.
+    #[arg(long, default_value = "rejected by geminga consume", value_name = "TEXT")]
+    reason: String,
+    /// Do not accept messages: they stay in the backlog. The same as `--then leave`.
+    #[arg(long, conflicts_with = "then")]
+    no_ack: bool,
+    /// Stop when everything published so far is consumed. With --reader: when everything published before the start is read.
+    #[arg(long)]
+    exit_when_empty: bool,
+    /// Stop when no message arrives for this long, such as 5s.
+    #[arg(long, value_name = "TIME")]
+    idle_timeout: Option<Period>,
+    /// Only these segments.
+    #[arg(long, value_delimiter = ',')]
+    segments: Option<Vec<u32>>,
+    /// Use segment affinity, for hundreds or thousands of consumers on a shared or key-shared subscription: most consumers then
+    /// read only one segment each.
+    #[arg(long, conflicts_with_all = ["reader", "pattern", "segments"])]
+    crowd: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Then {
+    /// Acknowledge the message.
+    Accept,
+    /// Leave the message in the backlog, without counting a delivery attempt.
+    Leave,
+    /// Nack the message: it is redelivered after the subscription's backoff, until it has no attempts left.
+    Release,
+    /// Send the message to the dead-letter topic.
+    Reject,
+}
+
+impl ConsumeArgs {
+    fn queue(&self) -> Option<QueueSettings> {
+        self.filter.clone().map(|filter| QueueSettings { filter, ..QueueSettings::default() })
+    }
+}
+
+pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failure> {
+    if args.filter.is_some() && !args.reader && args.from.is_none() && args.pattern.is_none() {
+        let words = "--filter applies only when the subscription is created: add --from, or change it with geminga sub update";
+        return Err(Failure::usage(words, "consume"));
+    }
+    if args.kind.is_some() && args.from.is_none() && args.pattern.is_none() {
+        let words = "--type applies only when the subscription is created: add --from with its start position";
+        return Err(Failure::usage(words, "consume"));
+    }
+    if args.crowd && args.from.is_some() && args.kind.is_none() {
+        let words = "--from would create an exclusive subscription, which does not support `--crowd`: add --type shared or --type key-shared";
+        return Err(Failure::usage(words, "consume"));
+    }
+    // The SDK warns of what it waits out, such as damaged messages.
+    init_logging(LogFormat::Pretty, "geminga_client=warn");
+    super::init_client_spans()?;
+    let client = global.stream_client().await?;
+    let topic = args.topic.as_deref().unwrap_or_default();
+    let Some(subscription) = &args.subscription else {
+        return reading::run(&args, topic, &client, global.output).await;
+    };
+    if let Some(pattern) = &args.pattern {
+        return pattern::run(&args, pattern, subscription, &client, global.output).await;
+    }
+    let mut builder = client.consumer(topic, subscription);
+    if let Some(from) = args.from {
+        let start = match from {
+            Position::Earliest => Start::Earliest,
+            Position::Latest => Start::Latest,
+            Position::Offset(_) | Position::TimeMs(_) => {
+                let words =
+                    "a subscription begins at earliest or latest; move it with geminga sub seek";
+                return Err(Failure::usage(words, "consume"));
+            }
+        };
+        builder = builder.start(start).create_topic(args.create_topic);
+    }
+    if let Some(kind) = args.kind {
+        let r#type = SubscriptionType::from(kind).into();
+        builder = builder.settings(SubscriptionSettings { r#type, ..Default::default() });
+    }
+    if let Some(queue) = args.queue() {
+        builder = builder.queue(queue);
+    }
+    if let Some(name) = &args.name {
+        builder = builder.name(name);
+    }
+    if let Some(segments) = &args.segments {
+        builder = builder.segments(segments.iter().copied());
+    }
+    if args.crowd {
+        builder = builder.crowd();
+    }
+    if let Some(count) = args.count {
+        // Messages that are not wanted stay with the server, for other consumers.
+        builder = builder.window(count.min(WINDOW_MESSAGES), WINDOW_BYTES);
+    }
+    let consumer = open(builder, topic, args.from.is_some() && !args.no_create_topic).await?;
+    let out = Printer::new(global.output, args.decode.then_some(&client), Some(consumer.topic()));
+    let printed = Printed::new(&args, out, Some(consumer.settings().r#type()));
+    let source = Subscribed { args: &args, subscription, client: &client, consumer };
+    Box::pin(print_all(source, printed)).await
+}
+
+/// Opens the consumer. If it `creates` a missing topic, it says so, since the name may be mistyped.
+async fn open(builder: ConsumerBuilder, topic: &str, creates: bool) -> Result<Consumer, Failure> {
+    let wait = if topic.ends_with("~dlq") { DEAD_LETTERS_WAIT } else { Duration::ZERO };
+    let deadline = Instant::now() + wait;
+    let is_missing = |error: &geminga_client::Error| error.reason() == Some(Reason::TopicNotFound);
+    loop {
+        match builder.clone().build().await {
+            Err(error) if is_missing(&error) && Instant::now() < deadline => sleep(QUIET).await,
+            Err(error) if is_missing(&error) && creates => {
+                let consumer = builder.create_topic(true).build().await?;
+                let topic = consumer.topic();
+                output::note(&format!("created topic {topic}; --no-create-topic fails instead"));
+                return Ok(consumer);
+            }
+            opened => return Ok(opened?),
+        }
+    }
+}
+
+/// The messages of one subscription.
+struct Subscribed<'a> {
+    args: &'a ConsumeArgs,
+    subscription: &'a str,
+    client: &'a Client,
+    consumer: Consumer,
+}
+
+fn next_of(item: Option<Result<Received, geminga_client::Error>>) -> Next {
+    match item {
+        Some(Ok(received)) => Next::Message(Box::new(received), None),
+        Some(Err(error)) => Next::Failed(error.into()),
+        None => Next::End,
+    }
+}
+
+impl Source for Subscribed<'_> {
+    fn ready(&mut self) -> Option<Next> {
+        self.consumer.next().now_or_never().map(next_of)
+    }
+
+    async fn wait(&mut self, count: u64) -> Result<Next, Failure> {
+        let Self { args, subscription, client, consumer } = self;
+        let mut idle = Duration::ZERO;
+        let mut notified = false;
+        loop {
+            let limit = args.idle_timeout.as_ref().map(|period| period.0.saturating_sub(idle));
+            let pause = match (args.exit_when_empty, limit) {
+                (true, Some(limit)) => QUIET.min(limit),
+                (true, None) => QUIET,
+                (false, Some(limit)) => limit,
+                (false, None) => return Ok(next_of(consumer.next().await)),
+            };
+            if let Ok(item) = timeout(pause, consumer.next()).await {
+                return Ok(next_of(item));
+            }
+            idle += pause;
+            let over = args.idle_timeout.as_ref().is_some_and(|period| idle >= period.0);
+            if over
+                || (args.exit_when_empty
+                    && is_empty(args, subscription, client, consumer, count).await?)
+            {
+                return Ok(Next::End);
+            }
+            if args.exit_when_empty && idle >= TELL_AFTER && !std::mem::replace(&mut notified, true)
+            {
+                let segments =
+                    client.explain(&consumer.topic().to_string(), subscription, None).await?;
+                output::note(&format!("still waiting: {}", sub::held(&segments)));
+            }
+        }
+    }
+
+    async fn close(self) -> Result<(), geminga_client::Error> {
+        self.consumer.close().await
+    }
+}
+
+/// Whether the server has nothing left for this subscription.
+async fn is_empty(
+    args: &ConsumeArgs,
+    subscription: &str,
+    client: &Client,
+    consumer: &Consumer,
+    count: u64,
+) -> Result<bool, Failure> {
+    let name = SubscriptionName::parse(subscription)?;
+    let described = match client.admin().subscription(consumer.topic(), &name).await {
+        // The server cannot answer at the moment. The consumer outlasts that, and so does this question.
+        Err(error) if error.retry() == Retry::Safe => return Ok(false),
+        described => described?,
+    };
+    let ours =
+        |segment: u32| args.segments.as_ref().is_none_or(|segments| segments.contains(&segment));
+    let backlog: u64 = described
+        .cursors
+        .iter()
+        .filter(|cursor| ours(cursor.segment))
+        .map(|cursor| cursor.backlog_messages)
+        .sum();
+    // Messages that are not accepted stay in the backlog, also those that were printed.
+    let leaves = args.no_ack || args.then == Then::Leave;
+    Ok(if leaves { backlog <= count } else { backlog == 0 })
+}

@@ -1,0 +1,165 @@
+//! The commands of `geminga` that call a server or Kubernetes. They do not depend on the broker, so a change there does not rebuild them.
+//!
+//! Data goes to standard output, everything else to standard error; progress only to a terminal. Exit codes: see
+//! [`exit::Code`].
+
+// Without Kubernetes, some items that only its commands use are left over.
+#![cfg_attr(not(feature = "kubernetes"), allow(dead_code, unused_imports))]
+
+mod access;
+mod admin;
+mod amqp;
+pub mod args;
+mod balance;
+mod check;
+pub mod cluster;
+mod confirm;
+mod consume;
+mod context;
+pub mod credentials;
+pub mod exit;
+mod explain;
+mod global;
+mod half;
+#[cfg(feature = "kubernetes")]
+mod kube;
+mod lines;
+mod listing;
+pub mod output;
+mod policy;
+mod produce;
+mod record;
+mod request;
+mod schema;
+mod split;
+mod sub;
+mod tier;
+mod tls;
+mod top;
+mod txn;
+
+use clap::Subcommand;
+use futures::future::LocalBoxFuture;
+use geminga_runtime::telemetry::{SpanExport, init_spans};
+
+use self::exit::Failure;
+#[cfg(feature = "kubernetes")]
+pub use self::kube::as_plugin;
+pub use self::{global::Global, produce::CompressionArg};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show the cluster's status, or check its health.
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Inspect ledgers.
+    #[command(subcommand)]
+    Ledger(cluster::LedgerCommand),
+    /// Show and change topic policies: retention, limits, offload, compaction, schema validation and deduplication.
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
+    /// Manage tiered storage: show, offload and verify the data in object storage.
+    #[command(subcommand)]
+    Tier(tier::TierCommand),
+    /// Manage clusters on Kubernetes: status, the operator's plan, drains and support bundles.
+    #[cfg(feature = "kubernetes")]
+    Kube(kube::KubeArgs),
+    /// Publish the lines of standard input to a topic.
+    Produce(produce::ProduceArgs),
+    /// Print the messages of a subscription.
+    Consume(consume::ConsumeArgs),
+    /// Publish a request to a topic, and print the reply.
+    Request(request::RequestArgs),
+    /// Reply to one request, or to all requests of a subscription.
+    Reply(request::ReplyArgs),
+    /// Manage tenants.
+    #[command(subcommand)]
+    Tenant(admin::TenantCommand),
+    /// Manage namespaces.
+    #[command(subcommand, visible_alias = "ns")]
+    Namespace(admin::NamespaceCommand),
+    /// Manage topics.
+    #[command(subcommand)]
+    Topic(admin::TopicCommand),
+    /// Manage subscriptions.
+    #[command(subcommand, visible_alias = "subscription")]
+    Sub(sub::SubCommand),
+    /// List, describe and abort transactions.
+    #[command(subcommand, visible_alias = "transaction")]
+    Txn(txn::TxnCommand),
+    /// Register, show, check and delete schemas.
+    Schema(schema::SchemaArgs),
+    /// List AMQP exchanges, queues and bindings, and import RabbitMQ's definitions.
+    #[command(subcommand)]
+    Amqp(amqp::AmqpCommand),
+    /// Show your identity, and check permissions.
+    #[command(subcommand)]
+    Auth(access::AuthCommand),
+    /// Grant roles to principals, and revoke them (RBAC).
+    #[command(subcommand)]
+    Grant(access::GrantCommand),
+    /// Manage the static tokens of users.
+    #[command(subcommand)]
+    Token(access::TokenCommand),
+    /// List, disable, enable and delete principals.
+    #[command(subcommand)]
+    Principal(access::PrincipalCommand),
+    /// Create TLS certificates.
+    #[command(subcommand)]
+    Tls(tls::TlsCommand),
+    /// Watch the message rates and backlogs of topics and subscriptions.
+    Top(top::TopArgs),
+    /// Manage saved server connections.
+    #[command(subcommand)]
+    Context(context::ContextCommand),
+    /// Explain an error reason and what to do about it; without an argument, list all reasons.
+    Explain(explain::ExplainArgs),
+}
+
+/// A command that is running. It is boxed, so that only this crate compiles its code.
+pub type RunningCommand<'a> = LocalBoxFuture<'a, Result<(), Failure>>;
+
+pub fn run(command: Command, global: &Global) -> RunningCommand<'_> {
+    Box::pin(dispatch(command, global))
+}
+
+async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
+    match command {
+        Command::Cluster(command) => cluster::cluster(command, global).await,
+        Command::Ledger(command) => cluster::ledger(command, global).await,
+        Command::Policy(command) => Box::pin(policy::policy(command, global)).await,
+        Command::Tier(command) => tier::tier(command, global).await,
+        #[cfg(feature = "kubernetes")]
+        Command::Kube(args) => Box::pin(kube::run(args, global)).await,
+        Command::Produce(args) => Box::pin(produce::run(args, global)).await,
+        Command::Consume(args) => Box::pin(consume::run(args, global)).await,
+        Command::Request(args) => Box::pin(request::request(args, global)).await,
+        Command::Reply(args) => Box::pin(request::reply(args, global)).await,
+        Command::Tenant(command) => admin::tenant(command, global).await,
+        Command::Namespace(command) => admin::namespace(command, global).await,
+        Command::Topic(command) => admin::topic(command, global).await,
+        Command::Sub(command) => Box::pin(sub::run(command, global)).await,
+        Command::Txn(command) => Box::pin(txn::run(command, global)).await,
+        Command::Schema(args) => Box::pin(schema::run(args, global)).await,
+        Command::Amqp(command) => Box::pin(amqp::run(command, global)).await,
+        Command::Auth(command) => Box::pin(access::auth(command, global)).await,
+        Command::Grant(command) => Box::pin(access::grant(command, global)).await,
+        Command::Token(command) => Box::pin(access::token(command, global)).await,
+        Command::Principal(command) => Box::pin(access::principal(command, global)).await,
+        Command::Tls(command) => tls::run(command, global),
+        Command::Top(args) => Box::pin(top::run(args, global)).await,
+        Command::Context(command) => context::run(command, global),
+        Command::Explain(args) => explain::run(&args, global.output),
+    }
+}
+
+/// Exports spans if the environment names a collector, as the roles do.
+pub(crate) fn init_client_spans() -> Result<(), Failure> {
+    const VARIABLE: &str = "GEMINGA_TELEMETRY_OTLP_ENDPOINT";
+    let Some(endpoint) = std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()) else {
+        return Ok(());
+    };
+    let instance = std::process::id().to_string();
+    init_spans(SpanExport { endpoint, service: "geminga-client", instance, ratio: 1.0 })
+        .map_err(|error| Failure::usage(format!("{VARIABLE}: {error}"), "produce"))
+}

@@ -1,0 +1,388 @@
+//! `geminga policy`: shows and sets topic policies at each level.
+
+use clap::{
+    Arg, ArgMatches, Args, Command, Error, FromArgMatches, Subcommand,
+    builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
+};
+use geminga_client::Reason;
+use geminga_proto::{
+    admin::v1::PoliciesResponse,
+    policies::{FIELDS, Field},
+    v1::{BacklogAction, Policies, SchemaValidation},
+};
+use geminga_runtime::units::{ByteSize, Period};
+use serde_json::{Value, json};
+
+use super::{
+    Global, args,
+    exit::Failure,
+    output::{self, Format},
+};
+
+#[derive(Debug, Subcommand)]
+pub enum PolicyCommand {
+    /// Show a scope's own values, its effective values, and the level that each comes from.
+    Get {
+        /// TENANT, TENANT/NAMESPACE or TENANT/NAMESPACE/TOPIC. Default: the cluster.
+        scope: Option<String>,
+        /// Show only effective values: those that some level sets, or that have a default.
+        #[arg(long)]
+        effective: bool,
+    },
+    /// Change a scope's own values.
+    ///
+    /// Times take a unit (30s, 12h, 7d) or mean milliseconds; sizes take a unit (10MiB, 2GB) or mean bytes.
+    Set {
+        /// TENANT, TENANT/NAMESPACE or TENANT/NAMESPACE/TOPIC. Default: the cluster.
+        scope: Option<String>,
+        #[command(flatten)]
+        values: Values,
+        /// Inherit this value from the level above again; may be repeated.
+        #[arg(long, value_name = "NAME", value_parser = field_names(), hide_possible_values = true)]
+        unset: Vec<String>,
+    },
+}
+
+/// The values of a scope, as flags made from the table of fields.
+#[derive(Clone, Debug, Default)]
+pub struct Values(Box<Policies>);
+
+/// A field's unit, derived from its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unit {
+    Time,
+    Size,
+    Count,
+    /// One of these words, each with its number on the wire.
+    Word(Words),
+}
+
+type Words = &'static [(&'static str, u64)];
+
+const ACTIONS: Words = &[
+    ("reject", BacklogAction::Reject as u64),
+    ("hold", BacklogAction::Hold as u64),
+    ("evict-oldest", BacklogAction::EvictOldest as u64),
+];
+const VALIDATIONS: Words = &[
+    ("off", SchemaValidation::Unspecified as u64),
+    ("id", SchemaValidation::Id as u64),
+    ("payload", SchemaValidation::Payload as u64),
+];
+const SWITCH: Words = &[("off", 0), ("on", 1)];
+
+fn unit(field: &Field) -> Unit {
+    match field.name {
+        "backlog_action" => Unit::Word(ACTIONS),
+        "schema_validation" => Unit::Word(VALIDATIONS),
+        "deduplication" => Unit::Word(SWITCH),
+        name if name.trim_end_matches("_max").ends_with("_ms") => Unit::Time,
+        name if name.contains("_bytes") => Unit::Size,
+        _ => Unit::Count,
+    }
+}
+
+/// The help line of a field.
+fn help(name: &str) -> &'static str {
+    match name {
+        "offload_after_ms" => "Closed ledgers older than this are offloaded",
+        "offload_above_bytes" => {
+            "Closed ledgers are offloaded, oldest first, while bookies hold more than this"
+        }
+        "delete_lag_ms" => "Delay between offloading a ledger and deleting it from the bookies",
+        "retention_ms" => "Messages that every subscription has settled are kept this long",
+        "retention_bytes" => {
+            "Messages that every subscription has settled are kept up to this size"
+        }
+        "ttl_ms" => {
+            "Time to live: messages older than this count as settled for every subscription"
+        }
+        "backlog_quota_bytes" => "Maximum backlog size of a segment's slowest subscription",
+        "backlog_quota_ms" => "Maximum age of the oldest message in the backlog",
+        "backlog_action" => "Action to take when a backlog quota is exceeded",
+        "publish_messages_per_s" => {
+            "Publish rate limit of a topic, in messages per second; producers are throttled above it"
+        }
+        "publish_bytes_per_s" => {
+            "Publish rate limit of a topic, in payload bytes per second; producers are throttled above it"
+        }
+        "deliver_messages_per_s" => "Delivery rate limit of a subscription, in messages per second",
+        "deliver_bytes_per_s" => {
+            "Delivery rate limit of a subscription, in payload bytes per second"
+        }
+        "producers_max" => "Maximum concurrent producers per segment",
+        "consumers_max" => "Maximum concurrent consumers of a subscription per segment",
+        "subscriptions_max" => "Maximum subscriptions per topic",
+        "topics_max" => "Maximum topics per namespace",
+        "transaction_timeout_ms_max" => "Longest timeout that a transaction may ask for",
+        "transactions_max" => "Maximum open transactions per tenant",
+        "compact_after_bytes" => {
+            "A segment is compacted when this much has been published since its last compaction"
+        }
+        "schema_validation" => {
+            "Refuse messages whose value does not name a version of the subject TOPIC-value (id), or does not match it (payload)"
+        }
+        "deduplication" => "Store a Pulsar producer's message only once for each sequence id",
+        _ => "",
+    }
+}
+
+fn flag(field: &Field) -> String {
+    field.name.replace('_', "-")
+}
+
+/// The names of all fields, as flags and as requests write them.
+fn field_names() -> impl TypedValueParser<Value = String> {
+    let name = |field: &Field| PossibleValue::new(flag(field)).alias(field.name);
+    PossibleValuesParser::new(FIELDS.iter().map(name))
+}
+
+/// A value with its unit, or as the bare number that the server takes.
+fn parse(unit: Unit, text: &str, value_max: u64) -> Result<u64, String> {
+    let value = match (text.parse(), unit) {
+        (Ok(number), _) => number,
+        (Err(_), Unit::Time) => {
+            let time: Period = text.parse().map_err(|error| format!("{error}"))?;
+            args::millis(time)
+        }
+        (Err(_), Unit::Size) => text.parse::<ByteSize>().map_err(|error| error.to_string())?.0,
+        (Err(_), Unit::Count | Unit::Word(_)) => return Err("expected a whole number".into()),
+    };
+    if value > value_max {
+        return Err(format!("at most {}", shown(unit, value_max)));
+    }
+    Ok(value)
+}
+
+/// A value for people.
+fn shown(unit: Unit, value: u64) -> String {
+    match unit {
+        Unit::Time => Period(std::time::Duration::from_millis(value)).to_string(),
+        Unit::Size => ByteSize(value).to_string(),
+        Unit::Count => value.to_string(),
+        // A newer server's number has no word here, and is shown as the default.
+        Unit::Word(words) => {
+            words.iter().find(|(_, number)| *number == value).unwrap_or(&words[0]).0.to_owned()
+        }
+    }
+}
+
+impl Values {
+    fn augment(command: Command) -> Command {
+        FIELDS.iter().fold(command, |command, field| {
+            let arg = Arg::new(field.name).long(flag(field)).help(help(field.name));
+            let value_max = field.value_max;
+            command.arg(match unit(field) {
+                Unit::Word(words) => {
+                    let names = PossibleValuesParser::new(words.iter().map(|(word, _)| *word));
+                    arg.value_parser(names.map(move |name| {
+                        words
+                            .iter()
+                            .find(|(word, _)| *word == name)
+                            .map_or(0, |(_, number)| *number)
+                    }))
+                }
+                unit => {
+                    let kind = match unit {
+                        Unit::Time => "TIME",
+                        Unit::Size => "SIZE",
+                        Unit::Count | Unit::Word(_) => "COUNT",
+                    };
+                    arg.value_name(kind)
+                        .value_parser(move |text: &str| parse(unit, text, value_max))
+                }
+            })
+        })
+    }
+}
+
+impl FromArgMatches for Values {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let mut values = Self::default();
+        values.update_from_arg_matches(matches)?;
+        Ok(values)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        for field in FIELDS {
+            if let Some(value) = matches.get_one::<u64>(field.name) {
+                (field.set)(&mut self.0, Some(*value));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Args for Values {
+    fn augment_args(command: Command) -> Command {
+        Self::augment(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment(command)
+    }
+}
+
+pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<(), Failure> {
+    let admin = global.client().await?.admin();
+    let (answer, scope, effective, set) = match command {
+        PolicyCommand::Get { scope, effective } => {
+            let scope = scope.unwrap_or_default();
+            (admin.policies(&scope).await, scope, effective, Policies::default())
+        }
+        PolicyCommand::Set { scope, values, unset } => {
+            let unset = unset.iter().map(|name| name.replace('-', "_")).collect();
+            let scope = scope.unwrap_or_default();
+            let set = *values.0;
+            (admin.set_policies(&scope, set, unset).await, scope, false, set)
+        }
+    };
+    let answer = answer.map_err(|error| refused(error, &scope))?;
+    let rows = rows(&answer, effective, global.output);
+    let columns = ["policy", "effective", "source", "own"];
+    let columns = if effective { &columns[..3] } else { &columns[..] };
+    output::list(global.output, columns, &rows)?;
+    note_limits_above_retention(&set, &answer.effective.unwrap_or_default());
+    Ok(())
+}
+
+/// A lower retention leaves the TTL and an evicting quota unchanged, because lowering them would cost subscriptions messages.
+fn note_limits_above_retention(set: &Policies, effective: &Policies) {
+    let note = |name: &str, unit: Unit, retention: Option<u64>, limit: Option<u64>| {
+        if let Some((retention, limit)) = retention.zip(limit)
+            && limit > retention
+        {
+            let (limit, flag) = (shown(unit, limit), name.replace('_', "-"));
+            output::note(&format!(
+                "{name} is still {limit}, so messages can stay beyond the retention. To delete them sooner, also lower --{flag}, which drops unacknowledged messages too."
+            ));
+        }
+    };
+    if set.ttl_ms.is_none() {
+        note("ttl_ms", Unit::Time, set.retention_ms, effective.ttl_ms);
+    }
+    if set.backlog_quota_bytes.is_none() && effective.backlog_action() == BacklogAction::EvictOldest
+    {
+        note("backlog_quota_bytes", Unit::Size, set.retention_bytes, effective.backlog_quota_bytes);
+    }
+}
+
+/// In other commands a bare name is a topic, here it is a tenant; the hint tells users that meant the topic.
+fn refused(error: geminga_client::Error, scope: &str) -> Failure {
+    let no_tenant = error.reason() == Some(Reason::TenantNotFound) && !scope.contains('/');
+    let mut failure = Failure::from(error.clone());
+    if no_tenant {
+        let topic = format!("public/default/{scope}");
+        failure.message =
+            format!("{error}\n  Here a name alone is a tenant; the topic is {topic}.");
+        failure.next = format!("geminga policy get {topic}");
+    }
+    failure
+}
+
+fn rows(answer: &PoliciesResponse, only_effective: bool, format: Format) -> Vec<Value> {
+    let own = answer.own.unwrap_or_default();
+    let effective = answer.effective.unwrap_or_default();
+    let value = |field: &Field, policies: &Policies| {
+        let unit = unit(field);
+        (field.get)(policies).map(|value| match (format, unit) {
+            (Format::Table, _) | (_, Unit::Word(_)) => Value::from(shown(unit, value)),
+            _ => Value::from(value),
+        })
+    };
+    FIELDS
+        .iter()
+        .filter(|field| !only_effective || (field.get)(&effective).is_some())
+        .map(|field| {
+            let source = answer.sources.get(field.name).map_or("default", String::as_str);
+            let mut row = json!({
+                "policy": field.name,
+                "effective": value(field, &effective),
+                "source": source,
+            });
+            if !only_effective {
+                row["own"] = value(field, &own).into();
+            }
+            row
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(args: &[&str]) -> Result<Policies, Error> {
+        let command = Values::augment(Command::new("set"));
+        let matches = command.try_get_matches_from([&["set"], args].concat())?;
+        Ok(*Values::from_arg_matches(&matches)?.0)
+    }
+
+    #[test]
+    fn every_field_has_a_flag_and_says_what_it_does() {
+        for field in FIELDS {
+            assert!(!help(field.name).is_empty(), "{}", field.name);
+            let (text, value) = match unit(field) {
+                Unit::Word(words) => words[1],
+                _ => ("2", 2),
+            };
+            let policies = set(&[&format!("--{}", flag(field)), text]).expect("taken");
+            assert_eq!((field.get)(&policies), Some(value), "{}", field.name);
+            let set: usize = FIELDS.iter().filter(|of| (of.get)(&policies).is_some()).count();
+            assert_eq!(set, 1, "{} and nothing else", field.name);
+        }
+    }
+
+    #[test]
+    fn values_have_units_or_are_what_the_server_counts_in() {
+        for (flag, text, value) in [
+            ("--retention-ms", "7d", 604_800_000),
+            ("--retention-ms", "1500", 1_500),
+            ("--retention-bytes", "10MiB", 10 << 20),
+            ("--publish-bytes-per-s", "2MB", 2_000_000),
+            ("--compact-after-bytes", "77", 77),
+            ("--topics-max", "12", 12),
+            ("--ttl-ms", "0", 0),
+        ] {
+            let policies = set(&[flag, text]).expect(text);
+            let values: Vec<u64> = FIELDS.iter().filter_map(|of| (of.get)(&policies)).collect();
+            assert_eq!(values, [value], "{flag} {text}");
+        }
+        for (flag, text) in [
+            ("--retention-ms", "7 weeks"),
+            ("--retention-ms", "10MiB"),
+            ("--retention-ms", "-1"),
+            ("--retention-ms", "999999d"),
+            ("--retention-bytes", "7d"),
+            ("--topics-max", "1MiB"),
+            ("--topics-max", ""),
+            ("--backlog-action", "2"),
+        ] {
+            assert!(set(&[&format!("{flag}={text}")]).is_err(), "{flag} {text}");
+        }
+    }
+
+    #[test]
+    fn rows_name_the_source_of_each_value_and_leave_out_what_does_not_hold() {
+        let effective = Policies {
+            retention_ms: Some(604_800_000),
+            backlog_action: Some(BacklogAction::EvictOldest.into()),
+            ..Policies::default()
+        };
+        let own = Policies { retention_ms: Some(604_800_000), ..Policies::default() };
+        let sources = [("retention_ms".to_owned(), "tenant".to_owned())].into();
+        let answer = PoliciesResponse { own: Some(own), effective: Some(effective), sources };
+        let shown = rows(&answer, true, Format::Table);
+        assert_eq!(
+            shown,
+            [
+                json!({"policy": "retention_ms", "effective": "7d", "source": "tenant"}),
+                json!({"policy": "backlog_action", "effective": "evict-oldest", "source": "default"}),
+            ]
+        );
+        let all = rows(&answer, false, Format::Json);
+        assert_eq!(all.len(), FIELDS.len());
+        let kept = all.iter().find(|row| row["policy"] == "retention_ms").expect("there");
+        assert_eq!((&kept["own"], &kept["effective"]), (&604_800_000.into(), &604_800_000.into()));
+    }
+}

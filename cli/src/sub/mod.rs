@@ -1,0 +1,417 @@
+//! `geminga sub`: manages subscriptions, explains stalled delivery, and handles failed messages.
+
+mod delayed;
+mod dlq;
+mod explain;
+mod queue;
+
+use clap::{Subcommand, ValueEnum};
+use geminga_client::{
+    Position, QueueSettings, RetryPolicy, SubscriptionName, SubscriptionSettings, SubscriptionType,
+    topic_name,
+};
+use geminga_proto::{admin::v1::Subscription, v1::SubscriptionStart};
+use geminga_runtime::units::Period;
+use serde_json::{Value, json};
+
+pub(crate) use explain::held;
+
+use super::{
+    Global, args,
+    confirm::confirm,
+    exit::Failure,
+    listing,
+    output::{self, Format},
+};
+
+#[derive(Debug, Subcommand)]
+pub enum SubCommand {
+    /// Create a subscription. Succeeds if it already exists with the same settings.
+    Create {
+        topic: String,
+        name: String,
+        /// The start position.
+        #[arg(long, value_enum, default_value_t = args::From::Latest)]
+        from: args::From,
+        /// The subscription type, which decides how consumers share messages. It cannot be changed later.
+        #[arg(long = "type", value_enum, default_value_t = Kind::Exclusive)]
+        kind: Kind,
+        #[command(flatten)]
+        policy: PolicyArgs,
+        #[command(flatten)]
+        queue: queue::QueueArgs,
+    },
+    /// Change any setting but the type. Omitted settings are kept.
+    Update {
+        topic: String,
+        name: String,
+        #[command(flatten)]
+        policy: PolicyArgs,
+        #[command(flatten)]
+        queue: queue::QueueArgs,
+    },
+    /// List subscriptions with their backlog (consumer lag).
+    #[command(alias = "list")]
+    Ls {
+        /// Default: all topics of the namespace.
+        topic: Option<String>,
+        /// Default: public/default; if you may not list that, all namespaces that you may list.
+        #[arg(long, conflicts_with = "topic")]
+        namespace: Option<String>,
+    },
+    /// Show one subscription with its backlog.
+    Describe { topic: String, name: String },
+    /// Delete a subscription with its backlog.
+    Delete { topic: String, name: String },
+    /// Drop every message that no consumer holds. Other subscriptions keep theirs.
+    Purge {
+        topic: String,
+        name: String,
+        /// Do not ask for confirmation. A script is never asked.
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Explain why messages are not being delivered.
+    Explain {
+        topic: String,
+        name: String,
+        /// Only this segment.
+        #[arg(long)]
+        segment: Option<u32>,
+    },
+    /// Move a subscription to another position; its consumers continue from there.
+    Seek {
+        topic: String,
+        name: String,
+        /// earliest, latest, an offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
+        #[arg(long, value_parser = args::position)]
+        to: Position,
+        /// Only this segment.
+        #[arg(long)]
+        segment: Option<u32>,
+    },
+    /// Stop waiting for messages from before a split. Later messages of their keys can then overtake them.
+    SkipBarrier {
+        topic: String,
+        name: String,
+        /// Only this segment. Default: every segment that was split off another.
+        #[arg(long)]
+        segment: Option<u32>,
+        /// Do not ask for confirmation. A script is never asked.
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// List and cancel delayed messages.
+    #[command(subcommand)]
+    Delayed(delayed::DelayedCommand),
+    /// Manage the dead-letter queue: messages that failed too often, or were rejected.
+    #[command(subcommand)]
+    Dlq(dlq::DlqCommand),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    /// One consumer per segment, in order.
+    Exclusive,
+    /// One active consumer per segment, in order; the others stand by. Segments are spread over the consumers.
+    Failover,
+    /// Each message goes to any one consumer, without ordering.
+    Shared,
+    /// Like shared, but ordered per key.
+    KeyShared,
+}
+
+impl From<Kind> for SubscriptionType {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Exclusive => Self::Exclusive,
+            Kind::Failover => Self::Failover,
+            Kind::Shared => Self::Shared,
+            Kind::KeyShared => Self::KeyShared,
+        }
+    }
+}
+
+/// The retry policy for messages that are not accepted.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct PolicyArgs {
+    /// Maximum deliveries of a message before it goes to the dead-letter topic; 0: no limit.
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) attempts_max: Option<u32>,
+    /// Delay before a failed message is redelivered, doubled each time. Add a maximum like this: 1s..10m.
+    #[arg(long, value_name = "TIME[..TIME]", value_parser = args::backoff)]
+    pub(crate) backoff: Option<args::Backoff>,
+    /// Ack timeout: the time that a consumer has to settle a message (shared and key-shared subscriptions).
+    #[arg(long, value_name = "TIME")]
+    pub(crate) lease: Option<Period>,
+    /// The dead-letter topic. Default, also with '': TOPIC~SUBSCRIPTION~dlq in the topic's namespace.
+    #[arg(long, value_name = "TOPIC")]
+    pub(crate) dead_letter_topic: Option<String>,
+}
+
+impl PolicyArgs {
+    /// `before`, overwritten by the flags that were given.
+    pub(crate) fn over(
+        &self,
+        mut before: SubscriptionSettings,
+    ) -> Result<SubscriptionSettings, Failure> {
+        let mut retry: RetryPolicy = before.retry.take().unwrap_or_default();
+        if let Some(attempts) = self.attempts_max {
+            retry.attempts_max = attempts;
+        }
+        if let Some(backoff) = self.backoff {
+            retry.backoff_ms = backoff.first_ms;
+            retry.backoff_ms_max = backoff.max_ms;
+        }
+        if let Some(topic) = &self.dead_letter_topic {
+            retry.dead_letter_topic =
+                if topic.is_empty() { String::new() } else { topic_name(topic)?.to_string() };
+        }
+        if let Some(lease) = self.lease {
+            before.lease_ms = args::millis(lease);
+        }
+        before.retry = (retry != RetryPolicy::default()).then_some(retry);
+        Ok(before)
+    }
+}
+
+pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Failure> {
+    let client = global.client().await?;
+    let admin = client.admin();
+    match command {
+        SubCommand::Create { topic, name, from, kind, policy, queue } => {
+            let name = SubscriptionName::parse(&name)?;
+            let r#type = SubscriptionType::from(kind).into();
+            let settings = SubscriptionSettings { r#type, ..Default::default() };
+            let settings = policy.over(settings)?;
+            let topic = topic_name(&topic)?;
+            let queue = queue.over(QueueSettings::default());
+            let created = admin
+                .create_subscription_with(&topic, &name, from.into(), Some(settings), queue)
+                .await?;
+            describe(&created, false, global.output)?;
+        }
+        SubCommand::Update { topic, name, policy, queue } => {
+            let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
+            let before = admin.subscription(&topic, &name).await?;
+            let settings = policy.over(before.settings.unwrap_or_default())?;
+            let queue = queue.over(before.queue.unwrap_or_default());
+            let updated = admin.update_subscription_with(&topic, &name, settings, queue).await?;
+            describe(&updated, false, global.output)?;
+        }
+        SubCommand::Ls { topic, namespace } => {
+            let found = match topic {
+                Some(topic) => admin.subscriptions(&topic_name(&topic)?).await?,
+                None => listing::subscriptions(&admin, namespace.as_deref()).await?,
+            };
+            let mut rows: Vec<Value> = found.iter().map(|sub| row(sub, false)).collect();
+            for (row, backlog) in rows.iter_mut().zip(listing::backlogs(&admin, &found).await) {
+                row["backlog_messages"] = backlog.into();
+            }
+            let columns = ["name", "topic", "type", "backlog_messages", "start", "created_at"];
+            output::list(global.output, &columns, &rows)?;
+        }
+        SubCommand::Describe { topic, name } => {
+            let name = SubscriptionName::parse(&name)?;
+            let found = admin.subscription(&topic_name(&topic)?, &name).await?;
+            describe(&found, true, global.output)?;
+        }
+        SubCommand::Delete { topic, name } => {
+            let topic = topic_name(&topic)?;
+            admin.delete_subscription(&topic, &SubscriptionName::parse(&name)?).await?;
+            output::note(&format!("deleted subscription {name} of {topic}"));
+        }
+        SubCommand::Purge { topic, name, yes } => {
+            let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
+            if !yes {
+                let question = format!("Drop all waiting messages of {name} on {topic}?");
+                confirm(&question, &format!("geminga sub purge {topic} {name} --yes"))?;
+            }
+            let purged = admin.purge_subscription(&topic, &name).await?;
+            output::object(global.output, &json!({"purged": purged}))?;
+        }
+        SubCommand::Explain { topic, name, segment } => {
+            let segments = client.explain(&topic, &name, segment).await?;
+            explain::print(&segments, global)?;
+        }
+        SubCommand::Seek { topic, name, to, segment } => {
+            args::check_offset(&client, &topic, segment, to).await?;
+            let places = client.seek(&topic, &name, segment, to).await?;
+            let place = |place: &geminga_client::Place| json!({ "segment": place.segment, "mark_delete_next": place.mark_delete_next });
+            let rows: Vec<Value> = places.iter().map(place).collect();
+            output::list(global.output, &["segment", "mark_delete_next"], &rows)?;
+            if let Position::Offset(offset) = to {
+                let short = places.iter().filter(|place| place.mark_delete_next < offset);
+                let short: Vec<String> = short.map(|place| place.segment.to_string()).collect();
+                if !short.is_empty() {
+                    output::note(&format!(
+                        "warning: these segments end before offset {offset}, so the subscription moved to their ends: {}. Each segment has its own offsets: use --segment, or a time",
+                        short.join(", ")
+                    ));
+                }
+            }
+        }
+        SubCommand::SkipBarrier { topic, name, segment, yes } => {
+            let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
+            if !yes {
+                let only = segment.map(|only| format!(" --segment {only}")).unwrap_or_default();
+                let question = format!("Give up key order across splits for {name} on {topic}?");
+                confirm(
+                    &question,
+                    &format!("geminga sub skip-barrier {topic} {name}{only} --yes"),
+                )?;
+            }
+            let opened = admin.skip_barrier(&topic, &name, segment).await?;
+            if opened.is_empty() {
+                output::note("no segment was waiting for its parent");
+            }
+            let rows: Vec<Value> = opened.iter().map(|one| json!({ "segment": one })).collect();
+            output::list(global.output, &["segment"], &rows)?;
+            if !opened.is_empty() {
+                output::note(
+                    "these segments no longer wait for their parents: their messages can overtake earlier ones of the same key",
+                );
+            }
+        }
+        SubCommand::Delayed(command) => delayed::run(command, &admin, global).await?,
+        SubCommand::Dlq(command) => dlq::run(command, &client, global).await?,
+    }
+    Ok(())
+}
+
+/// A page for people, everything for programs; `full`: with the cursor on each segment.
+fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failure> {
+    let row = row(sub, full);
+    if format != Format::Table {
+        return Ok(output::document(format, &row)?);
+    }
+    let settings = sub.settings.clone().unwrap_or_default();
+    let retry = settings.retry.clone().unwrap_or_default();
+    let time = |ms: u64| Period(std::time::Duration::from_millis(ms)).to_string();
+    let word = |name: &str| row[name].as_str().unwrap_or_default().to_owned();
+    let attempts = match retry.attempts_max {
+        0 => "no limit".to_owned(),
+        attempts => attempts.to_string(),
+    };
+    let backoff = match (retry.backoff_ms, retry.backoff_ms_max) {
+        (0, _) => "none".to_owned(),
+        (first, 0) => time(first),
+        (first, max) => format!("{}..{}", time(first), time(max)),
+    };
+    let lease =
+        if settings.lease_ms == 0 { "the server's".to_owned() } else { time(settings.lease_ms) };
+    let mut fields = vec![
+        ("subscription", sub.name.clone()),
+        ("topic", sub.topic.clone()),
+        ("type", word("type")),
+    ];
+    if let Some(group) = &sub.kafka_group {
+        fields.push(("Kafka group", format!("{}, members: {}", group.state, group.member_count)));
+    }
+    if full {
+        fields.push(("backlog", format!("{} messages", row["backlog_messages"])));
+        fields.push(("dead letters so far", row["dead_letters"].to_string()));
+    }
+    fields.extend(sub.queue.iter().flat_map(queue::fields));
+    fields.extend([
+        ("attempts", attempts),
+        ("backoff", backoff),
+        ("lease", lease),
+        ("dead-letter topic", dlq::topic_of(sub)?.to_string()),
+        ("began at", word("start")),
+        ("created", word("created_at")),
+    ]);
+    output::fields(&fields)?;
+    if full {
+        let cursors = row["cursors"].as_array().cloned().unwrap_or_default();
+        let columns =
+            ["segment", "backlog_messages", "mark_delete_next", "holes", "consumers", "consumer"];
+        output::line("\n")?;
+        output::list(format, &columns, &cursors)?;
+    }
+    if let Some(members) = row["kafka_group"]["members"].as_array().filter(|all| !all.is_empty()) {
+        output::line("\n")?;
+        output::list(format, &["client_id", "host", "segments", "id"], members)?;
+    }
+    Ok(())
+}
+
+fn row(sub: &Subscription, full: bool) -> Value {
+    let start = match sub.start() {
+        SubscriptionStart::Earliest => "earliest",
+        _ => "latest",
+    };
+    let settings = sub.settings.clone().unwrap_or_default();
+    let mut row = json!({
+        "topic": sub.topic,
+        "name": sub.name,
+        "id": sub.id,
+        "type": kind(settings.r#type()),
+        "start": start,
+        "created_at": output::time(sub.created_at_ms),
+    });
+    if let Some(retry) = &settings.retry {
+        row["attempts_max"] = retry.attempts_max.into();
+        row["backoff_ms"] = retry.backoff_ms.into();
+        row["backoff_ms_max"] = retry.backoff_ms_max.into();
+        if !retry.dead_letter_topic.is_empty() {
+            row["dead_letter_topic"] = retry.dead_letter_topic.clone().into();
+        }
+    }
+    if settings.lease_ms > 0 {
+        row["lease_ms"] = settings.lease_ms.into();
+    }
+    if let Some(queue) = &sub.queue {
+        queue::add_to(&mut row, queue);
+    }
+    if full {
+        row["backlog_messages"] =
+            sub.cursors.iter().map(|cursor| cursor.backlog_messages).sum::<u64>().into();
+        row["dead_letters"] =
+            sub.cursors.iter().map(|cursor| cursor.dead_letters).sum::<u64>().into();
+        let cursors: Vec<Value> = sub
+            .cursors
+            .iter()
+            .map(|cursor| {
+                json!({
+                    "segment": cursor.segment,
+                    "mark_delete_next": cursor.mark_delete_next,
+                    "backlog_messages": cursor.backlog_messages,
+                    "holes": cursor.holes,
+                    "consumer": cursor.consumer,
+                    "consumers": cursor.consumers,
+                })
+            })
+            .collect();
+        row["cursors"] = cursors.into();
+    }
+    if let Some(group) = &sub.kafka_group {
+        let members = group.members.iter().map(|member| {
+            json!({
+                "id": member.id,
+                "instance_id": member.instance_id,
+                "client_id": member.client_id,
+                "host": member.host,
+                "segments": member.segments,
+            })
+        });
+        row["kafka_group"] = json!({
+            "state": group.state,
+            "protocol": group.protocol,
+            "assignor": group.assignor,
+            "generation": group.generation,
+            "member_count": group.member_count,
+            "members": members.collect::<Vec<_>>(),
+        });
+    }
+    row
+}
+
+pub(crate) fn kind(kind: SubscriptionType) -> &'static str {
+    match kind {
+        SubscriptionType::Unspecified | SubscriptionType::Exclusive => "exclusive",
+        SubscriptionType::Failover => "failover",
+        SubscriptionType::Shared => "shared",
+        SubscriptionType::KeyShared => "key-shared",
+    }
+}

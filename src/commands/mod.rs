@@ -1,0 +1,141 @@
+//! Parses the command line, runs one command, and returns an exit code. The commands that only call a server are in [`geminga_cli`].
+
+mod backup;
+mod cluster;
+mod completion;
+mod config;
+mod serve;
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::{Parser, Subcommand};
+use geminga_cli::{
+    Global,
+    exit::{self, Failure},
+    output,
+};
+use geminga_runtime::telemetry::{flush_spans, spans_are_lost};
+
+/// A cloud-native messaging platform: durable topics on quorum ledgers, in one binary.
+#[derive(Debug, Parser)]
+#[command(name = "geminga", version, arg_required_else_help = true, max_term_width = 110, after_help = AFTER_HELP)]
+struct Cli {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    command: Command,
+}
+
+const AFTER_HELP: &str = "\
+Start here:  geminga demo
+             geminga standalone &
+             echo hello | geminga produce orders
+             geminga consume orders -s first --from earliest -n 1
+
+Exit codes:  0 ok, 1 failed, 2 wrong usage, 3 not found, 4 refused, 5 server unavailable (retry), 6 data proof failed,
+             7 not ready yet";
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a broker, bookies and the metadata store in one process.
+    Standalone(serve::StandaloneArgs),
+    /// Run a broker of a cluster, or list and drain brokers.
+    #[command(args_conflicts_with_subcommands = true)]
+    Broker(cluster::BrokerArgs),
+    /// Run a bookie (storage node) of a cluster, or list and drain bookies.
+    #[command(args_conflicts_with_subcommands = true)]
+    Bookie(cluster::BookieArgs),
+    /// Run the Kubernetes operator, which manages clusters from custom resources.
+    #[cfg(feature = "kubernetes")]
+    Operator(cluster::OperatorArgs),
+    /// Show the settings that a broker, bookie or operator would run with.
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Publish 336,776 real flights, kill a bookie halfway, consume, and verify that nothing was lost.
+    Demo(crate::demo::Args),
+    #[command(flatten)]
+    Client(Box<geminga_cli::Command>),
+    /// Create, list and verify backups of the metadata store.
+    Backup(backup::BackupArgs),
+    /// Restore a cluster whose metadata store was lost.
+    Restore(Box<backup::RestoreArgs>),
+    /// Print a shell completion script.
+    Completion(completion::CompletionArgs),
+    /// Benchmark a server, or the machine's disk and network.
+    #[command(subcommand)]
+    Bench(crate::bench::Command),
+    /// Estimate the brokers, bookies, disks and network that a workload needs.
+    Size(crate::size::Args),
+}
+
+/// Parses the command line, runs the command, prints an error with the next command to try.
+pub(crate) fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    #[cfg(feature = "kubernetes")]
+    let arguments = geminga_cli::as_plugin(arguments);
+    let cli = match Cli::try_parse_from(arguments) {
+        Ok(cli) => cli,
+        Err(error) => {
+            let code = error.exit_code();
+            // Help and version go to standard output, errors to standard error; if that is closed, this must not panic.
+            match exit::without_tokens(&error.to_string()) {
+                masked if error.use_stderr() && masked != error.to_string() => {
+                    output::note(masked.trim_end())
+                }
+                _ => drop(error.print()),
+            }
+            return ExitCode::from(u8::try_from(code).unwrap_or(2));
+        }
+    };
+    match run(cli) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.report(),
+    }
+}
+
+fn run(cli: Cli) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::failed(format!("the runtime did not start: {error}")))?;
+    let global = cli.global.clone();
+    let done = runtime.block_on(Box::pin(dispatch(cli))).map_err(|failure| global.named(failure));
+    flush_spans();
+    if spans_are_lost() {
+        output::note("the trace collector accepted no spans: they are lost");
+    }
+    // A blocking read of standard input must not keep the process alive.
+    runtime.shutdown_timeout(Duration::from_millis(100));
+    done
+}
+
+async fn dispatch(cli: Cli) -> Result<(), Failure> {
+    let Cli { global, command } = cli;
+    match command {
+        Command::Standalone(args) => Box::pin(serve::run(args, &global)).await,
+        Command::Broker(args) => Box::pin(cluster::broker(args, &global)).await,
+        Command::Bookie(args) => Box::pin(cluster::bookie(args, &global)).await,
+        #[cfg(feature = "kubernetes")]
+        Command::Operator(args) => Box::pin(cluster::operator(args, &global)).await,
+        Command::Config(command) => config::run(command, &global),
+        Command::Demo(args) => Box::pin(crate::demo::run(args, &global)).await,
+        Command::Backup(args) => Box::pin(backup::backup(args, &global)).await,
+        Command::Restore(args) => Box::pin(backup::restore(*args, &global)).await,
+        Command::Completion(args) => completion::run(&args),
+        Command::Bench(command) => Box::pin(crate::bench::run(command, &global)).await,
+        Command::Size(args) => crate::size::run(&args, global.output),
+        Command::Client(command) => geminga_cli::run(*command, &global).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_well_formed() {
+        Cli::command().debug_assert();
+    }
+}

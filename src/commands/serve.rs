@@ -1,0 +1,200 @@
+//! `geminga standalone`: starts, reports readiness, runs until a signal, and drains.
+
+use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
+
+use clap::ValueEnum;
+use geminga_broker::BrokerConfig;
+use geminga_cli::{
+    Global,
+    args::bare,
+    exit::{Code, Failure},
+    output::{self, Format},
+};
+use geminga_runtime::telemetry::{LogFormat, init_logging};
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::standalone::{BOOKIES_MAX, Settings, Standalone, StartError};
+use crate::{
+    roles,
+    settings::{Effective, Reader, SettingsError, StandaloneFlags},
+};
+
+/// Time for streams to drain after a signal. A second signal ends the process at once.
+const DRAIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StandaloneArgs {
+    /// The data directory; created if it is missing.
+    #[arg(long, env = "GEMINGA_DATA_DIR", default_value = "./geminga-data", value_name = "DIR", value_parser = path)]
+    data_dir: PathBuf,
+    /// Number of bookies in this process. With 1, a receipt means one synced copy; with 3, two of three. Default: as many as the
+    /// data directory has, or 1.
+    #[arg(long, env = "GEMINGA_BOOKIES", value_name = "N", value_parser = bookies)]
+    bookies: Option<u32>,
+    /// Listen address for metrics and health checks.
+    #[arg(
+        long,
+        env = "GEMINGA_HEALTH_LISTEN",
+        default_value = "127.0.0.1:8651",
+        value_name = "ADDRESS",
+        value_parser = address
+    )]
+    health_listen: SocketAddr,
+    /// Object storage for tiered storage: s3://bucket/prefix, gs://, az:// or file:///dir; see geminga tier and geminga policy.
+    #[arg(long, env = "GEMINGA_TIER_URL", value_name = "URL", value_parser = text)]
+    tier_url: Option<String>,
+    /// Host names under which browsers may reach this server, separated by commas. Requests from pages of other sites are refused.
+    #[arg(long, env = "GEMINGA_BROKER_HTTP_HOSTS", value_name = "NAMES", value_delimiter = ',', value_parser = text)]
+    http_hosts: Vec<String>,
+    /// Allow empty directories to replace bookies whose disks are permanently lost. Their data is re-replicated from the other
+    /// bookies.
+    #[arg(long, env = "GEMINGA_TAKE_NEW_INCARNATION")]
+    take_new_incarnation: bool,
+    /// Format of the log on standard error.
+    #[arg(long, env = "GEMINGA_LOG_FORMAT", value_enum, default_value_t = LogFormatArg::Pretty)]
+    log_format: LogFormatArg,
+    #[command(flatten)]
+    access: StandaloneFlags,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum LogFormatArg {
+    Json,
+    Pretty,
+}
+
+/// A value of the environment without the quotes that it may have kept, as in the settings of the roles.
+fn text(text: &str) -> Result<String, Infallible> {
+    Ok(bare(text).to_owned())
+}
+
+fn path(text: &str) -> Result<PathBuf, Infallible> {
+    Ok(bare(text).into())
+}
+
+fn bookies(text: &str) -> Result<u32, String> {
+    let count = bare(text).parse().ok().filter(|count| (1..=BOOKIES_MAX).contains(count));
+    count.ok_or_else(|| format!("expected 1 to {BOOKIES_MAX}"))
+}
+
+fn address(text: &str) -> Result<SocketAddr, String> {
+    bare(text).parse().map_err(|_| "expected an address such as 127.0.0.1:8650".to_owned())
+}
+
+pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Failure> {
+    init_logging(
+        match args.log_format {
+            LogFormatArg::Json => LogFormat::Json,
+            LogFormatArg::Pretty => LogFormat::Pretty,
+        },
+        "info",
+    );
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let unusable = |error: SettingsError| Failure::usage(error.to_string(), "standalone");
+    let access =
+        Effective::load(Reader::Standalone, &args.access.0, |name| std::env::var(name).ok())?;
+    let links = roles::links(&access, None).map_err(unusable)?;
+    let listeners = roles::listeners(&access).map_err(unusable)?;
+    let defaults = BrokerConfig::new("standalone", listeners[0].listen);
+    let mut broker = BrokerConfig {
+        listeners,
+        feature_level_max: roles::feature_level_max(&access).map_err(unusable)?,
+        http_hosts: args.http_hosts,
+        links,
+        kafka: roles::kafka_config(&access).map_err(unusable)?,
+        pulsar: roles::pulsar_config(&access).map_err(unusable)?,
+        ..defaults
+    };
+    broker.limits.segments_max = roles::segments_max(&access).map_err(unusable)?;
+    roles::configure_amqp(&access, &mut broker).map_err(unusable)?;
+    roles::configure_access(&access, &mut broker).map_err(unusable)?;
+    roles::export_spans(&access, "geminga-standalone", &broker.id).map_err(unusable)?;
+    let settings = Settings {
+        data_dir: args.data_dir,
+        bookies: args.bookies,
+        broker,
+        memory: roles::Memory::of_standalone(&access).map_err(unusable)?,
+        is_auth_chosen: access.is_given("auth.mode"),
+        health_listen: Some(args.health_listen),
+        tier_url: args.tier_url,
+        take_new_incarnation: args.take_new_incarnation,
+    };
+    let has_tls = settings.broker.links.tls.is_some();
+    let standalone = Standalone::start(settings).await?;
+    say_ready(&standalone, has_tls, global.output)?;
+    let failure = tokio::select! {
+        biased;
+        _ = terminate.recv() => None,
+        _ = interrupt.recv() => None,
+        failure = standalone.failed() => Some(failure),
+    };
+    tracing::info!("stopping: draining streams; a second signal exits at once");
+    tokio::select! {
+        biased;
+        () = standalone.shutdown(DRAIN) => {}
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    match failure {
+        None => Ok(()),
+        Some(failure) => Err(Failure::new(Code::Failed, failure, "geminga standalone")),
+    }
+}
+
+fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(), Failure> {
+    let listen = standalone.address().to_string();
+    let health = standalone.health().map(|address| address.to_string());
+    let (ip, port) = (standalone.address().ip(), standalone.address().port());
+    // Certificates have that name, and no browser goes to 0.0.0.0.
+    let is_local = ip.is_unspecified() || (has_tls && ip.is_loopback());
+    let host = if is_local { format!("localhost:{port}") } else { listen.clone() };
+    let console = format!("{}://{host}/console/", if has_tls { "https" } else { "http" });
+    let kafka = standalone.kafka_address().map(|address| address.to_string());
+    let pulsar = standalone.pulsar_address().map(|address| address.to_string());
+    let amqp = standalone.amqp_address().map(|address| address.to_string());
+    let line = match format {
+        Format::Table => {
+            let kafka = kafka.map(|address| format!("; Kafka clients connect to {address}")).unwrap_or_default();
+            let pulsar = pulsar.map(|address| format!("; Pulsar clients connect to {address}")).unwrap_or_default();
+            let amqp = amqp.map(|address| format!("; AMQP clients connect to {address}")).unwrap_or_default();
+            format!("geminga is ready on {listen}{kafka}{pulsar}{amqp}; its console is {console}")
+        }
+        Format::Json | Format::Yaml => {
+            json!({"ready": true, "listen": listen, "health": health, "console": console, "kafka": kafka, "pulsar": pulsar, "amqp": amqp})
+                .to_string()
+        }
+    };
+    Ok(output::line(&line)?)
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        let (code, next) = match &error {
+            StartError::InUse { .. } => {
+                (Code::Refused, "geminga standalone --data-dir OTHER-DIRECTORY".to_owned())
+            }
+            StartError::FewerBookies { found, .. } => {
+                (Code::Refused, format!("geminga standalone --bookies {found}"))
+            }
+            StartError::Broker(geminga_broker::StartError::Listen { protocol, .. }) => {
+                let is_main = *protocol == geminga_broker::config::GRPC;
+                let flag = if is_main { "listen".to_owned() } else { format!("{protocol}-listen") };
+                (Code::Failed, format!("geminga standalone --{flag} 127.0.0.1:0"))
+            }
+            StartError::Exposed(_) => (Code::Usage, "the same command with --auth on".to_owned()),
+            StartError::NoDirectory => {
+                (Code::Usage, "geminga standalone --data-dir DIRECTORY".to_owned())
+            }
+            StartError::Cold(_) => {
+                (Code::Usage, "geminga standalone --tier-url file:///DIRECTORY".to_owned())
+            }
+            StartError::Health { .. } => {
+                (Code::Failed, "geminga standalone --health-listen 127.0.0.1:0".to_owned())
+            }
+            _ => (Code::Failed, "geminga standalone --help".to_owned()),
+        };
+        Self::new(code, error.to_string(), next)
+    }
+}
