@@ -2,10 +2,14 @@
 # Chooses the stages of .ci/run, runs them in lanes side by side, and reports their wall and CPU time.
 
 declare -a stages=()
-declare -A queue_of=() inputs_of=() command_of=() lanes_of=()
+declare -A queue_of=() when_of=() command_of=() lanes_of=()
 
-# One line for each optional stage: its name, and a hash of its inputs when it last passed. Commit it with your change.
-passed=.ci/passed
+# A file for each stage, with the time of its last pass on this machine, or -1 after a failure. It only decides the order.
+history=${cache:?}/last-pass
+mkdir -p "$history"
+
+# Seconds since the start of the run. No optional stage starts after the budget, and one that still runs at the deadline has failed.
+budget=${CI_BUDGET_SECONDS:-2400} deadline=${CI_DEADLINE_SECONDS:-4440}
 
 # Files of each stage: NAME.selected (why it runs), NAME.started (taken by a lane), NAME.log, NAME.time, NAME.result.
 state=$(mktemp -d)
@@ -17,55 +21,57 @@ end_lanes() {
 }
 trap end_lanes EXIT
 
-# stage QUEUE NAME INPUTS COMMAND...
+# stage QUEUE NAME WHEN COMMAND...; WHEN is `required`, `optional` (within the budget) or `requested` (by `all` or by its name).
 stage() {
     stages+=("$2")
-    queue_of[$2]=$1 inputs_of[$2]=$3 command_of[$2]=$(printf '%q ' "${@:4}")
+    queue_of[$2]=$1 when_of[$2]=$3 command_of[$2]=$(printf '%q ' "${@:4}")
 }
 
-# Of the stage's command and the files below its inputs, committed or not.
-input_hash() {
-    local file
-    {
-        echo "${command_of[$1]}"
-        # shellcheck disable=SC2086 # a list of paths
-        git ls-files --cached --others --exclude-standard -- ${inputs_of[$1]} | LC_ALL=C sort -u |
-            while read -r file; do [ ! -f "$file" ] || echo "$file"; done | xargs -r -d '\n' sha256sum
-    } | sha256sum | cut -c1-16
+# Required stages keep their order. The others follow, the longest untested first; among equals the commit's hash decides.
+order_stages() {
+    local name commit
+    commit=$(git rev-parse HEAD)
+    mapfile -t stages < <(
+        for name in "${stages[@]}"; do
+            if [ "${when_of[$name]}" = required ]; then
+                echo "-2 0 $name"
+            else
+                echo "$(cat "$history/$name" 2>/dev/null || echo 0) $(sha256sum <<<"$commit $name" | cut -c1-8) $name"
+            fi
+        done | LC_ALL=C sort --stable -k1,1n -k2,2 | cut -d' ' -f3
+    )
 }
 
-# select_stages [all | STAGE...]. The commit's hash seeds the rotation, so a second run of a commit chooses the same stages.
+# select_stages [all | required | STAGE...]
 select_stages() {
-    local name reason turn=$((16#$(git rev-parse --short=7 HEAD | cut -c1-7)))
+    local name reason
     for name; do
-        [ "$*" = all ] || [ -n "${queue_of[$name]:-}" ] || {
-            echo "there is no stage '$name'; use 'all' alone, or any of: ${stages[*]}" >&2
+        [[ $* = all || $* = required || -n ${queue_of[$name]:-} ]] || {
+            echo "there is no stage '$name'; use 'all' or 'required' alone, or any of: ${stages[*]}" >&2
             exit 2
         }
     done
+    [ $# -gt 0 ] || order_stages
     for name in "${stages[@]}"; do
-        reason=
-        [ -z "${inputs_of[$name]}" ] || input_hash "$name" >"$state/$name.inputs"
-        if [ $# -gt 0 ]; then
-            [[ $1 != all && " $* " != *" $name "* ]] || reason=requested
-        elif [ -z "${inputs_of[$name]}" ]; then
-            reason=required
-        elif ! grep -qsx "$name $(<"$state/$name.inputs")" "$passed"; then
-            reason='inputs changed'
-        elif ((turn++ % 5 == 0)); then
-            reason=rotation
-        fi
-        [ -z "$reason" ] || echo "$reason" >"$state/$name.selected"
+        case "$*:${when_of[$name]}" in
+            :required | required:required | :optional) reason=${when_of[$name]} ;;
+            all:*) reason=requested ;;
+            *) [[ " $* " = *" $name "* ]] && reason=requested || continue ;;
+        esac
+        echo "$reason" >"$state/$name.selected"
         # Without a build, a stage that is named alone would test the server of an earlier one.
-        if [[ -n $reason && ${command_of[$name]} == with_server* && ! -e $state/build-server.selected ]]; then
+        if [[ ${command_of[$name]} == with_server* && ! -e $state/build-server.selected ]]; then
             echo "needed by $name" >"$state/build-server.selected"
         fi
     done
 }
 
+is_optional() { grep -qsx optional "$state/$1.selected"; }
+
 # Prints the stage's output in one piece when it ends, so that lanes do not mix their lines.
 run_stage() {
     local name=$1 result TIMEFORMAT='%0R %0U %0S'
+    echo -1 >"$history/$name"
     echo "== $name starts after $SECONDS s: ${command_of[$name]}"
     # Not in a condition, where bash would ignore -e inside the stage's functions.
     set +e
@@ -74,6 +80,7 @@ run_stage() {
     set -e
     [ "$result" -eq 0 ] && result=passed || result=FAILED
     echo "$result" >"$state/$name.result"
+    [ "$result" = FAILED ] || date +%s >"$history/$name"
     { cat "$state/$name.log" && echo "== $name $result after $SECONDS s"; } | flock "$state" cat
 }
 
@@ -86,6 +93,7 @@ start_lane() {
         set +m
         [ "$2" -eq 0 ] || renice -n "$2" -p "$BASHPID" >/dev/null
         for name in "${stages[@]}"; do
+            if is_optional "$name" && ((SECONDS >= budget)); then continue; fi
             [ "${queue_of[$name]}" = "$1" ] && [ -e "$state/$name.selected" ] && mkdir "$state/$name.started" 2>/dev/null || continue
             run_stage "$name"
             if [ "$1" = build ] && build_failed; then break; fi
@@ -95,11 +103,23 @@ start_lane() {
     lanes_of[$1]+=" $!"
 }
 
+# Whether the deadline has passed, and only optional stages are unfinished.
+is_overdue() {
+    local name
+    ((SECONDS >= deadline)) || return 1
+    for name in "${stages[@]}"; do
+        [[ ! -e $state/$name.selected || -e $state/$name.result ]] || is_optional "$name" || return 1
+    done
+}
+
 # wait_for_lanes QUEUE...
 wait_for_lanes() {
-    local queue
-    # shellcheck disable=SC2086 # a list of process ids
-    for queue; do wait ${lanes_of[$queue]} || true; done
+    local queue lane
+    for queue; do
+        for lane in ${lanes_of[$queue]}; do
+            while kill -0 "$lane" 2>/dev/null && ! is_overdue; do sleep 0.2; done
+        done
+    done
 }
 
 build_failed() {
@@ -110,34 +130,29 @@ build_failed() {
     return 1
 }
 
-# record NAME RESULT. A stage that failed loses its line, so it runs every time until it passes.
-record() {
-    {
-        grep -sv "^$1 " "$passed" || true
-        [ "$2" != passed ] || echo "$1 $(<"$state/$1.inputs")"
-    } | LC_ALL=C sort >"$state/passed"
-    cp "$state/passed" "$passed"
-}
-
-# Ends with the table of times and, of each failed stage, the failures and the last lines. Fails unless every selected stage passed.
+# Ends with the table of times, the stages that were left out and, of each failed stage, the failures and the last lines.
+# Fails unless every stage passed that started or had to.
 report() {
-    local name result wall user system cpu=0 status=0 rows=() failed=()
+    local name result wall user system cpu=0 status=0 rows=() failed=() left_out=()
     for name in "${stages[@]}"; do
-        [ -e "$state/$name.selected" ] || {
-            rows+=("$(printf '%-18s %15s  %s' "$name" '' skipped)")
-            continue
-        }
         result='NOT RUN' wall=0 user=0 system=0
-        [ ! -e "$state/$name.result" ] || { result=$(<"$state/$name.result") && read -r wall user system <"$state/$name.time"; }
+        if [ -e "$state/$name.result" ]; then
+            result=$(<"$state/$name.result") && read -r wall user system <"$state/$name.time"
+        elif [ -e "$state/$name.started" ]; then
+            result=UNFINISHED
+        elif [ ! -e "$state/$name.selected" ] || is_optional "$name"; then
+            left_out+=("$name")
+            continue
+        fi
         cpu=$((cpu + user + system))
         rows+=("$(printf '%-18s %7d %7d  %s (%s)' "$name" "$wall" $((user + system)) "$result" "$(<"$state/$name.selected")")")
         [ "$result" = passed ] || status=1
-        [ "$result" != FAILED ] || failed+=("$name")
-        [ "$result" = 'NOT RUN' ] || [ -z "${inputs_of[$name]}" ] || record "$name" "$result"
+        [[ $result = passed || $result = 'NOT RUN' ]] || failed+=("$name")
     done
     printf '\n%-18s %7s %7s\n' stage 'wall s' 'CPU s'
     printf '%s\n' "${rows[@]}"
     printf '%-18s %7d %7d\n' 'whole run' "$SECONDS" "$cpu"
+    echo "left out: ${left_out[*]:-none}"
     for name in "${failed[@]}"; do
         # A failure can be far above the end: a suite goes on with its other tests.
         printf '\n== the failures of %s\n' "$name"

@@ -1,0 +1,70 @@
+# `.ci/run all` for every push, as parallel jobs: one for the required stages, and one for each other stage.
+name: ci
+on:
+  push:
+    branches: ["**"]
+permissions:
+  contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      stages: ${{ steps.list.outputs.stages }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          stages=$(.ci/run jobs | jq --raw-input --null-input --compact-output '[inputs]')
+          echo "stages=$stages" >>"$GITHUB_OUTPUT"
+
+  stage:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.list.outputs.stages) }}
+    name: ${{ matrix.stage }}
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95.0-bookworm
+      # Tests mount a small disk to fill it, and wait for killed processes to be gone.
+      options: --privileged --init
+    timeout-minutes: 120
+    env:
+      GEMINGA_KUBERNETES: pinned
+      STAGE: ${{ matrix.stage }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Install Python, a JDK and Maven
+        run: |
+          git config --global --add safe.directory '*'
+          apt-get update
+          apt-get install --yes --no-install-recommends iproute2 jq maven openjdk-17-jdk-headless python3-dev python3-pip python3-venv zstd
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: dependencies
+          save-if: ${{ matrix.stage == 'required' }}
+      - run: CARGO_TARGET_DIR=$PWD/target .ci/run "$STAGE"
