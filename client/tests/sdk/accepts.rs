@@ -8,6 +8,8 @@ use geminga_proto::{
 };
 use geminga_scripted::{ConsumeCall, Server, delivery, go_away, soon};
 
+use crate::clock::in_paused_time;
+
 /// A consumer that has received three messages from a server of this feature level.
 async fn consumer(server: &Server, feature_level: u32) -> (Consumer, ConsumeCall, Vec<Received>) {
     let client = server.client().await;
@@ -39,11 +41,11 @@ async fn an_accept_is_unawaited_until_it_is_polled_and_is_confirmed_only_by_the_
     drop(messages[1].accept_up_to());
     let second = call.settle().await; // although the first has no answer
     assert!(first.unawaited && second.unawaited);
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     assert!(futures::poll!(&mut accept).is_pending());
     flush_comes(&mut call).await;
     assert!(futures::poll!(&mut accept).is_pending());
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     call.settled(&first, 1).await;
     soon(accept).await.expect("durable");
 }
@@ -57,7 +59,7 @@ async fn an_awaited_accept_has_no_mark_and_needs_no_flush_for_those_before_it() 
     let mut accept = messages[1].accept();
     assert!(futures::poll!(&mut accept).is_pending());
     assert!(!call.settle().await.unawaited);
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
 }
 
 #[tokio::test]
@@ -68,7 +70,7 @@ async fn closing_flushes_unawaited_accepts_and_waits_for_them() {
     let settle = call.settle().await;
     let serve = async {
         flush_comes(&mut call).await;
-        call.nothing_comes().await;
+        in_paused_time(call.nothing_comes()).await;
         call.settled(&settle, 1).await;
         assert!(matches!(soon(call.next()).await, Some(Frame::Leave(_))));
         drop(call);
@@ -93,5 +95,5 @@ async fn a_released_server_gets_neither_the_mark_nor_a_flush() {
     let mut accept = messages[0].accept();
     assert!(!call.settle().await.unawaited);
     assert!(futures::poll!(&mut accept).is_pending());
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
 }

@@ -10,6 +10,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
+use crate::clock::within_ms;
+
 async fn free_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     listener.local_addr().expect("it listens").to_string()
@@ -18,9 +20,9 @@ async fn free_address() -> String {
 #[tokio::test]
 async fn a_client_waits_for_a_server_that_starts_after_it() {
     let address = free_address().await;
-    let builder = Client::builder().server(&address).wait_for_server(Duration::from_secs(10));
+    let builder = Client::builder().server(&address).wait_for_server(Duration::from_secs(600));
     let mut building = Box::pin(builder.build());
-    let refused = tokio::time::timeout(Duration::from_millis(50), &mut building).await;
+    let refused = within_ms(50, &mut building).await;
     assert!(refused.is_err(), "it is refused and tries again");
     let server = Server::at(&address, 1, None).await;
     let client = soon(building).await.expect("the server is there now");

@@ -15,6 +15,8 @@ use geminga_scripted::{ConsumeCall, Server, delivery, go_away, jump, refusal, so
 
 use tonic::Status;
 
+use crate::clock::{in_paused_time, within_ms};
+
 /// A consumer and its stream, opened at mark-delete 0.
 async fn consumer(server: &Server, client: &Client) -> (Consumer, ConsumeCall) {
     let (consumer, call) =
@@ -34,11 +36,6 @@ async fn offsets(consumer: &mut Consumer, count: usize) -> Vec<u64> {
         all.push(received.id.offset);
     }
     all
-}
-
-async fn nothing_comes(consumer: &mut Consumer) {
-    let item = tokio::time::timeout(Duration::from_millis(30), consumer.next()).await;
-    assert!(item.is_err(), "nothing should come, not {item:?}");
 }
 
 fn accepted(settle: &Settle) -> (Vec<(u64, u64)>, Bytes) {
@@ -364,7 +361,8 @@ async fn revoked_messages_are_not_handed_out_and_their_settles_fail_as_not_held(
     soon(accept).await.expect("durable");
     assert!(matches!(soon(at_work.accept()).await, Err(Error::NotHeld(_))));
     assert_eq!(offsets(&mut consumer, 3).await, [4, 5, 2]);
-    nothing_comes(&mut consumer).await;
+    call.deliver(delivery(6, 1, "marker")).await;
+    assert_eq!(offsets(&mut consumer, 1).await, [6], "nothing came in between");
 }
 
 #[tokio::test]
@@ -380,7 +378,7 @@ async fn leases_are_extended_until_the_application_had_its_time() {
     for _ in 0..40 {
         jump(Duration::from_secs(1)).await;
         loop {
-            match tokio::time::timeout(Duration::from_millis(20), call.next()).await {
+            match within_ms(20, call.next()).await {
                 Ok(Some(Frame::Settle(settle))) => {
                     let Some(Verb::Extend(extend)) = &settle.verb else { panic!("{settle:?}") };
                     assert_eq!((extend.lease_ms, &extend.handle[..]), (0, &b"h"[..]));
@@ -486,7 +484,7 @@ async fn a_refused_settle_is_reported_or_retried_according_to_its_reason() {
         repeated = call.settle().await;
     }
     call.refuse(&repeated, Reason::Busy).await;
-    call.nothing_comes().await; // the pauses have grown past this look
+    in_paused_time(call.nothing_comes()).await; // the pauses have grown past this look
     repeated = call.settle().await;
     assert_eq!(accepted(&repeated), accepted(&settle));
     assert_ne!(repeated.token, settle.token);
@@ -557,7 +555,8 @@ async fn messages_left_over_from_a_broken_stream_are_not_handed_out_twice() {
     call.credit().await;
     call.deliver(delivery(2, 2, "newest")).await;
     assert_eq!(offsets(&mut consumer, 2).await, [2, 3]);
-    nothing_comes(&mut consumer).await;
+    call.deliver(delivery(6, 1, "marker")).await;
+    assert_eq!(offsets(&mut consumer, 1).await, [6], "nothing came in between");
 }
 
 #[tokio::test]

@@ -5,6 +5,8 @@ use geminga_client::{Client, Consumer, Error, Reason};
 use geminga_proto::v1::{ConsumeOpened, Home, Roam, consume_frame::Frame, consume_reply::Reply};
 use geminga_scripted::{ConsumeCall, Server, delivery, refusal, soon};
 
+use crate::clock::in_paused_time;
+
 async fn asked_to_stay(server: &Server, says: Home) -> ConsumeCall {
     let home = server.consume().await;
     assert_eq!(home.open.home(), says);
@@ -47,7 +49,7 @@ async fn a_floating_consumer_that_is_recalled_finishes_its_other_work_and_takes_
     let home = asked_to_stay(&server, Home::ReadyToRoam).await;
     let mut away = server.consume().await;
     away.opened_granting_all(0, "granted").await;
-    away.nothing_comes().await;
+    in_paused_time(away.nothing_comes()).await;
     let accept = at_work.accept();
     let Some(Frame::Settle(settle)) = away.next().await else { panic!("a settle, and no credit") };
     away.settled(&settle, 1).await;

@@ -6,6 +6,7 @@ use geminga_proto::v1::{ConsumeOpened, Home, Roam, WatchReply, consume_reply::Re
 use geminga_scripted::{Out, PublishCall, Server, delivery, kafka_layout, refusal, soon};
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::in_paused_time;
 use crate::processor::{start, up_to};
 
 /// Its segment among 7 is 5.
@@ -74,7 +75,7 @@ async fn a_processor_finishes_what_went_by_the_old_layout_before_anything_goes_b
     let mut outputs = opened_under(&server, 2).await;
     let batches = [outputs.batch().await, outputs.batch().await];
     inputs.deliver(delivery(1, 1, "h")).await;
-    outputs.nothing_comes().await;
+    in_paused_time(outputs.nothing_comes()).await;
     for batch in &batches {
         outputs.receipt(batch, 0).await;
     }

@@ -11,6 +11,8 @@ use geminga_proto::{
 use geminga_runtime::random::Random;
 use geminga_scripted::{ConsumeCall, PublishCall, Server, delivery, go_away, jump, layout, soon};
 
+use crate::clock::{in_paused_time, turn, within_ms};
+
 async fn client(server: &Server, heartbeat: Duration) -> Client {
     let builder = Client::builder().server(&server.address).random(Random::from_seed(1));
     builder.heartbeat(heartbeat).build().await.expect("a good address")
@@ -25,11 +27,6 @@ async fn consumer(server: &Server, client: &Client) -> (Consumer, ConsumeCall) {
 async fn pinged(call: &mut ConsumeCall) {
     while !matches!(soon(call.next()).await.expect("it goes on"), Frame::Ping(_)) {}
     call.reply(Reply::Pong(Ping { token: 0 })).await;
-}
-
-/// Lets the answer come in, which no test sees otherwise.
-async fn turn() {
-    tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 #[tokio::test]
@@ -116,7 +113,7 @@ async fn a_heartbeat_of_zero_promises_nothing() {
     assert_eq!(call.open.heartbeat_ms, 0);
     call.credit().await;
     jump(Duration::from_secs(14)).await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
 }
 
 #[tokio::test]
@@ -290,8 +287,10 @@ async fn a_consumer_goes_on_over_every_go_away_without_an_error_or_a_repeat() {
                         call.reply(Reply::GoAway(go_away(None))).await;
                     }
                 }
-                let quiet = Duration::from_millis(if delivered == 3 { 10 } else { 20_000 });
-                let Ok(frame) = tokio::time::timeout(quiet, call.next()).await else { break };
+                let frame = match delivered {
+                    3 => within_ms(10, call.next()).await.unwrap_or(None),
+                    _ => soon(call.next()).await,
+                };
                 match frame {
                     None => break,
                     Some(Frame::Credit(credit)) => granted = granted.max(credit.messages),

@@ -4,6 +4,7 @@ mod accepts;
 mod calls;
 mod chaos;
 mod client;
+mod clock;
 mod consumer;
 mod counts;
 mod crowd;

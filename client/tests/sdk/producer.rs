@@ -14,6 +14,8 @@ use geminga_scripted::{PublishCall, Server, jump, refusal, soon};
 use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt};
 
+use crate::clock::in_paused_time;
+
 /// A producer of one message a batch.
 async fn producer(client: &Client) -> Producer {
     let batching = Batching { messages_max: 1, ..Batching::default() };
@@ -66,7 +68,7 @@ async fn nothing_is_sent_before_the_open_is_answered() {
     let producer = producer(&server.client().await).await;
     let _pending = send(&producer, "a").await;
     let mut call = server.publish().await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     call.opened(0, 10, 1_000).await;
     call.batch().await;
 }
@@ -119,7 +121,7 @@ async fn everything_behind_a_refused_batch_is_sent_again_in_order() {
     let sent = batches::<3>(&mut call).await;
     call.receipt(&sent[0], 0).await;
     call.refuse(&sent[1], Reason::Busy, 1).await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     call.refuse(&sent[2], Reason::OutOfSequence, 1).await;
     let again = batches::<2>(&mut call).await;
     assert_eq!(again, [sent[1].clone(), sent[2].clone()]);
@@ -162,10 +164,10 @@ async fn credit_counts_as_totals_so_stale_and_repeated_frames_change_nothing() {
     }
     call.receipt(&batch, 0).await;
     stored(first).await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     call.credit(2, 1 << 20).await;
     call.batch().await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
 }
 
 #[tokio::test]
@@ -180,7 +182,7 @@ async fn a_batch_larger_than_the_byte_window_goes_while_any_credit_is_left() {
     let sent = batch.payload.len() as u64;
     call.receipt(&batch, 0).await;
     stored(a).await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     call.credit(100, sent + 10).await;
     let batch = call.batch().await;
     call.receipt(&batch, 1).await;
@@ -194,7 +196,7 @@ async fn a_credit_frame_that_got_lost_costs_a_new_stream_not_the_messages() {
     let pending = send(&producer, "a").await;
     let mut call = server.publish().await;
     call.opened(0, 0, 0).await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     jump(Duration::from_secs(31)).await;
     let mut call = server.publish_from(0).await;
     let batch = call.batch().await;
@@ -214,7 +216,7 @@ async fn a_stream_that_rested_is_as_good_as_before() {
         }
         let call = call.as_mut().expect("open");
         let batch = call.batch().await;
-        call.nothing_comes().await;
+        in_paused_time(call.nothing_comes()).await;
         call.receipt(&batch, offset).await;
         assert_eq!(
             stored(pending).await.id.map(|id| id.offset),
@@ -268,7 +270,7 @@ async fn a_message_has_an_answer_by_its_deadline_that_tells_whether_it_was_sent(
     assert_eq!(again, batch);
     let behind = call.batch().await;
     call.refuse(&behind, Reason::OutOfSequence, 0).await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     jump(Duration::from_secs(6)).await;
     assert!(matches!(soon(sent).await, Err(Error::Indeterminate(_))), "it is in flight");
     let Err(error @ Error::NotSent { .. }) = soon(refused).await else {
@@ -309,7 +311,7 @@ async fn go_away_drains_what_is_in_flight_and_the_rest_goes_to_the_new_owner() {
     call.receipt(&sent[0], 0).await;
     stored(a).await; // so it has heard of the end
     let c = send(&producer, "c").await;
-    call.nothing_comes().await;
+    in_paused_time(call.nothing_comes()).await;
     call.receipt(&sent[1], 1).await;
     stored(b).await;
     let mut call = other.publish_from(2).await;

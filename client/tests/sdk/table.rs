@@ -10,6 +10,8 @@ use geminga_proto::v1::{
 use geminga_scripted::{Answer, Asked, ConsumeCall, Server, jump, soon};
 use prost::Message as _;
 
+use crate::clock::turn;
+
 /// A batch of (key, value) from this offset on.
 pub(crate) fn keyed(base_offset: u64, records: &[(&str, &str)]) -> Delivery {
     batch(base_offset, &records.iter().map(|(key, value)| (*key, Some(*value))).collect::<Vec<_>>())
@@ -128,7 +130,7 @@ async fn an_empty_topic_is_an_empty_table_and_one_that_stops_half_way_is_an_erro
         call.deliver(keyed(0, &[("a", "1")])).await;
         for _ in 0..7 {
             jump(Duration::from_secs(10)).await;
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            turn().await;
         }
         call
     };
