@@ -10,9 +10,9 @@ use geminga_proto::{
     records::Records,
     v1::{
         Accept, AcceptUpTo, Assigned, Claim, ConsumeFrame, ConsumeOpened, ConsumeReply, Credit,
-        Delivery, Extend, Leave, OffsetRange, OpenConsume, Ping, ReadFrom, Record, Reject, Release,
-        Revoked, Route, Settle, SettleRefused, consume_frame::Frame, consume_reply::Reply,
-        settle::Verb,
+        Delivery, Extend, Held, HeldBy, Leave, OffsetRange, OpenConsume, Ping, ReadFrom, Record,
+        Reject, Release, Revoked, Route, Settle, SettleRefused, consume_frame::Frame,
+        consume_reply::Reply, settle::Verb,
     },
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -21,6 +21,7 @@ use tonic::{Status, Streaming};
 
 use crate::{
     client::{Client, in_time, passing, reason},
+    harness::eventually_ok,
     timing::Missed,
 };
 
@@ -94,6 +95,8 @@ pub(crate) fn open(topic: &str, subscription: &str, consumer: &str) -> OpenConsu
 }
 
 pub(crate) struct Consumer {
+    client: Client,
+    open: OpenConsume,
     frames: Option<mpsc::Sender<ConsumeFrame>>,
     replies: Streaming<ConsumeReply>,
     pub(crate) opened: ConsumeOpened,
@@ -109,6 +112,8 @@ pub(crate) struct Consumer {
     granted: (u64, u64),
     token: u64,
     pong: u64,
+    /// A reader's next offset, as of the last ping.
+    reader_at: u64,
     answers: Vec<(u64, Result<u64, SettleRefused>)>,
     /// The stream's final status; none while it is open.
     pub(crate) ended: Option<Result<(), Status>>,
@@ -140,7 +145,7 @@ impl Client {
             open.route = Route::Relay.into(); // so that this connection will do, whichever broker owns the segment
         }
         let (frames, outbound) = mpsc::channel(64);
-        let first = ConsumeFrame { frame: Some(Frame::Open(open)) };
+        let first = ConsumeFrame { frame: Some(Frame::Open(open.clone())) };
         frames.send(first).await.expect("the channel has capacity");
         let outbound = ReceiverStream::new(outbound);
         let mut replies =
@@ -150,6 +155,8 @@ impl Client {
             return Err(Status::unavailable("the stream ended before it was opened"));
         };
         Ok(Consumer {
+            client: self.clone(),
+            open,
             frames: Some(frames),
             replies,
             opened,
@@ -162,6 +169,7 @@ impl Client {
             granted: (0, 0),
             token: 0,
             pong: 0,
+            reader_at: 0,
             answers: Vec::new(),
             ended: None,
         })
@@ -228,7 +236,8 @@ impl Consumer {
                 }
                 Reply::Pong(pong) => self.pong = self.pong.max(pong.token),
                 Reply::GoAway(_) => self.asked_to_leave = true,
-                Reply::ReaderAt(_) | Reply::Roam(_) | Reply::Stopped(_) | Reply::Taken(_) => {}
+                Reply::ReaderAt(at) => self.reader_at = at.next_offset,
+                Reply::Roam(_) | Reply::Stopped(_) | Reply::Taken(_) => {}
                 Reply::Opened(_) => panic!("opened twice"),
             },
             Ok(None) => self.ended = Some(Ok(())),
@@ -295,18 +304,31 @@ impl Consumer {
         self.pong >= token
     }
 
-    /// A message that comes within a while in which the server could have delivered one.
+    /// The next message, if there is one once the server reports that it has sent all that it can.
     pub(crate) async fn anything(&mut self) -> Option<Got> {
-        for _ in 0..3 {
-            self.in_step().await;
-            if let Some(got) = self.within(Duration::from_millis(60)).await.into_iter().next() {
-                return Some(got);
-            }
-        }
-        None
+        eventually_ok(async || self.server_has_caught_up().await).await;
+        self.in_step().await;
+        self.inbox.pop_front()
     }
 
-    /// Checks that nothing is delivered for a while, although the server could have done it.
+    /// Whether a reader is at the end of the log, or each unsettled message of a subscription is blocked.
+    async fn server_has_caught_up(&mut self) -> Result<(), String> {
+        self.in_step().await; // so that the server counts all credit
+        let OpenConsume { topic, subscription, segment, reader, .. } = &self.open;
+        assert_eq!(*segment, 0, "only this segment is checked");
+        if reader.is_some() {
+            let (at, end) = (self.reader_at, self.client.state(topic, 0).await.next_offset);
+            return if at >= end { Ok(()) } else { Err(format!("the reader is at {at} of {end}")) };
+        }
+        let held = self.client.explain(topic, subscription).await.held;
+        if held.iter().all(is_blocked) {
+            Ok(())
+        } else {
+            Err(format!("not all are blocked: {held:?}"))
+        }
+    }
+
+    /// Checks that the server has delivered nothing more, and has nothing more to deliver.
     pub(crate) async fn gets_nothing(&mut self, why: &str) {
         let got = self.anything().await;
         assert!(got.is_none(), "{why}: got {got:?}");
@@ -435,6 +457,16 @@ impl Consumer {
             Err(status) => reason(&status)
                 .map_or_else(|| format!("{status:?}"), |reason| reason.as_str().to_owned()),
         }
+    }
+}
+
+/// Whether these messages wait for a client or for their due time, and not for the server's own work.
+fn is_blocked(held: &Held) -> bool {
+    use HeldBy::{Delay, Key, Lease, NoCredit, OpenTransaction, PendingAck};
+    match held.by() {
+        Delay | Lease | NoCredit | OpenTransaction | PendingAck => true,
+        Key => !held.consumer.is_empty(), // without a holder, keys are being reassigned
+        _ => false,
     }
 }
 

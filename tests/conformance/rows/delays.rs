@@ -1,6 +1,6 @@
 //! Deliver-at: no message comes before its time, and none is skipped.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
 use geminga_proto::{
@@ -108,7 +108,7 @@ pub(crate) async fn survive_kills(world: Arc<World>) {
         assert_eq!(got.attempt, if got.offset == first { 2 } else { 1 });
         b.accept(&got).await;
     }
-    assert_eq!(b.within(Duration::from_millis(200)).await.len(), 0, "each comes once");
+    b.gets_nothing("each comes once").await;
 }
 
 pub(crate) async fn listed_and_cancelled(world: Arc<World>) {

@@ -9,28 +9,21 @@ use super::{key_shared, lease, shared, topic};
 use crate::{
     client::{Client, Mortal, Outgoing, numbered},
     consumer::open,
-    harness::eventually,
+    harness::{eventually, eventually_ok},
     timing::{Missed, stretched},
     world::World,
 };
 
 /// Waits until `Explain` shows these causes, each with this number of messages. The counts must always add up to the backlog.
 async fn shows(client: &Client, topic: &str, wanted: &[(HeldBy, u64)]) -> SegmentExplained {
-    let mut last = None;
-    let found = tokio::time::timeout(std::time::Duration::from_secs(15), async {
-        eventually("the picture", async || {
-            let explained = client.explain(topic, "work").await;
-            let sum: u64 = explained.held.iter().map(|held| held.messages).sum();
-            let mut held: Vec<(HeldBy, u64)> =
-                explained.held.iter().map(|held| (held.by(), held.messages)).collect();
-            held.sort_unstable();
-            last = Some((sum, explained.clone()));
-            (held == wanted).then_some(explained)
-        })
-        .await
+    let found = eventually_ok(async || {
+        let explained = client.explain(topic, "work").await;
+        let mut held: Vec<(HeldBy, u64)> =
+            explained.held.iter().map(|held| (held.by(), held.messages)).collect();
+        held.sort_unstable();
+        if held == wanted { Ok(explained) } else { Err(format!("{wanted:?} in {explained:?}")) }
     })
     .await;
-    let Ok(found) = found else { panic!("wanted {wanted:?}, last seen {last:?}") };
     let backlog = client.describe(topic, "work").await.cursors[0].backlog_messages;
     let sum: u64 = found.held.iter().map(|held| held.messages).sum();
     assert_eq!(sum, backlog, "the counts add up: {found:?}");

@@ -190,9 +190,8 @@ async fn takes_over_once_settled(world: &World, stretch: u64) -> Result<(), Miss
             former = Some((active, held));
         } else {
             joining.until("it is active", is_active).await;
-            let mut next = active.within(Duration::from_millis(50)).await;
-            assert!(next.is_empty(), "the former one gets nothing new: {next:?}");
-            next.extend(joining.take(3).await);
+            active.gets_nothing("the former one gets nothing new").await;
+            let next = joining.take(3).await;
             assert!(next.is_sorted_by_key(|got| got.offset));
             active.leave().await;
             former = Some((joining, next));

@@ -16,7 +16,7 @@ use super::{offsets, shared, topic};
 use crate::{
     client::{Client, Outgoing, batch, numbered, reason, refusal, retrying, settings},
     consumer::open,
-    harness::{TIMEOUT, eventually},
+    harness::eventually,
     producer::{self, Producer},
     timing::{Missed, stretched},
     world::World,
@@ -129,16 +129,21 @@ async fn waits_for_capacity(world: &World, stretch: u64) -> Result<(), Missed> {
     with_quota(&client, &topic, BacklogAction::Hold).await;
     let mut producer = client.produce(producer::open(&topic, "p")).await;
     let mut acked = 0;
-    let sent = loop {
+    // Only the refusal at the end of its wait tells a held batch from a slow one.
+    loop {
         let sent = Instant::now();
         send(&mut producer).await;
-        // A batch that fits is never held, however long it takes.
-        let time_limit = if acked < 10 { TIMEOUT } else { Duration::from_secs(2) };
-        let Ok(outcome) = timeout(time_limit, producer.outcome()).await else { break sent };
-        outcome.expect("the stream goes on").map_err(|refused| held_too_long(sent, &refused))?;
+        if let Err(refused) = producer.outcome().await.expect("the stream goes on") {
+            held_too_long(sent, &refused);
+            break;
+        }
         acked += 1;
         assert!(acked < 100, "ten times the quota was taken");
-    };
+    }
+    assert!(acked >= 10, "what fits is taken: {acked}");
+    producer.last -= 1;
+    let sent = Instant::now();
+    send(&mut producer).await;
     drain(&client, &topic, acked).await;
     let outcome = producer.outcome().await.expect("the stream goes on");
     let receipt = outcome.map_err(|refused| held_too_long(sent, &refused))?;

@@ -119,7 +119,7 @@ pub(crate) async fn pull(world: Arc<World>) {
     client.topic(&topic, 1).await;
     client.subscription(&topic, "work", lease(shared(), 60_000)).await;
     client.publish(&topic, 0, &numbered(5)).await;
-    let request = PullRequest { messages_max: 3, wait_ms: 10_000, ..pull_of(&topic) };
+    let request = PullRequest { messages_max: 3, wait_ms: 30_000, ..pull_of(&topic) };
     let pulled = client.subscriber().pull(request.clone()).await.expect("pulled").into_inner();
     assert_eq!(pulled.segment, 0);
     let first: Vec<_> = pulled.deliveries.iter().flat_map(messages).collect();

@@ -182,6 +182,7 @@ pub(crate) async fn messages_expire_without_a_consumer(world: Arc<World>) {
         origins.insert(number("geminga-origin-offset"));
     }
     assert_eq!(origins, (0..10).chain([11]).collect::<BTreeSet<u64>>());
+    backlog_becomes(&client, &topic, "work", 0).await;
     dead.gets_nothing("each has one dead letter").await;
 }
 

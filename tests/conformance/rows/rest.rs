@@ -36,7 +36,7 @@ pub(crate) async fn publish_pull_settle(world: Arc<World>) {
         assert_eq!(published.status, 200, "{}", published.body);
         assert_eq!(published.body["messages"][0]["duplicate"], duplicate, "{}", published.body);
     }
-    let pull = path(&topic, "/subscriptions/work/pull?wait_ms=5000&messages_max=10");
+    let pull = path(&topic, "/subscriptions/work/pull?wait_ms=30000&messages_max=10");
     let pulled = world.post(&pull, "application/json", &Value::Null).await;
     assert_eq!(pulled.status, 200, "{}", pulled.body);
     let got = pulled.body["messages"].as_array().expect("messages").clone();

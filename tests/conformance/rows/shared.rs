@@ -62,7 +62,8 @@ pub(crate) async fn credit_bounds_deliveries(world: Arc<World>) {
     got.extend(a.take(2).await);
     a.gets_nothing("two more, and no third").await;
     let mut b = client.consume(open(&topic, "work", "b"), 100).await;
-    got.extend(b.take(21).await);
+    got.push(b.anything().await.expect("the same check finds a message that is on its way"));
+    got.extend(b.take(20).await);
     let mut all = offsets(&got);
     all.sort_unstable();
     assert_eq!(all, (0..30).collect::<Vec<u64>>());
