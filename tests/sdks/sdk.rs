@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -17,13 +18,18 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     process::Child,
     sync::{mpsc, oneshot},
-    time::timeout,
+    task::yield_now,
+    time::{sleep, timeout},
 };
 
 use crate::{harness::TIMEOUT, language::Language};
 
 /// Requests that a row may ask ahead of the driver.
 const REQUESTS_MAX: usize = 100_000;
+/// Longer than the timers after which an SDK acts by itself: its linger times and first retries.
+const SHORT_TIMERS: Duration = Duration::from_millis(400);
+/// Turns of a row's runtime in which its tasks pass on all that is in their sockets and pipes.
+const TURNS: u32 = 32;
 
 type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Value>>>>;
 
@@ -157,6 +163,50 @@ impl Sdk {
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.pid().cast_signed()).expect("a pid");
         kill_process(pid, signal).expect("the driver runs");
+    }
+
+    /// The result of `event`, if it happens before the driver has done all that it can do without further input.
+    ///
+    /// Requests run concurrently, so no marker can follow what an SDK must hold back. The kernel knows when it has no work left.
+    pub(crate) async fn until_idle<T>(&self, event: impl Future<Output = T>) -> Option<T> {
+        let idle = async {
+            self.all_threads_sleep().await;
+            sleep(SHORT_TIMERS).await;
+            self.all_threads_sleep().await;
+        };
+        tokio::select! {
+            biased;
+            result = event => Some(result),
+            idle = timeout(TIMEOUT, idle) => {
+                idle.expect("the driver becomes idle");
+                None
+            }
+        }
+    }
+
+    /// Waits until no thread of the driver wakes while the row's tasks write its input and read its output.
+    async fn all_threads_sleep(&self) {
+        loop {
+            let before = self.switches_if_asleep();
+            for _ in 0..TURNS {
+                yield_now().await;
+            }
+            if before.is_some() && before == self.switches_if_asleep() {
+                return;
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// The context switches of each thread; none if one runs, or waits for a processor or a disk.
+    fn switches_if_asleep(&self) -> Option<Vec<String>> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("it runs");
+        let switches = threads.map(|thread| {
+            let status = std::fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
+            let counts = status.lines().filter(|line| line.contains("ctxt_switches"));
+            status.contains("State:\tS").then(|| counts.collect::<String>())
+        });
+        switches.collect()
     }
 
     pub(crate) async fn usage(&self) -> Usage {

@@ -53,7 +53,7 @@ pub(super) async fn go_away_costs_a_producer_no_error_and_no_repeat(language: La
     let batch = batch_of(&mut call, "a").await;
     let long = GoAway { drain_by_ms: 3_600_000, ..go_away(Some(&next.address)) };
     call.reply(geminga_proto::v1::publish_reply::Reply::GoAway(long)).await;
-    no_batch_comes(&mut call).await;
+    no_batch_comes(&sdk, &mut call).await;
     call.receipt(&batch, 0).await;
     assert_eq!(sent.offset().await, Some(0), "what was in flight is waited for");
     assert_eq!(soon(call.next()).await, None, "it leaves with its last receipt");

@@ -12,13 +12,12 @@ use geminga_proto::{
 };
 use geminga_scripted::{Server, delivery, refusal, soon};
 use serde_json::json;
-use tokio::time::timeout;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use super::script::{
-    QUIET, TOPIC, accept_of, ask_consumer, consuming, credit, is_not_answered, offsets, opened,
-    scripted, serve,
+    TOPIC, accept_of, ask_consumer, consuming, credit, is_not_answered, offsets, opened, scripted,
+    serve,
 };
 use crate::{harness::eventually, language::Language, sdk::Sdk};
 
@@ -71,7 +70,7 @@ pub(super) async fn a_slow_application_holds_credit_back(language: Language) {
     for offset in 0..10 {
         call.deliver(delivery(offset, 1, "h")).await;
     }
-    assert!(timeout(QUIET, credit(&mut call)).await.is_err(), "nothing was taken yet");
+    assert!(sdk.until_idle(credit(&mut call)).await.is_none(), "nothing was taken yet");
     for _ in 0..10 {
         sdk.receive(consumer).await;
     }
@@ -139,7 +138,7 @@ pub(super) async fn each_verb_is_sent_as_asked_and_answered_when_it_is_durable(l
             (offsets(&ranges), &handle[..], &*said),
             (vec![message.offset()], &b"h"[..], expected)
         );
-        is_not_answered(&asked).await;
+        is_not_answered(&sdk, &asked).await;
         call.settled(&settle, 1).await;
         asked.ok().await;
     }
@@ -247,7 +246,7 @@ pub(super) async fn an_accept_whose_answer_was_lost_is_confirmed_on_the_next_str
     call.opened_as(ConsumeOpened { granted, mark_delete_next: 1, ..opened() }).await;
     stored.ok().await;
     let settle = accept_of(&mut call, 1, "new").await;
-    is_not_answered(&not_stored).await;
+    is_not_answered(&sdk, &not_stored).await;
     call.settled(&settle, 2).await;
     not_stored.ok().await;
 }
@@ -320,7 +319,7 @@ pub(super) async fn close_waits_for_settles_and_leaves(language: Language) {
         "{settle:?}"
     );
     let closed = sdk.close(consumer);
-    is_not_answered(&closed).await;
+    is_not_answered(&sdk, &closed).await;
     call.settled(&settle, 2).await;
     accepted.ok().await;
     loop {

@@ -145,7 +145,7 @@ pub(super) async fn a_check_that_fails_or_hangs_holds_up_no_other_and_close_stop
     }
     sdk.close(half).ok().await;
     due(checks.remove(0), [("late", "commit")]);
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     assert_eq!(prepare(&sdk, half, "", "").failure().await.kind, "closed");
 }
 
@@ -157,7 +157,7 @@ pub(super) async fn a_checker_without_a_free_place_fetches_nothing_until_a_check
     let hanging = || ids.iter().map(|id| (id.as_str(), "hang"));
     sdk.open("half_producer", json!({"topic": TOPIC, "check_timeout_ms": 600_000})).await;
     due(check(&server).await.1, hanging());
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     sdk.open("half_producer", json!({"topic": TOPIC, "check_timeout_ms": 3_000})).await;
     due(check(&server).await.1, hanging());
     due(check(&server).await.1, [("c", "commit")]);

@@ -183,17 +183,17 @@ pub(super) async fn a_producer_never_goes_beyond_its_credit(language: Language) 
     let mut call = server.publish().await;
     call.opened(0, 1, 1 << 30).await;
     batch_of(&mut call, "a").await;
-    no_batch_comes(&mut call).await;
+    no_batch_comes(&sdk, &mut call).await;
     call.credit(2, 1 << 30).await;
     call.credit(2, 1 << 30).await; // totals: the same again grants nothing
     batch_of(&mut call, "b").await;
-    no_batch_comes(&mut call).await;
+    no_batch_comes(&sdk, &mut call).await;
     call.end(Status::unavailable("the connection is lost")).await;
     let mut call = server.publish().await;
     call.opened(2, 100, 0).await;
-    no_batch_comes(&mut call).await;
+    no_batch_comes(&sdk, &mut call).await;
     call.credit(100, 1 << 30).await;
-    batch_of(&mut call, "c").await;
+    sdk.until_idle(batch_of(&mut call, "c")).await.expect("with credit, the same wait sees it");
 }
 
 pub(super) async fn a_timed_out_message_is_not_sent_or_indeterminate(language: Language) {
@@ -207,7 +207,7 @@ pub(super) async fn a_timed_out_message_is_not_sent_or_indeterminate(language: L
     assert_eq!((&*a.kind, &*a.retry), ("indeterminate", "same_sequence"), "{a:?}");
     assert_eq!((&*b.kind, &*b.retry), ("not_sent", "safe"), "{b:?}");
     call.credit(100, 1 << 30).await;
-    no_batch_comes(&mut call).await;
+    no_batch_comes(&sdk, &mut call).await;
 }
 
 pub(super) async fn an_expired_session_is_reported_and_a_new_one_begins(language: Language) {
@@ -243,11 +243,11 @@ pub(super) async fn flush_and_close_wait_for_every_receipt(language: Language) {
     let sent = sdk.send(producer, "a");
     let flushed = sdk.ask("flush", json!({"producer": producer}));
     let mut call = server.publish_from(0).await;
-    is_not_answered(&flushed).await;
+    is_not_answered(&sdk, &flushed).await;
     stores(&mut call, sent, "a", 0).await;
     flushed.ok().await;
     let (sent, closed) = (sdk.send(producer, "b"), sdk.close(producer));
-    is_not_answered(&closed).await;
+    is_not_answered(&sdk, &closed).await;
     stores(&mut call, sent, "b", 1).await;
     assert_eq!(geminga_scripted::soon(call.next()).await, None, "the stream ends");
     drop(call);

@@ -1,7 +1,5 @@
 //! Helpers for the rows with a scripted server.
 
-use std::time::Duration;
-
 use geminga_proto::{
     FEATURE_LEVEL,
     records::Records,
@@ -12,7 +10,6 @@ use geminga_proto::{
 };
 use geminga_scripted::{ConsumeCall, PublishCall, Server, soon};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use crate::{
     language::Language,
@@ -20,8 +17,6 @@ use crate::{
 };
 
 pub(super) const TOPIC: &str = "public/default/t";
-/// A client that would do what it must not has done so by then. A longer stall lets a row pass, and never fail.
-pub(super) const QUIET: Duration = Duration::from_millis(400);
 
 pub(super) async fn scripted(language: Language) -> (Server, Sdk) {
     let server = Server::start().await;
@@ -55,14 +50,14 @@ pub(super) async fn stores(call: &mut PublishCall, sent: Request, value: &str, o
     assert_eq!(sent.offset().await, Some(offset));
 }
 
-pub(super) async fn no_batch_comes(call: &mut PublishCall) {
-    if let Ok(Some(batch)) = timeout(QUIET, call.next()).await {
+pub(super) async fn no_batch_comes(sdk: &Sdk, call: &mut PublishCall) {
+    if let Some(Some(batch)) = sdk.until_idle(call.next()).await {
         panic!("no batch should come, and {}..={} does", batch.lo_sequence, batch.hi_sequence);
     }
 }
 
-pub(super) async fn is_not_answered(request: &Request) {
-    tokio::time::sleep(QUIET).await;
+pub(super) async fn is_not_answered(sdk: &Sdk, request: &Request) {
+    sdk.until_idle(std::future::pending::<()>()).await;
     assert!(!request.is_answered(), "it is answered before the server has answered");
 }
 

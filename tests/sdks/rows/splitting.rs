@@ -11,13 +11,12 @@ use geminga_scripted::{
     PublishCall, Server, delivery, key_in, layout, refusal, soon, split_layout,
 };
 use serde_json::json;
-use tokio::time::timeout;
 use tonic::Status;
 
 use super::{
     script::{
-        QUIET, TOPIC, ask_consumer, batch_of, is_not_answered, one_by_one, records, scripted,
-        serve, stores,
+        TOPIC, ask_consumer, batch_of, is_not_answered, one_by_one, records, scripted, serve,
+        stores,
     },
     transactions::{TXN, begin, ends, no_call_comes},
 };
@@ -37,8 +36,8 @@ fn keys() -> (String, String) {
     (key_in(0, 2), key_in(1, 2))
 }
 
-async fn no_stream_opens(server: &Server) {
-    assert!(timeout(QUIET, server.publish()).await.is_err(), "the child must wait");
+async fn no_stream_opens(sdk: &Sdk, server: &Server) {
+    assert!(sdk.until_idle(server.publish()).await.is_none(), "the child must wait");
 }
 
 /// Refuses the batches of the old layout as a split segment does, and returns the first of the new one.
@@ -87,15 +86,15 @@ pub(super) async fn a_child_gets_nothing_before_the_parent_has_answered_and_then
     let refused = sdk.send_keyed(producer, &moves, "refused");
     let staying = sdk.send_keyed(producer, &stays, "stays");
     split(&server).await;
-    no_stream_opens(&server).await;
+    no_stream_opens(&sdk, &server).await;
     let newer = sdk.send_keyed(producer, &moves, "newer");
     let (flushed, closed) = (sdk.ask("flush", json!({"producer": producer})), sdk.close(producer));
-    no_stream_opens(&server).await;
+    no_stream_opens(&sdk, &server).await;
     parent.receipt(&first, 0).await;
     let again = rerouted(&mut parent, first.hi_sequence).await;
     assert_eq!(values(&again), ["stays"]);
     parent.receipt(&again, 1).await;
-    is_not_answered(&flushed).await;
+    is_not_answered(&sdk, &flushed).await;
     assert!(!closed.is_answered());
     let mut child = server.publish_from(0).await;
     assert_eq!(child.open.segment, 1);
@@ -127,7 +126,7 @@ pub(super) async fn a_batch_of_unknown_outcome_moves_only_if_the_parent_does_not
     parent.end(Status::unavailable("the broker is killed")).await;
     let mut parent = opening_under(&server, 2).await;
     assert_eq!(parent.open.segment, 0);
-    no_stream_opens(&server).await;
+    no_stream_opens(&sdk, &server).await;
     let persisted = batches[0].hi_sequence;
     parent.opened(persisted, 1_000, 1 << 30).await;
     assert_eq!(place(stored).await, (Some(0), None));
@@ -175,7 +174,7 @@ pub(super) async fn a_batch_of_a_transaction_is_divided_whole_and_the_commit_wai
         (vec![3], vec![0], vec![9_000])
     );
     child.receipt(&plain, 0).await;
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     child.receipt(&scheduled, 1).await;
     ends(&server, true, Ok(())).await;
     committed.ok().await;
@@ -192,7 +191,7 @@ pub(super) async fn a_lower_epoch_is_adopted_once_the_server_refuses_the_higher(
     let producer = one_by_one(&sdk, json!({})).await;
     let watch = server.watch().await;
     watch.send(Ok(layout(1, None))).await.expect("it watches");
-    no_stream_opens(&server).await;
+    no_stream_opens(&sdk, &server).await;
     let sent = sdk.send_keyed(producer, &stays, "stays");
     let stale = server.publish().await;
     assert_eq!(stale.open.layout_epoch, 2, "the watch may come from a broker that lags");
@@ -224,11 +223,11 @@ pub(super) async fn a_reader_reads_every_ancestor_up_to_its_cut_before_a_child(l
         calls[&child].deliver(delivery(0, 1, "")).await;
     }
     let first = sdk.ask_receive(reader);
-    is_not_answered(&first).await;
+    is_not_answered(&sdk, &first).await;
     root.deliver(delivery(0, 2, "")).await;
     assert_eq!([next(first).await, next(sdk.ask_receive(reader)).await], [(0, 0), (0, 1)]);
     let third = sdk.ask_receive(reader);
-    is_not_answered(&third).await;
+    is_not_answered(&sdk, &third).await;
     // Offset 2 is omitted, which only the server's position shows.
     let ping = loop {
         if let Frame::Ping(ping) = soon(root.next()).await.expect("it stays") {
@@ -239,7 +238,7 @@ pub(super) async fn a_reader_reads_every_ancestor_up_to_its_cut_before_a_child(l
     root.reply(Reply::Pong(ping)).await;
     assert_eq!(next(third).await, (2, 0));
     let fourth = sdk.ask_receive(reader);
-    is_not_answered(&fourth).await;
+    is_not_answered(&sdk, &fourth).await;
     root.deliver(delivery(3, 1, "")).await;
     assert_eq!([next(fourth).await, next(sdk.ask_receive(reader)).await], [(0, 3), (3, 0)]);
 }

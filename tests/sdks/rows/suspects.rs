@@ -28,7 +28,7 @@ pub(super) async fn a_suspect_is_handed_out_once_the_server_knows_of_its_start(l
     for offset in 0..2 {
         let received = sdk.ask_receive(consumer);
         let start = start_of(&mut call, offset, false).await;
-        is_not_answered(&received).await;
+        is_not_answered(&sdk, &received).await;
         call.settled(&start, 0).await;
         in_work.push(received.message().await.offset());
     }
@@ -45,7 +45,7 @@ pub(super) async fn an_isolated_suspect_is_the_only_message_in_work_in_its_proce
     let earlier = sdk.receive(second).await;
     suspected.deliver(suspects(0, 1, 300_000)).await;
     let received = sdk.ask_receive(first);
-    is_not_answered(&received).await;
+    is_not_answered(&sdk, &received).await;
     let _accepted = sdk.accept(&earlier);
     accept_of(&mut other, 0, "o").await;
     let start = start_of(&mut suspected, 0, true).await;
@@ -55,7 +55,7 @@ pub(super) async fn an_isolated_suspect_is_the_only_message_in_work_in_its_proce
     let later = sdk.ask_receive(second);
     let _accepted = sdk.accept(&suspect);
     let accept = accept_of(&mut suspected, 0, "h").await;
-    is_not_answered(&later).await;
+    is_not_answered(&sdk, &later).await;
     suspected.settled(&accept, 1).await;
     assert_eq!(later.message().await.offset(), 1);
 }

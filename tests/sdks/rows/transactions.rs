@@ -9,12 +9,10 @@ use geminga_proto::{
 };
 use geminga_scripted::{Answer, Asked, Server, delivery, refusal};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 use tonic::Status;
 
 use super::script::{
-    QUIET, TOPIC, accept_of, batch_of, consuming, offsets, one_by_one, opened, records, scripted,
-    stores,
+    TOPIC, accept_of, batch_of, consuming, offsets, one_by_one, opened, records, scripted, stores,
 };
 use crate::{
     harness::{Standalone, eventually},
@@ -54,8 +52,8 @@ pub(super) async fn ends(server: &Server, commit: bool, result: Result<(), Statu
     let _ = answer.send(result.map(|()| Answer::End));
 }
 
-pub(super) async fn no_call_comes(server: &Server) {
-    assert!(timeout(QUIET, server.call()).await.is_err(), "no call should come");
+pub(super) async fn no_call_comes(sdk: &Sdk, server: &Server) {
+    assert!(sdk.until_idle(server.call()).await.is_none(), "no call should come");
 }
 
 fn lost() -> Status {
@@ -74,7 +72,7 @@ pub(super) async fn a_commit_waits_for_every_receipt_and_ack_but_not_for_the_lin
     let mut output = server.publish_from(0).await;
     assert_eq!(output.batch().await.txn, "");
     let _plain = sdk.send(producer, "plain");
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     let _sent = [sdk.send_in(txn, producer, "a"), sdk.send_in(txn, producer, "b")];
     assert_eq!(batch_of(&mut output, "plain").await.txn, "", "it shares no batch");
     sdk.accept_in(txn, &sdk.receive(consumer).await).await;
@@ -83,7 +81,7 @@ pub(super) async fn a_commit_waits_for_every_receipt_and_ack_but_not_for_the_lin
     assert_eq!((&*batch.txn, records(&batch).len()), (TXN, 2));
     assert_eq!((&*ack.txn, ack.unawaited), (TXN, false));
     input.settled(&ack, 0).await;
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     output.receipt(&batch, 2).await;
     ends(&server, true, Ok(())).await;
     committed.ok().await;
@@ -134,7 +132,7 @@ pub(super) async fn a_refused_batch_aborts_its_transaction_and_the_producer_goes
         ends(&server, false, Ok(())).await;
         assert_eq!(committed.reason().await, reported);
         call.end(lost()).await;
-        no_call_comes(&server).await;
+        no_call_comes(&sdk, &server).await;
     }
 }
 
@@ -175,7 +173,7 @@ pub(super) async fn an_ack_in_a_transaction_is_confirmed_only_by_its_own_answer(
     call.opened_as(opened()).await;
     let again = accept_of(&mut call, 0, "old").await;
     assert_eq!(again.txn, TXN);
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     call.settled(&again, 0).await;
     ends(&server, true, Ok(())).await;
     committed.ok().await;
@@ -247,7 +245,7 @@ pub(super) async fn a_client_presents_the_epoch_of_its_transactional_id_even_aft
     assert_eq!(first, expected);
     // The next one waits, since its Begin would abort the open one.
     let waiting = sdk.ask("transaction", job.clone());
-    no_call_comes(&server).await;
+    no_call_comes(&sdk, &server).await;
     let committed = sdk.commit(open);
     ends(&server, true, Ok(())).await;
     committed.ok().await;
