@@ -95,13 +95,19 @@ fn a_pattern_consumes_topics_by_name_and_says_which_a_message_is_from() {
         server.ok_with(&["produce", topic], &format!("from {topic}\n"));
     }
     let consume =
-        ["consume", "--pattern", "eu-.*", "-s", "work", "--idle-timeout", "2s", "-o", "json"];
-    let mut got: Vec<(String, String)> = json_lines(&server.ok(&consume))
+        |end: &str| server.ok(&["consume", "--pattern", "eu-.*", "-s", "work", end, "-o", "json"]);
+    let mut got: Vec<(String, String)> = json_lines(&consume("--count=2"))
         .iter()
         .map(|line| (line["topic"].to_string(), line["value"].to_string()))
         .collect();
     got.sort();
     let from = |topic: &str| (format!("\"public/default/{topic}\""), format!("\"from {topic}\""));
     assert_eq!(got, [from("eu-a"), from("eu-b")]);
-    assert_eq!(server.ok(&consume), "", "what was printed was accepted");
+    for topic in ["eu-a", "eu-b"] {
+        let described = server.ok(&["sub", "describe", topic, "work", "-o", "json"]);
+        assert!(described.contains("\"backlog_messages\": 0"), "it was accepted: {described}");
+    }
+    assert_eq!(consume("--idle-timeout=1s"), "", "it ends without a message");
+    let unmatched = text(&server.run(&["sub", "describe", "us-a", "work"]).stderr);
+    assert!(unmatched.contains("SUBSCRIPTION_NOT_FOUND"), "{unmatched}");
 }

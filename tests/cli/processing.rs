@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures::{StreamExt, future::ready};
-use geminga_client::{Client, Error, Message, Start};
+use futures::future::ready;
+use geminga_client::{Client, Error, Message, Start, SubscriptionName, TopicName};
 use geminga_runtime::random::Random;
 use tokio_util::sync::CancellationToken;
 
@@ -15,8 +15,7 @@ const KILLS: u32 = 4;
 const LIVES: u32 = 3;
 
 async fn client(server: &str) -> Client {
-    let timeout = Duration::from_secs(20);
-    let builder = Client::builder().server(server).wait_for_server(timeout);
+    let builder = Client::builder().server(server).wait_for_server(TIMEOUT);
     builder.build().await.expect("it listens")
 }
 
@@ -68,28 +67,32 @@ async fn a_job_that_is_killed_again_and_again_leaves_one_output_per_input() {
         let value = format!("{} {}", input.id, String::from_utf8_lossy(&input.value));
         ready(Ok::<_, Error>(vec![Message::new(value)]))
     });
-    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-    let reading = async {
-        let mut reader = client.reader("out").build().await.expect("it opens");
-        while (counts.len() as u64) < INPUTS {
-            let next = tokio::time::timeout(TIMEOUT, reader.next()).await.unwrap_or_else(|_| {
-                panic!("{} of {INPUTS} outputs came", counts.len());
-            });
-            let stored = next.expect("it does not end").expect("readable");
-            let value = String::from_utf8_lossy(&stored.value).into_owned();
-            *counts.entry(value).or_default() += 1;
-        }
-        // A message that was sent twice would lie behind the last one.
-        while let Ok(Some(stored)) =
-            tokio::time::timeout(Duration::from_secs(1), reader.next()).await
-        {
-            let value = String::from_utf8_lossy(&stored.expect("readable").value).into_owned();
-            *counts.entry(value).or_default() += 1;
-        }
+    let finishing = async {
+        // The job accepts an input after its output is stored, so without a backlog it sends no more.
+        let (admin, input) =
+            (client.admin(), TopicName::parse("public/default/in").expect("a name"));
+        let job = SubscriptionName::parse("job").expect("a name");
+        let all_accepted = async {
+            loop {
+                // The job may not have created its subscription yet.
+                let cursors = admin.subscription(&input, &job).await.unwrap_or_default().cursors;
+                if cursors.iter().map(|cursor| cursor.mark_delete_next).sum::<u64>() == INPUTS {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, all_accepted).await.expect("every input is accepted");
         stop.cancel();
     };
-    let (ended, ()) = tokio::join!(Box::pin(job), reading);
+    let (ended, ()) = tokio::join!(Box::pin(job), finishing);
     ended.expect("it was stopped");
+    let outputs =
+        server.ok(&["consume", "out", "--reader", "--from", "earliest", "--exit-when-empty"]);
+    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    for output in outputs.lines() {
+        *counts.entry(output).or_default() += 1;
+    }
     let twice: Vec<_> = counts.iter().filter(|(_, count)| **count != 1).take(5).collect();
     assert!(twice.is_empty(), "outputs that are there more than once: {twice:?}");
     assert_eq!(counts.len() as u64, INPUTS);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::harness::{BookieSpec, Cluster, ClusterSpec, Load, eventually};
+use crate::harness::{BookieSpec, Cluster, ClusterSpec, Load, TIMEOUT, eventually, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_owner_is_replaced_and_nothing_acknowledged_is_lost() {
@@ -62,16 +62,38 @@ async fn two_of_five_bookies_die_in_sequence_and_what_they_held_is_copied() {
     let mut cluster = Cluster::start(spec).await;
     let load = Load::start(&cluster, "orders", 4).await;
     for bookie in ["bookie-1", "bookie-3"] {
+        let lost = incarnation(&cluster, bookie).await;
         cluster.kill(bookie);
         load.goes_on("one more bookie is dead").await;
-        fully_replicated(&cluster).await;
+        fully_replicated(&cluster, lost).await;
     }
     load.finish(&cluster).await;
 }
 
-/// Waits until no ledger is listed, and no incarnation is lost.
-pub(crate) async fn fully_replicated(cluster: &Cluster) {
-    sleep(Duration::from_secs(8)).await; // a bookie counts as lost after a little less
+pub(crate) async fn incarnation(cluster: &Cluster, bookie: &str) -> u64 {
+    let bookies = cluster.cli(&["bookie", "ls"]).await;
+    let listed = bookies.as_array().into_iter().flatten().find(|listed| listed["id"] == bookie);
+    listed.expect("it is listed")["incarnation"].as_u64().expect("a number")
+}
+
+/// Waits until no ledger has a copy on this incarnation, none lacks copies, and no incarnation is lost.
+pub(crate) async fn fully_replicated(cluster: &Cluster, lost: u64) {
+    // The counts below are also zero before the loss is noticed.
+    within(2 * TIMEOUT, Duration::from_secs(1), async || {
+        for ledger in cluster.cli(&["ledger", "ls"]).await.as_array().expect("a list") {
+            let output =
+                cluster.cli_output(&["ledger", "describe", &ledger["id"].to_string()]).await;
+            let described: serde_json::Value =
+                serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
+            if described["state"] != "Deleted"
+                && described.to_string().contains(&format!("#{lost}"))
+            {
+                return Err(format!("#{lost} is replaced in {described}"));
+            }
+        }
+        Ok(())
+    })
+    .await;
     eventually("nothing lacks copies", async || {
         let status = cluster.cli(&["cluster", "status"]).await;
         let zero = |name: &str| status[name].as_u64() == Some(0);

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use crate::{
-    faults::fully_replicated,
+    faults::{fully_replicated, incarnation},
     harness::{BookieSpec, Cluster, ClusterSpec, Load, eventually},
 };
 
@@ -80,6 +80,7 @@ async fn a_wiped_bookie_is_refused_and_a_new_incarnation_gets_its_copies() {
     })
     .await;
     let load = Load::start(&cluster, "orders", 2).await;
+    let lost = incarnation(&cluster, "bookie-0").await;
     cluster.kill("bookie-0");
     std::fs::remove_dir_all(cluster.data("bookie-0")).expect("its disk is wiped");
     cluster.start_member("bookie-0");
@@ -88,7 +89,7 @@ async fn a_wiped_bookie_is_refused_and_a_new_incarnation_gets_its_copies() {
     load.goes_on("the bookie is refused").await;
     cluster.start_member_with("bookie-0", &[("bookie-take-new-incarnation", "true")]);
     cluster.ready("bookie-0").await;
-    fully_replicated(&cluster).await;
+    fully_replicated(&cluster, lost).await;
     load.finish(&cluster).await;
 }
 
