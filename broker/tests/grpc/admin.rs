@@ -1,7 +1,5 @@
 //! The admin API and discovery.
 
-use std::time::Duration;
-
 use geminga_proto::{
     admin::v1::{
         CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTopicRequest,
@@ -14,7 +12,7 @@ use geminga_proto::{
 };
 use tokio::time::timeout;
 
-use crate::harness::{Cluster, TIMEOUT, open_consume, reason, refused};
+use crate::harness::{Cluster, TIMEOUT, eventually, open_consume, reason, refused};
 
 #[tokio::test]
 async fn the_life_of_a_tenant_a_namespace_a_topic_and_a_subscription() {
@@ -147,8 +145,9 @@ async fn a_watch_tells_the_layout_and_owners_once_and_that_the_topic_is_gone() {
     assert_eq!(reply.owners.len(), 3);
     assert_eq!(reply.owners[0].address, cluster.broker().address().to_string());
     client.producer(topic).await.publish(1, "x").await;
-    let more = timeout(Duration::from_millis(300), watch.message()).await;
-    assert!(more.is_err(), "the owner's claim changes nothing that was sent");
+    let is_claimed = async || client.places(topic).await[0].broker == "broker-0";
+    eventually("the claim is seen", is_claimed).await;
+    // The claim changes nothing that was sent, so the end comes next.
     client.admin().delete_topic(DeleteTopicRequest { name: topic.into() }).await.expect("deleted");
     let end = timeout(TIMEOUT, watch.message()).await.expect("in time").expect_err("the end");
     assert_eq!(reason(&end), Reason::TopicNotFound);

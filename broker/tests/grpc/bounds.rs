@@ -1,7 +1,7 @@
 //! Limits on what clients may hold and send, so that none of them harms another (S4, S6, S7): budgets, connections, streams,
 //! frames.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 
 use geminga_proto::{
     admin::v1::{CreateSubscriptionRequest, CreateTenantRequest, ListTenantsRequest, Tenant},
@@ -21,7 +21,7 @@ use tonic::{Request, client::Grpc, codegen::http::uri::PathAndQuery};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 use tonic_prost::ProstCodec;
 
-use crate::harness::{Cluster, TIMEOUT, batch, eventually, fact, reason, refused};
+use crate::harness::{Cluster, SHORT_DEADLINE, TIMEOUT, batch, eventually, fact, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
@@ -134,7 +134,7 @@ async fn many_half_open_connections_of_one_address_do_not_lock_out_others() {
     let cluster = Cluster::start_with(|config| {
         config.limits.connections_max = 30;
         config.limits.connections_per_address_max = Some(20);
-        config.limits.open_deadline = Duration::from_millis(500);
+        config.limits.open_deadline = SHORT_DEADLINE;
     })
     .await;
     let address = cluster.broker().address();
@@ -260,8 +260,7 @@ async fn a_broker_that_stops_says_so_to_balancers_and_waits_for_no_stream_that_i
     let mut never_opened = client.raw_publish().await.expect("begun");
     let mut producer = client.producer(TOPIC).await;
     let broker = cluster.broker.take().expect("it runs");
-    let stopping =
-        Tasks::new("test").spawn_returning("shutdown", broker.shutdown(Duration::from_millis(400)));
+    let stopping = Tasks::new("test").spawn_returning("shutdown", broker.shutdown(SHORT_DEADLINE));
     producer.raw.reply().await.expect("a GoAway frame");
     for service in ["", "geminga.v1.Publisher", "geminga.admin.v1.Admin"] {
         let request = HealthCheckRequest { service: service.into() };

@@ -99,8 +99,8 @@ async fn a_compacted_reader_is_delivered_the_latest_of_each_key_and_then_everyth
     for (n, expected) in (1..).zip([3, 4, 5, 6, 7]) {
         slow.credit(n, 1 << 30).await;
         assert_eq!(slow.delivery().await, [expected]);
+        assert_eq!(slow.position().await, expected + 1, "never beyond the credit");
     }
-    assert!(slow.quiet().await, "never beyond the credit");
     // Subscriptions, and readers that do not ask for the view, get the whole log.
     let mut all = client.consumer(TOPIC, "s").await;
     assert_eq!(all.deliveries(8).await, [0, 1, 2, 3, 4, 5, 6, 7]);

@@ -3,12 +3,15 @@
 use geminga_proto::{
     reason::Reason,
     v1::{
-        Accept, AcceptUpTo, OffsetRange, OpenConsume, Settle, SettleRequest, consume_frame::Frame,
-        consume_reply::Reply, settle::Verb,
+        Accept, AcceptUpTo, HeldBy, OffsetRange, OpenConsume, Settle, SettleRequest,
+        consume_frame::Frame, consume_reply::Reply, settle::Verb,
     },
 };
 
-use crate::harness::{Client, Cluster, Consumer, open_consume, refused};
+use crate::{
+    harness::{Client, Cluster, Consumer, eventually, open_consume, refused},
+    types::{explain, held},
+};
 
 const TOPIC: &str = "public/default/t";
 
@@ -46,6 +49,13 @@ async fn settle_refused(consumer: &mut Consumer) -> String {
     }
 }
 
+/// Asserts that the consumer was sent nothing more, and that the dispatcher holds this many messages back for this cause.
+async fn assert_held_back(client: &Client, consumer: &mut Consumer, by: HeldBy, messages: u64) {
+    consumer.round_trip().await;
+    let explained = explain(client).await;
+    assert_eq!(held(&explained, by), messages, "{explained:?}");
+}
+
 async fn with_messages(client: &Client, batches: u32, of: u32) {
     client.topic(TOPIC, 1).await;
     let mut producer = client.producer(TOPIC).await;
@@ -70,7 +80,8 @@ async fn every_message_is_delivered_in_order_and_only_what_is_not_settled_comes_
     let expected: Vec<u64> =
         (30..100).filter(|x| !(35..=37).contains(x) && !(50..=60).contains(x)).collect();
     assert_eq!(again.deliveries(expected.len()).await, expected);
-    assert!(again.quiet().await);
+    let marker = client.producer(TOPIC).await.publish(1, "marker").await.base_offset;
+    assert_eq!(again.delivery().await, [marker]);
 }
 
 #[tokio::test]
@@ -92,15 +103,15 @@ async fn nothing_is_delivered_beyond_the_credit() {
     let client = cluster.client().await;
     with_messages(&client, 5, 10).await;
     let mut consumer = client.open_consumer(open_consume(TOPIC, "s")).await.expect("opened");
-    assert!(consumer.quiet().await, "no credit, no delivery");
+    assert_held_back(&client, &mut consumer, HeldBy::NoCredit, 50).await;
     consumer.credit(7, 1 << 20).await;
     assert_eq!(consumer.delivery().await, (0..7).collect::<Vec<_>>());
-    assert!(consumer.quiet().await);
+    assert_held_back(&client, &mut consumer, HeldBy::NoCredit, 43).await;
     consumer.credit(7, 1 << 20).await; // the same totals again: nothing new
-    assert!(consumer.quiet().await);
+    assert_held_back(&client, &mut consumer, HeldBy::NoCredit, 43).await;
     consumer.credit(12, 1 << 20).await;
     assert_eq!(consumer.deliveries(5).await, (7..12).collect::<Vec<_>>());
-    assert!(consumer.quiet().await);
+    assert_held_back(&client, &mut consumer, HeldBy::NoCredit, 38).await;
 }
 
 #[tokio::test]
@@ -113,13 +124,7 @@ async fn a_second_exclusive_consumer_is_refused_until_the_first_leaves() {
     assert_eq!(refused(client.open_consumer(second()).await), Reason::ConsumerExists);
     client.open_consumer(open_consume(TOPIC, "other")).await.expect("another subscription is free");
     drop(first);
-    for _ in 0..100 {
-        if client.open_consumer(second()).await.is_ok() {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    panic!("the place never became free");
+    eventually("the place is free", async || client.open_consumer(second()).await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -173,7 +178,7 @@ async fn unsettled_messages_beyond_the_limit_wait_for_a_settle_wherever_it_comes
     with_messages(&client, 3, 10).await;
     let mut consumer = client.consumer(TOPIC, "s").await;
     assert_eq!(consumer.deliveries(10).await.len(), 10);
-    assert!(consumer.quiet().await);
+    assert_held_back(&client, &mut consumer, HeldBy::UnackedLimit, 20).await;
     let settle = Some(up_to(&consumer, 1, 4));
     let request =
         SettleRequest { topic: TOPIC.into(), segment: 0, subscription: "s".into(), settle };

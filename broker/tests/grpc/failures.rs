@@ -24,7 +24,9 @@ use geminga_proto::{
 use geminga_runtime::tasks::Tasks;
 use prost::Message;
 
-use crate::harness::{Client, Cluster, Consumer, batch, eventually, reason, refused};
+use crate::harness::{
+    Client, Cluster, Consumer, SHORT_DEADLINE, batch, eventually, reason, refused,
+};
 
 const TOPIC: &str = "public/default/t";
 
@@ -145,7 +147,7 @@ async fn a_stale_owner_gives_no_receipt_settles_nothing_and_ends_its_streams() {
 async fn an_unnamed_call_hears_nothing_of_the_failures_before_it() {
     let cluster = Cluster::start_as(|settings| {
         settings.managed.producers_max = 1;
-        settings.managed.create_timeout = Duration::from_millis(300);
+        settings.managed.create_timeout = SHORT_DEADLINE;
     })
     .await;
     let client = cluster.client().await;

@@ -14,7 +14,8 @@ use geminga_broker::{Broker, BrokerConfig, BrokerParts};
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts,
     bookie_rpc::{
-        faulty::{FaultPlan as Network, FaultyBookies},
+        Bookies,
+        faulty::{FaultPlan as Network, Faults, FaultyBookies},
         loopback::Loopback,
         memory::MemoryBookie,
     },
@@ -38,8 +39,8 @@ use geminga_proto::{
     storage::v1::Available,
     v1::{
         Batch, Codec, ConsumeFrame, ConsumeReply, Credit, Delivery, OpenConsume, OpenPublish,
-        PayloadFormat, PublishFrame, PublishOpened, PublishReply, Receipt, Record, RecordBatch,
-        RecordIndex, SubscriptionStart, consume_frame, consume_reply,
+        PayloadFormat, Ping, PublishFrame, PublishOpened, PublishReply, Receipt, Record,
+        RecordBatch, RecordIndex, SubscriptionStart, consume_frame, consume_reply,
         discovery_client::DiscoveryClient, publish_frame, publish_reply,
         publisher_client::PublisherClient, subscriber_client::SubscriberClient,
     },
@@ -65,6 +66,9 @@ pub(crate) type Channel = InterceptedService<transport::Channel, Headers>;
 
 /// Every wait of a test ends within this time, unless something hangs.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+/// For a deadline whose end a test waits for, after a few steps that must meet it.
+pub(crate) const SHORT_DEADLINE: Duration = Duration::from_millis(SHORT_DEADLINE_MS);
+pub(crate) const SHORT_DEADLINE_MS: u64 = 2_000;
 /// A lease for tests that wait for several of its lengths. Others keep the default, because on a busy machine a pause of half a
 /// lease makes claims provisional.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(4);
@@ -76,8 +80,6 @@ pub(crate) struct Cluster {
     /// The store that every part sees.
     pub(crate) store: FaultyStore,
     pub(crate) bookies: Vec<MemoryBookie>,
-    /// Lies between the ledger client and the bookies.
-    pub(crate) network: Network,
     pub(crate) broker: Option<Broker>,
     pub(crate) registry: MetricsRegistry,
     pub(crate) managed_metrics: ManagedLedgerMetrics,
@@ -103,13 +105,11 @@ pub(crate) struct Settings {
     pub(crate) clock: SharedClock,
 }
 
-fn short_timeouts() -> LedgerClientConfig {
+/// The product's timeouts, except that a writer outlasts every outage of a test, and a close waits for all copies.
+fn ledger_config() -> LedgerClientConfig {
     LedgerClientConfig {
-        add_timeout: Duration::from_millis(300),
-        read_timeout: Duration::from_millis(300),
-        short_quorum_timeout: Duration::from_secs(60),
-        seal_timeout: Duration::from_millis(300),
-        straggler_timeout: Duration::from_millis(50),
+        short_quorum_timeout: 3 * TIMEOUT,
+        straggler_timeout: TIMEOUT / 4,
         ..LedgerClientConfig::default()
     }
 }
@@ -142,7 +142,6 @@ impl Cluster {
         let mut cluster = Self {
             store,
             bookies: bookies.collect(),
-            network: Network::default(),
             broker: None,
             registry: MetricsRegistry::new(),
             managed_metrics: ManagedLedgerMetrics::default(),
@@ -154,9 +153,7 @@ impl Cluster {
             segments: tasks.child("none yet"),
             tasks,
         };
-        for bookie in &cluster.bookies {
-            cluster.loopback.attach(bookie.incarnation(), Arc::new(bookie.clone()));
-        }
+        cluster.cut_bookies_off(false);
         cluster.register_bookies(true).await;
         cluster.start_broker(change).await;
         cluster
@@ -191,12 +188,8 @@ impl Cluster {
         change: impl FnOnce(&mut Settings),
     ) -> (Broker, Tasks) {
         let broker = BrokerConfig::new(name, SocketAddr::from(([127, 0, 0, 1], 0)));
-        let managed = ManagedLedgerConfig {
-            create_timeout: Duration::from_secs(5),
-            load_timeout: Duration::from_secs(2),
-            ..ManagedLedgerConfig::default()
-        };
-        let (ledgers, clock) = (short_timeouts(), Arc::new(SystemClock));
+        let managed = ManagedLedgerConfig::default();
+        let (ledgers, clock) = (ledger_config(), Arc::new(SystemClock));
         let mut settings = Settings { broker, managed, ledgers, cold: None, clock };
         change(&mut settings);
         let segments = self.tasks.child(name);
@@ -225,7 +218,8 @@ impl Cluster {
         tasks: &Tasks,
     ) -> ManagedLedgers {
         let bookies = Arc::new(self.loopback.clone());
-        let (network, random) = (self.network.clone(), self.random.fork());
+        // A network without faults, so that bookies answer later than they are called.
+        let (network, random) = (Network::default(), self.random.fork());
         let bookies = FaultyBookies::new(bookies, network, random, tasks.child("network"));
         let client = LedgerClient::new(LedgerClientParts {
             store: store.clone(),
@@ -280,11 +274,19 @@ impl Cluster {
         }
     }
 
-    /// Cuts off all requests to bookies, or lets them through again.
+    /// Loses all requests to bookies, or lets them through again. Each change resets the connections, so a lost request is
+    /// repeated without waiting for its timeout.
     pub(crate) fn cut_bookies_off(&self, cut_off: bool) {
-        let all = self.bookies.iter().map(MemoryBookie::incarnation);
-        let partitioned = if cut_off { all.collect() } else { Default::default() };
-        self.network.change(|faults| faults.partitioned = partitioned);
+        let network = Network::new(Faults { lose_request: 1.0, ..Faults::default() });
+        let (nowhere, tasks) = (Arc::new(Loopback::new()), self.tasks.child("outage"));
+        let unreachable = FaultyBookies::new(nowhere, network, Random::from_seed(1), tasks);
+        for bookie in &self.bookies {
+            let incarnation = bookie.incarnation();
+            match cut_off {
+                true => self.loopback.attach(incarnation, unreachable.bookie(incarnation)),
+                false => self.loopback.attach(incarnation, Arc::new(bookie.clone())),
+            }
+        }
     }
 
     /// Takes over segment 0 of the topic under the existing claim, so that the broker becomes a stale owner (O1, O4).
@@ -295,7 +297,7 @@ impl Cluster {
         let create_revision = claim.expect("the bundle is claimed").create_revision;
         let (store, tasks) = (self.shared_store(), self.tasks.child("rival"));
         let (config, clock) =
-            ((ManagedLedgerConfig::default(), short_timeouts()), Arc::new(SystemClock));
+            ((ManagedLedgerConfig::default(), ledger_config()), Arc::new(SystemClock));
         let managed = self.managed(&store, config, (None, clock), LeaseStatus::always(), &tasks);
         managed
             .load(segment, Claim { key, create_revision }, Origin::default())
@@ -307,7 +309,7 @@ impl Cluster {
     pub(crate) async fn topics_with_objects(&self, cold: &ColdStorage) -> Vec<TopicId> {
         let (store, tasks) = (self.shared_store(), self.tasks.child("snapshot"));
         let (config, clock) =
-            ((ManagedLedgerConfig::default(), short_timeouts()), Arc::new(SystemClock));
+            ((ManagedLedgerConfig::default(), ledger_config()), Arc::new(SystemClock));
         let cold = (Some(cold.clone()), clock as SharedClock);
         let managed = self.managed(&store, config, cold, LeaseStatus::always(), &tasks);
         managed.topics_with_objects().await.expect("listed")
@@ -588,9 +590,27 @@ impl Consumer {
         offsets
     }
 
-    /// Whether nothing comes for a moment.
-    pub(crate) async fn quiet(&mut self) -> bool {
-        timeout(Duration::from_millis(200), self.replies.message()).await.is_err()
+    /// Pings the stream's task, and fails if that has sent anything else before its answer.
+    pub(crate) async fn round_trip(&mut self) {
+        self.send(consume_frame::Frame::Ping(Ping { token: 1 })).await;
+        self.pong().await;
+    }
+
+    /// As [`Self::round_trip`] for a reader, and returns its next offset. A reader that may deliver does so before it takes a frame.
+    pub(crate) async fn position(&mut self) -> u64 {
+        self.send(consume_frame::Frame::Ping(Ping { token: 1 })).await;
+        let reply = self.reply().await.expect("no refusal");
+        let Some(consume_reply::Reply::ReaderAt(at)) = reply else {
+            panic!("not a position: {reply:?}")
+        };
+        self.pong().await;
+        at.next_offset
+    }
+
+    async fn pong(&mut self) {
+        assert_eq!(self.later, []);
+        let reply = self.reply().await.expect("no refusal");
+        assert_eq!(reply, Some(consume_reply::Reply::Pong(Ping { token: 1 })));
     }
 }
 

@@ -10,8 +10,8 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::ListValue,
     v1::{
-        Codec, Delivery, OpenConsume, PublishRequest, Record, RecordBatch, Reject, RetryPolicy,
-        SubscriptionSettings, SubscriptionType, settle::Verb,
+        Codec, Delivery, HeldBy, OpenConsume, PublishRequest, Record, RecordBatch, Reject,
+        RetryPolicy, SubscriptionSettings, SubscriptionType, settle::Verb,
     },
 };
 use prost::Message;
@@ -19,7 +19,8 @@ use prost::Message;
 use crate::{
     harness::{Client, Cluster, Consumer, batch, eventually, refused},
     types::{
-        TOPIC, consumer, dead_letters, delivery, open, publish_batch, settings, settle, started,
+        TOPIC, consumer, dead_letters, delivery, explain, held, open, publish_batch, settings,
+        settle, started,
     },
 };
 
@@ -233,7 +234,9 @@ async fn dead_letters_wait_while_who_named_their_topic_may_not_publish_there() {
         cluster.registry.encode().contains(r#"principal="user:a",action="publish""#)
     })
     .await;
-    assert!(buried.quiet().await);
+    let marker = admin.producer(TO).await.publish(1, "marker").await;
+    assert_eq!(marker.base_offset, 0, "no dead letter is before it");
+    assert_eq!(held(&explain(&admin).await, HeldBy::DeadLetter), 1);
     cluster.grant(&right).await;
-    assert_eq!(buried.delivery().await, [0]);
+    assert_eq!(buried.deliveries(2).await, [0, 1]);
 }

@@ -15,7 +15,8 @@ use tokio::time::timeout;
 
 use crate::{
     harness::{
-        Client, Cluster, Pair, TIMEOUT, batch, eventually, fact, open_consume, reason, refused,
+        Client, Cluster, Pair, SHORT_DEADLINE, TIMEOUT, batch, eventually, fact, open_consume,
+        reason, refused,
     },
     types::{
         TOPIC, consumer, dead_letters, delivery, explain, held, offsets, open, records, settings,
@@ -69,8 +70,11 @@ async fn a_publish_stream_waits_and_nothing_of_it_is_refused_lost_or_reordered()
             producer.send(1, "waits").await;
         }
     }
-    let early = timeout(Duration::from_millis(200), one.raw.replies.message()).await;
-    assert!(early.is_err(), "{early:?}");
+    // This call follows the batches on their connection, and waits behind them for the rate.
+    assert_eq!(refused(client.publisher().publish(unary(TOPIC, "x")).await), Reason::RateLimited);
+    assert_eq!(cluster.metric("geminga_broker_publish_messages_total"), stored);
+    let throttled = || cluster.metric("geminga_broker_publish_throttled_bytes_total");
+    let of_calls = throttled();
     let held = cluster.broker().held().publish_bytes;
     assert_eq!(held, 0, "what waits holds nothing of the budget");
     set(&client, "public", Policies::default(), &["publish_bytes_per_s"]).await;
@@ -82,6 +86,7 @@ async fn a_publish_stream_waits_and_nothing_of_it_is_refused_lost_or_reordered()
             offsets.push(receipt.base_offset);
         }
     }
+    assert!(throttled() > of_calls, "the wait of the streams is counted when it ends");
     assert!(offsets[..5].is_sorted() && offsets[5..].is_sorted(), "{offsets:?}");
     offsets.sort_unstable();
     assert_eq!(offsets, (stored..stored + 10).collect::<Vec<_>>());
@@ -92,7 +97,7 @@ async fn a_publish_stream_waits_and_nothing_of_it_is_refused_lost_or_reordered()
 async fn a_stream_whose_topic_accepts_nothing_is_eventually_refused_and_can_send_again() {
     let cluster = Cluster::start_with(|config| {
         config.limits.busy_after = Duration::from_millis(50);
-        config.limits.unary_deadline = Duration::from_millis(500);
+        config.limits.unary_deadline = SHORT_DEADLINE;
     })
     .await;
     let client = cluster.client().await;
@@ -178,7 +183,7 @@ async fn deliveries_past_their_rate_wait_are_explained_and_go_on_when_it_changes
     };
     let mut reader = client.open_consumer(open).await.expect("opened");
     reader.credit(1 << 20, 1 << 30).await;
-    assert!(reader.quiet().await, "readers count too");
+    assert_eq!(reader.position().await, next, "readers count too");
     let summary = explain(&client).await.summary;
     assert!(summary.contains("delivery rate"), "{summary}");
     let some = Policies { deliver_messages_per_s: Some(1_000), ..Policies::default() };

@@ -232,7 +232,7 @@ async fn consumers_and_readers_hold_no_move_up_and_are_sent_on_without_an_error(
 /// A client that does not leave in time loses its stream, learns the new owner, and loses nothing that was accepted.
 #[tokio::test]
 async fn a_client_that_does_not_leave_is_redirected() {
-    let pair = Pair::start(|config| config.move_drain = Duration::from_millis(100)).await;
+    let pair = Pair::start(|_| {}).await;
     let client = pair.cluster.client().await;
     client.topic(TOPIC, SEGMENTS).await;
     let segment = client.placed(TOPIC).await.iter().position(|id| id == "broker-0");

@@ -16,15 +16,13 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
-use crate::harness::{Cluster, TIMEOUT, batch, open_consume, reason, refused};
+use crate::harness::{Cluster, SHORT_DEADLINE, TIMEOUT, batch, open_consume, reason, refused};
 
 const TOPIC: &str = "public/default/t";
 
 #[tokio::test]
 async fn frames_out_of_turn_end_the_stream() {
-    let cluster =
-        Cluster::start_with(|config| config.limits.open_deadline = Duration::from_millis(200))
-            .await;
+    let cluster = Cluster::start_with(|config| config.limits.open_deadline = SHORT_DEADLINE).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let mut early = client.raw_publish().await.expect("begun");
@@ -89,10 +87,13 @@ async fn at_shutdown_streams_are_asked_to_leave_and_new_calls_are_refused() {
     let mut consumer = client.consumer(TOPIC, "s").await;
     let broker = cluster.broker.take().expect("it runs");
     let tasks = Tasks::new("test");
-    let stopping = tasks.spawn_returning("shutdown", broker.shutdown(Duration::from_millis(800)));
+    let stopping = tasks.spawn_returning("shutdown", broker.shutdown(SHORT_DEADLINE));
     match producer.raw.reply().await.expect("reported") {
         Some(publish_reply::Reply::GoAway(go)) => {
-            assert!(go.drain_by_ms > 0 && go.drain_by_ms <= 800)
+            assert!(
+                go.drain_by_ms > 0
+                    && Duration::from_millis(go.drain_by_ms.into()) <= SHORT_DEADLINE
+            )
         }
         other => panic!("expected GoAway: {other:?}"),
     }

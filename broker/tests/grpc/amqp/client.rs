@@ -116,6 +116,14 @@ impl Wire {
 
     /// Opens the channels 1 and 2.
     pub(crate) async fn connect(broker: &Broker, login: Login) -> Answer<Self> {
+        let host = login.host;
+        let mut wire = Self::log_in(broker, login).await?;
+        wire.open_host(host).await?;
+        Ok(wire)
+    }
+
+    /// The part of the handshake before the virtual host is named.
+    pub(crate) async fn log_in(broker: &Broker, login: Login) -> Answer<Self> {
         let socket = TcpStream::connect(broker.amqp_address().expect("it listens")).await;
         let socket = socket.expect("connected");
         socket.set_nodelay(true).expect("set");
@@ -126,7 +134,7 @@ impl Wire {
         let capabilities =
             ["authentication_failure_close", "connection.blocked", "consumer_cancel_notify"];
         let capabilities = table(&capabilities.map(|name| (name, Value::Bool(true))));
-        let Login { mechanism, response, host, heartbeat, product } = login;
+        let Login { mechanism, response, heartbeat, product, .. } = login;
         let client_properties = table(&[
             ("product", Value::text(product)),
             ("capabilities", Value::Table(capabilities)),
@@ -136,11 +144,16 @@ impl Wire {
         wire.next(0, &[ConnectionTune::ID]).await?;
         wire.send(0, &ConnectionTuneOk { channel_max: 9, frame_max: FRAME_MAX as u32, heartbeat })
             .await;
-        wire.call(0, &ConnectionOpen { virtual_host: host.into(), ..Default::default() }).await?;
-        for channel in [1, 2] {
-            wire.call(channel, &ChannelOpen::default()).await?;
-        }
         Ok(wire)
+    }
+
+    /// Ends the handshake, and opens the channels 1 and 2.
+    pub(crate) async fn open_host(&mut self, host: &str) -> Answer<()> {
+        self.call(0, &ConnectionOpen { virtual_host: host.into(), ..Default::default() }).await?;
+        for channel in [1, 2] {
+            self.call(channel, &ChannelOpen::default()).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn write(&mut self, bytes: &[u8]) {

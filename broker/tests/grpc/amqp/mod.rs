@@ -1,7 +1,6 @@
 //! The listener for AMQP 0-9-1 clients, frame by frame.
-//!
-//! The suite in `protocols` needs offsets and segments, which AMQP does not show. So grants, limits, relay and drain are tested here.
 
+pub(crate) mod adapter;
 mod brokers;
 pub(crate) mod client;
 mod connections;

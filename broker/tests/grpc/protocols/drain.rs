@@ -37,6 +37,7 @@ async fn stop_during_a_publish<A: Adapter>(
     let Pair { mut cluster, other, .. } = pair;
     let broker = cluster.broker.take().expect("it runs");
     let mut client = admin::<A>(&broker).await;
+    client.look_up_offsets_at(&other);
     assert_eq!(client.publish(segment, "before").await, Ok(0));
     let held = || broker.held().publish_bytes + other.held().publish_bytes;
     eventually("nothing is held", async || held() == 0).await;

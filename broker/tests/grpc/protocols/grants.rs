@@ -89,9 +89,14 @@ pub(super) async fn changes_and_denials_are_audited<A: Adapter>() {
         let mut client =
             connected::<A>(cluster.broker(), &cluster.user(user, &[grant]).await).await;
         assert_eq!(client.create_topic("public/default/new").await.is_ok(), verdict == "done");
+        // A queue is a subscription and its topic, and the grant for the subscription is checked first.
+        let (action, resource) = match verdict {
+            "refused" if A::ROUTES_TO_QUEUES => ("subscribe", "public/default/new:amqp"),
+            _ => ("create", "public/default/new"),
+        };
         let line = json!({
             "audit": kind, "verdict": verdict, "principal": format!("user:{user}"),
-            "address": "127.0.0.1", "action": "create", "resource": "public/default/new",
+            "address": "127.0.0.1", "action": action, "resource": resource,
         });
         audited(&log, line).await;
     }

@@ -80,10 +80,15 @@ pub(super) async fn a_tenant_that_is_ahead_of_another_has_one_publish_in_flight<
     quiet.send(QUIET, Message::of("x")).await.expect("sent");
     eventually("the quiet tenant's message waits", async || held() > 0).await;
     let one = held();
-    for _ in 0..3 {
+    // Messages that reach a queue together are one publish.
+    let together = if A::ROUTES_TO_QUEUES { 1 } else { 3 };
+    for _ in 0..together {
         flood.send(FIRST, Message::of("x")).await.expect("sent");
     }
     eventually("the flood's first message waits", async || held() > one).await;
+    for _ in together..3 {
+        flood.send(FIRST, Message::of("x")).await.expect("sent");
+    }
     // Round trips give the broker time to read the others, if it would.
     for _ in 0..10 {
         admin.places(TOPIC).await;
@@ -123,6 +128,9 @@ pub(super) async fn a_publish_rate_of_zero_stores_nothing_until_it_is_removed<A:
     .await;
     let (mut client, mut stored) = (admin::<A>(cluster.broker()).await, 0);
     set_publish_rate(&cluster, Some(0)).await;
+    if A::ROUTES_TO_QUEUES {
+        return publish_waits_until_the_rate_is_removed(&cluster, client).await;
+    }
     let refused = until("the rate is in force", async || {
         client.publish(FIRST, "x").await.inspect(|_| stored += 1).err()
     });
@@ -130,6 +138,26 @@ pub(super) async fn a_publish_rate_of_zero_stores_nothing_until_it_is_removed<A:
     assert_eq!(metric(&cluster, r#"refused_total{reason="RATE_LIMITED"}"#), 1);
     set_publish_rate(&cluster, None).await;
     assert_eq!(retried(async || client.publish(FIRST, "x").await).await, stored);
+}
+
+/// The owner's refusals reach only the publisher's broker, which keeps the message.
+async fn publish_waits_until_the_rate_is_removed(cluster: &Cluster, mut client: impl Adapter) {
+    let is_throttled = async || metric(cluster, "publish_throttled_bytes_total") > 0;
+    let (mut throttled, mut stored) =
+        (Box::pin(eventually("the rate is in force", is_throttled)), 0);
+    loop {
+        let mut publish = Box::pin(client.publish(FIRST, "x"));
+        tokio::select! {
+            offset = &mut publish => assert_eq!(offset, Ok(stored)),
+            () = &mut throttled => {
+                assert_eq!(metric(cluster, "publish_messages_total"), stored);
+                set_publish_rate(cluster, None).await;
+                assert_eq!(publish.await, Ok(stored));
+                return;
+            }
+        }
+        stored += 1;
+    }
 }
 
 pub(super) async fn an_oversized_message_is_refused_and_the_connection_goes_on<A: Adapter>() {

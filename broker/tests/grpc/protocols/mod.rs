@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     access::{ADMIN_TOKEN, on},
-    harness::{Cluster, Pair, TIMEOUT},
+    harness::{Client, Cluster, Pair, TIMEOUT},
 };
 
 /// Declares every test of the suite for one adapter, in a module of this name.
@@ -60,15 +60,26 @@ suite!(over_grpc, super::grpc::Grpc);
 suite!(over_rest, super::rest::Rest);
 suite!(over_kafka, crate::kafka::adapter::Kafka);
 suite!(over_pulsar, crate::pulsar::adapter::Pulsar);
+suite!(over_amqp, crate::amqp::adapter::Amqp);
 suite!(over_rocketmq, crate::rocketmq::adapter::RocketMq);
 
 /// One client connection of a protocol. It never reconnects or retries, and asks its broker to relay.
 pub(crate) trait Adapter: Sized {
+    /// A publisher names a queue, and no segment. Its own broker authorizes and batches the messages, and repeats a batch until
+    /// the queue's owner has stored it.
+    const ROUTES_TO_QUEUES: bool = false;
+
     /// Turns the protocol's listener on, and derives its own settings from the common ones.
     fn configure(_config: &mut BrokerConfig) {}
 
+    /// Runs once in a new cluster, before the first connection.
+    async fn prepare(_cluster: &Cluster) {}
+
     /// A protocol without a log-in may report bad credentials only at the first request.
     async fn connect(broker: &Broker, token: Option<&str>) -> Result<Self, Refused>;
+
+    /// For a protocol whose receipts have no offsets: names a broker that outlives the connection's own.
+    fn look_up_offsets_at(&mut self, _broker: &Broker) {}
 
     async fn create_topic(&mut self, topic: &str) -> Result<(), Refused>;
 
@@ -77,6 +88,11 @@ pub(crate) trait Adapter: Sized {
 
     /// The offset of the oldest message that was sent and not yet answered.
     async fn receipt(&mut self) -> Result<u64, Refused>;
+
+    /// As [`Self::receipt`], for a test that needs no offset.
+    async fn stored(&mut self) -> Result<(), Refused> {
+        self.receipt().await.map(drop)
+    }
 
     /// The value of the message at this offset, which exists.
     async fn read(&mut self, from: Segment, offset: u64) -> Result<String, Refused>;
@@ -144,11 +160,12 @@ fn configure<A: Adapter>(config: &mut BrokerConfig, change: impl FnOnce(&mut Bro
 /// One broker with access control, and the topic with one segment.
 async fn one_broker<A: Adapter>(change: impl FnOnce(&mut BrokerConfig)) -> Cluster {
     let cluster = Cluster::start_with(|config| configure::<A>(config, change)).await;
+    A::prepare(&cluster).await;
     cluster.client().await.topic(TOPIC, 1).await;
     cluster
 }
 
-/// Two brokers with access control, and a segment of the topic for each: that of `broker-0`, then that of `broker-1`.
+/// Two brokers with access control, and a segment for each: that of `broker-0`, then that of `broker-1`.
 async fn two_brokers<A: Adapter>(change: impl Fn(&mut BrokerConfig)) -> (Pair, [Segment; 2]) {
     let pair = Pair::start(|config| {
         // No test here waits for a lease to expire.
@@ -156,14 +173,30 @@ async fn two_brokers<A: Adapter>(change: impl Fn(&mut BrokerConfig)) -> (Pair, [
         configure::<A>(config, &change);
     })
     .await;
+    A::prepare(&pair.cluster).await;
     let client = pair.cluster.client().await;
     client.topic(TOPIC, 32).await;
+    if A::ROUTES_TO_QUEUES {
+        return (pair, [queue_at(&client, "broker-0").await, queue_at(&client, "broker-1").await]);
+    }
     let placed = client.placed(TOPIC).await;
     let segments = ["broker-0", "broker-1"].map(|broker| {
         let number = placed.iter().position(|id| id == broker).expect("it has a share");
         Segment { topic: TOPIC, number: number as u32 }
     });
     (pair, segments)
+}
+
+/// Creates topics of one segment until one is placed on this broker.
+async fn queue_at(client: &Client, broker: &str) -> Segment {
+    for attempt in 0..100 {
+        let topic = format!("{TOPIC}{}{attempt}", broker.trim_start_matches("broker"));
+        client.topic(&topic, 1).await;
+        if client.placed(&topic).await == [broker] {
+            return Segment { topic: topic.leak(), number: 0 };
+        }
+    }
+    panic!("{broker} has no share");
 }
 
 async fn connected<A: Adapter>(broker: &Broker, token: &str) -> A {
@@ -181,7 +214,8 @@ async fn connect_and_publish<A: Adapter>(
     to: Segment,
 ) -> Result<A, Refused> {
     let mut client = A::connect(broker, token).await?;
-    client.publish(to, "x").await?;
+    client.send(to, Message::of("x")).await?;
+    client.stored().await?;
     Ok(client)
 }
 
@@ -199,7 +233,7 @@ async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T 
 }
 
 /// Repeats a request while its refusal is retriable, as a client does.
-async fn retried<T>(mut request: impl AsyncFnMut() -> Result<T, Refused>) -> T {
+pub(crate) async fn retried<T>(mut request: impl AsyncFnMut() -> Result<T, Refused>) -> T {
     let last = until("a final answer", async || match request().await {
         Err(Refused::Retriable) => None,
         last => Some(last),

@@ -43,7 +43,7 @@ pub(super) async fn a_sampled_publish_has_one_span_and_is_counted_once_also_when
         let [span] = &spans[..] else { panic!("not one span: {spans:?}") };
         assert_eq!((&*span.name, &span.parent_span_id[..]), ("publish", &SENDER.to_be_bytes()[..]));
         for (key, expected) in [
-            ("messaging.destination.name", Attribute::StringValue(TOPIC.into())),
+            ("messaging.destination.name", Attribute::StringValue(segment.topic.into())),
             ("messaging.destination.partition.id", Attribute::IntValue(segment.number.into())),
             ("messaging.batch.message_count", Attribute::IntValue(1)),
         ] {

@@ -149,12 +149,8 @@ async fn a_producer_registers_its_schema_and_a_client_of_another_type_is_refused
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_command_and_silence_close_the_connection() {
-    let cluster = Cluster::start_with(|config| {
-        listens(config);
-        config.limits.keepalive_interval = Duration::from_millis(200);
-    })
-    .await;
+async fn bytes_that_are_no_command_close_the_connection() {
+    let cluster = Cluster::start_with(listens).await;
     let inputs: [&[u8]; 4] = [
         &[0x7f, 0, 0, 0],                 // too large
         &[0, 0, 0, 4, 0, 0, 0, 9],        // a command beyond its frame
@@ -167,6 +163,15 @@ async fn bytes_that_are_no_command_and_silence_close_the_connection() {
         wire.write(Kind::Ping, &pb::Ping {}, &[]).await;
         assert!(wire.next_of(&[Kind::Pong]).await.is_none(), "{input:?}");
     }
+}
+
+#[tokio::test]
+async fn a_silent_client_is_pinged_and_then_disconnected() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.keepalive_interval = Duration::from_millis(200);
+    })
+    .await;
     let mut silent = Wire::to(cluster.broker()).await;
     assert!(silent.next_of(&[Kind::Ping]).await.is_some());
     assert!(silent.next_of(&[]).await.is_none());

@@ -1,7 +1,6 @@
 //! The coordinators: timeouts, holders, restarts and moves, limits, listings, and a damaged log.
 
-use std::time::Duration;
-
+use geminga_ledger::bookie_rpc::memory::{AddMode, MemoryBookie};
 use geminga_metadata::{MetadataStore, RangeRequest, keys};
 use geminga_proto::{
     admin::v1::{
@@ -287,6 +286,7 @@ async fn a_damaged_log_stops_its_coordinator_until_an_operator_accepts_the_loss(
     client.commit(&lost).await;
     let open = client.begin_as(NAMESPACE, "job", Some(0)).await.expect("begun").txn;
     producer.publish_in(&open, 1, "x").await;
+    drop(producer); // or the stop waits for its stream
     let is_commit = |payload: &[u8]| {
         let decided = [&lost.parse::<TxnId>().expect("an id").to_bytes()[..], &[0x10, 1]].concat();
         payload.windows(decided.len()).any(|bytes| bytes == decided)
@@ -326,10 +326,25 @@ async fn a_commit_is_not_answered_while_its_record_cannot_be_stored() {
     let (cluster, client) = started().await;
     let txn = client.begin().await;
     client.producer(TOPIC).await.publish_in(&txn, 1, "x").await;
-    cluster.cut_bookies_off(true);
-    let early = tokio::time::timeout(Duration::from_millis(200), client.end(&txn, true)).await;
-    assert!(!matches!(early, Ok(Ok(()))));
-    cluster.cut_bookies_off(false);
-    eventually("the commit is answered", async || client.end(&txn, true).await.is_ok()).await;
+    let ledgers = client.ledgers_of(&txn).await;
+    let entries = |bookie: &MemoryBookie| -> usize {
+        ledgers.iter().map(|ledger| bookie.held(LedgerId(ledger.id)).len()).sum()
+    };
+    let before = cluster.bookies.iter().map(entries).max().expect("there are bookies");
+    let (writable, busy) = cluster.bookies.split_first().expect("there are bookies");
+    busy.iter().for_each(|bookie| bookie.set_mode(AddMode::Busy));
+    let mut commit = Box::pin(client.end(&txn, true));
+    let has_one_copy = async {
+        eventually("one bookie has the record", async || entries(writable) > before).await;
+        // An early answer would come before this one, on the same connection.
+        assert_eq!(client.committed(TOPIC, 0).await, (vec![], 0));
+    };
+    tokio::select! {
+        biased;
+        early = &mut commit => panic!("answered without a quorum: {early:?}"),
+        () = has_one_copy => {}
+    }
+    busy.iter().for_each(|bookie| bookie.set_mode(AddMode::Writable));
+    commit.await.expect("committed");
     assert_eq!(client.until_stable(TOPIC, 0, 1).await, [0]);
 }

@@ -3,9 +3,8 @@
 use geminga_proto::{
     admin::v1::{ListDelayedRequest, SearchMessagesRequest},
     v1::{
-        Batch, HeldBy, OpenConsume, PeekRequest, Ping, PullRequest, ReadFrom, Reject, SeekRequest,
-        SubscriptionStart, SubscriptionType, consume_frame::Frame, consume_reply::Reply,
-        read_from::From as Place, settle::Verb,
+        Batch, HeldBy, OpenConsume, PeekRequest, PullRequest, ReadFrom, Reject, SeekRequest,
+        SubscriptionStart, SubscriptionType, read_from::From as Place, settle::Verb,
     },
 };
 
@@ -54,11 +53,10 @@ async fn reader(client: &Client, start: Option<ReadFrom>, compacted: bool) -> Co
 
 /// Asks a reader for its position until that is `end`. Nothing may be delivered meanwhile.
 async fn until_at(reader: &mut Consumer, end: u64) {
-    for token in 0..100_000 {
-        reader.send(Frame::Ping(Ping { token })).await;
-        let Ok(Some(Reply::ReaderAt(at))) = reader.reply().await else { panic!("no position") };
-        assert!(matches!(reader.reply().await, Ok(Some(Reply::Pong(_)))) && at.next_offset <= end);
-        if at.next_offset == end {
+    for _ in 0..100_000 {
+        let position = reader.position().await;
+        assert!(position <= end);
+        if position == end {
             return;
         }
     }
@@ -111,7 +109,8 @@ async fn a_shared_subscription_passes_open_transactions_also_at_the_next_owner()
     assert_eq!(take(&mut after, 1).await, [2]);
     client.abort(&first).await;
     eventually("all is settled", async || explain(&client).await.mark_delete_next == 6).await;
-    assert!(after.later.is_empty() && after.quiet().await);
+    publish(&client, &[""]).await;
+    assert_eq!(take(&mut after, 1).await, [6], "no aborted message comes before it");
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ async fn a_pull_gets_messages_with_leases_and_a_settle_ends_them() {
         consumer_name: name.into(),
         messages_max: 3,
         wait_ms,
-        lease_ms: 400,
+        lease_ms: if name == "q" { 400 } else { 600_000 },
         ..PullRequest::default()
     };
     let empty = client.subscriber().pull(pull("p", 50)).await.expect("answered").into_inner();
@@ -197,7 +197,7 @@ async fn peeks_and_readers_leave_no_trace() {
     reading.credit(2, 1 << 20).await;
     assert_eq!(offsets(&delivery(&mut reading).await), [3]);
     assert_eq!(offsets(&delivery(&mut reading).await), [4]);
-    assert!(reading.quiet().await, "never beyond the credit");
+    assert_eq!(reading.position().await, 5, "never beyond the credit");
     reading.credit(100, 1 << 20).await;
     assert_eq!(offsets(&delivery(&mut reading).await), [5]);
     publish(&client, 1, 1).await;

@@ -112,7 +112,7 @@ async fn a_clean_stop_leaves_the_exact_lease_table_and_its_handles_stand() {
     let got = delivery(&mut first).await;
     assert_eq!(offsets(&got), [0, 1, 2]);
     let broker = cluster.broker.take().expect("it runs");
-    broker.shutdown(Duration::from_millis(300)).await;
+    broker.shutdown(TIMEOUT).await;
     cluster.start_broker(|_| {}).await;
     let client = cluster.client().await;
     let mut other = reopened(&client, open("two", &shared)).await;
@@ -120,7 +120,7 @@ async fn a_clean_stop_leaves_the_exact_lease_table_and_its_handles_stand() {
         held(&explain(&client).await, HeldBy::Grace) == 3
     })
     .await;
-    assert!(other.quiet().await);
+    other.round_trip().await;
     let verb = Verb::Accept(Accept { ranges: one(0), handle: got.handle.clone() });
     assert_eq!(settle_by_call(&client, verb).await.expect("its handle stands"), 1);
     let counted = Delivery { deliver: one(1), ..got.clone() };
@@ -217,7 +217,7 @@ async fn after_a_clean_stop_the_active_consumer_keeps_its_messages_though_anothe
     publish(&client, 1, 3).await;
     let got = delivery(&mut active).await;
     let broker = cluster.broker.take().expect("it runs");
-    broker.shutdown(Duration::from_millis(300)).await;
+    broker.shutdown(TIMEOUT).await;
     let grace = Duration::from_secs(600);
     cluster.start_broker(|settings| settings.broker.limits.consumer_grace = grace).await;
     let client = cluster.client().await;

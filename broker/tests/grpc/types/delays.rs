@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     console::lag,
-    harness::{eventually, refused},
+    harness::{SHORT_DEADLINE_MS, eventually, refused},
 };
 
 /// A batch whose messages are due so long after this moment.
@@ -30,7 +30,7 @@ pub(crate) fn delayed(after_ms: &[u64]) -> geminga_proto::v1::Batch {
 async fn delayed_messages_are_never_early_and_can_be_listed_and_cancelled() {
     let (cluster, client) = started().await;
     let mut consumer = consumer(&client, "one", &settings(SubscriptionType::Shared)).await;
-    publish_batch(&client, delayed(&[3_600_000, 0, 400, 7_200_000])).await;
+    publish_batch(&client, delayed(&[3_600_000, 0, SHORT_DEADLINE_MS, 7_200_000])).await;
     assert_eq!(offsets(&delivery(&mut consumer).await), [1]);
     let list = ListDelayedRequest {
         topic: TOPIC.into(),

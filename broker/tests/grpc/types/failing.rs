@@ -51,7 +51,8 @@ async fn a_message_that_fails_too_often_or_is_rejected_goes_to_the_dead_letter_t
         (cursor.mark_delete_next, cursor.dead_letters) == (2, 2)
     })
     .await;
-    assert!(consumer.quiet().await);
+    publish(&client, 1, 1).await;
+    assert_eq!(offsets(&delivery(&mut consumer).await), [2], "neither comes again");
 }
 
 /// The pauses of a trial grow with the time that a loaded machine takes to replace a worker.

@@ -1,17 +1,17 @@
 //! Key-shared subscriptions: order per key.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use geminga_proto::v1::{
     Delivery, HeldBy, PullRequest, Settle, SubscriptionType, consume_frame::Frame,
     consume_reply::Reply,
 };
-use tokio::time::timeout;
 
 use super::{
     TOPIC, accept, consumer, delivery, explain, held, keyed, offsets, publish_batch, release,
     settings, settle, started,
 };
+use crate::harness::{SHORT_DEADLINE_MS, eventually};
 
 #[tokio::test]
 async fn key_shared_keeps_each_key_with_one_consumer_through_joins_and_releases() {
@@ -23,19 +23,28 @@ async fn key_shared_keeps_each_key_with_one_consumer_through_joins_and_releases(
     let first = delivery(&mut one).await;
     assert_eq!(offsets(&first), (0..8).collect::<Vec<_>>(), "alone it has every key");
     let mut two = consumer(&client, "two", &by_key).await;
+    let leased = async || held(&explain(&client).await, HeldBy::Lease);
+    let held_by_two = async || {
+        let consumers = explain(&client).await.consumers;
+        consumers.iter().find(|consumer| consumer.name == "two").expect("attached").held_messages
+    };
     // The key table is in force once the new consumer gets messages of other keys.
     for n in 1.. {
         let others: Vec<u32> = keys.iter().map(|key| key + n).collect();
-        publish_batch(&client, keyed(&others)).await;
-        if !two.quiet().await {
+        let end = publish_batch(&client, keyed(&others)).await + 8;
+        eventually("all are delivered", async || leased().await == end).await;
+        if held_by_two().await > 0 {
             break; // these messages are not checked: none has a key of `keys`
         }
     }
+    two.deliveries(held_by_two().await as usize).await;
     let base = publish_batch(&client, keyed(&keys)).await;
     // The new consumer gets no message of a key while the former one holds an earlier one.
-    while let Ok(got) = timeout(Duration::from_millis(200), delivery(&mut two)).await {
-        assert!(offsets(&got).iter().all(|offset| *offset < base));
-    }
+    eventually("those of the keys that moved wait", async || {
+        leased().await == base + 4 && held(&explain(&client).await, HeldBy::Key) == 4
+    })
+    .await;
+    two.round_trip().await;
     settle(&mut one, accept(&first)).await.expect("settled");
     let (mut of_one, mut of_two) = (BTreeSet::new(), BTreeSet::new());
     while of_one.len() + of_two.len() < 8 {
@@ -61,7 +70,7 @@ async fn a_released_message_of_a_key_takes_the_later_ones_of_its_key_with_it() {
     one.send(Frame::Settle(Settle {
         token: 1,
         unawaited: false,
-        verb: Some(release(&of_0, true, Some(200))),
+        verb: Some(release(&of_0, true, Some(SHORT_DEADLINE_MS))),
         txn: String::new(),
     }))
     .await;

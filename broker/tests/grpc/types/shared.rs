@@ -10,6 +10,7 @@ use super::{
     TOPIC, accept, consumer, delivery, offsets, one, open, publish, release, settings, settle,
     started,
 };
+use crate::harness::SHORT_DEADLINE_MS;
 
 #[tokio::test]
 async fn shared_consumers_share_and_every_one_settles_its_own() {
@@ -69,7 +70,8 @@ async fn a_counted_release_is_a_new_attempt_and_an_uncounted_one_is_not() {
 #[tokio::test]
 async fn an_expired_lease_is_reported_and_the_message_is_redelivered() {
     let (_cluster, client) = started().await;
-    let short = SubscriptionSettings { lease_ms: 300, ..settings(SubscriptionType::Shared) };
+    let short =
+        SubscriptionSettings { lease_ms: SHORT_DEADLINE_MS, ..settings(SubscriptionType::Shared) };
     let mut slow = consumer(&client, "slow", &short).await;
     publish(&client, 1, 3).await;
     let first = delivery(&mut slow).await;
