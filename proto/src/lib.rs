@@ -59,7 +59,7 @@ pub mod storage {
 /// The newest frames, fields and stored values that this version supports (U2, docs/reference/compatibility.md). Both ends of a
 /// stream announce their level when it opens, and nodes when they register. Nothing is sent or stored that the other side does not
 /// support.
-pub const FEATURE_LEVEL: u32 = 16;
+pub const FEATURE_LEVEL: u32 = 17;
 
 /// The feature level since which Kafka's batches and commits are stored, and topics may have its partitioner.
 pub const KAFKA_SINCE: u32 = 9;
@@ -89,6 +89,15 @@ pub const BALANCE_SINCE: u32 = 15;
 /// The feature level since which segments are split, and from which a client knows splits. An older broker would erase a segment's
 /// parent and cut.
 pub const SPLITS_SINCE: u32 = 16;
+
+/// From this level on, a topic stores its default retention, and Kafka's retention sets no TTL or quota.
+pub const RETENTION_RULE_SINCE: u32 = 17;
+
+/// From this level on, a segment's owner says which clients would miss added partitions.
+pub const GROWTH_CHECK_SINCE: u32 = 17;
+
+/// From this level on, a schema can have Confluent's metadata and rules.
+pub const SCHEMA_EXTENSIONS_SINCE: u32 = 17;
 
 /// The header that holds a message's subject: its routing key or tag. A filter calls it `subject`.
 pub const SUBJECT_HEADER: &str = "geminga-subject";

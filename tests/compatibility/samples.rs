@@ -41,7 +41,8 @@ macro_rules! version {
 }
 
 /// Each version that changed a stored format, oldest first.
-pub(crate) const VERSIONS: &[Version] = &[version!("dca1d43"), version!("3c4e9a2")];
+pub(crate) const VERSIONS: &[Version] =
+    &[version!("dca1d43"), version!("3c4e9a2"), version!("24245e5")];
 
 /// Data that Kafka clients wrote with the first version that served them.
 pub(crate) const KAFKA: Sample = sample!("5f641cd", "kafka");

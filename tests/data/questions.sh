@@ -24,6 +24,12 @@ words() { jq -cn '$ARGS.positional' --args -- "$@"; }
 
 # ask ARGUMENTS...: a client command about what is stored.
 ask() { question "$(words "$@")" "" . g "$@"; }
+# ask_deliverable ARGUMENTS...: consumes what no lease of an earlier pull holds back. The question asks for that number of messages.
+ask_deliverable() {
+    local messages
+    messages=$(g consume "$@" --idle-timeout 15s)
+    question "$(words consume "$@" -n "$(jq -s length <<<"$messages")")" "" . echo "$messages"
+}
 # ask_recent ARGUMENTS...: the same about what was published while asking.
 ask_recent() { question "$(words "$@")" "" "$recent" g "$@"; }
 # tell INPUT ARGUMENTS...: a client command that reads a line.
@@ -80,9 +86,9 @@ what_is_left_to_consume() {
     ask consume orders -s billing -n 32
     ask consume spent -s reader -n 5
     ask consume shop -s copy -n 91
-    how=$any ask consume shop -s carts -n 96
-    how=$any ask consume jobs -s workers -n 49
-    how=$any ask consume jobs -s hopeless -n 56
+    how=$any ask_deliverable shop -s carts
+    how=$any ask_deliverable jobs -s workers
+    how=$any ask_deliverable jobs -s hopeless
     ask sub describe jobs workers
     how='{"eventually":true}' ask_recent consume public/letters/unread --reader --from earliest -n 3
     how='{"eventually":true}' ask sub describe jobs hopeless

@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 spec:
   maxUnavailable: 1
   selector:
@@ -28,9 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 rules:
   # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
   - apiGroups: [geminga.io]
@@ -123,9 +123,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -144,9 +144,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -165,9 +165,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -187,9 +187,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 spec:
   replicas: 2
   selector:
@@ -201,9 +201,9 @@ spec:
       labels:
         app.kubernetes.io/name: geminga-operator
         app.kubernetes.io/instance: geminga-operator
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-operator-0.3.0
+        helm.sh/chart: geminga-operator-0.4.0
     spec:
       serviceAccountName: geminga-operator
       enableServiceLinks: false
@@ -215,7 +215,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "geminga:0.3.0"
+          image: "geminga:0.4.0"
           imagePullPolicy: IfNotPresent
           args: [operator]
           env:

@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -32,9 +32,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 ---
 # Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -44,9 +44,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 rules:
   # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
   - apiGroups: [geminga.io]
@@ -120,9 +120,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -142,9 +142,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -163,9 +163,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -185,9 +185,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
 spec:
   replicas: 1
   selector:
@@ -199,9 +199,9 @@ spec:
       labels:
         app.kubernetes.io/name: geminga-operator
         app.kubernetes.io/instance: geminga-operator
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: geminga-operator-0.3.0
+        helm.sh/chart: geminga-operator-0.4.0
     spec:
       serviceAccountName: geminga
       enableServiceLinks: false
@@ -285,9 +285,9 @@ metadata:
   labels:
     app.kubernetes.io/name: geminga-operator
     app.kubernetes.io/instance: geminga-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: geminga-operator-0.3.0
+    helm.sh/chart: geminga-operator-0.4.0
     release: prometheus
 spec:
   selector:
