@@ -3,12 +3,20 @@
 use std::collections::BTreeSet;
 
 use geminga_proto::v1;
-use geminga_records::filter::Filter;
+use geminga_records::filter::{self, Filter, rocketmq};
+use geminga_runtime::telemetry::TraceContext;
 
 use crate::{
     failure::Failure,
+    message,
     pb::{Code, Expression, Syntax},
 };
+
+/// The properties that RocketMQ's servers add to a message, and that no header has here.
+const NOT_STORED: &str = "BORN_TIMESTAMP CHECK_IMMUNITY_TIME_IN_SECONDS CLUSTER DELAY DLQ_ORIGIN_MESSAGE_ID DLQ_ORIGIN_TOPIC \
+    MAX_RECONSUME_TIMES MSG_REGION ORIGIN_GROUP ORIGIN_MESSAGE_ID PGROUP POP_CK REAL_QID REAL_TOPIC RECONSUME_TIME RETRY_TOPIC \
+    TIMER_DELAY_LEVEL TIMER_DELAY_MS TIMER_DELAY_SEC TIMER_DEQUEUE_MS TIMER_ENQUEUE_MS TIMER_OUT_MS TIMER_ROLL_TIMES TRACE_ON \
+    TRANSACTION_CHECK_TIMES TRAN_MSG TRAN_PREPARED_QUEUE_OFFSET WAIT __LITE_TOPIC __transactionId__";
 
 /// The filter of one consumer; none matches every message.
 #[derive(Debug)]
@@ -17,16 +25,22 @@ pub(crate) struct Wanted(Option<Filter>);
 impl Wanted {
     pub(crate) fn of(expression: Option<&Expression>) -> Result<Self, Failure> {
         let Some(expression) = expression else { return Ok(Self(None)) };
+        let illegal = |cause: String| Failure::new(Code::IllegalFilterExpression, cause);
         let condition = match (expression.language(), expression.text.trim()) {
             (_, "" | "*") => return Ok(Self(None)),
-            // RocketMQ's manual subscribes to every message this way.
-            (Syntax::Sql, text) if text.eq_ignore_ascii_case("true") => return Ok(Self(None)),
-            (Syntax::Sql, text) => of_sql(text),
+            (Syntax::Sql, text) => rocketmq::translate(text, system_property).map_err(illegal)?,
             (Syntax::Tag | Syntax::Unspecified, text) => of_tags(text),
         };
+        if condition == rocketmq::ALWAYS {
+            return Ok(Self(None));
+        }
         Filter::parse(&condition)
             .map(|filter| Self(Some(filter)))
-            .map_err(|error| Failure::new(Code::IllegalFilterExpression, error.to_string()))
+            .map_err(|error| illegal(error.to_string()))
+    }
+
+    pub(crate) fn feature_level(&self) -> u32 {
+        self.0.as_ref().map_or(0, Filter::feature_level)
     }
 
     /// Empty for every message.
@@ -40,6 +54,9 @@ impl Wanted {
 }
 
 fn header<'a>(message: &'a v1::Message, name: &str) -> Option<&'a [u8]> {
+    if name == filter::KEY {
+        return message.key.as_deref();
+    }
     let other = || message.other_headers.iter().find(|header| header.name == name);
     let text = message.headers.get(name).map(String::as_bytes);
     text.or_else(|| other().map(|header| &header.value[..]))
@@ -53,27 +70,24 @@ fn of_tags(text: &str) -> String {
     format!("subject IN ({})", quoted.join(", "))
 }
 
-/// `TAGS` is our `subject`, and `subject` is a property like any other.
-fn of_sql(mut text: &str) -> String {
-    let is_of_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-    let mut condition = String::new();
-    while let Some(first) = text.chars().next() {
-        let length = match first {
-            '\'' | '"' => text[1..].find(first).map_or(text.len(), |at| at + 2),
-            _ if is_of_word(first) => {
-                text.find(|letter: char| !is_of_word(letter)).unwrap_or(text.len())
-            }
-            _ => first.len_utf8(),
-        };
-        let (part, rest) = text.split_at(length);
-        match part {
-            "TAGS" => condition.push_str("subject"),
-            _ if part.eq_ignore_ascii_case("subject") => condition.extend(["\"", part, "\""]),
-            _ => condition.push_str(part),
+fn system_property(name: &str) -> Option<Result<String, String>> {
+    let header = match name {
+        "TAGS" => return Some(Ok("subject".to_owned())),
+        "__SHARDINGKEY" => return Some(Ok("$key".to_owned())),
+        "KEYS" => message::KEYS,
+        "UNIQ_KEY" => message::ID,
+        "__BORNHOST" => message::BORN_HOST,
+        "TIMER_DELIVER_MS" => message::DELIVERY_MS,
+        "_SYS_MSG_PRIORITY_" => message::PRIORITY,
+        "TRACE_CONTEXT" => TraceContext::HEADER,
+        _ if NOT_STORED.split(' ').any(|known| known == name) => {
+            return Some(Err(format!(
+                "a filter cannot read the system property {name}; for a property of your own with that name, write \"{name}\""
+            )));
         }
-        text = rest;
-    }
-    condition
+        _ => return None,
+    };
+    Some(Ok(format!("\"{header}\"")))
 }
 
 #[cfg(test)]
@@ -113,7 +127,6 @@ mod tests {
             let message = v1::Message { headers, ..v1::Message::default() };
             prop_assert_eq!(wanted(Syntax::Tag, &tag).unwrap().matches(&message), tag == other);
             prop_assert!(wanted(Syntax::Tag, &other).unwrap().matches(&message));
-            prop_assert_eq!(of_sql(&tag), tag);
         }
     }
 }

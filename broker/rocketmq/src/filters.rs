@@ -11,7 +11,8 @@
 
 use bytes::Bytes;
 use geminga_core::Subscription;
-use geminga_records::filter::Filter;
+use geminga_proto::FEATURE_LEVEL;
+use geminga_records::filter::{Filter, rocketmq};
 use prost::Message;
 
 use crate::{failure::Failure, pb::Code};
@@ -56,6 +57,7 @@ pub(crate) fn decide(
     (filter, attributes): (&str, &[u8]),
     own: &str,
     now_ms: u64,
+    feature_level: u32,
 ) -> Result<Option<Change>, Failure> {
     if !own.is_empty() && own == filter {
         return Ok(None);
@@ -64,8 +66,13 @@ pub(crate) fn decide(
         Some(list) => InUse::decode(list).ok(),
         None => attributes.is_empty().then(InUse::default),
     };
-    let Some(before) = listed.filter(|listed| filter.is_empty() || filter == listed.union()) else {
-        if own.is_empty() {
+    let Some(before) =
+        listed.filter(|listed| filter.is_empty() || filter == listed.union(FEATURE_LEVEL))
+    else {
+        // A member may repeat an administrator's filter, which its translation spells differently.
+        let keep_subject = |name: &str| (name == "subject").then(|| Ok(name.to_owned()));
+        if own.is_empty() || rocketmq::translate(filter, keep_subject).is_ok_and(|same| same == own)
+        {
             return Ok(None);
         }
         let message = format!(
@@ -78,7 +85,7 @@ pub(crate) fn decide(
         Some(at) => after.refresh(at, now_ms),
         None => after.add(own, now_ms)?,
     }
-    let union = after.union();
+    let union = after.union(feature_level);
     Ok((after != before || union != filter).then(|| Change {
         filter: union,
         attributes: [MARK, after.encode_to_vec().as_slice()].concat().into(),
@@ -93,15 +100,17 @@ impl InUse {
         self.filters.iter().position(|used| used.condition == condition)
     }
 
-    /// Empty also if the union is too long for a filter.
-    fn union(&self) -> String {
+    /// Empty also if the union is too long for a filter at this feature level.
+    fn union(&self, feature_level: u32) -> String {
         if let [only] = &self.filters[..] {
             return only.condition.clone();
         }
         let parts: Vec<_> =
             self.filters.iter().map(|used| format!("({})", used.condition)).collect();
         let union = parts.join(" OR ");
-        if self.position("").is_none() && Filter::parse(&union).is_ok() {
+        if self.position("").is_none()
+            && Filter::parse(&union).is_ok_and(|filter| filter.feature_level() <= feature_level)
+        {
             union
         } else {
             String::new()
@@ -165,7 +174,12 @@ mod tests {
 
     impl Stored {
         fn used(&mut self, own: &str, second: u64) -> Result<&str, Code> {
-            let decided = decide((self.filter.as_str(), &self.attributes[..]), own, second * 1_000);
+            let decided = decide(
+                (self.filter.as_str(), &self.attributes[..]),
+                own,
+                second * 1_000,
+                FEATURE_LEVEL,
+            );
             if let Some(change) = decided.map_err(|failure| failure.code())? {
                 (self.filter, self.attributes) = (change.filter, change.attributes);
                 self.writes += 1;
@@ -173,6 +187,12 @@ mod tests {
             }
             Ok(self.filter.as_str())
         }
+    }
+
+    #[test]
+    fn a_member_may_repeat_an_administrators_filter_that_the_translation_rewrites() {
+        let own = rocketmq::translate("a = FALSE", |_| None).unwrap();
+        assert!(matches!(decide(("a = FALSE", &[]), &own, 0, FEATURE_LEVEL), Ok(None)));
     }
 
     #[test]

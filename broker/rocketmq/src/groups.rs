@@ -147,8 +147,9 @@ pub(crate) async fn join(
     }
     for _ in 0..TRIES_MAX {
         let seen: &Subscription = again.as_ref().unwrap_or(found);
+        let level = caller.shared.core.feature_level();
         let stored = (&*seen.queue.filter, &seen.attributes[..]);
-        let Some(change) = filters::decide(stored, condition, caller.now_ms())? else {
+        let Some(change) = filters::decide(stored, condition, caller.now_ms(), level)? else {
             if again.is_none() {
                 return Ok(());
             }

@@ -13,13 +13,13 @@ use crate::{
     pb::{self, Code, Encoding, Kind, Time},
 };
 
-const ID: &str = "rocketmq-id";
+pub(crate) const ID: &str = "rocketmq-id";
 /// Joined by spaces, as RocketMQ stores them.
-const KEYS: &str = "rocketmq-keys";
-const BORN_HOST: &str = "rocketmq-born-host";
+pub(crate) const KEYS: &str = "rocketmq-keys";
+pub(crate) const BORN_HOST: &str = "rocketmq-born-host";
 /// A delivered message has neither its delivery time nor its priority, so headers repeat them.
-const DELIVERY_MS: &str = "rocketmq-delivery-ms";
-const PRIORITY: &str = "rocketmq-priority";
+pub(crate) const DELIVERY_MS: &str = "rocketmq-delivery-ms";
+pub(crate) const PRIORITY: &str = "rocketmq-priority";
 /// A recall handle contains the id.
 const ID_BYTES_MAX: usize = 128;
 

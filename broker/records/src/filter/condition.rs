@@ -32,6 +32,12 @@ pub(super) enum Condition {
     Not(Box<Condition>),
     /// A test of the header with this name.
     Header(String, Test),
+    /// The first header has one of these orders relative to the second.
+    Pair {
+        names: [String; 2],
+        orders: &'static [Ordering],
+        as_numbers: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -66,6 +72,14 @@ impl Condition {
             Self::Or(all) => some(all.iter().map(|one| one.truth(header))),
             Self::Not(inner) => inner.truth(header).negated(),
             Self::Header(name, test) => test.truth(header(name)),
+            Self::Pair { names: [left, right], orders, as_numbers } => {
+                let order =
+                    header(left).zip(header(right)).and_then(|(left, right)| match as_numbers {
+                        true => Number::parse(left)?.compare(Number::parse(right)?),
+                        false => Some(Ord::cmp(left, right)),
+                    });
+                order.map(|order| orders.contains(&order)).into()
+            }
         }
     }
 }

@@ -8,19 +8,26 @@
 mod condition;
 mod parser;
 mod pattern;
+pub mod rocketmq;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
-use geminga_proto::records::Damaged;
+use geminga_proto::{QUEUES_SINCE, records::Damaged};
 
 use self::condition::{Condition, Truth};
 use crate::{Record, Records, StoredBatch};
 
 /// The longest filter, in bytes.
-pub const BYTES_MAX: usize = 4_096;
-/// The most names, values, keywords and signs in a filter. This also bounds how deep it nests.
-pub const TOKENS_MAX: usize = 200;
+pub const BYTES_MAX: usize = 32_768;
+/// The most names, values, keywords and signs in a filter.
+pub const TOKENS_MAX: usize = 2_000;
+/// The name by which [`Filter::matches_headers`] asks for the message's key.
+pub const KEY: &str = "\0key";
+/// The feature level of `$key`, of comparisons between headers, and of filters above the two sizes below.
+const EXTENDED_SINCE: u32 = 17;
+const BASIC_BYTES_MAX: usize = 4_096;
+const BASIC_TOKENS_MAX: usize = 200;
 /// The characters of a filter that an error quotes.
 const EXCERPT_CHARS: usize = 20;
 
@@ -29,6 +36,7 @@ const EXCERPT_CHARS: usize = 20;
 pub struct Filter {
     text: String,
     condition: Condition,
+    is_extended: bool,
 }
 
 /// Why a text is not a filter.
@@ -64,7 +72,13 @@ impl Filter {
             let cause = format!("a filter has at most {BYTES_MAX} bytes");
             return Err(SyntaxError::new(text, text.floor_char_boundary(BYTES_MAX), cause));
         }
-        Ok(Self { condition: parser::parse(text)?, text: text.to_owned() })
+        parser::parse(text)
+    }
+
+    /// The feature level from which every broker can parse it.
+    #[must_use]
+    pub fn feature_level(&self) -> u32 {
+        if self.is_extended { EXTENDED_SINCE } else { QUEUES_SINCE }
     }
 
     /// The text that it was parsed from.
@@ -76,7 +90,9 @@ impl Filter {
     /// Whether the filter is true for the record.
     #[must_use]
     pub fn matches(&self, record: &Record<'_>) -> bool {
-        self.matches_headers(|name| record.header(name.as_bytes()))
+        self.matches_headers(
+            |name| if name == KEY { record.key } else { record.header(name.as_bytes()) },
+        )
     }
 
     /// Whether the filter is true for a message whose headers this function finds by name.

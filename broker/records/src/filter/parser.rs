@@ -1,21 +1,25 @@
-//! Parses the tokens of a filter by recursive descent. Each level takes a token, so their limit bounds the depth.
+//! Parses the tokens of a filter by recursive descent.
 //!
 //! ```text
 //! or   = and { OR and }
 //! and  = not { AND not }
 //! not  = NOT not | "(" or ")" | name test
 //! ```
-//! A test always has a header on its left and values on its right. So `colour = "red"` is an error, and not a comparison of two
-//! headers that would silently skip every message.
+//! A header on the right of a test needs `TEXT` or `NUMBER`. So `colour = "red"` is an error, and not a comparison of two headers
+//! that would silently skip every message.
 
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 
 use super::{
-    SyntaxError,
+    BASIC_BYTES_MAX, BASIC_TOKENS_MAX, Filter, KEY, SyntaxError,
     condition::{Condition, Test, Value},
-    pattern::Pattern,
+    pattern::{self, Pattern},
     tokens::{Token, tokens},
 };
+
+const DEPTH_MAX: usize = 200;
+/// Each pattern reads a whole header, in a time that grows with its own length.
+const PATTERNS_MAX: usize = 100;
 
 /// Each sign, with the orders for which it is true.
 const COMPARISONS: [(&str, &[Ordering]); 7] = [
@@ -28,19 +32,26 @@ const COMPARISONS: [(&str, &[Ordering]); 7] = [
     (">=", &[Greater, Equal]),
 ];
 
-pub(super) fn parse(text: &str) -> Result<Condition, SyntaxError> {
-    let mut parser = Parser { text, tokens: tokens(text)?, next: 0 };
+pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
+    let tokens = tokens(text)?;
+    let is_extended = text.len() > BASIC_BYTES_MAX || tokens.len() > BASIC_TOKENS_MAX;
+    let mut parser = Parser { text, tokens, is_extended, ..Parser::default() };
     let condition = parser.or()?;
     match parser.peek() {
-        None => Ok(condition),
+        None => Ok(Filter { text: text.to_owned(), condition, is_extended: parser.is_extended }),
         Some(_) => Err(parser.error("expected AND, OR or the end of the filter")),
     }
 }
 
+#[derive(Default)]
 struct Parser<'a> {
     text: &'a str,
     tokens: Vec<(usize, Token)>,
     next: usize,
+    depth: usize,
+    patterns: usize,
+    pattern_bytes: usize,
+    is_extended: bool,
 }
 
 impl Parser<'_> {
@@ -56,23 +67,63 @@ impl Parser<'_> {
 
     fn negation(&mut self) -> Result<Condition, SyntaxError> {
         if self.take("NOT") {
-            return Ok(Condition::Not(Box::new(self.negation()?)));
+            return Ok(Condition::Not(Box::new(self.nested(Self::negation)?)));
         }
         if self.take("(") {
-            let inner = self.or()?;
+            let inner = self.nested(Self::or)?;
             self.require(")", "expected AND, OR or a closing parenthesis")?;
             return Ok(inner);
         }
         self.predicate()
     }
 
-    fn predicate(&mut self) -> Result<Condition, SyntaxError> {
-        let Some(Token::Name(name)) = self.peek().cloned() else {
-            return Err(self.error("expected the name of a header, NOT or an opening parenthesis"));
+    fn nested(
+        &mut self,
+        inner: fn(&mut Self) -> Result<Condition, SyntaxError>,
+    ) -> Result<Condition, SyntaxError> {
+        if self.depth == DEPTH_MAX {
+            return Err(self.error(&format!("a filter nests at most {DEPTH_MAX} deep")));
+        }
+        self.depth += 1;
+        let condition = inner(self);
+        self.depth -= 1;
+        condition
+    }
+
+    fn name(&mut self, cause: &str) -> Result<String, SyntaxError> {
+        if self.take("$key") {
+            self.is_extended = true;
+            return Ok(KEY.to_owned());
+        }
+        let Some(Token::Name(name)) = self.peek().cloned() else { return Err(self.error(cause)) };
+        self.next += 1;
+        Ok(name)
+    }
+
+    /// `TEXT` and `NUMBER` are not keywords, so that headers can have these names.
+    fn comparison(
+        &mut self,
+        name: String,
+        orders: &'static [Ordering],
+    ) -> Result<Condition, SyntaxError> {
+        let as_numbers = match self.peek() {
+            Some(Token::Name(word)) if word.eq_ignore_ascii_case("TEXT") => false,
+            Some(Token::Name(word)) if word.eq_ignore_ascii_case("NUMBER") => true,
+            _ => return Ok(Condition::Header(name, Test::Compare(orders, self.value()?))),
         };
         self.next += 1;
+        self.is_extended = true;
+        let cause = "expected the name of a header in parentheses";
+        self.require("(", cause)?;
+        let names = [name, self.name(cause)?];
+        self.require(")", cause)?;
+        Ok(Condition::Pair { names, orders, as_numbers })
+    }
+
+    fn predicate(&mut self) -> Result<Condition, SyntaxError> {
+        let name = self.name("expected the name of a header, NOT or an opening parenthesis")?;
         if let Some((_, orders)) = COMPARISONS.into_iter().find(|(sign, _)| self.take(sign)) {
-            return Ok(Condition::Header(name, Test::Compare(orders, self.value()?)));
+            return self.comparison(name, orders);
         }
         let is_null_test = self.take("IS");
         let is_negated = self.take("NOT");
@@ -102,13 +153,13 @@ impl Parser<'_> {
         Ok(Test::Matches(if self.take("LIKE") {
             self.like()?
         } else if self.take("MATCHES") {
-            Pattern::words(&self.quoted_text()?)
+            Pattern::words(&self.pattern_text()?)
         } else if self.take("CONTAINS") {
-            Pattern::around(true, &self.quoted_text()?, true)
+            Pattern::around(true, &self.pattern_text()?, true)
         } else if self.take("STARTSWITH") {
-            Pattern::around(false, &self.quoted_text()?, true)
+            Pattern::around(false, &self.pattern_text()?, true)
         } else if self.take("ENDSWITH") {
-            Pattern::around(true, &self.quoted_text()?, false)
+            Pattern::around(true, &self.pattern_text()?, false)
         } else {
             return Err(self.error(
                 "expected a comparison such as =, or IN, BETWEEN, LIKE, MATCHES, CONTAINS, STARTSWITH, ENDSWITH or IS NULL",
@@ -118,7 +169,7 @@ impl Parser<'_> {
 
     fn like(&mut self) -> Result<Pattern, SyntaxError> {
         let start = self.next;
-        let pattern = self.quoted_text()?;
+        let pattern = self.pattern_text()?;
         let mut escape = None;
         if self.take("ESCAPE") {
             let text = self.quoted_text()?;
@@ -144,6 +195,20 @@ impl Parser<'_> {
         };
         self.next += 1;
         Ok(value)
+    }
+
+    fn pattern_text(&mut self) -> Result<String, SyntaxError> {
+        let text = self.quoted_text()?;
+        self.patterns += 1;
+        self.pattern_bytes += text.len();
+        if self.patterns > PATTERNS_MAX || self.pattern_bytes >= pattern::BYTES_MAX {
+            let cause = format!(
+                "a filter has at most {PATTERNS_MAX} patterns, of less than {} bytes together",
+                pattern::BYTES_MAX
+            );
+            return Err(self.error_at(self.next - 1, &cause));
+        }
+        Ok(text)
     }
 
     fn quoted_text(&mut self) -> Result<String, SyntaxError> {

@@ -6,11 +6,11 @@
 //!
 //! For `MATCHES` every word ends with a dot, in the pattern and in the value. The empty text has no word, as in AMQP.
 
-use super::BYTES_MAX;
-
+/// A pattern is shorter than this.
+pub(super) const BYTES_MAX: usize = 4_096;
 const LANE_STATES: usize = u64::BITS as usize;
-/// A pattern has fewer steps than its filter has bytes.
-const LANES_MAX: usize = BYTES_MAX / LANE_STATES;
+/// A pattern has at most one step more than bytes.
+const LANES_MAX: usize = BYTES_MAX / LANE_STATES + 1;
 const DOT: u8 = b'.';
 
 #[derive(Clone, Debug, PartialEq)]

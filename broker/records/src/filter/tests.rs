@@ -10,7 +10,11 @@ use geminga_proto::{
 use proptest::{collection, prelude::*, sample::select};
 use prost::Message;
 
-use super::{BYTES_MAX, Filter, TOKENS_MAX, pattern::Pattern};
+use super::{
+    BYTES_MAX, Filter, TOKENS_MAX,
+    pattern::{self, Pattern},
+    rocketmq::translate,
+};
 use crate::{
     StoredBatch, as_native,
     kafka::other_side::{Compression, Said, produced},
@@ -179,6 +183,8 @@ proptest! {
     fn any_text_is_a_filter_or_has_an_error_within_it(
         text in "(a|ü|1|e| |\n|'|\"|=|<|,|-|\\.|\\(|\\)|%| NOT | IN | AND | LIKE | ESCAPE | IS |\\PC){0,12}",
     ) {
+        let translated = translate(&text, |_| None).expect("short");
+        prop_assert!(Filter::parse(&text).is_err() || Filter::parse(&translated).is_ok(), "{}", translated);
         if let Err(error) = Filter::parse(&text) {
             prop_assert!((1..=text.chars().count() + 1).contains(&error.position), "{}", error);
         }
@@ -214,7 +220,7 @@ fn an_error_names_its_position_in_characters_and_its_cause() {
 
 #[test]
 fn the_largest_filters_work_and_larger_ones_are_refused() {
-    let longest = "x".repeat(BYTES_MAX - "a MATCHES''".len());
+    let longest = "x".repeat(pattern::BYTES_MAX - 1);
     let filter = parsed(&format!("a MATCHES'{longest}'"));
     assert!(filter.matches_headers(|_| Some(longest.as_bytes())));
     assert!(!filter.matches_headers(|_| Some(&longest.as_bytes()[1..])));
@@ -222,10 +228,78 @@ fn the_largest_filters_work_and_larger_ones_are_refused() {
     assert!(error.to_string().contains("4096 bytes"), "{error}");
 
     let negated = |times: usize| format!("{}a IS NOT NULL", "NOT ".repeat(times));
-    assert!(parsed(&negated(TOKENS_MAX - 4)).matches_headers(|_| Some(&b""[..])));
-    let error = Filter::parse(&negated(TOKENS_MAX - 3)).expect_err("too many");
+    assert!(parsed(&negated(200)).matches_headers(|_| Some(&b""[..])));
+    let error = Filter::parse(&negated(201)).expect_err("too many");
     assert!(error.to_string().contains("at most 200"), "{error}");
     Filter::parse(&"(".repeat(TOKENS_MAX)).expect_err("never closed");
+
+    for (text, cause) in [
+        (format!("a = '{}'", "x".repeat(BYTES_MAX)), "32768 bytes"),
+        (format!("a IN (1{})", ",1".repeat(998)), "at most 2000"),
+        (["a LIKE 'b'"; 101].join(" OR "), "100 patterns"),
+    ] {
+        let error = Filter::parse(&text).expect_err(cause);
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_filter_that_older_brokers_cannot_parse_has_a_higher_feature_level() {
+    let list = |values: usize| format!("text IN (1{})", ",1".repeat(values - 1));
+    let long = |bytes: usize| format!("a='{}'", "x".repeat(bytes - 4));
+    for text in [list(98), long(4_096)] {
+        assert_eq!(parsed(&text).feature_level(), 14);
+    }
+    for text in [&*list(99), &list(998), &long(4_097), "$key = 'k'", "a = TEXT(b)"] {
+        assert_eq!(parsed(text).feature_level(), 17);
+    }
+}
+
+/// The values are those that RocketMQ 5.5.0's own evaluator gives.
+#[test]
+fn rocketmqs_expressions_keep_their_values() {
+    let headers = "a=12 b=12 c=9 f=12.0 t=abc yes=True e= $d=1 like=x subject=s";
+    let headers: BTreeMap<_, _> =
+        headers.split(' ').filter_map(|one| one.split_once('=')).collect();
+    let passes = |text: &str| {
+        let filter = parsed(&translate(text, |_| None).expect("short"));
+        filter.matches_headers(|name| headers.get(name).map(|value| value.as_bytes()))
+    };
+    let holding = "1=1; 1<>2; 'a'='a'; 1='1'; 1=1.0; 2>1; 10 < a; a > 6L; a = b; a >= f; a > c; a <> c; n = m; a <> n; 'x' <> n;
+        yes = TRUE; t = FALSE; t <> TRUE; e NOT CONTAINS 'x'; t ENDSWITH 'bc'; a BETWEEN c AND b; 10 BETWEEN c AND a;
+        a NOT BETWEEN 1 AND 5; a > - 5; a > +5; a > -(5); (a) = (12); a > 1.; a > .5; $d = 1; like = 'x'; a = 12 /* x */;
+        a = 12AND c = 9";
+    let failing = "1=2; FALSE; a = f; a = n; 'x' = n; n CONTAINS 'x'; n NOT STARTSWITH 'x'; t CONTAINS ''; n = 1 AND FALSE";
+    let unknown = "n = a; n <> a; a > n; n <> 'x'; n = FALSE; n NOT IN ('x'); n NOT BETWEEN 1 AND 5; n = 1 AND TRUE; FALSE OR n = 1";
+    for (all, expected) in
+        [(holding, (true, false)), (failing, (false, true)), (unknown, (false, false))]
+    {
+        for text in all.split(';') {
+            assert_eq!((passes(text), passes(&format!("NOT ({text})"))), expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_translation_keeps_what_both_languages_have_and_repairs_nothing() {
+    let translated = |text| translate(text, |_| None).expect("short");
+    let same = "(a>-1e-3 and  \"x-$\" in ('--', '/*')) OR b NOT LIKE 'c!%' ESCAPE '!' OR c = true OR d CONTAINS 'L' OR NOT e IN (1)";
+    assert_eq!(translated(same), same);
+    assert_eq!(translated("-- why\nSubject = 'x'"), "\"Subject\" = 'x'");
+    for text in [
+        "a",
+        "a >",
+        "a = \"b\"",
+        "a = 'x",
+        "a = 1 b",
+        "a = 1 /*",
+        "a NOT = b",
+        "-a < 0",
+        "a.b = 1",
+        "TRUE NOT",
+    ] {
+        Filter::parse(&translated(text)).expect_err(text);
+    }
 }
 
 #[test]

@@ -22,7 +22,7 @@ const KEYWORDS: [&str; 15] = [
     "TRUE",
 ];
 /// A sign comes before those that it begins with.
-const SIGNS: [&str; 10] = ["<=", ">=", "<>", "!=", "=", "<", ">", "(", ")", ","];
+pub(super) const SIGNS: [&str; 10] = ["<=", ">=", "<>", "!=", "=", "<", ">", "(", ")", ","];
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
@@ -56,6 +56,9 @@ fn first(text: &str) -> Result<(Token, &str), &'static str> {
     if let Some(sign) = SIGNS.into_iter().find(|sign| text.starts_with(*sign)) {
         return Ok((Token::Fixed(sign), &text[sign.len()..]));
     }
+    if let ("$key", rest) = split_while(text, is_of_word) {
+        return Ok((Token::Fixed("$key"), rest));
+    }
     if text.starts_with('\'') {
         let (value, rest) = quoted(text, '\'').ok_or("the closing single quote is missing")?;
         return Ok((Token::Text(value), rest));
@@ -83,11 +86,15 @@ fn first(text: &str) -> Result<(Token, &str), &'static str> {
     )
 }
 
-fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
+pub(super) fn is_of_word(letter: char) -> bool {
+    letter.is_alphanumeric() || "_$".contains(letter)
+}
+
+pub(super) fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|letter: char| !belongs(letter)).unwrap_or(text.len()))
 }
 
-fn word(word: &str) -> Token {
+pub(super) fn word(word: &str) -> Token {
     match KEYWORDS.into_iter().find(|keyword| keyword.eq_ignore_ascii_case(word)) {
         Some(keyword) => Token::Fixed(keyword),
         None if word.eq_ignore_ascii_case("subject") => Token::Name(SUBJECT_HEADER.to_owned()),
@@ -96,7 +103,7 @@ fn word(word: &str) -> Token {
 }
 
 /// The text between two quotes, in which a doubled quote stands for one, and the text after them.
-fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
+pub(super) fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let (mut inside, mut rest) = (String::new(), text.strip_prefix(quote)?);
     loop {
         let (part, after) = rest.split_once(quote)?;

@@ -1,4 +1,5 @@
-//! A widened filter is in force for the next receive, although the owner's dispatcher was not notified of it (L11).
+//! Filters mean what they mean in RocketMQ. A widened one is in force for the next receive,
+//! although the owner's dispatcher was not notified of it (L11).
 
 use std::time::Duration;
 
@@ -9,8 +10,12 @@ use tokio::time::timeout;
 use super::{
     TOPIC,
     client::{Mq, bodies, simple, without_waiting},
+    started,
 };
-use crate::harness::{Cluster, Pair, eventually};
+use crate::{
+    harness::{Cluster, Pair, eventually},
+    newer::kill_and_hold_level,
+};
 
 /// A receive of one message.
 fn wanting(tags: &str) -> pb::ReceiveRequest {
@@ -71,4 +76,55 @@ async fn a_relayed_receive_skips_nothing_at_an_owner_that_cannot_learn_of_its_wi
         _ => at_other.receive(wanting("a || b")).await,
     };
     assert_eq!(bodies(&first), ["b"]);
+}
+
+fn selecting(group: &str, sql: &str) -> pb::ReceiveRequest {
+    let filter = pb::Expression { language: pb::Syntax::Sql.into(), text: sql.into() };
+    pb::ReceiveRequest { filter: Some(filter), ..simple("t", group) }
+}
+
+fn many_tags(count: usize) -> String {
+    (0..count).map(|number| format!("tag-{number}||")).collect()
+}
+
+#[tokio::test]
+async fn a_filter_reads_a_system_property_or_is_refused() {
+    let (_cluster, client) = started().await;
+    send(&client, &["other"]).await;
+    let system = System {
+        tag: Some("tag-7".into()),
+        keys: vec!["k1".into(), "k2".into()],
+        born_host: "tag-7".into(),
+        message_group: Some("order".into()),
+        trace_context: Some("trace".into()),
+        ..System::default()
+    };
+    client.send("keyed", system).await;
+    client.send("urgent", System { priority: Some(3), ..System::default() }).await;
+    client.send("due", System { deliver_at: Some(pb::Time::of_ms(5)), ..System::default() }).await;
+    for (group, sql, body) in [
+        ("a", "KEYS = 'k1 k2' AND UNIQ_KEY = 'm' AND TRACE_CONTEXT = 'trace'", "keyed"),
+        ("b", "1=1 AND __SHARDINGKEY = 'order' AND TAGS = __BORNHOST", "keyed"),
+        ("c", "2 < _SYS_MSG_PRIORITY_", "urgent"),
+        ("d", "TIMER_DELIVER_MS = 5L", "due"),
+    ] {
+        assert_eq!(bodies(&client.receive(selecting(group, sql)).await), [body], "{sql}");
+    }
+    let refused = client.try_receive(selecting("g", "BORN_TIMESTAMP > 0")).await;
+    assert_eq!(refused.expect_err("refused").code(), Code::IllegalFilterExpression);
+    assert_eq!(bodies(&client.receive(wanting(&many_tags(900))).await), ["keyed"]);
+}
+
+#[tokio::test]
+async fn a_filter_that_an_older_broker_could_not_parse_waits_for_the_upgrade() {
+    let (mut cluster, _) = started().await;
+    kill_and_hold_level(&mut cluster, 16).await;
+    cluster.start_broker(|_| {}).await;
+    let client = Mq::of(cluster.broker()).await;
+    for request in [selecting("g", "a = b"), wanting(&many_tags(99))] {
+        let status = client.try_receive(request).await.expect_err("refused");
+        assert!(status.message.contains("until every node is upgraded"), "{status:?}");
+    }
+    client.send("keyed", System { keys: vec!["k".into()], ..System::default() }).await;
+    assert_eq!(bodies(&client.receive(selecting("g", "1=1 AND KEYS = 'k'")).await), ["keyed"]);
 }
