@@ -75,7 +75,7 @@ fn unit(field: &Field) -> Unit {
     match field.name {
         "backlog_action" => Unit::Word(ACTIONS),
         "schema_validation" => Unit::Word(VALIDATIONS),
-        "deduplication" => Unit::Word(SWITCH),
+        "deduplication" | "delete_acknowledged" | "retention_expires_groups" => Unit::Word(SWITCH),
         name if name.trim_end_matches("_max").ends_with("_ms") => Unit::Time,
         name if name.contains("_bytes") => Unit::Size,
         _ => Unit::Count,
@@ -93,6 +93,10 @@ fn help(name: &str) -> &'static str {
         "retention_ms" => "Messages that every subscription has settled are kept this long",
         "retention_bytes" => {
             "Messages that every subscription has settled are kept up to this size"
+        }
+        "delete_acknowledged" => "Delete acknowledged messages while no retention applies",
+        "retention_expires_groups" => {
+            "Kafka groups lose the messages that the retention no longer covers"
         }
         "ttl_ms" => {
             "Time to live: messages older than this count as settled for every subscription"

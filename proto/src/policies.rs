@@ -76,6 +76,8 @@ fields! {
     transaction_timeout_ms_max <= 24 * 3_600 * 1_000;
     transactions_max       <= COUNT_MAX;
     deduplication          <= 1;
+    delete_acknowledged    <= 1;
+    retention_expires_groups <= 1;
 }
 
 #[cfg(test)]

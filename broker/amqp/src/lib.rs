@@ -67,6 +67,7 @@ impl Protocol for Amqp {
     }
 
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
+        accepted.expect_no_history();
         Box::pin(connection::serve(self, socket, accepted))
     }
 

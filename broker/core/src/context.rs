@@ -1,12 +1,12 @@
 //! The state that all services share, and the signal that notifies streams that the broker is stopping.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use geminga_metadata::LeaseStatus;
 use geminga_proto::{
     access::Scope,
-    ids::SegmentId,
+    ids::{SegmentId, TopicId},
     internal::v1::{SegmentReply, segment_request::Verb},
     reason::Reason,
     v1::{GoAway, OwnerHint},
@@ -83,6 +83,8 @@ pub(crate) struct Context {
     pub feature_level: FeatureLevel,
     /// State of the layers above this one, by its type.
     pub attachments: Extensions,
+    /// Topics whose default retention is being raised, each with the signal that their uses wait for.
+    pub retention_raises: Mutex<BTreeMap<TopicId, CancellationToken>>,
 }
 
 impl Context {

@@ -32,6 +32,7 @@ const ORDER: &[&str] = &[
     "spans",
     "rights",
     "relay",
+    "default_retention",
     "lifecycle",
     "transactions",
     "schemas",

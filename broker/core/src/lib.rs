@@ -54,6 +54,7 @@ mod catalog;
 pub mod config;
 mod console;
 mod context;
+mod default_retention;
 mod discovery;
 mod dispatchers;
 mod errors;
@@ -89,7 +90,7 @@ mod transactions;
 
 pub use self::{
     auth::basic_credentials,
-    catalog::{NewTopic, State, Subscription, Topic},
+    catalog::{LOG_RETENTION_MS, NewTopic, State, Subscription, Topic, default_retention_ms},
     console::Announced,
     errors::{Refusal, unreadable},
     escapes::{escape, unescape},

@@ -147,6 +147,9 @@ pub(crate) async fn create_topic_unlimited(
     if new.partitioner == Partitioner::Pulsar || new.trims_settled {
         context.knows_pulsar().await?;
     }
+    if new.trims_settled && context.feature_level.get() >= geminga_proto::RETENTION_RULE_SINCE {
+        new.default_retention_ms = Some(0);
+    }
     if new.partitioner == Partitioner::Pulsar {
         check_partition_names(context, name, new.segments)?;
     }
@@ -413,7 +416,11 @@ pub(crate) async fn check_queue(
         return Ok(());
     };
     queue_settings::check(queue, kind)?;
-    Box::pin(context.knows_queues()).await
+    context.knows_queues().await?;
+    let level =
+        queue_settings::parse_filter(&queue.filter)?.map_or(0, |filter| filter.feature_level());
+    let message = "this filter is not available until every node is upgraded";
+    context.feature_level.check(level, message, context.catalog.store()).await
 }
 
 /// Checks that a caller may set a length limit that refuses messages. It stops the producers of the whole topic, so it needs the

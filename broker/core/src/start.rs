@@ -253,6 +253,7 @@ impl Core {
             dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),
             large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
             feature_level,
+            retention_raises: Default::default(),
             attachments,
             config,
         });

@@ -49,7 +49,7 @@ async fn planned(
     segments: u32,
     configs: &Changes,
 ) -> Result<NewTopic, Failure> {
-    let around = configs::surroundings(client, name, configs::Made::Now).await?;
+    let around = configs::surroundings(client, name, None).await?;
     let (mut kafka, mut policies) = (KafkaTopic::default(), Default::default());
     configs::apply(configs, (&mut kafka.configs, &mut policies), &around)?;
     configs::check_level(client, &BTreeMap::new(), &kafka.configs).await?;
@@ -57,6 +57,7 @@ async fn planned(
         segments,
         partitioner: Partitioner::Kafka,
         policies: Some(policies),
+        default_retention_ms: around.stored_default_ms,
         kafka,
         ..NewTopic::default()
     })
@@ -148,7 +149,7 @@ async fn create_one(
         asked.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
     let mut new = planned(client, &name, segments, &changes).await?;
     new.kafka.replication_factor = replication_factor.cast_unsigned().into();
-    let around = configs::surroundings(client, &name, configs::Made::Now).await?;
+    let around = configs::surroundings(client, &name, None).await?;
     let configs = configs::shown(&new.kafka.configs, &new.policies.unwrap_or_default(), &around);
     let configs = configs.into_iter().map(|one| CreatedConfig {
         name: one.name,
@@ -247,7 +248,13 @@ async fn grow_one(
         .grow(segments)
         .map_err(|why| Failure::new(Code::POLICY_VIOLATION, why.message))?;
     if !only_checks {
-        client.session.until_cached(&client.session.grow_topic(&name, segments).await?).await;
+        let grown = client.session.grow_topic(&name, segments).await.map_err(|refusal| {
+            match refusal.reason {
+                Reason::OrderAtRisk => Failure::new(Code::POLICY_VIOLATION, refusal.message),
+                _ => refusal.into(),
+            }
+        })?;
+        client.session.until_cached(&grown).await;
     }
     Ok(())
 }

@@ -30,12 +30,17 @@ pub(crate) fn start_rule(policy: &TierPolicy, has_view: bool) -> StartRule {
         return StartRule::default();
     }
     let evicts = policy.backlog_action == BacklogAction::EvictOldest;
-    let both = |kept: Option<u64>, settled: Option<u64>| {
+    let both = |kept: Option<u64>, settled: Option<u64>, expires_groups: bool| {
+        let settled = if expires_groups { kept } else { settled };
         Some(kept?.max(settled.or(with_view.then_some(0))?))
     };
     StartRule {
-        age_ms: both(policy.retention_ms, policy.ttl_ms),
-        bytes: both(policy.retention_bytes, policy.backlog_quota_bytes.filter(|_| evicts)),
+        age_ms: both(policy.retention_ms, policy.ttl_ms, policy.age_expires_groups),
+        bytes: both(
+            policy.retention_bytes,
+            policy.backlog_quota_bytes.filter(|_| evicts),
+            policy.size_expires_groups,
+        ),
     }
 }
 

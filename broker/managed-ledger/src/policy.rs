@@ -24,6 +24,11 @@ pub struct TierPolicy {
     pub retention_ms: Option<u64>,
     /// At most this many bytes of settled messages are kept, on bookies and in cold storage together.
     pub retention_bytes: Option<u64>,
+    /// External consumers and share groups lose what `retention_ms` no longer covers, and the log start moves past it as soon as no
+    /// other subscription needs it.
+    pub age_expires_groups: bool,
+    /// The same for `retention_bytes`.
+    pub size_expires_groups: bool,
     /// Messages older than this count as settled for every subscription. It is checked every 10 s, so expiry is late rather than
     /// early.
     pub ttl_ms: Option<u64>,
@@ -76,6 +81,14 @@ pub enum BacklogAction {
     EvictOldest,
 }
 
+impl TierPolicy {
+    /// Whether groups expire by age or by size.
+    #[must_use]
+    pub fn expires_groups(&self) -> bool {
+        self.age_expires_groups || self.size_expires_groups
+    }
+}
+
 impl Default for TierPolicy {
     /// Nothing is offloaded; what all subscriptions have settled is trimmed.
     fn default() -> Self {
@@ -85,6 +98,8 @@ impl Default for TierPolicy {
             delete_lag: Duration::from_secs(4 * 3600),
             retention_ms: None,
             retention_bytes: None,
+            age_expires_groups: false,
+            size_expires_groups: false,
             ttl_ms: None,
             backlog_quota_bytes: None,
             backlog_quota_ms: None,

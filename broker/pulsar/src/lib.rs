@@ -59,6 +59,7 @@ impl Protocol for Pulsar {
     }
 
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
+        accepted.expect_no_history();
         Box::pin(connection::serve(self, socket, accepted))
     }
 }

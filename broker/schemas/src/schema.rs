@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     InvalidPayload, InvalidSchema, Payload, PulsarSchema,
-    avro::Avro,
+    avro::{self, Avro},
     bounds::{
         REFERENCE_DEPTH_MAX, REFERENCED_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX, STACK_BYTES,
         check_name_length, clip, guarded, with_stack,
@@ -100,7 +100,10 @@ impl Schema {
             }
             let all = all_references(format, references)?;
             let parsed = match format {
-                Format::Avro => Avro::parse(text, &all)?.parsed(text, Body::Avro),
+                Format::Avro => {
+                    let text = avro::without_comments(text);
+                    Avro::parse(&text, &all)?.parsed(&text, Body::Avro)
+                }
                 Format::Protobuf => Protobuf::parse(text, &all)?,
                 Format::Json => JsonSchema::parse(text, references)?,
             };
@@ -163,7 +166,12 @@ impl Schema {
         self.body.type_name()
     }
 
-    /// The text as it was given; for a Protobuf descriptor, its `.proto` file.
+    /// Whether it is a Protobuf file with custom options that its imports do not define.
+    pub fn has_undefined_options(&self) -> bool {
+        matches!(&self.body, Body::Protobuf(file) if file.has_undefined_options)
+    }
+
+    /// The text as it was given, less Avro's comments; for a Protobuf descriptor, its `.proto` file.
     pub fn text(&self) -> &str {
         &self.text
     }

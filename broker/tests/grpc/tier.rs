@@ -161,8 +161,7 @@ async fn any_broker_tells_offloads_and_verifies_and_without_a_policy_an_offload_
     assert!(steps.iter().all(|step| step.problem.is_empty()), "{steps:?}");
     let elsewhere = Client::of(&pair.other).await;
     assert_eq!(one(&elsewhere, &topic).await, after, "the owner says the same");
-    // Once any retention policy is set, settled ledgers are trimmed.
-    set(&client, "", Policies { delete_lag_ms: Some(3_600_000), ..Policies::default() }, &[]).await;
+    set(&client, "", Policies { delete_acknowledged: Some(1), ..Policies::default() }, &[]).await;
     eventually("settled ledgers are trimmed", async || one(&client, &topic).await.first_offset > 0)
         .await;
     assert_eq!(refused(status(&client, "public/default/none").await), Reason::TopicNotFound);

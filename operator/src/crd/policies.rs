@@ -58,6 +58,12 @@ pub struct PolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
     pub retention_bytes: Option<i64>,
+    /// Whether acknowledged messages are deleted while no retention applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delete_acknowledged: Option<bool>,
+    /// Whether Kafka's groups lose the messages that the retention no longer covers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_expires_groups: Option<bool>,
     /// Messages older than this count as settled for every subscription.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 316_224_000_000_i64))]
@@ -203,7 +209,9 @@ mod tests {
         match field.name {
             "backlog_action" => Some(json!("EvictOldest")),
             "schema_validation" => Some(json!("Payload")),
-            "deduplication" => Some(json!(true)),
+            "deduplication" | "delete_acknowledged" | "retention_expires_groups" => {
+                Some(json!(true))
+            }
             _ => None,
         }
     }

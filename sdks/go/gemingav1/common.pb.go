@@ -1536,8 +1536,13 @@ type Policies struct {
 	SchemaValidation *SchemaValidation `protobuf:"varint,22,opt,name=schema_validation,json=schemaValidation,proto3,enum=geminga.v1.SchemaValidation,oneof" json:"schema_validation,omitempty"`
 	// 1: a Pulsar producer's repeated sequence ids are stored once. 0 or absent: they are not compared. Since feature level 13.
 	Deduplication *uint64 `protobuf:"varint,21,opt,name=deduplication,proto3,oneof" json:"deduplication,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// 1: while no retention applies, messages are deleted once there is a subscription and all have acknowledged them. 0 unsets it.
+	// A level on which a version before 0.4.0 set a storage policy without a retention has it.
+	DeleteAcknowledged *uint64 `protobuf:"varint,23,opt,name=delete_acknowledged,json=deleteAcknowledged,proto3,oneof" json:"delete_acknowledged,omitempty"`
+	// 1: Kafka's groups lose the messages that the retention no longer covers. Since feature level 17.
+	RetentionExpiresGroups *uint64 `protobuf:"varint,24,opt,name=retention_expires_groups,json=retentionExpiresGroups,proto3,oneof" json:"retention_expires_groups,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *Policies) Reset() {
@@ -1724,6 +1729,20 @@ func (x *Policies) GetDeduplication() uint64 {
 	return 0
 }
 
+func (x *Policies) GetDeleteAcknowledged() uint64 {
+	if x != nil && x.DeleteAcknowledged != nil {
+		return *x.DeleteAcknowledged
+	}
+	return 0
+}
+
+func (x *Policies) GetRetentionExpiresGroups() uint64 {
+	if x != nil && x.RetentionExpiresGroups != nil {
+		return *x.RetentionExpiresGroups
+	}
+	return 0
+}
+
 var File_geminga_v1_common_proto protoreflect.FileDescriptor
 
 const file_geminga_v1_common_proto_rawDesc = "" +
@@ -1802,7 +1821,7 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\fkeeps_active\x18\t \x01(\bR\vkeepsActiveB\t\n" +
 	"\a_ttl_msB\x17\n" +
 	"\x15_backlog_max_messagesB\x14\n" +
-	"\x12_backlog_max_bytes\"\xae\f\n" +
+	"\x12_backlog_max_bytes\"\xd8\r\n" +
 	"\bPolicies\x12-\n" +
 	"\x10offload_after_ms\x18\x01 \x01(\x04H\x00R\x0eoffloadAfterMs\x88\x01\x01\x123\n" +
 	"\x13offload_above_bytes\x18\x02 \x01(\x04H\x01R\x11offloadAboveBytes\x88\x01\x01\x12'\n" +
@@ -1828,7 +1847,9 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x1atransaction_timeout_ms_max\x18\x13 \x01(\x04H\x12R\x17transactionTimeoutMsMax\x88\x01\x01\x12.\n" +
 	"\x10transactions_max\x18\x14 \x01(\x04H\x13R\x0ftransactionsMax\x88\x01\x01\x12N\n" +
 	"\x11schema_validation\x18\x16 \x01(\x0e2\x1c.geminga.v1.SchemaValidationH\x14R\x10schemaValidation\x88\x01\x01\x12)\n" +
-	"\rdeduplication\x18\x15 \x01(\x04H\x15R\rdeduplication\x88\x01\x01B\x13\n" +
+	"\rdeduplication\x18\x15 \x01(\x04H\x15R\rdeduplication\x88\x01\x01\x124\n" +
+	"\x13delete_acknowledged\x18\x17 \x01(\x04H\x16R\x12deleteAcknowledged\x88\x01\x01\x12=\n" +
+	"\x18retention_expires_groups\x18\x18 \x01(\x04H\x17R\x16retentionExpiresGroups\x88\x01\x01B\x13\n" +
 	"\x11_offload_after_msB\x16\n" +
 	"\x14_offload_above_bytesB\x10\n" +
 	"\x0e_delete_lag_msB\x0f\n" +
@@ -1850,7 +1871,9 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x1b_transaction_timeout_ms_maxB\x13\n" +
 	"\x11_transactions_maxB\x14\n" +
 	"\x12_schema_validationB\x10\n" +
-	"\x0e_deduplication*\x82\x01\n" +
+	"\x0e_deduplicationB\x16\n" +
+	"\x14_delete_acknowledgedB\x1b\n" +
+	"\x19_retention_expires_groups*\x82\x01\n" +
 	"\rPayloadFormat\x12\x1e\n" +
 	"\x1aPAYLOAD_FORMAT_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15PAYLOAD_FORMAT_NATIVE\x10\x01\x12\x1b\n" +

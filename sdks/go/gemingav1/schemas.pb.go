@@ -255,7 +255,9 @@ type Schema struct {
 	Text       string             `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
 	References []*SchemaReference `protobuf:"bytes,3,rep,name=references,proto3" json:"references,omitempty"`
 	// In a request it replaces the other fields.
-	Pulsar        *PulsarSchema `protobuf:"bytes,4,opt,name=pulsar,proto3" json:"pulsar,omitempty"`
+	Pulsar *PulsarSchema `protobuf:"bytes,4,opt,name=pulsar,proto3" json:"pulsar,omitempty"`
+	// A JSON object with Confluent's `metadata` and `ruleSet`; empty if it has neither. An import may add `guid`. Since feature level 17.
+	Extensions    string `protobuf:"bytes,5,opt,name=extensions,proto3" json:"extensions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -316,6 +318,13 @@ func (x *Schema) GetPulsar() *PulsarSchema {
 		return x.Pulsar
 	}
 	return nil
+}
+
+func (x *Schema) GetExtensions() string {
+	if x != nil {
+		return x.Extensions
+	}
+	return ""
 }
 
 // Another schema that this one uses.
@@ -1335,7 +1344,7 @@ func (x *DeleteSchemaVersionsResponse) GetVersions() []uint32 {
 // A field that a subject does not set is inherited from its namespace.
 type SchemaSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The default is BACKWARD, and FULL for a subject with a version from a Pulsar client.
+	// The default is BACKWARD, and FULL for a subject that a Pulsar client began.
 	Compatibility Compatibility `protobuf:"varint,1,opt,name=compatibility,proto3,enum=geminga.v1.Compatibility" json:"compatibility,omitempty"`
 	// JSON Schema: assumes that messages have only the properties that their schema names, so that optional ones can be added.
 	Lenient *bool      `protobuf:"varint,2,opt,name=lenient,proto3,oneof" json:"lenient,omitempty"`
@@ -1812,14 +1821,17 @@ var File_geminga_v1_schemas_proto protoreflect.FileDescriptor
 const file_geminga_v1_schemas_proto_rawDesc = "" +
 	"\n" +
 	"\x18geminga/v1/schemas.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xb7\x01\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xd7\x01\n" +
 	"\x06Schema\x12*\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x16.geminga.v1.SchemaTypeR\x04type\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12;\n" +
 	"\n" +
 	"references\x18\x03 \x03(\v2\x1b.geminga.v1.SchemaReferenceR\n" +
 	"references\x120\n" +
-	"\x06pulsar\x18\x04 \x01(\v2\x18.geminga.v1.PulsarSchemaR\x06pulsar\"Y\n" +
+	"\x06pulsar\x18\x04 \x01(\v2\x18.geminga.v1.PulsarSchemaR\x06pulsar\x12\x1e\n" +
+	"\n" +
+	"extensions\x18\x05 \x01(\tR\n" +
+	"extensions\"Y\n" +
 	"\x0fSchemaReference\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x18\n" +

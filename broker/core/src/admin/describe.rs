@@ -150,6 +150,7 @@ fn of_tier(policy: &TierPolicy) -> Policies {
         delete_lag_ms: Some(millis(policy.delete_lag)),
         retention_ms: policy.retention_ms,
         retention_bytes: policy.retention_bytes,
+        retention_expires_groups: policy.expires_groups().then_some(1),
         ttl_ms: policy.ttl_ms,
         backlog_quota_bytes: policy.backlog_quota_bytes,
         backlog_quota_ms: policy.backlog_quota_ms,

@@ -32,6 +32,11 @@ pub(crate) async fn set(
     if set.deduplication.is_some() {
         context.knows_pulsar().await?;
     }
+    if set.retention_expires_groups.or(set.delete_acknowledged).is_some() {
+        let message = "this policy can be set once every broker and bookie is upgraded";
+        let level = geminga_proto::RETENTION_RULE_SINCE;
+        context.feature_level.check(level, message, context.catalog.store()).await?;
+    }
     context.catalog.change_policies(&scope, &change).await?;
     context.attached::<LimitCache>().clear();
     Ok(described(&context.catalog.policies(&scope).await?))

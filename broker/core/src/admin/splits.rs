@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use geminga_proto::{
-    SPLITS_SINCE,
+    GROWTH_CHECK_SINCE, SPLITS_SINCE,
     admin::v1::{SplitSegmentRequest, SplitSegmentResponse, UnorderedClient},
     ids::{Offset, SegmentId, TopicId},
     internal::v1::segment_request::{SplitAt, Verb},
@@ -14,8 +14,12 @@ use geminga_proto::{
 
 use super::describe;
 use crate::{
-    catalog::Topic, context::SharedContext, errors::Refusal, lifecycle, ownership::Segment, relay,
-    storage_errors,
+    catalog::Topic,
+    context::SharedContext,
+    errors::Refusal,
+    lifecycle,
+    ownership::{Segment, UnorderedClients},
+    relay, storage_errors,
 };
 
 /// The most clients that an answer lists.
@@ -62,7 +66,7 @@ pub(crate) async fn grow_topic(
     unordered: bool,
 ) -> Result<Topic, Refusal> {
     if topic.partitioner != Partitioner::Unspecified || topic.segments.len() >= segments as usize {
-        return lifecycle::grow_topic(context, &topic, segments).await;
+        return add_partitions(context, &topic, segments, unordered).await;
     }
     lifecycle::check_segments(context, segments)?;
     check_level(context).await?;
@@ -79,6 +83,25 @@ pub(crate) async fn grow_topic(
         topic = stored(context, topic.id).await?;
     }
     Ok(topic)
+}
+
+/// Raises the number of segments of a topic with a modulo partitioner, unless a connected client would miss their messages.
+///
+/// # Errors
+/// ORDER_AT_RISK; as [`lifecycle::grow_topic`].
+pub(crate) async fn add_partitions(
+    context: &SharedContext,
+    topic: &Topic,
+    segments: u32,
+    unordered: bool,
+) -> Result<Topic, Refusal> {
+    let gets_partitions =
+        topic.partitioner == Partitioner::Kafka && !topic.is_partitioned() && segments > 1;
+    if gets_partitions && context.feature_level.get() >= GROWTH_CHECK_SINCE {
+        let clients = ask(context, topic, 0, SplitAt { at: 0, dry_run: true, unordered }).await?;
+        check_order(topic, 0, &clients, unordered)?;
+    }
+    lifecycle::grow_topic(context, topic, segments).await
 }
 
 /// The existing segments that growth to this number would split, each with the hash of its first split.
@@ -106,6 +129,14 @@ pub(crate) async fn split_here(
 ) -> Result<Vec<UnorderedClient>, Refusal> {
     let SegmentId { topic, segment: parent } = segment.id();
     let topic = stored(context, topic).await?;
+    if dry_run && topic.partitioner == Partitioner::Kafka {
+        // New partitions move keys for every client, as on Kafka. Only missed messages count.
+        let clients = segment.unordered_clients().list(usize::MAX).into_iter();
+        return Ok(clients
+            .filter(|one| one.cause == UnorderedClients::MISSES_SEGMENTS)
+            .take(LISTED_MAX)
+            .collect());
+    }
     if topic.child_at(parent, at).is_some() {
         return Ok(Vec::new());
     }

@@ -18,7 +18,10 @@ use geminga_runtime::boxed;
 use prost::Message;
 
 use super::{
-    Catalog, Record, TRIES_MAX, Topic, compaction::compaction_policy, contended, put,
+    Catalog, Record, TRIES_MAX, Topic,
+    compaction::compaction_policy,
+    contended, put,
+    retention::{default_level, from_stored, has_retention, has_storage_policy, to_stored},
     topics::topic_not_found,
 };
 use crate::errors::Refusal;
@@ -47,6 +50,8 @@ pub(crate) const BUILT_IN: Policies = Policies {
     transaction_timeout_ms_max: Some(TRANSACTION_TIMEOUT_MS_MAX),
     transactions_max: Some(TRANSACTIONS_MAX),
     deduplication: None,
+    delete_acknowledged: None,
+    retention_expires_groups: None,
     schema_validation: None,
 };
 
@@ -87,7 +92,7 @@ pub(crate) struct SetPolicies {
     pub segments: u32,
     /// By segment: messages below this offset were deleted.
     pub deleted_below: BTreeMap<u32, u64>,
-    /// The topic was created with Kafka's partitioner: only its retention deletes messages, and reading does not.
+    /// The topic was created with Kafka's partitioner: `delete_acknowledged` does not apply to it.
     pub is_log: bool,
     /// From the topic's Kafka configuration.
     pub compaction: CompactionPolicy,
@@ -118,6 +123,23 @@ impl Limit {
 }
 
 impl SetPolicies {
+    /// Whether Kafka's groups expire with this retention policy. `retention_expires_groups` does not reach up: whoever set a
+    /// retention at a higher level did not ask for it.
+    pub(crate) fn expires_groups(&self, retention: &str) -> bool {
+        let height = |limit: Limit| {
+            ["topic", "namespace", "tenant", "cluster"]
+                .iter()
+                .position(|level| *level == limit.level)
+        };
+        let switch = self.limit("retention_expires_groups").filter(|switch| switch.most == 1);
+        self.limit(retention).zip(switch).is_some_and(|(retention, switch)| {
+            match height(retention) {
+                None => retention.most > 0,
+                set_at => set_at <= height(switch),
+            }
+        })
+    }
+
     /// The limit under this name, if some level sets it.
     #[must_use]
     pub(crate) fn limit(&self, name: &str) -> Option<Limit> {
@@ -202,14 +224,25 @@ impl PolicyChange {
             }
         }
         self.unset.iter().for_each(|field| (field.set)(&mut changed, None));
+        let has_other =
+            |own: &Policies| has_storage_policy(&Policies { delete_acknowledged: None, ..*own });
+        let loses_last = has_other(own) && !has_other(&changed);
+        if own.delete_acknowledged == Some(1) && (has_retention(&self.set) || loses_last) {
+            changed.delete_acknowledged = self.set.delete_acknowledged;
+        }
         changed
     }
 
-    /// Kafka's `retention.ms` also sets the TTL, and `retention.bytes` a quota that evicts. While such a limit equals the retention,
-    /// it grows with it. It never shrinks with it: a native change of retention costs no subscription a message.
+    /// Below feature level 17, Kafka's `retention.ms` also sets the TTL, and `retention.bytes` a quota that evicts. While such a limit
+    /// equals the retention, it grows with it. It never shrinks with it: a native change of retention costs no subscription a message.
     fn apply_to_topic(&self, topic: &TopicValue, above: &Policies) -> Policies {
-        let own = topic.policies.unwrap_or_default();
+        let own = own_of(topic.policies);
         let mut changed = self.apply(&own);
+        if (changed.retention_ms, changed.retention_bytes)
+            != (own.retention_ms, own.retention_bytes)
+        {
+            changed.retention_expires_groups = self.set.retention_expires_groups;
+        }
         let is_kafkas = |name: &str| {
             is_log(topic) || topic.kafka.as_ref().is_some_and(|it| it.configs.contains_key(name))
         };
@@ -250,15 +283,17 @@ fn is_log(topic: &TopicValue) -> bool {
         && topic.kafka.as_ref().is_none_or(|kafka| !kafka.was_native)
 }
 
-/// The level below the cluster's, for a topic that [trims settled messages](Topic::trims_settled). Any retention of a level above
-/// replaces it, also one in bytes.
-fn default_retention(
+/// The policies that a record sets.
+fn own_of(stored: Option<Policies>) -> Policies {
+    from_stored(stored.unwrap_or_default())
+}
+
+/// The level below the given ones, of which the nearest is first.
+fn lowest_level(
     topic: &TopicValue,
     levels: &[(&'static str, Policies)],
 ) -> Option<(&'static str, Policies)> {
-    let is_set = levels.iter().any(|(_, own)| own.retention_ms.or(own.retention_bytes).is_some());
-    let none = Policies { retention_ms: Some(0), ..Policies::default() };
-    (topic.trims_settled && !is_set).then_some(("default", none))
+    Some(("default", default_level(topic, &laid_over(Policies::default(), levels).0)?))
 }
 
 /// Merges levels, the nearest first, over the given defaults.
@@ -320,9 +355,9 @@ impl Catalog {
             let tenant = tenants.get(name.namespace().tenant())?.as_ref()?;
             let tenant = TenantValue::decode_value(tenant).ok()?;
             let mut levels = vec![
-                ("topic", topic.policies.unwrap_or_default()),
-                ("namespace", namespace.policies.unwrap_or_default()),
-                ("tenant", tenant.policies.unwrap_or_default()),
+                ("topic", own_of(topic.policies)),
+                ("namespace", own_of(namespace.policies)),
+                ("tenant", own_of(tenant.policies)),
                 ("cluster", cluster),
             ];
             if id.owner_of_half_log().is_some() {
@@ -332,15 +367,17 @@ impl Catalog {
                 let set = SetPolicies { policies, sources, segments: 1, ..SetPolicies::default() };
                 return Some(set);
             }
-            let lowest = default_retention(&topic, &levels);
+            let lowest = lowest_level(&topic, &levels);
             levels.extend(lowest);
             let (policies, sources) = laid_over(Policies::default(), &levels);
             let segments = u32::try_from(topic.segments.len()).unwrap_or(u32::MAX);
             let is_log = is_log(&topic);
             let kafka = topic.kafka.unwrap_or_default();
             // Nobody has asked for that retention, so it must not take messages from readers of a compacted view.
-            let compaction =
-                CompactionPolicy { holds_dirty: lowest.is_some(), ..compaction_policy(&kafka) };
+            let compaction = CompactionPolicy {
+                holds_dirty: lowest.is_some() && topic.trims_settled,
+                ..compaction_policy(&kafka)
+            };
             let deleted_below = kafka.deleted_below;
             let set =
                 SetPolicies { policies, sources, segments, deleted_below, is_log, compaction };
@@ -424,8 +461,7 @@ impl Catalog {
                 self.tenant(name).await?; // gives the right refusal
                 return Err(contended("the tenant"));
             };
-            levels
-                .push(("tenant", TenantValue::decode_value(&found)?.policies.unwrap_or_default()));
+            levels.push(("tenant", own_of(TenantValue::decode_value(&found)?.policies)));
         }
         if let Some(name) = namespace {
             let Some(found) = found.next().flatten() else {
@@ -433,17 +469,15 @@ impl Catalog {
                 return Err(contended("the namespace"));
             };
             let value = NamespaceValue::decode_value(&found)?;
-            levels.push(("namespace", value.policies.unwrap_or_default()));
+            levels.push(("namespace", own_of(value.policies)));
         }
+        levels.reverse();
         if let Some((name, _)) = topic {
             let found = found.next().flatten().ok_or_else(|| topic_not_found(name))?;
             let topic = TopicValue::decode_value(&found)?;
-            levels.push(("topic", topic.policies.unwrap_or_default()));
-            if let Some(lowest) = default_retention(&topic, &levels) {
-                levels.insert(0, lowest);
-            }
+            levels.insert(0, ("topic", own_of(topic.policies)));
+            levels.extend(lowest_level(&topic, &levels));
         }
-        levels.reverse();
         Ok(levels)
     }
 
@@ -463,7 +497,7 @@ impl Catalog {
                 Scope::Cluster => {
                     let (own, revision) = self.cluster_policies().await?;
                     let key = keys::cluster_policies();
-                    let value = change.apply(&own).encode_to_vec();
+                    let value = to_stored(change.apply(&own)).encode_to_vec();
                     (key.clone(), revision, Op::put(key, value))
                 }
                 Scope::Tenant(name) => {
@@ -472,7 +506,7 @@ impl Catalog {
                     let Some((mut value, revision)) = self.get::<TenantValue>(&key).await? else {
                         continue;
                     };
-                    value.policies = Some(change.apply(&value.policies.unwrap_or_default()));
+                    value.policies = Some(to_stored(change.apply(&own_of(value.policies))));
                     (key.clone(), Some(revision), put(key, &value))
                 }
                 Scope::Namespace(name) => {
@@ -482,7 +516,7 @@ impl Catalog {
                     else {
                         continue;
                     };
-                    value.policies = Some(change.apply(&value.policies.unwrap_or_default()));
+                    value.policies = Some(to_stored(change.apply(&own_of(value.policies))));
                     (key.clone(), Some(revision), put(key, &value))
                 }
                 Scope::Topic(name) => {
@@ -494,7 +528,7 @@ impl Catalog {
                         return Err(topic_not_found(name));
                     }
                     let above = self.set_policies_in(name.namespace()).await?.policies;
-                    value.policies = Some(change.apply_to_topic(&value, &above));
+                    value.policies = Some(to_stored(change.apply_to_topic(&value, &above)));
                     (key.clone(), Some(revision), put(key, &value))
                 }
             };
@@ -515,6 +549,7 @@ impl Catalog {
 
 fn decode(key: &Key, value: Bytes) -> Result<Policies, Refusal> {
     Policies::decode(value)
+        .map(from_stored)
         .map_err(|error| Refusal::internal(format!("{key} cannot be read: {error}")))
 }
 
@@ -561,15 +596,25 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_trims_settled_messages_follows_any_retention_above_it() {
-        let topic = TopicValue { trims_settled: true, ..TopicValue::default() };
-        let lowest = |topic: &TopicValue, above| default_retention(topic, &[("namespace", above)]);
-        assert_eq!(lowest(&topic, Policies::default()), Some(("default", retention(0))));
-        assert_eq!(
-            lowest(&topic, Policies { retention_bytes: Some(1), ..Policies::default() }),
-            None
-        );
-        assert_eq!(lowest(&TopicValue::default(), Policies::default()), None);
+    fn groups_do_not_expire_with_a_retention_from_above_the_level_that_asked_for_it() {
+        let expiring = Policies { retention_expires_groups: Some(1), ..retention(9) };
+        let sized = Policies { retention_bytes: Some(0), ..Policies::default() };
+        for (topic, namespace, by_size) in [(expiring, sized, false), (sized, expiring, true)] {
+            let (policies, sources) =
+                laid_over(Policies::default(), &[("topic", topic), ("namespace", namespace)]);
+            let set = SetPolicies { policies, sources, ..SetPolicies::default() };
+            assert_eq!(
+                ["retention_ms", "retention_bytes"].map(|name| set.expires_groups(name)),
+                [true, by_size]
+            );
+        }
+    }
+
+    #[test]
+    fn the_deletion_that_an_older_policy_implied_ends_with_that_policy() {
+        let none = Policies::default();
+        let unset = PolicyChange::new(none, &["ttl_ms".into()]).expect("valid");
+        assert_eq!(unset.apply(&from_stored(Policies { ttl_ms: Some(1), ..none })), none);
     }
 
     #[test]

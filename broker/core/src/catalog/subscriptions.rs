@@ -56,6 +56,8 @@ pub struct Subscription {
 pub struct Flags {
     /// It takes the type that a consumer asks for while it has no other consumer.
     pub is_untyped: bool,
+    /// The broker created it. The first client that creates it again gives it its settings; its cursors stay.
+    pub is_placeholder: bool,
     /// It is deleted when it has no consumers.
     pub is_temporary: bool,
     /// Its earliest position is the start of the compacted view.
@@ -174,6 +176,7 @@ impl Subscription {
             used_by_group: value.used_by_group,
             flags: Flags {
                 is_untyped: value.is_untyped,
+                is_placeholder: value.is_placeholder,
                 is_temporary: value.is_temporary,
                 reads_view: value.reads_view,
                 batch_index_clients: match value.batch_index_clients {
@@ -254,6 +257,7 @@ impl Subscription {
             group_seen_at_ms: self.group_seen_at_ms.unwrap_or(0),
             used_by_group: self.used_by_group,
             is_untyped: self.flags.is_untyped,
+            is_placeholder: self.flags.is_placeholder,
             is_temporary: self.flags.is_temporary,
             reads_view: self.flags.reads_view,
             has_batch_index_acks: self.flags.batch_index_clients != 0,
@@ -290,6 +294,29 @@ impl Catalog {
                 if found.state == State::Deleting {
                     let message = format!("subscription {name} of {} is being deleted", topic.name);
                     return Err(Refusal::new(Reason::AlreadyExists, message).with("deleting", true));
+                }
+                if let Some(settings) = settings
+                    && found.flags.is_placeholder
+                    && found.state == State::Ready
+                    && !(flags.is_placeholder || flags.is_temporary || of_group)
+                {
+                    let unchanged = Compare::ModRevision(key.clone(), found.revision);
+                    let (settings, queue) = (settings.clone(), queue.clone().unwrap_or_default());
+                    let (attributes, letters_by) = (attributes.clone(), letters_by.to_vec());
+                    let claimed = Subscription {
+                        start,
+                        settings,
+                        queue,
+                        attributes,
+                        letters_by,
+                        flags,
+                        ..found
+                    };
+                    self.commit(
+                        &Txn::new().when(unchanged).then(put(key.clone(), &claimed.value())),
+                    )
+                    .await?;
+                    continue;
                 }
                 let agreed = found.agrees(topic, settings);
                 let agreed = agreed.and_then(|()| found.agrees_on_queue(topic, queue.as_ref()));
@@ -554,7 +581,7 @@ impl Catalog {
     }
 
     /// Begins to delete the topic of a subscription that is Deleting and owns it. True if the topic is being deleted; false if it
-    /// has another subscription, or a successor of this one.
+    /// keeps acknowledged messages, or has another subscription or a successor of this one.
     ///
     /// # Errors
     /// An error of the metadata store.
@@ -571,7 +598,8 @@ impl Catalog {
                 return Ok(true);
             }
             let now = self.find_subscription(owner.topic, &owner.name).await?;
-            if now.is_none_or(|now| now.id != owner.id)
+            if topic.keeps_history()
+                || now.is_none_or(|now| now.id != owner.id)
                 || self.subscription_count(owner.topic).await? > 1
             {
                 return Ok(false);

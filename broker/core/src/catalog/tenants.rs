@@ -264,7 +264,7 @@ impl Namespace {
             name: name.clone(),
             created_at_ms: value.created_at_ms,
             auto_create_topics: value.auto_create_topics,
-            policies: value.policies,
+            policies: value.policies.map(super::retention::from_stored),
         }
     }
 }

@@ -20,7 +20,7 @@ use geminga_proto::{
 
 use super::{
     Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, bad_token, contended, put,
-    records::FORMAT,
+    records::FORMAT, retention,
 };
 use crate::{
     config::SEGMENTS_MAX,
@@ -41,7 +41,9 @@ pub struct Topic {
     pub partitioner: Partitioner,
     /// Attributes set by Kafka admin clients.
     pub kafka: Arc<KafkaTopic>,
-    /// While no level sets a retention, it is 0.
+    /// The retention while no level sets one. None: for ever, or always 0 with `trims_settled`.
+    pub default_retention_ms: Option<u64>,
+    /// It was created with a default retention of 0.
     pub trims_settled: bool,
     /// It was created for a queue, whose subscription owns it.
     pub is_of_queue: bool,
@@ -62,7 +64,8 @@ pub struct NewTopic {
     pub partitioner: Partitioner,
     pub policies: Option<Policies>,
     pub kafka: KafkaTopic,
-    /// As in [`Topic`], like the next.
+    /// As in [`Topic`], like the next two.
+    pub default_retention_ms: Option<u64>,
     pub trims_settled: bool,
     pub is_of_queue: bool,
 }
@@ -101,6 +104,19 @@ pub struct SegmentRange {
 }
 
 impl Topic {
+    /// The retention while no level sets one; none means for ever.
+    #[must_use]
+    pub fn stored_default_ms(&self) -> Option<u64> {
+        self.default_retention_ms.or(self.trims_settled.then_some(0))
+    }
+
+    /// Whether its own retention, or else its default, keeps acknowledged messages.
+    pub(super) fn keeps_history(&self) -> bool {
+        let own = self.policies.unwrap_or_default();
+        let shortest = [own.retention_ms, own.retention_bytes].into_iter().flatten().min();
+        shortest.or(self.stored_default_ms()) != Some(0)
+    }
+
     /// The topic of the transaction coordinators. It has no name key, and no lookup or listing finds it.
     pub(crate) fn of_transactions() -> Self {
         Self {
@@ -110,6 +126,7 @@ impl Topic {
             segments: equal_segments(COORDINATORS.into()),
             partitioner: Partitioner::Unspecified,
             kafka: Arc::default(),
+            default_retention_ms: None,
             trims_settled: false,
             is_of_queue: false,
             created_at_ms: 0,
@@ -286,11 +303,12 @@ impl Topic {
             partitioner: Partitioner::try_from(value.partitioner)
                 .map_err(|_| newer(format!("topic {id} has another partitioner")))?,
             kafka: Arc::new(value.kafka.clone().unwrap_or_default()),
+            default_retention_ms: value.default_retention_ms,
             trims_settled: value.trims_settled,
             is_of_queue: value.is_of_queue,
             created_at_ms,
             deleting: value.deleting,
-            policies: value.policies,
+            policies: value.policies.map(retention::from_stored),
             revision,
         })
     }
@@ -312,9 +330,10 @@ impl Topic {
                 .collect(),
             created_at_ms: self.created_at_ms,
             deleting: self.deleting,
-            policies: self.policies,
+            policies: self.policies.map(retention::to_stored),
             partitioner: self.partitioner.into(),
             kafka: Some((*self.kafka).clone()).filter(|kafka| *kafka != KafkaTopic::default()),
+            default_retention_ms: self.default_retention_ms,
             trims_settled: self.trims_settled,
             is_of_queue: self.is_of_queue,
         }
@@ -351,6 +370,7 @@ impl Catalog {
                 segments: equal_segments(new.segments),
                 partitioner: new.partitioner,
                 kafka: Arc::new(new.kafka.clone()),
+                default_retention_ms: new.default_retention_ms,
                 trims_settled: new.trims_settled,
                 is_of_queue: new.is_of_queue,
                 created_at_ms: self.clock.now().0,

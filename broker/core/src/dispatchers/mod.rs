@@ -180,6 +180,9 @@ pub(crate) struct Dispatchers {
     external_consumers: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
     /// These outlive the dispatchers.
     removed: Arc<Mutex<BTreeMap<SubscriptionId, Removed>>>,
+    /// On segment 0. An expiry holds it from reading the idle time until the subscription is marked as deleted, and declarations
+    /// share it. So a declaration either prevents the expiry, or finds the subscription gone.
+    pub expiry_decision: Arc<tokio::sync::RwLock<()>>,
 }
 
 /// The messages of a subscription that no consumer settled, by cause.

@@ -39,6 +39,8 @@ struct Inner {
     share: OnceLock<Share>,
     /// Whether a request on it got past the auth layer.
     has_entered: AtomicBool,
+    /// Its protocol deletes acknowledged messages by default.
+    expects_no_history: AtomicBool,
     streams: AtomicUsize,
     streams_max: AtomicUsize,
     bytes: ByteBudget,
@@ -67,6 +69,7 @@ impl Connection {
             handshake,
             share: OnceLock::new(),
             has_entered: AtomicBool::new(false),
+            expects_no_history: AtomicBool::new(false),
             streams: AtomicUsize::new(0),
             streams_max: AtomicUsize::new(limits.streams_per_connection_max),
             bytes: ByteBudget::new(limits.connection_bytes_max),
@@ -144,6 +147,17 @@ impl Connection {
     /// The caller of the request, or the caller that a relaying broker names (S2).
     pub(crate) fn pass(&self) -> &Pass {
         &self.request.pass
+    }
+
+    pub(crate) fn expect_no_history(&self) {
+        self.inner.expects_no_history.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the request comes straight from a client that expects acknowledged messages to be kept.
+    pub(crate) fn expects_history(&self) -> bool {
+        !(self.inner.expects_no_history.load(Ordering::Relaxed)
+            || self.is_relayed()
+            || self.is_internal())
     }
 
     pub(crate) fn is_relayed(&self) -> bool {

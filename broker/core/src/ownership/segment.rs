@@ -252,6 +252,7 @@ impl Segment {
         let (kind, is_always_on) =
             (subscription.settings.r#type(), queue_settings::is_always_on(queue));
         all.insert(*id, Known { name: name.clone(), kind, revision: *revision, is_always_on });
+        self.ledger.set_share_group(*id, subscription.is_of_share_group());
         self.ledger.set_length_limit(*id, queue_settings::refusing_limit(name, queue));
         if subscription.flags.is_temporary {
             self.temporary.lock().insert(*id);

@@ -58,6 +58,9 @@ impl Drop for UnorderedStream {
 }
 
 impl UnorderedClients {
+    /// The cause for a Pulsar consumer or reader of a topic without partitions, whose client never looks for any.
+    pub(crate) const MISSES_SEGMENTS: &'static str =
+        "it gets the new segment's messages only once it is created again";
     /// The cause for a client below the feature level of splits.
     pub(crate) const OLD_SDK: &'static str =
         "its SDK does not know splits, so key order may not hold";

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     catalog::Topic,
     context::SharedContext,
+    default_retention,
     errors::Refusal,
     lifecycle,
     limits::limits_of,
@@ -67,6 +68,7 @@ pub(crate) async fn serve(
             lifecycle::topic_for(shared, &connection, &name, !open.topic_must_exist).await?;
         check_layout(&topic, open.layout_epoch)?;
         let id = topic.segment(open.segment)?;
+        default_retention::note_use_by(shared, &connection, &topic).await;
         let keys = match (open.feature_level >= KAFKA_SINCE, topic.is_placed_by_ranges()) {
             (true, _) => KeyPlacement::Right,
             (false, true) => KeyPlacement::RightWhileRanges,

@@ -36,6 +36,7 @@ use super::{
 use crate::{
     catalog::Topic,
     context::SharedContext,
+    default_retention,
     errors::Refusal,
     lifecycle,
     listener::Connection,
@@ -216,6 +217,7 @@ async fn route_to(
         && let Some(seen) = shared.metadata_cache.shared_topic_named(&topic)
         && let Ok(id) = seen.segment(number(&seen)?)
     {
+        default_retention::note_use_by(shared, connection, &seen).await;
         if let Some(loaded) = shared.ownership.used(id) {
             return Ok((id, seen.layout_epoch, Found::Here(loaded)));
         }
@@ -227,6 +229,7 @@ async fn route_to(
     let creates = !connection.is_relayed();
     let topic = lifecycle::topic_for(shared, connection, &topic, creates).await?;
     let id = topic.segment(number(&topic)?)?;
+    default_retention::note_use_by(shared, connection, &topic).await;
     Ok((id, topic.layout_epoch, Box::pin(shared.ownership.find(id)).await?))
 }
 
@@ -389,6 +392,7 @@ mod tests {
             policies: None,
             partitioner: Default::default(),
             kafka: Arc::default(),
+            default_retention_ms: None,
             trims_settled: false,
             is_of_queue: false,
             revision: Revision(1),

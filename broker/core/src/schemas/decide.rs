@@ -123,6 +123,9 @@ pub(crate) fn register(
         deleted: false,
         created_at_ms: now_ms,
         pulsar: wanted.pulsar.clone(),
+        keeps_default_mode: wanted.pulsar.is_some()
+            && state.versions(subject, false).next().is_some()
+            && !state.is_full_by_default(subject),
     };
     let schemas = known.is_none().then(|| StoredSchema { id, ..schema.clone() });
     check_size(state, weight(&added) + schemas.as_ref().map_or(0, weight), bytes_max)?;

@@ -7,11 +7,12 @@
 //! The log is the one segment of a hidden topic, so it is replicated, moved, fenced and restored like any other. No policy reaches it.
 //!
 //! - `state`, `replay`, `decide`: a registry's content, its log, and the changes that are allowed. Pure.
-//! - `parsed`: parses and compares schemas; `show`: the answers of the API.
+//! - `parsed`: parses and compares schemas; `extensions`: their metadata and rules; `show`: the answers of the API.
 //! - `log`: both ends of reads and appends; `replicas`: the registries in this broker's memory; `maintain`: the owner's background work.
 //! - `reader`: decodes messages; `validate`: checks published batches.
 
 pub(crate) mod decide;
+mod extensions;
 mod log;
 mod maintain;
 mod parsed;

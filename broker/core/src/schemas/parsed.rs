@@ -120,11 +120,11 @@ impl View {
         Schema::parse(format, &schema.text, &references).map_err(|why| invalid(why.0))
     }
 
-    /// Parses a caller's schema. `include_deleted`: it may refer to deleted versions by their numbers.
+    /// Parses a caller's schema, apart from its extensions. `include_deleted`: it may refer to deleted versions by their numbers.
     ///
     /// # Errors
     /// INVALID_SCHEMA.
-    pub(crate) fn wanted(
+    pub(super) fn definition(
         &self,
         subject: &str,
         schema: Option<&v1::Schema>,
@@ -170,6 +170,11 @@ impl View {
         let parsed = self.parse(&stored, 0, &mut Seen::new())?;
         stored.fingerprint = fingerprint(&parsed, &stored).into();
         stored.type_name = parsed.type_name();
+        if let (Some(schema), None, Some(Format::Avro)) =
+            (&mut stored.schema, &pulsar, parsed.format())
+        {
+            parsed.text().clone_into(&mut schema.text); // without comments
+        }
         Ok((Wanted { subject: subject.to_owned(), schema: stored, version: 0, pulsar }, parsed))
     }
 
@@ -233,6 +238,6 @@ fn fingerprint(parsed: &Schema, stored: &StoredSchema) -> Vec<u8> {
     Sha256::digest([parsed.fingerprint().to_vec(), references.concat()].concat()).to_vec()
 }
 
-fn invalid(message: String) -> Refusal {
+pub(super) fn invalid(message: String) -> Refusal {
     super::short_refusal(Reason::InvalidSchema, message)
 }

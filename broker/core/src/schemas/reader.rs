@@ -12,7 +12,6 @@ use geminga_proto::{
     reason::Reason,
     v1::{Decoded, DecodedRecord, Record},
 };
-use geminga_runtime::boxed;
 use geminga_schemas::{KEY_HEADER, Payload, SchemaKey, VALUE_HEADER};
 use tokio::time::{Instant, timeout};
 
@@ -56,7 +55,7 @@ impl SchemaReader {
             return None;
         }
         let within = self.shared.config.limits.busy_after;
-        let decoded = timeout(within, self.try_decode(bytes, header)).await;
+        let decoded = timeout(within, Box::pin(self.try_decode(bytes, header))).await;
         let Ok(Ok(decoded)) = decoded else {
             self.failures += 1;
             self.quiet_until = Instant::now() + 5 * within;
@@ -95,7 +94,6 @@ impl SchemaReader {
         Ok(decoded)
     }
 
-    #[boxed]
     async fn try_decode(
         &mut self,
         bytes: &Bytes,
@@ -136,7 +134,6 @@ impl SchemaReader {
     ///
     /// # Errors
     /// BUSY: the registry cannot be read now.
-    #[boxed]
     pub async fn load_missing(&mut self) -> Result<bool, Refusal> {
         let missing = std::mem::take(&mut self.missing);
         if missing.is_empty() || Instant::now() < self.quiet_until {

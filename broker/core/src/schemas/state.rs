@@ -244,13 +244,17 @@ impl State {
         self.settings.get(subject).copied().unwrap_or_default()
     }
 
+    pub(super) fn is_full_by_default(&self, subject: &str) -> bool {
+        self.versions(subject, false).any(|one| one.pulsar.is_some() && !one.keeps_default_mode)
+    }
+
     /// Every field: from the subject, else from the namespace, else the default.
     pub(crate) fn settings(&self, subject: &str) -> SchemaSettings {
         let (own, above) = (self.own_settings(subject), self.own_settings(""));
         let first_set =
             |values: [i32; 3]| values.into_iter().find(|value| *value != 0).unwrap_or(0);
         // Pulsar's default, on which its consumers rely whoever adds later versions.
-        let compatibility = match self.versions(subject, false).any(|one| one.pulsar.is_some()) {
+        let compatibility = match self.is_full_by_default(subject) {
             true => Compatibility::Full,
             false => Compatibility::Backward,
         };

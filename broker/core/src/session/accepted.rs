@@ -52,6 +52,11 @@ impl Accepted {
         self.connection.peer()
     }
 
+    /// For a protocol that deletes acknowledged messages by default: its clients do not raise a topic's default retention.
+    pub fn expect_no_history(&self) {
+        self.connection.expect_no_history();
+    }
+
     /// Replaces the limit of streams, for a protocol whose clients put all their streams on one connection.
     pub fn allow_streams(&self, streams_max: usize) {
         self.connection.allow_streams(streams_max);

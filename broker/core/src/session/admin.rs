@@ -34,6 +34,7 @@ use crate::{
     auth::Authorized,
     catalog::{self, PageRequest, start_of},
     context::SharedContext,
+    default_retention,
     errors::Refusal,
     lifecycle,
     relay::{self, Steps},
@@ -220,7 +221,7 @@ impl Session {
         let request = UpdateTopicRequest { name: name.to_string(), segments, ..Default::default() };
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
-            lifecycle::grow_topic(&s, &topic, r.segments).await
+            splits::add_partitions(&s, &topic, r.segments, false).await
         })
     }
 
@@ -307,6 +308,7 @@ impl Session {
                 &settings,
             )
             .await?;
+            default_retention::note_use_by(&s, &connection, &topic).await;
             let start = catalog::Beginning { queue: r.queue, flags, ..(start, false).into() };
             let subscription =
                 lifecycle::create_subscription(&s, &topic, &name, start, Some(&settings), &by)

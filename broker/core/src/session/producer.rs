@@ -28,6 +28,7 @@ pub use crate::publish::{INFLATE_INLINE_BYTES_MAX, KeyCheck, inflate_elsewhere};
 use crate::{
     catalog::Topic,
     context::SharedContext,
+    default_retention,
     errors::Refusal,
     limits::{Pool, ProducerSlot, Share},
     ownership::Segment,
@@ -168,7 +169,9 @@ impl Session {
     ) -> Result<Publisher<'_>, Refusal> {
         let request = PublishRequest { topic: name.to_string(), ..PublishRequest::default() };
         self.counted(self.shared.authorizer.check(self.connection.pass(), &request))?;
-        Ok(Publisher { session: self, topic: self.counted(self.find_topic(name, highest).await)? })
+        let topic = self.counted(self.find_topic(name, highest).await)?;
+        default_retention::note_use_by(&self.shared, &self.connection, &topic).await;
+        Ok(Publisher { session: self, topic })
     }
 }
 
@@ -201,7 +204,6 @@ impl Producer<'_> {
     ///
     /// # Errors
     /// TXN_FENCED, TXN_NOT_OPEN, TXN_UNKNOWN, PERMISSION_DENIED; BUSY if the call may be repeated.
-    #[boxed]
     pub async fn join(&self, holder: &Holder) -> Result<(), Refusal> {
         let session = self.publisher.session;
         session.counted(join(session, &self.segment, holder.clone()).await.map(drop))
@@ -235,10 +237,10 @@ impl Producer<'_> {
         if keys.has_misplaced()
             && let Some(changed) = publish::admit_misplaced(shared, topic, keys).await?
         {
-            Box::pin(session.until_cached(&changed)).await;
+            session.until_cached(&changed).await;
         }
         let txn = match holder {
-            Some(holder) => Some(Box::pin(join(session, &segment, holder)).await?),
+            Some(holder) => Some(join(session, &segment, holder).await?),
             None => None,
         };
         let WrappingSequence { producer, prev, lo, hi } =
@@ -323,7 +325,6 @@ impl Appended {
     }
 }
 
-#[boxed]
 async fn join(session: &Session, segment: &Arc<Segment>, holder: Holder) -> Result<TxnId, Refusal> {
     let transaction = TransactionRef { by: Some(By::Holder(holder)) };
     let principal = principal_of(&session.connection);

@@ -53,7 +53,7 @@ impl NewQueue {
     ) -> Result<(Self, Vec<String>), Refusal> {
         shared.knows_queues().await?;
         self.settings = catalog::settings(&self.settings)?;
-        catalog::queue_settings::check(&self.queue, self.settings.r#type())?;
+        lifecycle::check_queue(shared, Some(&self.queue), self.settings.r#type()).await?;
         if self.settings.retry.as_ref().is_some_and(|retry| !retry.dead_letter_topic.is_empty()) {
             return Err(Refusal::request(
                 "a queue's dead letters are routed: leave out dead_letter_topic",

@@ -23,6 +23,7 @@ use tokio::time::sleep;
 use super::{Routed, Session};
 use crate::{
     catalog::{Record, Topic},
+    default_retention,
     errors::Refusal,
     limits::Pool,
     ownership::Segment,
@@ -234,6 +235,11 @@ impl<'a> ReadableTopic<'a> {
     ) -> Result<Routed<Reader<'a>>, Refusal> {
         self.session.open_reader(protocol, (&self.topic, segment), view).await
     }
+
+    /// Notes that a consumer without a cursor reads the topic. It relies on the retention, so a default of 0 rises.
+    pub async fn note_consumer(&self) {
+        default_retention::note_use(&self.session.shared, &self.topic).await;
+    }
 }
 
 pub(super) fn log_start(segment: &Segment, deleted_below: Offset, view: LogView) -> u64 {
@@ -321,7 +327,6 @@ impl Reader<'_> {
     /// # Errors
     /// [`ReadFailure::OutOfRange`] resets a client's position, so ownership is confirmed before an offset is called too high: the
     /// client may have read further at the next owner.
-    #[boxed]
     pub async fn begin_at(&self, offset: i64) -> Result<u64, ReadFailure> {
         let (start, end) = (self.start(), self.log_end());
         if let Some(offset) = u64::try_from(offset).ok().filter(|at| (start..=end).contains(at)) {

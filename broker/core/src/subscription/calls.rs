@@ -55,6 +55,7 @@ pub(crate) async fn subscription_of(
 }
 
 /// As [`subscription_of`], within the lookup limit of the caller's tenant.
+#[boxed]
 pub(super) async fn subscription_for(
     context: &Context,
     connection: &Connection,
@@ -67,7 +68,6 @@ pub(super) async fn subscription_for(
 
 /// As [`subscription_for`], for a pull or a settle on these segments, or on all if none is given. A subscription in use needs no read of
 /// the store.
-#[boxed]
 pub(crate) async fn subscription_on(
     context: &Context,
     connection: &Connection,

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     copies::{self, Copy, Extent, Origin, Source},
+    dead_letter_topic::{new_topic, protect},
     router::{self, Letter, Letters},
 };
 use crate::{
@@ -292,11 +293,14 @@ impl DeadLetters {
         let topic = match shared.catalog.topic(&name).await {
             // Unless a caller configured it, the topic is the broker's own, and no limit on the number of topics applies.
             Err(refusal) if refusal.reason == Reason::TopicNotFound => match &namer {
-                Some(namer) => lifecycle::create_topic_as(shared, namer, &name, 0.into()).await?,
-                None => lifecycle::create_topic_unlimited(shared, &name, 0.into()).await?,
+                Some(namer) => {
+                    lifecycle::create_topic_as(shared, namer, &name, new_topic()).await?
+                }
+                None => lifecycle::create_topic_unlimited(shared, &name, new_topic()).await?,
             },
             topic => topic?,
         };
+        protect(shared, &topic).await?;
         let segments = topic.segments_without_splits();
         // With its TTL or delay a copy would expire or wait again.
         let copies = all.into_iter().map(|Copy { record, hash, schedule, .. }| {

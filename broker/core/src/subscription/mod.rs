@@ -18,6 +18,7 @@ pub(crate) mod by_offset;
 mod calls;
 mod commits;
 mod copies;
+mod dead_letter_topic;
 mod dead_letters;
 mod delayed;
 mod due;
@@ -52,6 +53,7 @@ pub(crate) use calls::{
     skip_here, subscription_of, subscription_on,
 };
 pub(crate) use commits::{FENCE, commit_here, read_commit_here};
+pub(crate) use dead_letter_topic::create_replay_subscription;
 pub(crate) use dead_letters::decided as dead_letters;
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
 pub(crate) use due::{count_due, count_due_here};

@@ -28,6 +28,7 @@ use crate::{
     },
     config::Limits,
     context::SharedContext,
+    default_retention,
     dispatchers::{Attach, Command, Frames},
     errors::Refusal,
     lifecycle,
@@ -90,6 +91,9 @@ async fn open_stream(
     let turn = connection.tenant().take(Pool::Lookups, 1).await;
     let (topic, id) = checked(shared, &open).await?;
     drop(turn);
+    if open.reader.is_none() {
+        default_retention::note_use_by(shared, connection, &topic).await;
+    }
     let inbound = known_frames(inbound, open.feature_level).boxed();
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
@@ -284,6 +288,9 @@ async fn subscription(
     let Some(start) = open.create_at else { return found };
     let settings = open.settings.as_ref().map(catalog::settings).transpose()?;
     match found {
+        Ok(found)
+            if found.flags.is_placeholder
+                && (found.agrees(topic, settings.as_ref()).is_err() || open.queue.is_some()) => {}
         Ok(mut found) if found.state == State::Ready => {
             if let Some(asked) = &settings {
                 found = Box::pin(unused::with_type(shared, topic, found, asked.r#type())).await?;

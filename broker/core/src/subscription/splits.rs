@@ -46,10 +46,10 @@ pub(super) fn list_if_unordered(
         "its compacted reads will be refused once it reconnects"
     } else if is_reader && open.feature_level < SPLITS_SINCE {
         UnorderedClients::OLD_SDK
+    } else if is_pulsar && !topic.is_partitioned() {
+        UnorderedClients::MISSES_SEGMENTS
     } else if is_reader && is_pulsar {
         "it reads each partition on its own"
-    } else if is_pulsar && !topic.is_partitioned() {
-        "it gets the new segment's messages only once it is created again"
     } else {
         return None;
     };

@@ -204,6 +204,8 @@ async fn delete_if_expired(
     let found = shared.catalog.find_subscription(topic.id, name).await?;
     let found = found.filter(|found| found.queue.expires_ms > 0 && found.state == State::Ready);
     let Some(found) = found else { return Ok(Duration::ZERO) };
+    let first = shared.ownership.segment(topic.segment(0)?).await?;
+    let decision = first.dispatchers().expiry_decision.write().await;
     let idle_ms = idle_ms(shared, &topic, found.id).await?.unwrap_or(0);
     if idle_ms < found.queue.expires_ms {
         return Ok(Duration::from_millis(found.queue.expires_ms - idle_ms));
@@ -212,5 +214,6 @@ async fn delete_if_expired(
         tracing::info!(topic = %topic.name, subscription = %name, idle_ms, "an idle subscription has expired");
         shared.metrics.subscriptions_expired.inc();
     }
+    drop(decision);
     lifecycle::finish_if_marked(shared, &topic, &found).await.map(|()| Duration::ZERO)
 }

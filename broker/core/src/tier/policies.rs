@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use crate::{
-    catalog::{BUILT_IN, SetPolicies, TOPICS_PER_READ},
+    catalog::{BUILT_IN, SetPolicies, TOPICS_PER_READ, has_storage_policy},
     context::SharedContext,
     errors::Refusal,
     limits::limits_of,
@@ -282,17 +282,23 @@ pub(super) fn policy_of(set: &SetPolicies, segment: u32) -> Option<TierPolicy> {
     // Without this policy, retention would trim keys of a compacted Kafka topic that no view has.
     let of_kafka = set.compaction.roll_ms.map(|_| COMPACT_AFTER_BYTES);
     let compact_after_bytes = set.policies.compact_after_bytes.or(of_kafka);
+    let deletes_acknowledged = set.policies.delete_acknowledged == Some(1) && !set.is_log;
     let policy = tier_policy(&Policies { compact_after_bytes, ..set.policies })
-        .map(|policy| TierPolicy { compaction: set.compaction, ..policy })
-        .map(|policy| if set.is_log { kept_when_read(policy) } else { policy });
+        .map(|policy| TierPolicy {
+            compaction: set.compaction,
+            age_expires_groups: set.expires_groups("retention_ms"),
+            size_expires_groups: set.expires_groups("retention_bytes"),
+            ..policy
+        })
+        .map(|policy| if deletes_acknowledged { policy } else { kept_when_read(policy) });
     let Some(below) = set.deleted_below.get(&segment) else { return policy };
     // Without a policy, no other messages are deleted with them.
     let keeps_all = || TierPolicy { retention_bytes: Some(u64::MAX), ..TierPolicy::default() };
     Some(TierPolicy { deleted_below: Offset(*below), ..policy.unwrap_or_else(keeps_all) })
 }
 
-/// Without retention a policy trims what every subscription has settled, which a log keeps. Under `cleanup.policy=compact` the view
-/// keeps it.
+/// No retention means for ever, whereas the managed ledger would trim what every subscription has settled. Under
+/// `cleanup.policy=compact` the view keeps that.
 fn kept_when_read(policy: TierPolicy) -> TierPolicy {
     let has_view = policy.compaction.roll_ms.is_some() && !policy.compaction.expires;
     match policy.retention_ms.or(policy.retention_bytes) {
@@ -304,22 +310,7 @@ fn kept_when_read(policy: TierPolicy) -> TierPolicy {
 /// The set policies over the built-in ones. An absent retention is not a retention of zero: a topic without subscriptions keeps
 /// everything under the first, and nothing under the second. None if only rates and counts are set, since these trim nothing.
 fn tier_policy(set: &Policies) -> Option<TierPolicy> {
-    let limits = Policies {
-        publish_messages_per_s: set.publish_messages_per_s,
-        publish_bytes_per_s: set.publish_bytes_per_s,
-        deliver_messages_per_s: set.deliver_messages_per_s,
-        deliver_bytes_per_s: set.deliver_bytes_per_s,
-        producers_max: set.producers_max,
-        consumers_max: set.consumers_max,
-        subscriptions_max: set.subscriptions_max,
-        topics_max: set.topics_max,
-        transaction_timeout_ms_max: set.transaction_timeout_ms_max,
-        transactions_max: set.transactions_max,
-        deduplication: set.deduplication,
-        schema_validation: set.schema_validation,
-        ..Policies::default()
-    };
-    if *set == limits {
+    if !has_storage_policy(set) {
         return None;
     }
     let backlog_action = match set.backlog_action.unwrap_or_default().try_into() {

@@ -54,6 +54,7 @@ struct Asked<'a> {
     body: &'a [u8],
     /// Older Java clients fail at a field that they do not know, and newer clients say that they do not.
     takes_new_fields: bool,
+    feature_level: u32,
 }
 
 pub(crate) fn has_path(path: &str) -> bool {
@@ -103,6 +104,7 @@ async fn serve(gateway: &Gateway, request: Request) -> Answer {
     };
     NamespaceName::parse(&namespace).map_err(|wrong| Failure::new(400, wrong))?;
     let asked = &Asked {
+        feature_level: gateway.core.feature_level(),
         session: &taken.session,
         namespace,
         method: taken.parts.method.as_str(),

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use geminga_proto::v1::{
-    GetSchemaRequest, ListSchemaVersionsRequest, RegisteredSchema, Schema, SchemaForm,
-    SchemaReference, SchemaType, SchemaVersion,
+use geminga_proto::{
+    SCHEMA_EXTENSIONS_SINCE,
+    v1::{
+        GetSchemaRequest, ListSchemaVersionsRequest, RegisteredSchema, Schema, SchemaForm,
+        SchemaReference, SchemaType, SchemaVersion,
+    },
 };
 use prost::Message;
-use serde::{Deserialize, de::IgnoredAny};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 
 use super::{Answer, Asked, Failure, found, text, unknown};
 
@@ -24,8 +27,9 @@ struct Body {
     references: Option<Vec<Reference>>,
     id: Option<i32>,
     version: Option<i32>,
-    metadata: Option<IgnoredAny>,
-    rule_set: Option<IgnoredAny>,
+    guid: Option<Value>,
+    metadata: Option<Value>,
+    rule_set: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -39,12 +43,13 @@ struct Reference {
 /// The schema in a request's body, with the id and the version that an import gives it, or 0.
 pub(super) fn given(asked: &Asked<'_>) -> Result<(Option<Schema>, u32, u32), Failure> {
     let body: Body = asked.parse()?;
-    if body.metadata.is_some() || body.rule_set.is_some() {
-        return Err(Failure::new(
-            42210,
-            "metadata and rules are not offered: register the schema without them",
-        ));
-    }
+    // During an upgrade an import goes on without its GUID.
+    let guid =
+        body.guid.filter(|guid| guid != "" && asked.feature_level >= SCHEMA_EXTENSIONS_SINCE);
+    let parts = [("metadata", body.metadata), ("ruleSet", body.rule_set), ("guid", guid)];
+    let parts: Map<_, _> =
+        parts.into_iter().filter_map(|(name, part)| Some((name.to_owned(), part?))).collect();
+    let extensions = if parts.is_empty() { String::new() } else { Value::from(parts).to_string() };
     let kind = match body.schema_type.unwrap_or_default().to_ascii_uppercase().as_str() {
         "" | "AVRO" => SchemaType::Avro,
         "PROTOBUF" => SchemaType::Protobuf,
@@ -61,7 +66,7 @@ pub(super) fn given(asked: &Asked<'_>) -> Result<(Option<Schema>, u32, u32), Fai
             version: positive(version),
         });
     }
-    let schema = Schema { r#type: kind.into(), text, references, pulsar: None };
+    let schema = Schema { r#type: kind.into(), text, references, pulsar: None, extensions };
     Ok((Some(schema), positive(body.id), positive(body.version)))
 }
 
@@ -76,7 +81,8 @@ pub(super) fn form(asked: &Asked<'_>) -> i32 {
 /// The type of an Avro schema and an empty list of references are left out, since the oldest clients know neither field.
 fn shown(asked: &Asked<'_>, registered: RegisteredSchema) -> Value {
     let schema = registered.schema.unwrap_or_default();
-    let mut shown = json!({"schema": schema.text});
+    let mut shown = Value::Object(serde_json::from_str(&schema.extensions).unwrap_or_default());
+    shown["schema"] = schema.text.as_str().into();
     match schema.r#type() {
         SchemaType::Unspecified | SchemaType::Avro => {}
         SchemaType::Protobuf => shown["schemaType"] = "PROTOBUF".into(),

@@ -89,7 +89,7 @@ fn parse_config(config: Config) -> Result<SchemaSettings, Failure> {
     if others.iter().any(Option::is_some) {
         return Err(Failure::new(
             42210,
-            "aliases, compatibility groups, metadata and rules are not offered",
+            "aliases, compatibility groups, and default or overriding metadata and rules are not offered",
         ));
     }
     let mut settings = SchemaSettings::default();

@@ -14,7 +14,7 @@ use geminga_kafka_protocol::{
     },
 };
 use geminga_proto::{
-    KAFKA_APPLICATIONS_SINCE,
+    KAFKA_APPLICATIONS_SINCE, RETENTION_RULE_SINCE,
     access::{Action, Scope},
     names::TopicName,
     storage::v1::KafkaTopic,
@@ -34,7 +34,7 @@ use self::{
     table::{default_list, invalid, items},
 };
 use super::{client::Client, distinct, failure::Failure, share};
-use geminga_core::{Refusal, TRANSACTIONAL_ID_KEPT_MS, Topic};
+use geminga_core::{LOG_RETENTION_MS, Refusal, TRANSACTIONAL_ID_KEPT_MS, Topic};
 
 /// Kinds of resources.
 const TOPIC: i8 = 2;
@@ -90,7 +90,7 @@ async fn configs_of(
             let name = client.name_of(&asked.resource_name)?;
             client.session.authorize(Action::Describe, Scope::Topic(name.clone()))?;
             let topic = client.session.stored_topic(&name).await?;
-            let around = surroundings(client, &name, made(&topic)).await?;
+            let around = surroundings(client, &name, Some(&topic)).await?;
             Ok(shown(&topic.kafka.configs, &topic.policies.unwrap_or_default(), &around))
         }
         // An empty name asks for the dynamic defaults of all brokers.
@@ -109,16 +109,30 @@ fn made(topic: &Topic) -> Made {
     if is_native { Made::Natively } else { Made::ForKafka }
 }
 
-/// The facts that a topic's configuration depends on, except those about its subscriptions.
+/// The facts that a topic's configuration depends on, except those about its subscriptions. No `topic`: it is being created.
 #[boxed]
 pub(super) async fn surroundings(
     client: &Client,
     name: &TopicName,
-    made: Made,
+    topic: Option<&Topic>,
 ) -> Result<Surroundings, Refusal> {
     let above = client.session.inherited_policies(name).await?;
     let message_bytes = client.kafka.config().message_bytes;
-    Ok(Surroundings { above, message_bytes, made, has_native_backlog: false })
+    let expires_groups = client.kafka.core.feature_level() >= RETENTION_RULE_SINCE;
+    let (made, stored_default_ms) = match topic {
+        Some(topic) => (made(topic), topic.stored_default_ms()),
+        None => {
+            (Made::Now, expires_groups.then_some(LOG_RETENTION_MS.max(above.ttl_ms.unwrap_or(0))))
+        }
+    };
+    Ok(Surroundings {
+        above,
+        message_bytes,
+        made,
+        has_native_backlog: false,
+        expires_groups,
+        stored_default_ms,
+    })
 }
 
 /// Refuses a change of a configuration that some broker of the cluster would not honour yet.
@@ -280,7 +294,7 @@ async fn altered(
         let changes = changes(&topic)?;
         let around = Surroundings {
             has_native_backlog: session.has_native_subscriptions(&topic).await?,
-            ..surroundings(client, &name, made(&topic)).await?
+            ..surroundings(client, &name, Some(&topic)).await?
         };
         let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {
             let before = Kept::by(&kafka.configs);

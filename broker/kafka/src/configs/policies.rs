@@ -1,8 +1,8 @@
 //! Maps Kafka's configuration of a topic onto its policies, and back. Pure.
 //!
-//! Kafka deletes by age regardless of what groups have read, while Geminga deletes nothing that a subscription has not settled. So
-//! `retention_ms` and `ttl_ms` together implement Kafka's rule. The policies decide; the configuration that a client set is stored
-//! beside them, and compaction and Produce read theirs from there.
+//! Kafka deletes by age regardless of what groups have read, so its retention comes with `retention_expires_groups`. Below feature
+//! level 17 it comes with a TTL or a quota instead. The policies decide; the configuration that a client set is stored beside them,
+//! and compaction and Produce read theirs from there.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +51,26 @@ pub(crate) struct Surroundings {
     pub(crate) made: Made,
     /// Some subscription is not a Kafka group: a change must not begin to expire or evict its backlog.
     pub(crate) has_native_backlog: bool,
+    /// Every broker knows `retention_expires_groups`, so a change needs no TTL or quota.
+    pub(crate) expires_groups: bool,
+    /// See [`geminga_core::Topic::stored_default_ms`].
+    pub(crate) stored_default_ms: Option<u64>,
+}
+
+impl Surroundings {
+    /// The topic's default retention, if it is in force and not for ever.
+    fn default_in_force(&self, own: &Policies) -> Option<u64> {
+        let set = Policies {
+            retention_ms: own.retention_ms.or(self.above.retention_ms),
+            retention_bytes: own.retention_bytes.or(self.above.retention_bytes),
+            ttl_ms: own.ttl_ms.or(self.above.ttl_ms),
+            ..Policies::default()
+        };
+        let deletes_acknowledged = self.made == Made::Natively
+            && own.delete_acknowledged.or(self.above.delete_acknowledged) == Some(1);
+        let stored_ms = self.stored_default_ms.or(deletes_acknowledged.then_some(0));
+        geminga_core::default_retention_ms(stored_ms, &set)
+    }
 }
 
 /// A policy for one of Kafka's numbers; below 0 is no limit.
@@ -90,12 +110,26 @@ pub(crate) fn apply(
     {
         return Err(invalid(format!("{LAG_MIN_MS} ({least}) is above {LAG_MAX_MS} ({most})")));
     }
+    let retention_of = |own: &Policies| [own.retention_ms, own.retention_bytes];
+    let (old_retention, had_default) = (retention_of(own), around.default_in_force(own).is_some());
     if is_changed(RETENTION_MS) || has_new_cleanup {
         keep_by_age((was, kept), is_changed(RETENTION_MS), own, around);
     }
     let is_sized = kept.text(RETENTION_BYTES).is_some();
     if is_changed(RETENTION_BYTES) || (has_new_cleanup && is_sized) {
         keep_by_size(kept, own, around);
+    }
+    if around.expires_groups
+        && (retention_of(own) != old_retention || has_new_cleanup && !was.deletes())
+    {
+        // A size would replace the default age. On Kafka both apply.
+        if is_sized && own.retention_bytes.is_some() && (had_default || is_changed(RETENTION_MS)) {
+            let age_ms = around.default_in_force(&Policies { retention_bytes: None, ..*own });
+            own.retention_ms = own.retention_ms.or(age_ms.filter(|ms| *ms > 0));
+        }
+        let has_retention = retention_of(own) != [None; 2];
+        own.retention_expires_groups = has_retention.then_some(1);
+        own.delete_acknowledged = own.delete_acknowledged.filter(|_| !has_retention);
     }
     let has_new_size = is_changed(SEGMENT_BYTES) || is_changed(INTERNAL_SEGMENT_BYTES);
     if was.compacts() != kept.compacts() || (has_new_size && kept.compacts()) {
@@ -107,14 +141,25 @@ pub(crate) fn apply(
 }
 
 /// A client sets a name to the value that it has anyway; returns whether that is stored. As in Kafka, a topic of Kafka's clients then
-/// keeps the value when its namespace's changes. The policies of a native topic stay as they are, and stay native.
+/// keeps the value when its namespace's changes. A native topic does so only for a default above 0: its policies stay native.
 fn adopt(
     (name, value): (&str, &str),
     (said, own): (&Said, &mut Policies),
     around: &Surroundings,
 ) -> bool {
     let number = value.parse().unwrap_or(-1);
+    let default_ms = around.default_in_force(own);
+    let is_default =
+        own.retention_ms.or(around.above.retention_ms).is_none() && default_ms != Some(0);
     match (name, around.made) {
+        (RETENTION_MS, Made::Natively | Made::ForKafka)
+            if around.expires_groups && is_default && Kept::by(said).deletes() =>
+        {
+            own.retention_ms = Some(limit(number, TIME_MAX_MS));
+            let inherited = around.above.retention_expires_groups;
+            own.retention_expires_groups =
+                own.retention_expires_groups.or(default_ms.map(|_| inherited.unwrap_or(1)));
+        }
         (RETENTION_MS, Made::Natively) => return own.retention_ms.or(own.ttl_ms).is_none(),
         (RETENTION_BYTES, Made::Natively) => return own.retention_bytes.is_none(),
         (RETENTION_MS, Made::ForKafka) if Kept::by(said).deletes() => {
@@ -138,8 +183,11 @@ fn keeps_all(kept: Kept<'_>) -> bool {
 }
 
 /// The topic's own `retention_ms` while no client has set `retention.ms`.
-fn default_retention_ms(Surroundings { above, made, .. }: &Surroundings) -> Option<u64> {
-    let inherits = *made == Made::Natively || above.retention_ms.is_some();
+fn unnamed_retention_ms(
+    Surroundings { above, made, stored_default_ms, .. }: &Surroundings,
+) -> Option<u64> {
+    let inherits =
+        stored_default_ms.is_some() || *made == Made::Natively || above.retention_ms.is_some();
     (!inherits).then(|| above.ttl_ms.unwrap_or(WEEK_MS))
 }
 
@@ -160,11 +208,16 @@ fn keep_by_age(
         Some(-1) if !kept.deletes() => Some(WEEK_MS),
         Some(ms) => Some(limit(ms, TIME_MAX_MS)),
         None if !is_named && !keeps_all(was) => own.retention_ms,
-        None => default_retention_ms(around),
+        None => unnamed_retention_ms(around),
     };
     let ttl_ms = if kept.deletes() { own.retention_ms } else { Some(TIME_MAX_MS) };
+    // A TTL that came with the retention ends instead of getting shorter.
+    if around.expires_groups && ttl_follows && ttl_ms < own.ttl_ms {
+        own.ttl_ms = None;
+    }
     let is_longer = own.ttl_ms.or(above.ttl_ms).is_some_and(|now| Some(now) <= ttl_ms);
-    if !has_native_backlog || ttl_follows || is_longer {
+    let may_shorten = !around.expires_groups && (!has_native_backlog || ttl_follows);
+    if may_shorten || is_longer || (around.expires_groups && !kept.deletes()) {
         own.ttl_ms = ttl_ms;
     }
 }
@@ -181,7 +234,12 @@ fn keep_by_size(kept: Kept<'_>, own: &mut Policies, around: &Surroundings) {
         .map(|bytes| if keeps_all(kept) { BYTES_MAX } else { limit(bytes, BYTES_MAX) });
     own.retention_bytes =
         bytes.filter(|bytes| *bytes < BYTES_MAX || around.above.retention_bytes.is_some());
-    if quota_follows {
+    if quota_follows && (own.backlog_quota_bytes.is_some() || !around.expires_groups) {
+        // It ends instead of getting smaller, unless an inherited one would take its place.
+        let ends = around.expires_groups
+            && bytes < own.backlog_quota_bytes
+            && around.above.backlog_quota_bytes.is_none();
+        let bytes = bytes.filter(|_| !ends);
         // For a compacted topic Kafka counts what compaction has left, but a quota counts the whole log.
         own.backlog_quota_bytes = bytes.filter(|bytes| *bytes < BYTES_MAX && !kept.compacts());
         own.backlog_action = own.backlog_quota_bytes.and(evicts);
@@ -218,8 +276,11 @@ pub(crate) fn shown(
         let (value, source) = match (name, kept.text(name)) {
             (RETENTION_MS, _) => {
                 let own_ms =
-                    if keeps_all(kept) { default_retention_ms(around) } else { own.retention_ms };
-                of_policy(name, own_ms.or(above.retention_ms), TIME_MAX_MS)
+                    if keeps_all(kept) { unnamed_retention_ms(around) } else { own.retention_ms };
+                match around.default_in_force(&Policies { retention_ms: own_ms, ..*own }) {
+                    None => of_policy(name, own_ms.or(above.retention_ms), TIME_MAX_MS),
+                    default_ms => (of_policy(name, default_ms, TIME_MAX_MS).0, OF_DEFAULT),
+                }
             }
             (RETENTION_BYTES, _) => {
                 of_policy(name, own.retention_bytes.or(above.retention_bytes), BYTES_MAX)

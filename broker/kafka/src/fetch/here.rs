@@ -128,6 +128,9 @@ impl Fetch<'_> {
             let topic = &timeout_at(deadline, client.readable(&wanted.topic, highest))
                 .await
                 .unwrap_or_else(|_| Err(late()));
+            if let Ok(topic) = topic {
+                topic.note_consumer().await;
+            }
             let readers = wanted.partitions.iter().map(|wanted| {
                 timeout_at(deadline, async move {
                     let topic = topic.as_ref().map_err(Clone::clone)?;

@@ -222,6 +222,15 @@ impl ManagedLedger {
         }
     }
 
+    /// Marks a subscription that only a share group has used, for [`crate::TierPolicy::expires_groups`]. The mark is not stored.
+    pub fn set_share_group(&self, subscription: SubscriptionId, is_share_group: bool) {
+        let mut groups = self.shared.share_groups.lock();
+        match is_share_group {
+            true => groups.insert(subscription),
+            false => groups.remove(&subscription),
+        };
+    }
+
     /// Treats an external consumer of the subscription as connected for this long from now.
     pub fn attend_external(&self, subscription: SubscriptionId, time: Duration) {
         if let Some(until) = self.shared.external.lock().get_mut(&subscription) {

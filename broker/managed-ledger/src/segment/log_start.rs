@@ -35,6 +35,8 @@ use crate::{
 const SIZE_PARTS: u64 = 16;
 /// A ledger stays open for at least this long, no matter how much of it has expired.
 const WASTE_AGE_MIN: Duration = Duration::from_secs(60);
+/// A drained ledger below this size is not worth a roll.
+const WASTE_BYTES_MIN: u64 = 4 << 20;
 
 /// One search at a time finds the first message that has not expired.
 #[derive(Default)]
@@ -126,12 +128,38 @@ impl Owner {
             Ok(found) => {
                 self.log_start.found = self.log_start.found.max(Some(found));
                 self.log_start.is_due = true;
+                self.expire_groups();
             }
             Err(error) => {
                 self.log_start.cutoff_ms = None;
                 let (topic, segment) = (self.shared.segment.topic.0, self.shared.segment.segment);
                 tracing::info!(topic, segment, %error, "the log start was not found yet");
             }
+        }
+    }
+
+    /// Settles what the retention no longer covers for the groups that expire with it.
+    fn expire_groups(&mut self) {
+        let policy = self.shared.policy.borrow().clone().filter(TierPolicy::expires_groups);
+        // A compaction may have begun since the search did.
+        let rule = policy
+            .map(|policy| self.start_rule(&policy))
+            .filter(|rule| *rule != StartRule::default());
+        let (Some(rule), Some(found)) = (rule, self.log_start.found) else { return };
+        // The age of a delayed message counts from its due time.
+        let later_ms = self.shared.resources.moment().before(rule.age_ms.unwrap_or(0)).unwrap_or(0);
+        let mut groups = self.shared.share_groups.lock().clone();
+        let cursors = self.shared.cursors.lock();
+        groups.extend(
+            cursors
+                .iter()
+                .filter(|(id, one)| self.shared.is_external(**id, one))
+                .map(|(id, _)| *id),
+        );
+        drop(cursors);
+        for id in groups {
+            let expired = self.settle_below(id, found, later_ms);
+            self.shared.metrics().expired_messages.inc_by(expired);
         }
     }
 
@@ -180,16 +208,24 @@ impl Owner {
         self.look_again();
     }
 
-    /// Whether the open ledger should be closed, so that a trim can free it: half of it is below the log start, or it holds values
-    /// that a compaction has replaced and that must be deleted in time.
+    /// Whether the open ledger should be closed, so that a trim can free it: half of it is below the log start; it is large, and
+    /// neither a subscription nor the retention keeps any of it; or it holds values that a compaction has replaced and that must be deleted in time.
     pub(super) fn has_waste_in_open_ledger(&self) -> bool {
         let list = self.changes.list();
         let Some(open) = list.data.last().filter(|row| row.is_open()) else { return false };
         let half = open.base_offset.advance(self.publishing.counts().records / 2);
         let policy = self.shared.policy.borrow();
         let erases = policy.as_ref().is_some_and(|policy| policy.compaction.lag_max_ms.is_some());
+        let counts = self.publishing.counts();
+        let keeps_nothing = policy.as_ref().is_some_and(|policy| {
+            policy.retention_ms == Some(0) || policy.retention_bytes == Some(0)
+        });
+        let is_drained = keeps_nothing
+            && counts.bytes >= WASTE_BYTES_MIN
+            && self.settling.slowest_cursor() >= Some(open.base_offset.advance(counts.records));
         self.publishing.is_open_for(WASTE_AGE_MIN)
-            && (half < self.shared.view.log_start()
+            && (is_drained
+                || half < self.shared.view.log_start()
                 || (erases && open.base_offset < list.compacted_to))
     }
 

@@ -43,7 +43,7 @@ mod under_way;
 mod zones;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -127,6 +127,8 @@ pub(crate) struct Shared {
     /// Subscriptions of external consumers, and the time until which each has a consumer connected. If both locks are needed, this
     /// one is taken after `cursors`.
     external: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
+    /// Subscriptions that only a share group has used.
+    share_groups: Mutex<BTreeSet<SubscriptionId>>,
     /// The time until which a reader without a cursor is assumed to follow the tail.
     followed_until: Mutex<Option<tokio::time::Instant>>,
     /// Streams of producers that ended, until the owner takes note: no more than there were streams.
@@ -261,6 +263,7 @@ pub(crate) fn start(
         lengths: lengths::Lengths::default(),
         traffic: traffic::TrafficCounters::default(),
         external: Mutex::default(),
+        share_groups: Mutex::default(),
         followed_until: Mutex::default(),
         ended_streams: Mutex::default(),
         split: lineage.split(),

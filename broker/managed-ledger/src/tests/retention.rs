@@ -19,7 +19,7 @@ use crate::{
 const GROUP: SubscriptionId = SubscriptionId(9);
 const HOUR_MS: u64 = 3_600_000;
 
-/// Kafka's `retention.ms`.
+/// Kafka's `retention.ms` below feature level 17.
 fn kept_for(ms: u64) -> TierPolicy {
     TierPolicy { retention_ms: Some(ms), ttl_ms: Some(ms), ..TierPolicy::default() }
 }
@@ -277,5 +277,46 @@ async fn messages_stamped_by_a_clock_that_was_set_back_do_not_make_earlier_ones_
         world.clock.jump(11 * HOUR_MS as i64);
         pass(60.0).await;
         assert_eq!(log.log_start(), Offset(16), "compacts: {compacts}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_expire_with_the_retention_and_other_subscriptions_do_not() {
+    const SHARE_GROUP: SubscriptionId = SubscriptionId(10);
+    let world = World::new().await;
+    let node = node(&world);
+    let log = old_and_new(&world, &node).await;
+    make_group(&log).await;
+    commit(&log, 2, false).await;
+    log.set_share_group(SHARE_GROUP, true);
+    for id in [SHARE_GROUP, SUB] {
+        log.create_cursor(id, Start::Earliest).await.expect("made");
+    }
+    log.set_policy(TierPolicy { ttl_ms: None, age_expires_groups: true, ..kept_for(HOUR_MS) });
+    pass(30.0).await;
+    let cursors = [GROUP, SHARE_GROUP, SUB].map(|id| log.mark_delete_next(id).expect("a cursor").0);
+    assert_eq!((cursors, log.log_start()), ([10, 10, 0], Offset(0)));
+    log.settle(SUB, Settlement::UpTo(Offset(29))).await.expect("settled");
+    pass(30.0).await;
+    assert_eq!(log.log_start(), Offset(10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_queue_frees_its_large_open_ledger() {
+    let world = World::new().await;
+    let node = node(&world);
+    let log = node.load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    log.set_policy(TierPolicy { retention_ms: Some(0), ..TierPolicy::default() });
+    let producer = Producer::named(&log, "p", 1).await;
+    for n in 1..=5 {
+        let batch =
+            PublishBatch { payload: vec![7; 1 << 20].into(), ..producer.batch(n - 1, n, n) };
+        log.publish(batch).await.expect("stored");
+    }
+    for (last, first_stored) in [(3, 0), (4, 5)] {
+        log.settle(SUB, Settlement::UpTo(Offset(last))).await.expect("settled");
+        pass(120.0).await;
+        assert_eq!(world.list().await.first_offset, Offset(first_stored));
     }
 }

@@ -68,3 +68,25 @@ impl Avro {
         decode::decode(&self.types, bytes, output)
     }
 }
+
+/// Avro's Java parser takes comments, which those of other languages refuse. Blanks replace them, so errors keep their positions.
+pub(crate) fn without_comments(mut text: &str) -> String {
+    let (mut json, mut is_quoted, mut is_escaped) = (String::new(), false, false);
+    while let Some(letter) = text.chars().next() {
+        let comment = match text.get(..2).filter(|_| !is_quoted) {
+            Some("//") => Some(text.find(['\r', '\n']).unwrap_or(text.len())),
+            Some("/*") => match text[2..].find("*/") {
+                Some(end) => Some(end + 4),
+                None => return json + text,
+            },
+            _ => None,
+        };
+        let (part, rest) = text.split_at(comment.unwrap_or(letter.len_utf8()));
+        json.extend(
+            part.chars().map(|one| if comment.is_none() || one == '\n' { one } else { ' ' }),
+        );
+        is_quoted ^= letter == '"' && !is_escaped;
+        (is_escaped, text) = (letter == '\\' && !is_escaped, rest);
+    }
+    json
+}

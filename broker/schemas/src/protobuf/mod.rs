@@ -39,6 +39,7 @@ pub(crate) struct Protobuf {
     required: Required,
     /// Whether every import is built in or a reference. Pulsar's schema brings its own.
     pub(crate) imports_are_known: bool,
+    pub(crate) has_undefined_options: bool,
 }
 
 /// The definition of a `PROTOBUF_NATIVE` schema.
@@ -74,10 +75,37 @@ impl Protobuf {
             Some(bytes) => Source::decode(bytes)?,
             None => Source::parse(text)?,
         };
-        let parsed = Self::new(UNNAMED, source, &imports)?;
+        let parsed = match Self::new(UNNAMED, source.clone(), &imports) {
+            Err(_) if descriptor.is_none() => {
+                return Self::with_undefined_options(text, &source, &imports);
+            }
+            parsed => parsed?,
+        };
         let normal_form = print::print(&parsed.file)?;
         let text = if descriptor.is_some() { normal_form.clone() } else { text.to_owned() };
         Ok(Parsed { body: Body::Protobuf(parsed), text, normal_form })
+    }
+
+    /// Confluent's registry needs no definition of a custom option, and Connect's converter writes Confluent's own without their
+    /// import. No custom option changes how a payload is encoded.
+    fn with_undefined_options(
+        text: &str,
+        source: &Source,
+        imports: &BTreeMap<&str, &Source>,
+    ) -> Result<Parsed, String> {
+        let completed = Source::parse(&format!("{text}\nimport \"confluent/meta.proto\";"));
+        let (parsed, options) =
+            match completed.and_then(|source| Self::new(UNNAMED, source, imports)) {
+                Ok(parsed) => (parsed, String::new()),
+                // The descriptor lacks the options, but they still distinguish two schemas.
+                Err(_) => (
+                    Self::new(UNNAMED, source.without_custom_options()?, imports)?,
+                    BASE64_STANDARD.encode(source.named(UNNAMED)),
+                ),
+            };
+        let normal_form = print::print(&parsed.file)? + &options;
+        let body = Body::Protobuf(Self { has_undefined_options: true, ..parsed });
+        Ok(Parsed { body, text: text.to_owned(), normal_form })
     }
 
     pub(crate) fn parse_native(data: &[u8]) -> Result<Parsed, String> {
@@ -138,7 +166,14 @@ impl Protobuf {
     fn new(name: &str, source: Source, imports: &BTreeMap<&str, &Source>) -> Result<Self, String> {
         let file = load::load(name, &source, imports)?;
         let required = wire::required_fields(file.parent_pool());
-        Ok(Self { source, file, root: None, required, imports_are_known: true })
+        Ok(Self {
+            source,
+            file,
+            root: None,
+            required,
+            imports_are_known: true,
+            has_undefined_options: false,
+        })
     }
 
     pub(crate) fn is_pulsars(&self) -> bool {

@@ -3,7 +3,7 @@
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
-use prost_types::FileDescriptorProto;
+use prost_types::{FileDescriptorProto, UninterpretedOption};
 use protox::file::File;
 
 use crate::bounds::{NAME_BYTES_MAX, REFERENCES_MAX, check_name_length, clip};
@@ -68,10 +68,37 @@ impl Source {
         })
     }
 
+    pub(super) fn without_custom_options(&self) -> Result<Self, String> {
+        let file =
+            DynamicMessage::decode(FileDescriptorProto::default().descriptor(), &self.encoded[..]);
+        let mut file = file.map_err(|error| error.to_string())?;
+        remove_custom_options(&mut file);
+        Self::decode(&file.encode_to_vec())
+    }
+
     /// The descriptor under a name. Concatenated messages are merged.
     pub(super) fn named(&self, name: &str) -> Vec<u8> {
         let named = FileDescriptorProto { name: Some(name.to_owned()), ..Default::default() };
         [&named.encode_to_vec()[..], &self.encoded[..]].concat()
+    }
+}
+
+fn remove_custom_options(part: &mut DynamicMessage) {
+    let is_custom = |option: &DynamicMessage| {
+        let option = option.transcode_to::<UninterpretedOption>();
+        option.is_ok_and(|option| option.name.iter().any(|part| part.is_extension))
+    };
+    for (field, value) in part.fields_mut() {
+        match value {
+            Value::List(options) if field.name() == "uninterpreted_option" => {
+                options.retain(|option| !option.as_message().is_some_and(is_custom));
+            }
+            Value::List(all) => {
+                all.iter_mut().filter_map(Value::as_message_mut).for_each(remove_custom_options)
+            }
+            Value::Message(child) => remove_custom_options(child),
+            _ => {}
+        }
     }
 }
 

@@ -126,3 +126,11 @@ fn payloads_decode_or_say_where_they_fail() {
     assert_says(&violation(&name, &[4]), "2 is no branch");
     assert_says(&violation(&name, &[0, 0]), "1 bytes are left");
 }
+
+#[test]
+fn comments_are_removed_except_in_strings() {
+    let plain = r#"{"type": "long", "doc": "a \" // b /* c */ \\"}"#;
+    let schema = avro(&format!("/*/ \"é */ // one\n{plain} // two"));
+    assert_eq!((schema.text().trim(), schema.fingerprint()), (plain, avro(plain).fingerprint()));
+    assert_invalid(Format::Avro, "\"long\" /* open", "not JSON");
+}

@@ -204,3 +204,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn custom_options_need_no_import() {
+    let with = |import: &str, option: &str| {
+        proto3(&format!("{import} message M {{ int32 n = 1 [{option}]; }}"))
+    };
+    let meta = r#"(confluent.field_meta) = { params: [{ key: "connect.type", value: "int16" }] }"#;
+    let all = [meta, "(rules).min = 1", "(rules).min = 2"].map(|option| with("", option));
+    for schema in &all {
+        assert!(schema.has_undefined_options());
+        assert_eq!(decoded(schema, &[8, 7]), r#"{"n":7}"#);
+        parse(Format::Protobuf, &schema.serialized().expect("Protobuf"));
+    }
+    assert_eq!(all[0].fingerprint(), with(r#"import "confluent/meta.proto";"#, meta).fingerprint());
+    assert_ne!(all[1].fingerprint(), all[2].fingerprint());
+    assert_invalid(Format::Protobuf, "message M { optional Lost n = 1 [(rules) = 1]; }", "Lost");
+}

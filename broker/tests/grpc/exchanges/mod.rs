@@ -4,6 +4,8 @@ mod admin;
 mod brokers;
 mod letters;
 
+use std::time::Duration;
+
 use geminga_broker::{
     Broker,
     amqp::{
@@ -11,6 +13,7 @@ use geminga_broker::{
         Table, Value, VirtualHost, reply,
     },
 };
+use geminga_metadata::{Fault, keys};
 use geminga_proto::{
     admin::v1::{DeleteTopicRequest, DescribeTopicRequest},
     names::NamespaceName,
@@ -32,7 +35,7 @@ async fn log_in(broker: &Broker, credentials: Credentials<'_>) -> Result<Virtual
     broker.accept().log_in(credentials, &namespace).await?.virtual_host("/").await
 }
 
-async fn connect(broker: &Broker) -> VirtualHost {
+pub(crate) async fn connect(broker: &Broker) -> VirtualHost {
     log_in(broker, Credentials::Certificate).await.expect("the virtual host opens")
 }
 
@@ -40,7 +43,7 @@ fn code<T>(result: Result<T, Refusal>) -> u16 {
     result.err().map_or(200, |refusal| reply(&refusal).0)
 }
 
-fn durable(name: &str, arguments: &[(&str, Value)]) -> QueueDeclaration {
+pub(crate) fn durable(name: &str, arguments: &[(&str, Value)]) -> QueueDeclaration {
     let arguments =
         Table(arguments.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect());
     QueueDeclaration { name: name.into(), durable: true, arguments, ..QueueDeclaration::default() }
@@ -222,4 +225,20 @@ async fn an_exchange_has_the_grants_of_its_name_and_repeating_a_declaration_need
         ),
     ];
     assert_eq!(refusals, [403; 11]);
+}
+
+#[tokio::test]
+async fn a_declaration_that_meets_the_expiry_of_its_queue_creates_a_new_one() {
+    let cluster = Cluster::start().await;
+    let (host, topic) = (connect(cluster.broker()).await, format!("{NAMESPACE}/q"));
+    let queue = durable("q", &[("x-expires", Value::I32(2_000))]);
+    host.declare_queue(queue.clone()).await.expect("declared");
+    let expiring = cluster.topic_id(&topic).await;
+    // The store is slow to take the expiry's write, and also its repeat.
+    for fault in [Fault::UnknownLate(Duration::from_secs(2)), Fault::Slow(Duration::from_secs(2))] {
+        cluster.store.inject_below(keys::subscriptions_of(expiring), fault);
+    }
+    eventually("the expiry is decided", async || cluster.store.under_way() > 0).await;
+    host.declare_queue(queue).await.expect("declared");
+    assert_ne!(cluster.topic_id(&topic).await, expiring);
 }

@@ -4,6 +4,7 @@ use geminga_managed_ledger::ColdStorage;
 use geminga_metadata::{MetadataStore, Op, RangeRequest, Txn, keys};
 use geminga_proto::{
     admin::v1::{GetPoliciesRequest, SetPoliciesRequest, TierStatusRequest},
+    policies::TIME_MAX_MS,
     records,
     v1::{self as native, Policies, SubscriptionType, settle::Verb},
 };
@@ -12,7 +13,7 @@ use geminga_records::kafka::Batch;
 use super::*;
 use crate::{
     harness::{Client, Cluster, Pair, eventually, open_consume},
-    newer::kill_and_hold_level,
+    newer::{kill_and_hold_level, remove_older_broker},
     tier::{self, TOPIC},
     types,
 };
@@ -26,13 +27,50 @@ async fn with_topic(configs: &[(&str, &str)]) -> (Cluster, Wire) {
     (cluster, wire)
 }
 
+/// As [`with_topic`], but the topic is from before an upgrade to feature level 17.
+async fn with_older_topic(configs: &[(&str, &str)]) -> (Cluster, Wire) {
+    let mut cluster = Cluster::start().await;
+    kill_and_hold_level(&mut cluster, 16).await;
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    assert_eq!(wire.create("t", 1, configs).await, Code::NONE);
+    remove_older_broker(&cluster).await;
+    // This policy is refused until the broker knows the new level.
+    let policies = Some(Policies { delete_acknowledged: Some(0), ..Policies::default() });
+    let (request, client) =
+        (SetPoliciesRequest { policies, ..Default::default() }, cluster.client().await);
+    eventually("the level rises", async || {
+        client.admin().set_policies(request.clone()).await.is_ok()
+    })
+    .await;
+    (cluster, wire)
+}
+
+pub(crate) async fn retention_ms(wire: &mut Wire, topic: &str) -> String {
+    let found = described(wire, topic).await.into_iter().find(|one| one.name == "retention.ms");
+    found.and_then(|one| one.value).expect("it is described")
+}
+
+/// The retention by age and size, whether groups expire with it, the TTL and the quota.
+async fn effective(client: &Client) -> [Option<u64>; 5] {
+    let found = client.admin().get_policies(GetPoliciesRequest { scope: TOPIC.into() }).await;
+    let all = found.expect("reported").into_inner().effective.unwrap_or_default();
+    [
+        all.retention_ms,
+        all.retention_bytes,
+        all.retention_expires_groups,
+        all.ttl_ms,
+        all.backlog_quota_bytes,
+    ]
+}
+
 async fn answer_to(wire: &mut Wire, index: i32, batch: Bytes) -> ProducedPartition {
     wire.ask(produce("t", index, batch)).await.responses.remove(0).partition_responses.remove(0)
 }
 
-async fn described(wire: &mut Wire) -> Vec<DescribedConfig> {
+async fn described(wire: &mut Wire, name: &str) -> Vec<DescribedConfig> {
     let topic =
-        ConfigResource { resource_type: 2, resource_name: "t".into(), ..Default::default() };
+        ConfigResource { resource_type: 2, resource_name: name.into(), ..Default::default() };
     let request = DescribeConfigsRequest { resources: vec![topic], ..Default::default() };
     wire.ask(request).await.results.remove(0).configs
 }
@@ -195,7 +233,7 @@ async fn a_topic_grows_to_1000_partitions_shows_its_replication_factor_and_leave
 
 #[tokio::test]
 async fn a_topic_that_loses_its_retention_keeps_what_was_read() {
-    let (cluster, mut wire) = with_topic(&[]).await;
+    let (cluster, mut wire) = with_older_topic(&[]).await;
     let client = cluster.client().await;
     assert_eq!(wire.produce("t", 0, plain(&["x"])).await, (Code::NONE, 0));
     let ttl = Policies { ttl_ms: Some(3_600_000), ..Policies::default() };
@@ -213,7 +251,7 @@ async fn a_topic_that_loses_its_retention_keeps_what_was_read() {
 #[tokio::test]
 async fn the_ttl_and_quota_of_kafkas_retention_grow_with_a_native_retention_and_never_shrink() {
     let (cluster, _wire) =
-        with_topic(&[("retention.ms", "5000"), ("retention.bytes", "5000")]).await;
+        with_older_topic(&[("retention.ms", "5000"), ("retention.bytes", "5000")]).await;
     let client = cluster.client().await;
     let after = async |scope: &str, policies: Policies, unset: &[&str]| {
         set_policies(&client, scope, policies, unset).await;
@@ -254,7 +292,7 @@ async fn no_edit_gives_a_native_backlog_a_ttl_or_a_quota() {
         let found = client.admin().get_policies(GetPoliciesRequest { scope: TOPIC.into() }).await;
         found.expect("reported").into_inner().own
     };
-    let all = described(&mut wire).await.into_iter();
+    let all = described(&mut wire, "t").await.into_iter();
     let all = all.map(|one| NamedValue { name: one.name, value: one.value }).collect();
     for configs in [all, Vec::new()] {
         let resources =
@@ -265,8 +303,12 @@ async fn no_edit_gives_a_native_backlog_a_ttl_or_a_quota() {
     assert_eq!(alter(&mut wire, &[("segment.ms", None); 2]).await, Code::INVALID_REQUEST);
     let edits = [("retention.ms", Some("1")), ("retention.bytes", Some("2")), ("unknown", None)];
     assert_eq!(alter(&mut wire, &edits).await, Code::NONE);
-    let edited =
-        Policies { retention_ms: Some(1), retention_bytes: Some(2), ..Policies::default() };
+    let edited = Policies {
+        retention_ms: Some(1),
+        retention_bytes: Some(2),
+        retention_expires_groups: Some(1),
+        ..Policies::default()
+    };
     assert_eq!(own().await, Some(edited));
 }
 
@@ -280,4 +322,63 @@ async fn append_times_and_large_entries_wait_for_the_last_upgrade() {
     assert_eq!(wire.create("t", 1, &[("max.message.bytes", "10000000")]).await, Code::NONE);
     let large = plain(&[&"x".repeat(7 << 20)]);
     assert_eq!(wire.produce("t", 0, large).await.0, Code::MESSAGE_TOO_LARGE);
+}
+
+#[tokio::test]
+async fn kafkas_retention_expires_only_groups_and_its_default_is_below_every_level() {
+    let (cluster, mut wire) = with_topic(&[]).await;
+    let (client, week) = (cluster.client().await, Some(604_800_000));
+    let kept = |ms| Policies { retention_ms: Some(ms), ..Policies::default() };
+    assert_eq!(effective(&client).await, [week, None, Some(1), None, None]);
+    set_policies(&client, "public/default", kept(999_999_999), &[]).await;
+    assert_eq!(retention_ms(&mut wire, "t").await, "999999999");
+    set_policies(&client, "public/default", Policies::default(), &["retention_ms"]).await;
+    for (change, [ms, bytes, ttl_ms]) in [
+        (("cleanup.policy", Some("compact")), [week, None, Some(TIME_MAX_MS)]),
+        (("cleanup.policy", None), [week, None, None]),
+        (("retention.bytes", Some("9")), [week, Some(9), None]),
+        (("retention.ms", Some("5")), [Some(5), Some(9), None]),
+        (("retention.ms", None), [week, Some(9), None]),
+        (("retention.bytes", None), [week, None, None]),
+    ] {
+        assert_eq!(alter(&mut wire, &[change]).await, Code::NONE);
+        assert_eq!(effective(&client).await, [ms, bytes, Some(1), ttl_ms, None], "{change:?}");
+    }
+    set_policies(&client, TOPIC, kept(7), &[]).await;
+    assert_eq!(effective(&client).await, [Some(7), None, None, None, None]);
+}
+
+#[tokio::test]
+async fn the_ttl_and_quota_of_an_older_topic_rise_with_kafkas_retention_and_end_when_it_falls() {
+    let names = ["retention.ms", "retention.bytes"];
+    let (cluster, mut wire) = with_older_topic(&names.map(|name| (name, "50"))).await;
+    let client = cluster.client().await;
+    assert_eq!(effective(&client).await, [Some(50), Some(50), None, Some(50), Some(50)]);
+    for (value, limit) in [("90", Some(90)), ("10", None), ("99", None)] {
+        assert_eq!(alter(&mut wire, &names.map(|name| (name, Some(value)))).await, Code::NONE);
+        let kept = value.parse().ok();
+        assert_eq!(effective(&client).await, [kept, kept, Some(1), limit, limit]);
+    }
+}
+
+#[tokio::test]
+async fn an_endless_retention_that_a_client_set_outlasts_a_shorter_one_of_the_namespace() {
+    let cluster = Cluster::start_with(listens).await;
+    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+    client.topic(TOPIC, 1).await;
+    assert_eq!(alter(&mut wire, &[("retention.ms", Some("-1"))]).await, Code::NONE);
+    let brief = Policies { retention_ms: Some(1), ..Policies::default() };
+    set_policies(&client, "public/default", brief, &[]).await;
+    assert_eq!(retention_ms(&mut wire, "t").await, "-1");
+}
+
+#[tokio::test]
+async fn the_default_that_a_long_ttl_gave_a_new_topic_outlasts_that_ttl() {
+    let cluster = Cluster::start_with(listens).await;
+    let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
+    let ttl = Policies { ttl_ms: Some(999_999_999), ..Policies::default() };
+    set_policies(&client, "public/default", ttl, &[]).await;
+    assert_eq!(wire.create("t", 1, &[]).await, Code::NONE);
+    set_policies(&client, "public/default", Policies::default(), &["ttl_ms"]).await;
+    assert_eq!(retention_ms(&mut wire, "t").await, "999999999");
 }

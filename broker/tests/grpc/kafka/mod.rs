@@ -6,7 +6,7 @@ mod across;
 pub(crate) mod adapter;
 mod bad_input;
 mod compaction;
-mod configs;
+pub(crate) mod configs;
 mod data;
 mod front;
 mod groups;
@@ -47,10 +47,10 @@ fn listens(config: &mut BrokerConfig) {
 }
 
 /// A connection that speaks the latest version of each kind.
-struct Wire(TcpStream);
+pub(crate) struct Wire(TcpStream);
 
 impl Wire {
-    async fn to(broker: &Broker) -> Self {
+    pub(crate) async fn to(broker: &Broker) -> Self {
         Self(
             TcpStream::connect(broker.kafka_address().expect("it listens"))
                 .await

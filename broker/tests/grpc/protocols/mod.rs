@@ -10,6 +10,7 @@ mod grpc;
 mod limits;
 mod relay;
 mod rest;
+mod retention;
 mod spans;
 
 use std::time::Duration;

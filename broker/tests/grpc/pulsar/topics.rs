@@ -1,6 +1,10 @@
 //! The handshake, lookups, topic lists, schemas, and input that is no command.
 
-use geminga_proto::{admin::v1::CreateTopicRequest, reason::Reason, v1::Partitioner};
+use geminga_proto::{
+    admin::v1::{CreateTopicRequest, UpdateTopicRequest},
+    reason::Reason,
+    v1::Partitioner,
+};
 use tokio::io::AsyncWriteExt;
 
 use super::*;
@@ -175,4 +179,24 @@ async fn a_silent_client_is_pinged_and_then_disconnected() {
     let mut silent = Wire::to(cluster.broker()).await;
     assert!(silent.next_of(&[Kind::Ping]).await.is_some());
     assert!(silent.next_of(&[]).await.is_none());
+}
+
+#[tokio::test]
+async fn a_topic_gets_no_partitions_that_a_connected_consumer_or_reader_would_miss() {
+    for subscribe in [consumer(0, TOPIC, Sharing::Shared), reader(0, TOPIC, EARLIEST)] {
+        let (cluster, mut wire) = start().await;
+        let client = cluster.client().await;
+        let (name, partitioner) = (TOPIC.to_owned(), Partitioner::Kafka.into());
+        client
+            .admin()
+            .create_topic(CreateTopicRequest { name, segments: 1, partitioner })
+            .await
+            .expect("created");
+        wire.subscribe(&subscribe, 1).await.expect("subscribed");
+        let grow = UpdateTopicRequest { name: TOPIC.into(), segments: 4, ..Default::default() };
+        assert_eq!(refused(client.admin().update_topic(grow.clone()).await), Reason::OrderAtRisk);
+        wire.close_consumer(0).await.expect("closed");
+        eventually("it grows", async || client.admin().update_topic(grow.clone()).await.is_ok())
+            .await;
+    }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{harness::Cluster, rest::call};
+use crate::{harness::Cluster, newer::kill_and_hold_level, rest::call};
 
 /// Each step is a request line with its body, and the answer: the error code of a refusal, else the whole body.
 async fn expect(cluster: &Cluster, steps: &[(&str, Value, Value)]) {
@@ -53,7 +53,7 @@ async fn a_subject_lives_from_its_first_version_to_its_permanent_deletion() {
         ("POST /subjects/t-value", breaking.clone(), json!(40403)),
         ("POST /subjects/t-value/versions", breaking.clone(), json!(409)),
         ("POST /subjects/t-value/versions", json!({"schema": "{"}), json!(42201)),
-        ("POST /subjects/t-value/versions", json!({"schema": first, "ruleSet": {}}), json!(42210)),
+        ("POST /subjects/t-value/versions", json!({"schema": first, "ruleSet": 1}), json!(42201)),
         ("POST /subjects/:.other:t/versions", json!({"schema": first}), json!(42208)),
         (
             "POST /compatibility/subjects/t-value/versions/1",
@@ -132,6 +132,65 @@ async fn a_protobuf_schema_keeps_its_references_and_is_the_same_as_text_and_as_a
     let steps = [
         ("POST /subjects/u-value/versions", body(descriptor), json!({"id": 2})),
         (by_guid.as_str(), Value::Null, body(order)),
+    ];
+    expect(&cluster, &steps).await;
+}
+
+const GUID: &str = "01234567-89ab-cdef-0123-456789abcdef";
+const ADD: &str = "POST /subjects/t-value/versions";
+
+#[tokio::test]
+async fn an_import_keeps_metadata_rules_and_guid_and_serializers_find_it_without_them() {
+    let (int, long, none) = ("\"int\"", "\"long\"", || Value::Null);
+    let metadata = json!({"properties": {"owner": "billing"}});
+    let rules =
+        json!({"domainRules": [{"name": "positive", "type": "CEL", "expr": "message > 0"}]});
+    let whole = |text: &str| json!({"schema": text, "metadata": metadata, "ruleSet": rules});
+    let shown = json!({"subject": "t-value", "version": 2, "id": 41, "schema": int, "metadata": metadata, "ruleSet": rules});
+    let (mut exported, by_guid) = (shown.clone(), format!("GET /schemas/guids/{GUID}"));
+    exported["guid"] = GUID.into();
+    let steps = [
+        ("PUT /mode", json!({"mode": "IMPORT"}), json!({"mode": "IMPORT"})),
+        (ADD, exported.clone(), json!({"id": 41})),
+        (ADD, exported, json!({"id": 41})),
+        (ADD, json!({"schema": int, "id": 40, "version": 1, "metadata": null}), json!({"id": 40})),
+        (ADD, json!({"schema": int, "id": 41, "metadata": {}}), json!(42205)),
+        (ADD, json!({"schema": long, "id": 50, "guid": GUID}), json!(42201)),
+        ("DELETE /mode", none(), json!({"mode": "IMPORT"})),
+        ("GET /schemas/ids/40", none(), json!({"schema": int})),
+        (by_guid.as_str(), none(), whole(int)),
+        ("POST /subjects/t-value", json!({"schema": int}), shown),
+        (ADD, json!({"schema": int}), json!({"id": 41})),
+        (ADD, json!({"schema": long}), json!({"id": 42})),
+        ("GET /schemas/ids/42", none(), whole(long)),
+        (ADD, json!({"schema": long, "ruleSet": {}}), json!({"id": 43})),
+        (
+            "GET /schemas/ids/43",
+            none(),
+            json!({"schema": long, "metadata": metadata, "ruleSet": {}}),
+        ),
+    ];
+    expect(&Cluster::start().await, &steps).await;
+}
+
+#[tokio::test]
+async fn nothing_is_stored_that_an_older_broker_would_drop_or_could_not_parse() {
+    let mut cluster = Cluster::start().await;
+    kill_and_hold_level(&mut cluster, 16).await;
+    cluster.start_broker(|_| {}).await;
+    for body in [
+        json!({"schema": "\"int\"", "metadata": {}}),
+        json!({"schema": "message M { option (a) = 1; }", "schemaType": "PROTOBUF"}),
+    ] {
+        let (headers, body) = ([("content-type", "application/json")], body.to_string());
+        let (.., answer) =
+            call(&cluster, "POST", "/subjects/a/versions", &headers, body.as_bytes()).await;
+        assert!(answer.to_string().contains("until every node is upgraded"), "{answer}");
+    }
+    let steps = [
+        ("PUT /mode", json!({"mode": "IMPORT"}), json!({"mode": "IMPORT"})),
+        (ADD, json!({"schema": "\"int\"//a", "id": 7, "guid": GUID}), json!({"id": 7})),
+        ("GET /schemas/ids/7", Value::Null, json!({"schema": "\"int\"   "})),
     ];
     expect(&cluster, &steps).await;
 }

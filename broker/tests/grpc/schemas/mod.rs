@@ -3,6 +3,7 @@
 mod access;
 mod brokers;
 mod confluent;
+mod protocols;
 mod validation;
 
 use geminga_proto::{

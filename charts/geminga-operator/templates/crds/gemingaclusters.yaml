@@ -889,6 +889,10 @@ spec:
                     description: Whether a Pulsar producer's messages are dropped if they repeat a sequence id.
                     nullable: true
                     type: boolean
+                  deleteAcknowledged:
+                    description: Whether acknowledged messages are deleted while no retention applies.
+                    nullable: true
+                    type: boolean
                   deleteLagMs:
                     description: The delay between offloading a ledger and deleting it from the bookies.
                     format: int64
@@ -958,6 +962,10 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  retentionExpiresGroups:
+                    description: Whether Kafka's groups lose the messages that the retention no longer covers.
+                    nullable: true
+                    type: boolean
                   retentionMs:
                     description: Messages that every subscription has settled are kept this long.
                     format: int64

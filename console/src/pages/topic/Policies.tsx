@@ -16,6 +16,8 @@ const GROUPS: Record<string, Record<string, string>> = {
   Retention: {
     retention_ms: 'Retention time for acknowledged messages',
     retention_bytes: 'Retention size for acknowledged messages',
+    delete_acknowledged: 'Delete acknowledged messages while no retention applies',
+    retention_expires_groups: 'Kafka groups lose the messages that the retention no longer covers',
     ttl_ms: 'Time to live: older messages are treated as acknowledged',
     backlog_quota_bytes: 'Maximum backlog size of the slowest subscription',
     backlog_quota_ms: 'Maximum age of the oldest message in the backlog',
@@ -52,6 +54,8 @@ const CHOICES: Record<string, Record<string, string>> = {
   backlog_action: { BACKLOG_ACTION_REJECT: 'reject', BACKLOG_ACTION_HOLD: 'hold', BACKLOG_ACTION_EVICT_OLDEST: 'evict-oldest' },
   schema_validation: { SCHEMA_VALIDATION_UNSPECIFIED: 'off', SCHEMA_VALIDATION_ID: 'id', SCHEMA_VALIDATION_PAYLOAD: 'payload' },
   deduplication: { '0': 'off', '1': 'on' },
+  delete_acknowledged: { '0': 'off', '1': 'on' },
+  retention_expires_groups: { '0': 'off', '1': 'on' },
 };
 
 const kindOf = (name: string): Kind => (/_ms(_max)?$/.test(name) ? 'time' : name.includes('_bytes') ? 'size' : 'count');

@@ -32,7 +32,11 @@ pub(crate) async fn retention_passes_a_group(world: Arc<World>) {
             json!({"ResourceType": "TOPIC", "ResourceName": kafka.topic, "Configs": [config]});
         kafka.request(key::INCREMENTAL_ALTER_CONFIGS, json!({"Resources": [topic]})).await;
         let ms = u64::try_from(ms).ok();
-        client.in_force(&kafka.native_topic(), |it| it.retention_ms == ms && it.ttl_ms == ms).await;
+        client
+            .in_force(&kafka.native_topic(), |it| {
+                it.retention_ms == ms && it.retention_expires_groups == Some(1)
+            })
+            .await;
     };
     retain(&mut kafka, RETENTION.as_millis()).await;
     eventually("the group has lost what it did not read", async || {

@@ -9,12 +9,9 @@ use geminga_proto::{
         OpenLetters,
         segment_request::{TakeOffLetters, Verb},
     },
-    names::{SubscriptionName, TopicName, part},
+    names::{TopicName, part},
     reason::Reason,
-    v1::{
-        OffsetRange, OpenConsume, PeekRequest, ReadFrom, SubscriptionSettings, SubscriptionStart,
-        SubscriptionType, read_from::From,
-    },
+    v1::{OffsetRange, OpenConsume, PeekRequest, ReadFrom, SubscriptionStart, read_from::From},
 };
 use tokio::{task::yield_now, time::Instant};
 
@@ -23,10 +20,9 @@ use super::{
     selection::{self, Selection, Stretch, note},
 };
 use crate::{
-    catalog::{Start, Subscription, Topic, with_defaults},
+    catalog::{Subscription, Topic},
     context::SharedContext,
     errors::Refusal,
-    lifecycle,
     listener::Connection,
     messages::{Seen, each_seen},
     relay,
@@ -90,7 +86,7 @@ impl<'a> Queue<'a> {
             letters => letters?,
         };
         if used == Use::TakeOff {
-            Box::pin(create_replay_subscription(shared, &letters)).await?;
+            crate::subscription::create_replay_subscription(shared, &letters).await?;
         }
         Ok(Some(Self {
             shared,
@@ -226,26 +222,5 @@ impl<'a> Queue<'a> {
         }
         // The owner returns only the first runs.
         Ok(if runs::count(&open) < count { end } else { stretch.end })
-    }
-}
-
-/// Creates the subscription whose cursor records which dead letters are off the list.
-async fn create_replay_subscription(
-    shared: &SharedContext,
-    letters: &Topic,
-) -> Result<(), Refusal> {
-    let name = SubscriptionName::parse(REPLAY)?;
-    match shared.catalog.subscription(letters, &name).await {
-        Err(refusal) if refusal.reason == Reason::SubscriptionNotFound => {
-            let in_order = SubscriptionSettings {
-                r#type: SubscriptionType::Failover.into(),
-                ..SubscriptionSettings::default()
-            };
-            let (start, settings) = ((Start::Earliest, true), with_defaults(&in_order));
-            lifecycle::create_subscription(shared, letters, &name, start, Some(&settings), &[])
-                .await
-                .map(drop)
-        }
-        found => found.map(drop),
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use geminga_proto::{
+    SCHEMA_EXTENSIONS_SINCE,
     access::{Action, Scope},
     names::NamespaceName,
     reason::Reason,
@@ -28,23 +29,31 @@ use crate::{
 /// The result of the search that comes before a registration.
 enum Found {
     Version(Box<SchemaVersion>),
-    /// Adding it needs this action.
-    Nothing(Action),
+    /// Adding it needs this action and this feature level.
+    Nothing(Action, u32),
 }
 
 fn wanted(view: &View, request: &RegisterSchemaRequest) -> Result<(Wanted, Schema), Refusal> {
-    let (mut wanted, parsed) = view.wanted(&request.subject, request.schema.as_ref(), false)?;
-    (wanted.schema.id, wanted.version) = (request.id, request.version);
+    let (mut wanted, parsed) = match request.id {
+        0 => view.wanted(&request.subject, request.schema.as_ref(), false)?,
+        id => view.imported(&request.subject, request.schema.as_ref(), id)?,
+    };
+    wanted.version = request.version;
     Ok((wanted, parsed))
 }
 
 fn find(view: &View, request: &RegisterSchemaRequest) -> Result<Found, Refusal> {
-    if let Some(version) = decide::registered(view.state(), &wanted(view, request)?.0) {
+    let (wanted, parsed) = wanted(view, request)?;
+    if let Some(version) = decide::registered(view.state(), &wanted) {
         return Ok(Found::Version(Box::new(view.show_version(version, Some(form_of(request)))?)));
     }
     let settings = view.state().settings(&request.subject);
     let is_reserved = settings.restricted() || request.id != 0;
-    Ok(Found::Nothing(if is_reserved { Action::Configure } else { Action::Publish }))
+    let has_extensions =
+        request.schema.as_ref().is_some_and(|schema| !schema.extensions.is_empty());
+    let level =
+        if has_extensions || parsed.has_undefined_options() { SCHEMA_EXTENSIONS_SINCE } else { 0 };
+    Ok(Found::Nothing(if is_reserved { Action::Configure } else { Action::Publish }, level))
 }
 
 /// A Pulsar client is answered in Pulsar's form.
@@ -106,15 +115,15 @@ impl Session {
                 let view = schemas::latest(&self.shared, &namespace).await?;
                 Ok((namespace, view.parsing(move |view| find(view, &sought)).await?))
             });
-            let (namespace, action) = match search.await? {
+            let (namespace, action, level) = match search.await? {
                 (_, Found::Version(version)) => return Ok(*version),
-                (namespace, Found::Nothing(action)) => (namespace, action),
+                (namespace, Found::Nothing(action, level)) => (namespace, action, level),
             };
             let mut needs = needs(&namespace, &request.subject, action, "add a version".to_owned());
             if request.id != 0 {
                 needs.needs.1 = Scope::Namespace(namespace.clone()); // ids belong to all subjects
             }
-            self.administer(&needs, self.add_version(namespace, request)).await
+            self.administer(&needs, self.add_version(namespace, request, level)).await
         })
     }
 
@@ -122,7 +131,13 @@ impl Session {
         &self,
         namespace: NamespaceName,
         request: Arc<RegisterSchemaRequest>,
+        feature_level: u32,
     ) -> Result<SchemaVersion, Refusal> {
+        let too_new = "a schema's metadata, rules, imported GUID and undefined Protobuf options are not available until every node is upgraded";
+        self.shared
+            .feature_level
+            .check(feature_level, too_new, self.shared.catalog.store())
+            .await?;
         let (now_ms, bytes_max) =
             (self.shared.catalog.now_ms(), self.config().limits.registry_bytes_max);
         let decide = |view: View| {
@@ -140,7 +155,7 @@ impl Session {
             // Another caller has added it meanwhile.
             None => match find(view, &request)? {
                 Found::Version(version) => Ok(*version),
-                Found::Nothing(_) => Err(Refusal::internal("a registered schema was not found")),
+                Found::Nothing(..) => Err(Refusal::internal("a registered schema was not found")),
             },
         };
         view.parsing(show).await

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use geminga_proto::{
+    internal::v1::segment_request::{TierStatus, Verb},
     names::TopicName,
     reason::Reason,
     v1::{
@@ -12,7 +13,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use super::changes::incompatible;
-use crate::{errors::Refusal, schemas::value_subject, session::Session};
+use crate::{errors::Refusal, lifecycle, schemas::value_subject, session::Session};
 
 /// A version of a topic's schema.
 #[derive(Clone, Debug)]
@@ -64,8 +65,16 @@ impl Session {
         self.register_schema(request).await.map(PulsarVersion::from)
     }
 
-    /// Checks that a consumer's schema can read the topic's. It becomes the first version of a topic without one, if the caller may
-    /// add that.
+    /// Whether the topic never had a message, so that a reader's schema binds no writer that is at work.
+    async fn is_unused(&self, name: &TopicName) -> Result<bool, Refusal> {
+        let Some(topic) = self.shared.catalog.find_topic(name).await? else { return Ok(true) };
+        let replies =
+            lifecycle::ask_each(&self.shared, &topic, Verb::TierStatus(TierStatus {})).await?;
+        Ok(replies.iter().filter_map(|reply| reply.tier.as_ref()).all(|tier| tier.next_offset == 0))
+    }
+
+    /// Checks that a consumer's schema can read the topic's. It becomes the first version of an unused topic without one, if the
+    /// caller may add that.
     ///
     /// # Errors
     /// INCOMPATIBLE_SCHEMA, INVALID_SCHEMA.
@@ -75,7 +84,7 @@ impl Session {
         topic: &TopicName,
         schema: PulsarSchema,
     ) -> Result<(), Refusal> {
-        if self.pulsar_schema(topic, None).await?.is_none() {
+        if self.pulsar_schema(topic, None).await?.is_none() && self.is_unused(topic).await? {
             match self.register_pulsar_schema(topic, schema.clone()).await {
                 // Another client was faster, or this one only reads.
                 Err(Refusal {

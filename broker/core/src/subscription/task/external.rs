@@ -148,6 +148,7 @@ impl Dispatcher {
     /// A native consumer uses the subscription: from now on it does not expire, and a group's tools cannot delete it.
     pub(super) fn adopt(&mut self) {
         self.segment.ledger().set_external(self.id, false);
+        self.segment.ledger().set_share_group(self.id, false);
         if !std::mem::take(&mut self.commits.is_of_group) {
             return;
         }

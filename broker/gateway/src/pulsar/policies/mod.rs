@@ -69,8 +69,7 @@ pub(super) async fn serve(asked: &Asked<'_>, level: Level<'_>, path: &[&str]) ->
 }
 
 impl Change {
-    /// A limit is lifted by unsetting it. Only an inherited one is overridden with the maximum, because any storage policy makes the
-    /// broker delete what is acknowledged.
+    /// A limit is lifted by unsetting it. Only an inherited one is overridden with the maximum.
     pub(super) async fn apply(self, asked: &Asked<'_>, level: Level<'_>) -> Answer {
         if self == Self::default() {
             return done();

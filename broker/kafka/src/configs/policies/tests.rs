@@ -16,6 +16,8 @@ impl Topic {
             message_bytes: 5,
             made: Made::Natively,
             has_native_backlog: true,
+            expires_groups: false,
+            stored_default_ms: None,
         };
         Self { said: Said::new(), own, around }
     }

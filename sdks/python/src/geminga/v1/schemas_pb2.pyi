@@ -60,16 +60,18 @@ SCHEMA_MODE_READONLY: SchemaMode
 SCHEMA_MODE_IMPORT: SchemaMode
 
 class Schema(_message.Message):
-    __slots__ = ("type", "text", "references", "pulsar")
+    __slots__ = ("type", "text", "references", "pulsar", "extensions")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     REFERENCES_FIELD_NUMBER: _ClassVar[int]
     PULSAR_FIELD_NUMBER: _ClassVar[int]
+    EXTENSIONS_FIELD_NUMBER: _ClassVar[int]
     type: SchemaType
     text: str
     references: _containers.RepeatedCompositeFieldContainer[SchemaReference]
     pulsar: PulsarSchema
-    def __init__(self, type: _Optional[_Union[SchemaType, str]] = ..., text: _Optional[str] = ..., references: _Optional[_Iterable[_Union[SchemaReference, _Mapping]]] = ..., pulsar: _Optional[_Union[PulsarSchema, _Mapping]] = ...) -> None: ...
+    extensions: str
+    def __init__(self, type: _Optional[_Union[SchemaType, str]] = ..., text: _Optional[str] = ..., references: _Optional[_Iterable[_Union[SchemaReference, _Mapping]]] = ..., pulsar: _Optional[_Union[PulsarSchema, _Mapping]] = ..., extensions: _Optional[str] = ...) -> None: ...
 
 class SchemaReference(_message.Message):
     __slots__ = ("name", "subject", "version")

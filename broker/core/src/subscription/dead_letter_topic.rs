@@ -1,0 +1,86 @@
+//! Keeps dead letters until somebody handles them: the subscription `replay` holds them, and no inherited policy takes them from it.
+
+use geminga_proto::{
+    RETENTION_RULE_SINCE,
+    dead_letter::REPLAY,
+    names::SubscriptionName,
+    policies::{BYTES_MAX, TIME_MAX_MS},
+    reason::Reason,
+    v1::{Policies, SubscriptionSettings, SubscriptionType},
+};
+use geminga_runtime::boxed;
+
+use crate::{
+    catalog::{Beginning, Flags, NewTopic, Start, Topic, with_defaults},
+    context::SharedContext,
+    errors::Refusal,
+    lifecycle,
+};
+
+/// A dead-letter topic as the broker creates it.
+pub(super) fn new_topic() -> NewTopic {
+    NewTopic { policies: without_inherited_limits(None), ..NewTopic::default() }
+}
+
+fn without_inherited_limits(own: Option<Policies>) -> Option<Policies> {
+    let mut own = own.unwrap_or_default();
+    own.ttl_ms.get_or_insert(TIME_MAX_MS);
+    own.backlog_quota_ms.get_or_insert(TIME_MAX_MS);
+    own.backlog_quota_bytes.get_or_insert(BYTES_MAX);
+    Some(own)
+}
+
+/// Prepares a dead-letter topic of the broker's. Where it has a subscription, the acks of that say what was handled. A topic that
+/// somebody else created stays as they configured it.
+///
+/// # Errors
+/// An error of the metadata store, or from loading a segment.
+#[boxed]
+pub(super) async fn protect(shared: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
+    let is_brokers =
+        topic.policies == new_topic().policies || topic.name.to_string().ends_with("~dlq");
+    if !is_brokers || shared.feature_level.get() < RETENTION_RULE_SINCE {
+        return Ok(());
+    }
+    if topic.policies != without_inherited_limits(topic.policies) {
+        let inherit_no_limit = |topic: &mut Topic| {
+            topic.policies = without_inherited_limits(topic.policies);
+            Ok(())
+        };
+        shared.catalog.change_topic(topic, inherit_no_limit).await?;
+    }
+    if shared.metadata_cache.subscriptions_of(topic.id) > Some(0)
+        || shared.catalog.subscription_count(topic.id).await? > 0
+    {
+        return Ok(());
+    }
+    match create_replay_subscription(shared, topic).await {
+        // A policy says that this topic has no subscriptions. That must not stop its dead letters.
+        Err(refusal) if refusal.reason == Reason::TooManySubscriptions => Ok(()),
+        created => created,
+    }
+}
+
+/// Creates the subscription whose cursor records which dead letters are off the list.
+#[boxed]
+pub(crate) async fn create_replay_subscription(
+    shared: &SharedContext,
+    letters: &Topic,
+) -> Result<(), Refusal> {
+    let name = SubscriptionName::parse(REPLAY)?;
+    match shared.catalog.subscription(letters, &name).await {
+        Err(refusal) if refusal.reason == Reason::SubscriptionNotFound => {
+            let in_order = SubscriptionSettings {
+                r#type: SubscriptionType::Failover.into(),
+                ..SubscriptionSettings::default()
+            };
+            let flags = Flags { is_placeholder: true, ..Flags::default() };
+            let start = Beginning { flags, ..(Start::Earliest, true).into() };
+            let settings = with_defaults(&in_order);
+            lifecycle::create_subscription(shared, letters, &name, start, Some(&settings), &[])
+                .await
+                .map(drop)
+        }
+        found => found.map(drop),
+    }
+}
