@@ -91,6 +91,12 @@ async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
+    let directory = samples::RETENTION.unpacked();
+    compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an etcd: cargo compatibility"]
 async fn data_of_a_cluster_opens_whole() {
     for version in VERSIONS {

@@ -80,6 +80,8 @@ pub(crate) const SPLITS: Sample = sample!("333ecb3", "splits");
 pub(crate) const HALF: Sample = sample!("333ecb3", "half");
 /// Recalls, and a cursor that began with the delayed messages, of the same level.
 pub(crate) const DELAYED: Sample = sample!("45051ba", "delayed");
+/// The stored forms of feature level 17.
+pub(crate) const RETENTION: Sample = sample!("6fa9902", "retention");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
