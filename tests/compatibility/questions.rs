@@ -120,10 +120,12 @@ impl Question {
         for messages in [&mut found, &mut recorded] {
             messages.sort_by_key(|message| self.place(message));
         }
-        // A later version may know more policies.
+        // A later version may know more policies, and shows the deletion that a storage policy implied before 0.4.0.
         if let ([Value::Array(found)], [Value::Array(recorded)]) = (&mut found[..], &recorded[..]) {
             let is_known = |name: &Value| recorded.iter().any(|row| row["policy"] == *name);
-            found.retain(|row| row["source"] != "default" || is_known(&row["policy"]));
+            let may_be_new =
+                |row: &Value| row["source"] == "default" || row["policy"] == "delete_acknowledged";
+            found.retain(|row| !may_be_new(row) || is_known(&row["policy"]));
         }
         holds(&Value::from(found), &Value::from(recorded), "answer")
     }

@@ -54,7 +54,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-426c2c62
+  name: demo-certificates-36faaaa2
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster

@@ -131,7 +131,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-f850ad00
+  name: demo-certificates-58a3f6f3
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster

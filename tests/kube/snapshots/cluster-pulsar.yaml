@@ -112,7 +112,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-a659b3aa
+  name: demo-certificates-d616b192
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster

@@ -269,7 +269,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-certificates-e06281d3
+  name: demo-certificates-7a47bd32
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster

@@ -246,7 +246,7 @@ metadata:
     helm.sh/chart: geminga-cluster-0.4.0
     app.kubernetes.io/component: etcd
   annotations:
-    geminga.io/pod-hash: "5c1314e83a79a9c5"
+    geminga.io/pod-hash: "2328f575bd8aab01"
 spec:
   replicas: 3
   serviceName: demo-etcd-ha
@@ -384,7 +384,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: demo-etcd-ha-tls-bfde37ff
+  name: demo-etcd-ha-tls-2ea66f19
   namespace: messaging
   labels:
     app.kubernetes.io/name: geminga-cluster
