@@ -221,7 +221,7 @@ impl Owner {
             policy.retention_ms == Some(0) || policy.retention_bytes == Some(0)
         });
         let is_drained = keeps_nothing
-            && counts.bytes >= WASTE_BYTES_MIN
+            && self.shared.view.open_bytes() >= WASTE_BYTES_MIN
             && self.settling.slowest_cursor() >= Some(open.base_offset.advance(counts.records));
         self.publishing.is_open_for(WASTE_AGE_MIN)
             && (is_drained
