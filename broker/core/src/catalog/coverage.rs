@@ -2,7 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use geminga_proto::storage::v1::{SubscriptionValue, subscription_value};
+use geminga_proto::{
+    ids::SegmentId,
+    reason::Reason,
+    storage::v1::{SubscriptionValue, subscription_value},
+};
+
+use super::{Subscription, Topic};
+use crate::errors::Refusal;
 
 /// By default every segment, also those that are added later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,6 +105,36 @@ impl Coverage {
             segments: partial.segments,
         });
         (stored, self.generations.clone())
+    }
+}
+
+impl Subscription {
+    /// The segments of its topic on which it has a cursor.
+    pub(crate) fn segments(&self, topic: &Topic) -> Vec<SegmentId> {
+        topic.segment_ids().filter(|id| self.coverage.covers(id.segment)).collect()
+    }
+
+    /// The segment that a call names, or all of [`Self::segments`].
+    ///
+    /// # Errors
+    /// SEGMENT_NOT_FOUND; SUBSCRIPTION_NOT_FOUND if it does not cover that segment.
+    pub(crate) fn segments_named(
+        &self,
+        topic: &Topic,
+        segment: Option<u32>,
+    ) -> Result<Vec<SegmentId>, Refusal> {
+        let Some(segment) = segment else { return Ok(self.segments(topic)) };
+        let id = topic.segment(segment)?;
+        if self.coverage.covers(segment) { Ok(vec![id]) } else { Err(self.not_on(segment)) }
+    }
+
+    /// It has no cursor on this segment.
+    pub(crate) fn not_on(&self, segment: u32) -> Refusal {
+        let message = format!(
+            "subscription {} does not cover partition {segment}; geminga sub describe lists those that it covers",
+            self.name
+        );
+        Refusal::new(Reason::SubscriptionNotFound, message)
     }
 }
 

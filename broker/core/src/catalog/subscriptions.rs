@@ -6,7 +6,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    ids::{SegmentId, SubscriptionId, TopicId},
+    ids::{SubscriptionId, TopicId},
     names::{SubscriptionName, TopicName},
     reason::Reason,
     storage::v1::{SubscriptionValue, subscription_value},
@@ -139,34 +139,6 @@ impl Subscription {
         (self.state, self.start) == (State::Creating, Start::Earliest)
             && self.group_seen_at_ms.is_some()
             && self.settings.r#type() == SubscriptionType::Shared
-    }
-
-    /// The segments of its topic on which it has a cursor.
-    pub(crate) fn segments(&self, topic: &Topic) -> Vec<SegmentId> {
-        topic.segment_ids().filter(|id| self.coverage.covers(id.segment)).collect()
-    }
-
-    /// The segment that a call names, or all of [`Self::segments`].
-    ///
-    /// # Errors
-    /// SEGMENT_NOT_FOUND; SUBSCRIPTION_NOT_FOUND if it does not cover that segment.
-    pub(crate) fn segments_named(
-        &self,
-        topic: &Topic,
-        segment: Option<u32>,
-    ) -> Result<Vec<SegmentId>, Refusal> {
-        let Some(segment) = segment else { return Ok(self.segments(topic)) };
-        let id = topic.segment(segment)?;
-        if self.coverage.covers(segment) { Ok(vec![id]) } else { Err(self.not_on(segment)) }
-    }
-
-    /// It has no cursor on this segment.
-    pub(crate) fn not_on(&self, segment: u32) -> Refusal {
-        let message = format!(
-            "subscription {} does not cover partition {segment}; geminga sub describe lists those that it covers",
-            self.name
-        );
-        Refusal::new(Reason::SubscriptionNotFound, message)
     }
 
     /// The name of its dead-letter topic; `topic` is the subscription's own topic.
@@ -495,6 +467,18 @@ impl Catalog {
         self.commit(&txn.then(put(key, &changed.value()))).await.map(drop)
     }
 
+    /// The subscription as it is stored now; none if it is gone, or being deleted.
+    ///
+    /// # Errors
+    /// An error of the metadata store.
+    pub(crate) async fn read_again(
+        &self,
+        of: &Subscription,
+    ) -> Result<Option<Subscription>, Refusal> {
+        let now = self.find_subscription(of.topic, &of.name).await?;
+        Ok(now.filter(|now| now.id == of.id && now.state != State::Deleting))
+    }
+
     /// Changes the segments that a subscription covers (C9). `change` also gets the topic's number of segments; if it leaves none, the
     /// subscription becomes Deleting. Returns the earlier coverage if anything has changed.
     ///
@@ -509,8 +493,7 @@ impl Catalog {
         // A client asks for all partitions at once, and each would make the others' transactions fail.
         let _turn = self.subscribing.lock().await;
         for _ in 0..TRIES_MAX {
-            let found = self.find_subscription(of.topic, &of.name).await?;
-            let found = found.filter(|found| found.id == of.id && found.state != State::Deleting);
+            let found = self.read_again(of).await?;
             let Some((found, topic)) = found.zip(self.topic_by_id(of.topic).await?) else {
                 let message = format!("subscription {} was deleted", of.name);
                 return Err(Refusal::new(Reason::SubscriptionNotFound, message));

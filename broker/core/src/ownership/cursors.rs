@@ -30,7 +30,7 @@ pub(crate) async fn make(
     let number = segment.id().segment;
     let mut widened = None;
     if is_missing && !subscription.coverage.covers(number) {
-        match read_again(catalog, subscription).await? {
+        match catalog.read_again(subscription).await? {
             Some(now) if now.coverage.covers(number) => widened = Some(now),
             now => return Ok(now.is_some()),
         }
@@ -38,19 +38,13 @@ pub(crate) async fn make(
     if !ensure(segment, widened.as_ref().unwrap_or(subscription)).await? {
         return Ok(true);
     }
-    let now = read_again(catalog, subscription).await?;
+    let now = catalog.read_again(subscription).await?;
     if !now.as_ref().is_some_and(|now| now.coverage.covers(number)) {
         let removed = segment.ledger().remove_cursor(subscription.id).await;
         removed.map_err(|error| storage_errors::of_settle(&error))?;
         segment.forget_subscription(subscription.id);
     }
     Ok(now.is_some())
-}
-
-/// None if the subscription is gone, or being deleted.
-async fn read_again(catalog: &Catalog, of: &Subscription) -> Result<Option<Subscription>, Refusal> {
-    let now = catalog.find_subscription(of.topic, &of.name).await?;
-    Ok(now.filter(|now| now.id == of.id && now.state != State::Deleting))
 }
 
 /// Makes sure that a consumer's stream has a cursor to open, unless the subscription is being deleted (C6).
