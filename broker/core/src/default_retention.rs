@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use geminga_proto::{
-    internal::v1::segment_request::{TierStatus, Verb},
-    reason::Reason,
-    v1::Policies,
-};
+use geminga_proto::reason::Reason;
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -15,13 +11,11 @@ use crate::{
     catalog::{LOG_RETENTION_MS, Topic},
     context::SharedContext,
     listener::Connection,
-    relay,
 };
 
 /// The longest that uses wait for the metadata store, which must not stop them. Nothing is trimmed while it is unavailable.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 /// As [`note_use`], for a call that clients of any protocol make. Only the client's own broker knows the protocol.
 pub(crate) async fn note_use_by(shared: &SharedContext, connection: &Connection, topic: &Topic) {
@@ -30,7 +24,7 @@ pub(crate) async fn note_use_by(shared: &SharedContext, connection: &Connection,
     }
 }
 
-/// Puts the longer default in force before the use is answered.
+/// Stores the longer default before the use is answered. An owner that has not heard of it yet deletes nothing (M3).
 pub(crate) async fn note_use(shared: &SharedContext, topic: &Topic) {
     if topic.stored_default_ms() == Some(0)
         && let Some(raised) = begin_raise(shared, topic)
@@ -77,7 +71,7 @@ async fn raise(shared: SharedContext, topic: Topic, raised: CancellationToken) {
         match shared.catalog.change_topic(&topic, edit).await {
             Ok(_) => {
                 tracing::info!(topic = %topic.name, retention_ms = LOG_RETENTION_MS, "default retention raised");
-                break drop(timeout(WAIT_MAX, until_in_force(&shared, &topic)).await);
+                break;
             }
             Err(refusal) if refusal.reason == Reason::TopicNotFound => break,
             Err(refusal) => {
@@ -87,20 +81,4 @@ async fn raise(shared: SharedContext, topic: Topic, raised: CancellationToken) {
         sleep(RETRY_AFTER).await;
     }
     shared.retention_raises.lock().remove(&topic.id);
-}
-
-/// An owner that still has the default of 0 would trim the message that raised it.
-async fn until_in_force(shared: &SharedContext, topic: &Topic) {
-    let keeps_nothing = |policies: Policies| policies.retention_ms == Some(0);
-    if shared.catalog.set_policies(topic).await.is_ok_and(|set| keeps_nothing(set.policies)) {
-        return;
-    }
-    for id in topic.segment_ids() {
-        while let Some(reply) =
-            relay::ask_if_claimed(shared, id, Verb::TierStatus(TierStatus {})).await
-            && reply.tier.and_then(|tier| tier.in_force).is_some_and(keeps_nothing)
-        {
-            sleep(POLL_PAUSE).await;
-        }
-    }
 }

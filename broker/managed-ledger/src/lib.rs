@@ -14,6 +14,9 @@
 
 // The layers, from the bottom up. A module may use only modules of lower layers, which the core's `layers.rs` checks.
 
+// The origin of a policy.
+mod policy_keys;
+
 // Values, settings, metrics.
 mod addressed;
 mod config;
@@ -94,6 +97,7 @@ pub use metrics::ManagedLedgerMetrics;
 pub use newer::Newer;
 pub use offload::{ColdStorage, ColdStorageConfig, ColdStorageError, SweepError};
 pub use policy::{BacklogAction, CompactionPolicy, TierPolicy};
+pub use policy_keys::PolicyKeys;
 pub use recalls::Recalls;
 pub use resources::ManagedLedgersParts;
 pub use segment::{DeliveryRules, Joining, KeptBy, ManagedLedger, Overdue, Retained, Traffic};

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use geminga_proto::ids::Offset;
 
+use crate::policy_keys::PolicyKeys;
+
 /// Offload and retention of a segment. Until a policy is set, nothing is trimmed, offloaded or deleted, nothing expires and no
 /// quota applies: dropping a message is always an explicit decision.
 ///
@@ -45,6 +47,8 @@ pub struct TierPolicy {
     pub compaction: CompactionPolicy,
     /// The messages below this offset were deleted: they count as settled, and no retention keeps them.
     pub deleted_below: Offset,
+    /// Nothing is trimmed and the log start does not move once one of these has changed (M3).
+    pub read_from: PolicyKeys,
 }
 
 /// The rules for when a segment is compacted and what its view keeps. Messages after the horizon are *dirty*; ages are based on
@@ -132,6 +136,7 @@ impl Default for TierPolicy {
             compact_after_bytes: None,
             compaction: CompactionPolicy::default(),
             deleted_below: Offset(0),
+            read_from: PolicyKeys::default(),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use geminga_managed_ledger::CompactionPolicy;
+use geminga_managed_ledger::{CompactionPolicy, PolicyKeys};
 use geminga_metadata::{Compare, Key, KeyValue, Op, Revision, TXN_OPS_MAX, Txn, keys};
 use geminga_proto::{
     ids::TopicId,
@@ -96,6 +96,8 @@ pub(crate) struct SetPolicies {
     pub is_log: bool,
     /// From the topic's Kafka configuration.
     pub compaction: CompactionPolicy,
+    /// The keys of a topic's four levels.
+    pub read_from: PolicyKeys,
 }
 
 /// A limit, and the level that set it.
@@ -368,10 +370,14 @@ impl Catalog {
         let tenants: BTreeMap<&TenantName, &Option<KeyValue>> =
             tenants.into_iter().zip(of_tenants).collect();
         let set = |id: TopicId, name: &TopicName, topic: &Option<KeyValue>| {
-            let topic = TopicValue::decode_value(topic.as_ref()?).ok()?;
+            let topic = topic.as_ref()?;
             let namespace = namespaces.get(name.namespace())?.as_ref()?;
-            let namespace = NamespaceValue::decode_value(namespace).ok()?;
             let tenant = tenants.get(name.namespace().tenant())?.as_ref()?;
+            let levels = [topic, namespace, tenant].map(|level| (level.key.clone(), Some(level)));
+            let read_from =
+                PolicyKeys::new(levels.into_iter().chain([(keys[0].clone(), found[0].as_ref())]));
+            let topic = TopicValue::decode_value(topic).ok()?;
+            let namespace = NamespaceValue::decode_value(namespace).ok()?;
             let tenant = TenantValue::decode_value(tenant).ok()?;
             let mut levels = vec![
                 ("topic", own_of(topic.policies)),
@@ -393,7 +399,7 @@ impl Catalog {
                 let (policies, sources) = laid_over(Policies::default(), &[("default", own)]);
                 // One segment takes every `Prepare`, so it has the whole rate.
                 let set = SetPolicies { policies, sources, segments: 1, ..SetPolicies::default() };
-                return Some(set);
+                return Some(SetPolicies { read_from, ..set });
             }
             let lowest = lowest_level(&topic, &levels);
             levels.extend(lowest);
@@ -407,8 +413,15 @@ impl Catalog {
                 ..compaction_policy(&kafka)
             };
             let deleted_below = kafka.deleted_below;
-            let set =
-                SetPolicies { policies, sources, segments, deleted_below, is_log, compaction };
+            let set = SetPolicies {
+                policies,
+                sources,
+                segments,
+                deleted_below,
+                is_log,
+                compaction,
+                read_from,
+            };
             (!topic.deleting).then_some(set)
         };
         Ok(topics.iter().zip(of_topics).map(|((id, name), topic)| set(*id, name, topic)).collect())

@@ -278,7 +278,10 @@ fn tell(segment: &Segment, set: Option<&SetPolicies>, keeps_all: bool) {
     if let Some(set) = set {
         segment.set_limits(limits_of(set));
     }
-    let policy = set.and_then(|set| policy_of(set, segment.id().segment));
+    let policy = set.and_then(|set| {
+        let policy = policy_of(set, segment.id().segment)?;
+        Some(TierPolicy { read_from: set.read_from.clone(), ..policy })
+    });
     let policy = if keeps_all { policy.map(TierPolicy::keeping_all) } else { policy };
     if segment.ledger().policy() == policy {
         return;

@@ -110,6 +110,8 @@ impl Owner {
             backlog::estimate(list, &open, start).bytes > bytes.saturating_add(bytes / SIZE_PARTS)
         });
         let (view, list) = (Arc::clone(&self.shared.view), self.shared.view.list());
+        let known = self.log_start.found.map_or(start, |found| found.max(start));
+        let resources = Arc::clone(&self.shared.resources);
         let search = async move {
             let by_age = match cutoff_ms {
                 Some(ms) if with_view => view.compacted_offset_at_time(ms, open, end).await?,
@@ -120,7 +122,11 @@ impl Owner {
                 Some(bytes) => view.offset_of_last_bytes(&list, open, bytes).await?,
                 None => by_size,
             };
-            Ok(by_age.max(by_size).min(end))
+            let found = by_age.max(by_size).min(end);
+            if found > known {
+                policy.read_from.check(&resources.store).await.map_err(ReadError::Unavailable)?;
+            }
+            Ok(found)
         };
         self.log_start.search = Some(search.boxed());
     }

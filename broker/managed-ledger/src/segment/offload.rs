@@ -28,6 +28,7 @@ use crate::{
         plan::{self, CROWDED, Plan, Situation},
         upload::Upload,
     },
+    policy::TierPolicy,
     resources::upload_memory_bytes,
     types::TierProgress,
 };
@@ -81,7 +82,10 @@ impl Owner {
         if !self.old_ledgers.take_due() {
             return None;
         }
-        let Plan { snapshot, trim, follow, unbind, delete, upload, bind } = self.plan_old_ledgers();
+        let policy = self.shared.policy.borrow().clone();
+        let planned_by = policy.as_ref().map(|policy| policy.read_from.clone()).unwrap_or_default();
+        let Plan { snapshot, trim, follow, unbind, delete, upload, bind } =
+            self.plan_old_ledgers(policy);
         // Without settles, nothing else has triggered a snapshot.
         if snapshot {
             self.replay.want();
@@ -90,7 +94,7 @@ impl Owner {
             self.start_check(listed);
         }
         if trim > 0 {
-            return Some(self.trim_data(trim));
+            return Some(self.trim_data(trim, planned_by));
         }
         if follow && self.publishing.lane.is_idle() {
             return Some(self.follow_last());
@@ -168,8 +172,7 @@ impl Owner {
         .boxed()
     }
 
-    fn plan_old_ledgers(&self) -> Plan {
-        let mut policy = self.shared.policy.borrow().clone();
+    fn plan_old_ledgers(&self, mut policy: Option<TierPolicy>) -> Plan {
         if let Some(policy) = &mut policy {
             // Expired messages are trimmed like deleted ones, regardless of the current retention.
             policy.deleted_below = self.shared.view.log_start();
@@ -290,6 +293,7 @@ impl Owner {
     pub(super) fn old_ledgers_event(&mut self, event: OldLedgersEvent) {
         match event {
             OldLedgersEvent::PolicySet => {
+                self.shared.errors.lock().change.clear();
                 self.look_again();
                 self.watch_backlog();
                 self.look_for_log_start(true);

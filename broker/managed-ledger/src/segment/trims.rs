@@ -16,6 +16,7 @@ use crate::{
     change::ChangeError,
     cursor_log::Fold,
     list::{Counts, LEDGERS_PER_CHANGE, Log},
+    policy_keys::PolicyKeys,
 };
 
 /// The reason given when a trim is cancelled while it is still reading.
@@ -64,7 +65,7 @@ impl Owner {
     }
 
     /// Deletes the first `count` data ledgers (M3). They count as deleted from now until the change finishes.
-    pub(super) fn trim_data(&mut self, count: usize) -> Job {
+    pub(super) fn trim_data(&mut self, count: usize, planned_by: PolicyKeys) -> Job {
         let preempt = self.changes.preemptible();
         let end = self.changes.list().data[count - 1].end();
         self.shared.view.set_floor(end);
@@ -91,6 +92,10 @@ impl Owner {
                 if entries.is_empty() || fold(&entries).is_none() {
                     return trimmed(Err(not_now("the deduplication snapshot cannot be read back")));
                 }
+            }
+            let check = preempt.run_until_cancelled(planned_by.check(&shared.resources.store));
+            if let Err(why) = check.await.unwrap_or_else(|| Err(PREEMPTED.to_owned())) {
+                return trimmed(Err(ChangeError::NotNow(why)));
             }
             trimmed(changer.trim(current, count).await)
         }

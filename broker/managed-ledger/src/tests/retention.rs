@@ -2,6 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use geminga_metadata::{KeyValue, MetadataStore, keys};
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE, RETENTION_RULE_SINCE,
     ids::{Offset, SubscriptionId},
@@ -10,10 +11,14 @@ use geminga_proto::{
 };
 use geminga_runtime::clock::Clock;
 
-use super::{compaction::keyed, harness::*, offload::all_steps};
+use super::{
+    compaction::keyed,
+    harness::*,
+    offload::{all_steps, fill},
+};
 use crate::{
-    BacklogAction, CompactionPolicy, KeptBy, ManagedLedger, PublishBatch, PublishError, ReadError,
-    Settlement, Start, TierPolicy,
+    BacklogAction, CompactionPolicy, KeptBy, ManagedLedger, PolicyKeys, PublishBatch, PublishError,
+    ReadError, Settlement, Start, TierPolicy,
 };
 
 const GROUP: SubscriptionId = SubscriptionId(9);
@@ -356,4 +361,35 @@ async fn a_preview_names_what_a_policy_then_takes_from_the_log_and_from_cursors(
         assert_eq!(30 - log.first_offset().0, kept, "{policy:?}");
         assert_eq!(settled().iter().sum::<u64>() - 4, expired, "{policy:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_whose_stored_form_has_changed_deletes_nothing() {
+    let world = World::new().await;
+    let node = world.node();
+    node.ledgers.feature_level().store(RETENTION_RULE_SINCE, Ordering::Relaxed);
+    let log = node.load().await;
+    make_group(&log).await;
+    fill(&log).await;
+    world.clock.jump(2 * HOUR_MS as i64);
+    let key = keys::cluster_policies();
+    let policy_read_as = |found: Option<&KeyValue>| TierPolicy {
+        retention_ms: Some(HOUR_MS),
+        age_expires_groups: true,
+        read_from: PolicyKeys::new([(key.clone(), found)]),
+        ..TierPolicy::default()
+    };
+    world.put(key.clone(), Vec::new()).await;
+
+    log.set_policy(policy_read_as(None));
+    pass(100.0).await;
+    assert_eq!((log.log_start(), log.external_log_start()), (Offset(0), Offset(0)));
+    log.remove_cursor(GROUP).await.expect("removed");
+    pass(100.0).await;
+    assert_eq!(world.list().await.first_offset, Offset(0));
+
+    let (_, found) = world.store.get(&key).await.expect("read");
+    log.set_policy(policy_read_as(found.as_ref()));
+    pass(100.0).await;
+    assert!(log.log_start() > Offset(0) && world.list().await.first_offset > Offset(0));
 }
