@@ -279,14 +279,12 @@ async fn run(shared: SharedContext, queue: Arc<Destination>) {
             let count = fitting.count().max(1);
             lane.drain(..count).collect()
         };
-        match queue.id.filter(|_| messages.iter().any(|message| message.key.is_some())) {
+        let keyless = match queue.id.filter(|_| messages.iter().any(|one| one.key.is_some())) {
             Some(topic) => Box::pin(store_by_key(&shared, (&queue, topic), messages)).await,
-            None => {
-                let to =
-                    Target { queue: &queue, segment: segment_of(&shared, &queue), layout_epoch: 0 };
-                Box::pin(store_all(&shared, to, &messages)).await;
-            }
-        }
+            None => messages,
+        };
+        let to = Target { queue: &queue, segment: segment_of(&shared, &queue), layout_epoch: 0 };
+        Box::pin(store_all(&shared, to, &keyless)).await;
     }
 }
 
@@ -301,16 +299,17 @@ struct Target<'a> {
 }
 
 /// Stores each message in the segment of its key. Those that a split refuses are routed again once all have an outcome (SP3).
+/// Returns the messages instead if their topic ignores keys.
 async fn store_by_key(
     shared: &SharedContext,
     (queue, id): (&Destination, TopicId),
     mut messages: Vec<Arc<Pending>>,
-) {
+) -> Vec<Arc<Pending>> {
     let mut known = shared.metadata_cache.topic(id);
     while !messages.is_empty() {
         let Some(topic) = known.take() else {
             match shared.catalog.topic_by_id(id).await {
-                Ok(None) => return count_gone(shared, &messages),
+                Ok(None) => count_gone(shared, &std::mem::take(&mut messages)),
                 Ok(topic) => known = topic,
                 Err(_) => {
                     sleep(PAUSE_MAX).await;
@@ -319,13 +318,11 @@ async fn store_by_key(
             }
             continue;
         };
-        let keyless = keyless_segment(shared, &topic);
         // A consumer may pass the header on without meaning a key, and an older topic must take that as before.
         if !topic.kafka.strict_publish {
-            let segment = Some(SegmentId { topic: id, segment: keyless });
-            store_all(shared, Target { queue, segment, layout_epoch: 0 }, &messages).await;
-            return;
+            break;
         }
+        let keyless = keyless_segment(shared, &topic);
         let mut parts = BTreeMap::<u32, Vec<Arc<Pending>>>::new();
         for message in messages {
             let segment = message.key.as_deref().map_or(keyless, |key| topic.segment_of_key(key));
@@ -339,6 +336,7 @@ async fn store_by_key(
         }
         messages = join_all(stores).await.concat();
     }
+    messages
 }
 
 fn count_gone(shared: &SharedContext, messages: &[Arc<Pending>]) {
