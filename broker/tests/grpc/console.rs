@@ -219,3 +219,28 @@ async fn the_page_needs_no_token_has_a_strict_policy_and_is_not_served_under_a_s
     );
     assert_eq!(get("/v1/console/topics", &[]).await.0, 401);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_dead_letters_are_no_backlog_in_the_lists_or_the_metrics() {
+    let often = std::time::Duration::from_millis(20);
+    let cluster = Cluster::start_with(|config| config.sample_interval = often).await;
+    let client = subscribed(&cluster, 1, SubscriptionType::Shared).await;
+    crate::replay::rejected(&client, 3).await;
+    send(&client, sending([message("k", "marker")])).await.expect("stored");
+    let metric = || cluster.metric("geminga_broker_subscription_backlog{");
+    eventually("the marker is the only backlog", async || metric() == 1).await;
+    eventually("also in the list of topics", async || {
+        let listed =
+            console(&client).list_topic_activity(ListTopicActivityRequest::default()).await;
+        listed.expect("listed").into_inner().sum.is_some_and(|sum| sum.backlog_messages == 1)
+    })
+    .await;
+    let names = async |topic: String| {
+        let request = ListLagRequest { topic, ..ListLagRequest::default() };
+        let listed = console(&client).list_lag(request).await.expect("listed").into_inner();
+        Vec::from_iter(listed.subscriptions.into_iter().map(|row| row.name))
+    };
+    assert_eq!(names(String::new()).await, ["s"]);
+    assert_eq!(names(format!("{TOPIC}~s~dlq")).await, ["replay"]);
+    assert_eq!(lag(&client).await.dead_letters, Some(3));
+}

@@ -54,7 +54,7 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
 }
 
 /// A queue whose messages expire at once, and go to the queue that this exchange chooses.
-fn at_least_once(name: &str, overflow: &str, exchange: &str) -> QueueDeclaration {
+pub(super) fn at_least_once(name: &str, overflow: &str, exchange: &str) -> QueueDeclaration {
     let arguments = [
         ("x-queue-type", Value::text("quorum")),
         ("x-message-ttl", Value::U8(0)),
@@ -65,7 +65,7 @@ fn at_least_once(name: &str, overflow: &str, exchange: &str) -> QueueDeclaration
     durable(name, &arguments)
 }
 
-async fn until_refused(cluster: &Cluster, reason: &str) {
+pub(super) async fn until_refused(cluster: &Cluster, reason: &str) {
     let counts = |line: &str| line.contains(reason) && !line.ends_with(" 0");
     eventually(reason, async || cluster.registry.encode().lines().any(counts)).await;
 }

@@ -1,15 +1,19 @@
 //! Nothing is deleted or dropped under the client that has just declared it, or that is ready to take it.
 
-use geminga_amqp::codec::{BasicConsume, ConfirmSelect, QueueDeclare};
+use geminga_amqp::codec::{BasicConsume, BasicNack, ConfirmSelect, QueueDeclare, QueueDelete};
 use geminga_proto::{
     admin::v1::SetPoliciesRequest,
-    v1::{BacklogAction, Policies},
+    v1::{BacklogAction, Policies, SeekRequest},
 };
 
 use super::*;
-use crate::amqp::{
-    client::{Wire, cancel, consumer, queue, table},
-    listens,
+use crate::{
+    amqp::{
+        client::{Wire, cancel, consumer, queue, table},
+        listens,
+    },
+    console::offset,
+    harness::SHORT_DEADLINE,
 };
 
 async fn exists(cluster: &Cluster, queue: &str) -> bool {
@@ -43,6 +47,109 @@ async fn a_queue_expires_only_after_its_dead_letters_are_stored() {
     host.declare_queue(durable("jobs", &[])).await.expect("declared");
     assert_eq!(bodies(&receive(&host, "jobs", 1).await), ["body"]);
     eventually("it expires now", async || !exists(&cluster, "delay").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_are_rejected_just_before_their_queue_is_deleted_reach_its_dead_letter_exchange()
+ {
+    const COUNT: usize = 2_000;
+    let cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.ok(1, &queue("dead")).await;
+    wire.ok(1, &QueueDeclare { arguments: table(&letters_to("dead")), ..queue("q") }).await;
+    wire.publish(1, "q", &["job"; COUNT]).await;
+    wire.ok(1, &consumer("q")).await;
+    wire.deliveries(1, COUNT).await;
+    wire.send(1, &BasicNack { delivery_tag: COUNT as u64, multiple: true, requeue: false }).await;
+    wire.ok(2, &QueueDelete { queue: "q".into(), ..QueueDelete::default() }).await;
+    assert_eq!(wire.counts(2, "dead").await, Ok((COUNT as u32, 0)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_is_not_deleted_while_its_dead_letters_cannot_be_stored() {
+    let cluster = Cluster::start_with(|config| config.limits.unary_deadline = SHORT_DEADLINE).await;
+    let host = connect(cluster.broker()).await;
+    let source = super::letters::at_least_once("source", "reject-publish", "amq.fanout");
+    for queue in [source, durable("dead", &[])] {
+        host.declare_queue(queue).await.expect("declared");
+    }
+    assert_eq!(publish(&host, "", "source").await, Outcome::Stored);
+    super::letters::until_refused(&cluster, "TOPIC_NOT_FOUND").await;
+    assert_eq!(code(host.delete_queue("source", false, false).await), 406);
+    host.bind(binding("amq.fanout", "dead", "")).await.expect("bound");
+    eventually("it is deleted", async || host.delete_queue("source", false, false).await.is_ok())
+        .await;
+    assert_eq!(host.find_queue("dead").await.map(|found| found.messages), Ok(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_topic_of_a_deleted_queue_is_deleted_once_it_is_empty_and_unused() {
+    let cluster = Cluster::start_as(|settings| {
+        settings.broker.unasked_interval = Duration::from_millis(50);
+        settings.managed.idle_after = Duration::from_millis(200);
+        settings.broker.unload_after = Duration::from_millis(500);
+    })
+    .await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let topic = |queue: &str| format!("{NAMESPACE}/{queue}");
+    let retain = async |queue: &str, ms: u64| {
+        let policies = Some(Policies { retention_ms: Some(ms), ..Policies::default() });
+        let request = SetPoliciesRequest { scope: topic(queue), policies, unset: Vec::new() };
+        client.admin().set_policies(request).await.expect("set");
+    };
+    client.topic(&topic("native"), 1).await;
+    let queues = ["declared", "history", "subscribed", "produced", "empty"];
+    for queue in queues {
+        host.declare_queue(durable(queue, &[])).await.expect("declared");
+        retain(queue, 3_600_000).await;
+    }
+    client.producer(&topic("history")).await.publish(1, "x").await;
+    drop(client.consumer(&topic("subscribed"), "other").await);
+    let mut producer = client.producer(&topic("produced")).await;
+    for queue in &queues[1..] {
+        host.delete_queue(queue, false, false).await.expect("deleted");
+    }
+    eventually("the empty one goes", async || !exists(&cluster, "empty").await).await;
+    for kept in ["native", "declared", "history", "subscribed", "produced"] {
+        assert!(exists(&cluster, kept).await, "{kept}");
+    }
+    producer.publish(1, "x").await;
+    retain("history", 1).await;
+    eventually("it goes with its history", async || !exists(&cluster, "history").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn until_a_restore_is_confirmed_no_queue_expires_and_a_seek_finds_what_its_ttl_took() {
+    use geminga_metadata::{Cluster as Record, MetadataStore, Op, Txn};
+    let mut cluster = Cluster::start().await;
+    cluster.kill().await;
+    let found = cluster.store.get(&keys::cluster()).await.expect("read").1.expect("stored");
+    let confirmed = Record::decode(&found.value).expect("sound");
+    let stored = |record: &Record| Txn::new().then(Op::put(keys::cluster(), record.encode()));
+    let unconfirmed = Record { confirmed: confirmed.generation + 1, ..confirmed.clone() };
+    cluster.store.txn(stored(&unconfirmed)).await.expect("stored");
+    cluster.start_broker(|_| {}).await;
+
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let short = [("x-message-ttl", Value::I32(2_000)), ("x-expires", Value::I32(500))];
+    host.declare_queue(durable("dead", &[])).await.expect("declared");
+    let arguments = [&short[..], &letters_to("dead")[..]].concat();
+    host.declare_queue(durable("q", &arguments)).await.expect("declared");
+    assert_eq!(publish(&host, "", "q").await, Outcome::Stored);
+    assert_eq!(bodies(&receive(&host, "dead", 1).await), ["body"]);
+    let topic = format!("{NAMESPACE}/q");
+    let backlog = async || cluster.subscription(&topic, "amqp").await.cursors[0].backlog_messages;
+    eventually("the TTL has taken it", async || backlog().await == 0).await;
+    let seek = SeekRequest {
+        topic: topic.clone(),
+        subscription: "amqp".into(),
+        to: offset(0),
+        ..SeekRequest::default()
+    };
+    client.subscriber().seek(seek).await.expect("moved");
+    assert_eq!(bodies(&receive(&host, "dead", 1).await), ["body"], "it has expired again");
+    cluster.store.txn(stored(&confirmed)).await.expect("stored");
+    eventually("it expires now", async || !exists(&cluster, "q").await).await;
 }
 
 #[tokio::test]
@@ -128,6 +235,20 @@ async fn an_auto_delete_exchange_is_there_for_the_connection_that_has_just_decla
         new.delete_queue(&queue, false, false).await.expect("deleted");
         assert_eq!(code(new.publish(&message("x", "k", "")).await), 404, "it still auto-deletes");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_declaration_of_an_auto_delete_exchange_holds_only_until_its_first_use() {
+    let cluster = Cluster::start().await;
+    let (consumer, publisher) = (connect(cluster.broker()).await, connect(cluster.broker()).await);
+    let asked = ExchangeDeclaration { auto_delete: true, ..direct("x") };
+    consumer.declare_exchange(asked.clone()).await.expect("declared");
+    let queue = consumer.declare_queue(exclusive("")).await.expect("declared").name;
+    consumer.bind(binding("x", &queue, "k")).await.expect("bound");
+    publisher.declare_exchange(asked).await.expect("declared");
+    assert_eq!(publish(&publisher, "x", "k").await, Outcome::Stored);
+    consumer.close().await;
+    assert_eq!(code(publisher.publish(&message("x", "k", "")).await), 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -230,7 +230,7 @@ async fn an_amqp_publisher_without_confirms_hears_of_a_refusal_also_when_it_clos
 }
 
 #[tokio::test]
-async fn a_topic_that_refuses_its_copy_closes_no_channel_whose_other_queues_take_the_message() {
+async fn an_amqp_publisher_hears_of_one_queue_of_several_that_refuses_its_copy() {
     use amqp::client::{Wire, message, queue};
     use geminga_amqp::codec::{BasicPublish, QueueBind};
     let cluster = with_kafka_topic(1, &[COMPACT]).await;
@@ -241,10 +241,13 @@ async fn a_topic_that_refuses_its_copy_closes_no_channel_whose_other_queues_take
         wire.ok(1, &QueueBind { queue, exchange, ..QueueBind::default() }).await;
     }
     let to_all = BasicPublish { exchange: "amq.fanout".into(), ..BasicPublish::default() };
-    for count in 1..=2 {
-        wire.write(&message(1, &to_all, &Properties::default(), "without a key")).await;
-        assert_eq!(wire.counts(1, "other").await, Ok((count, 0)));
-    }
+    wire.ok(2, &ConfirmSelect::default()).await;
+    wire.write(&message(2, &to_all, &Properties::default(), "without a key")).await;
+    assert_eq!(wire.confirmed(2, 1).await, Ok(false));
+    assert_eq!(wire.counts(2, "other").await, Ok((1, 0)), "the nack is enough");
+    wire.write(&message(1, &to_all, &Properties::default(), "without a key")).await;
+    assert_eq!(wire.closed(1).await, 406);
+    assert_eq!(wire.counts(2, "other").await, Ok((2, 0)));
 }
 
 #[tokio::test]

@@ -91,6 +91,30 @@ async fn unsubscribing_from_one_partition_keeps_the_backlog_of_the_others() {
 }
 
 #[tokio::test]
+async fn a_dead_letter_is_replayed_to_a_partition_of_its_subscription_or_stays_on_the_list() {
+    use crate::{console::console, replay};
+    let (cluster, mut wire) = with_partitions(2).await;
+    let client = cluster.client().await;
+    replay::subscribe(&client, "s", geminga_proto::v1::SubscriptionType::Shared).await;
+    for _ in 0..8 {
+        publish(&cluster, &[0, 1]).await;
+    }
+    replay::reject(&client, 16, "no").await;
+    wire.subscribe(&on(0), 0).await.expect("subscribed");
+    unsubscribe(&mut wire, 0).await;
+
+    let replay = async || console(&client).replay_dead_letters(replay::replaying()).await;
+    let replayed = replay().await.expect("some are replayed").into_inner().replayed;
+    assert_eq!(backlogs(&cluster).await, [(1, replayed)]);
+    assert!((8..16).contains(&replayed), "all of partition 1, and not all others: {replayed}");
+    let refusal = replay().await.expect_err("the others have no partition");
+    assert!(refusal.message().contains("partition 0"), "{refusal}");
+    wire.subscribe(&on(0), 0).await.expect("subscribed");
+    replay().await.expect("replayed");
+    assert_eq!(backlogs(&cluster).await, [(0, 16 - replayed), (1, replayed)]);
+}
+
+#[tokio::test]
 async fn a_client_misses_nothing_before_it_reaches_its_last_partition_or_finds_an_added_one() {
     let (cluster, mut wire) = with_partitions(2).await;
     wire.subscribe(&on(0), 0).await.expect("subscribed");
