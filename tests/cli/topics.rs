@@ -197,3 +197,20 @@ fn the_commands_around_a_split_say_what_happened() {
     says("topic update t", "--partitioner");
     says("topic update t --segments 3 --unordered", "60000000-bfffffff");
 }
+
+#[test]
+fn strict_publishing_is_on_for_a_new_topic_and_can_be_turned_off_and_on() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    let is_strict = |args: &[&str]| {
+        let printed = server.ok(&[&["topic"], args, &["-o", "json"]].concat());
+        serde_json::from_str::<Value>(&printed).expect("JSON")["strict_publish"].as_bool()
+    };
+    assert_eq!(is_strict(&["create", "t"]), Some(true));
+    for wanted in [false, true] {
+        let updated = is_strict(&["update", "t", "--strict-publish", &wanted.to_string()]);
+        assert_eq!((updated, is_strict(&["describe", "t"])), (Some(wanted), Some(wanted)));
+    }
+    let both = server.run(&["topic", "update", "t", "--strict-publish", "true", "--segments", "2"]);
+    assert_eq!(both.status.code(), Some(2));
+}

@@ -666,3 +666,36 @@ async fn a_message_that_an_older_node_would_truncate_is_refused_and_its_neighbou
     call.receipt(&batch, 3).await;
     stored(pending).await;
 }
+
+#[tokio::test]
+async fn close_reports_a_failure_whose_receipt_was_dropped_unread() {
+    let server = Server::start().await;
+    let producer = producer(&server.client().await).await;
+    for dropped in ["stored", "refused"] {
+        drop(send(&producer, dropped).await);
+    }
+    let mut call = server.publish_from(0).await;
+    let [stored, refused] = batches(&mut call).await;
+    call.receipt(&stored, 0).await;
+    call.refuse(&refused, Reason::MessageTooLarge, 1).await;
+    soon(producer.flush()).await.expect("it reports no message's failure");
+    let error = soon(producer.close()).await.expect_err("a message is lost");
+    assert_eq!(error.reason(), Some(Reason::MessageTooLarge));
+    soon(producer.close()).await.expect("it is reported once");
+}
+
+#[tokio::test]
+async fn close_leaves_a_failure_to_a_receipt_that_is_read_or_kept() {
+    let server = Server::start().await;
+    let producer = producer(&server.client().await).await;
+    let read = send(&producer, "read").await;
+    let mut call = server.publish_from(0).await;
+    let batch = call.batch().await;
+    call.refuse(&batch, Reason::MessageTooLarge, 0).await;
+    soon(read).await.expect_err("refused");
+    let kept = send(&producer, "kept").await;
+    let batch = call.batch().await;
+    call.refuse(&batch, Reason::MessageTooLarge, 0).await;
+    soon(producer.close()).await.expect("the application can learn of both");
+    soon(kept).await.expect_err("refused");
+}

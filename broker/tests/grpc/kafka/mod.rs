@@ -18,6 +18,7 @@ mod replay;
 mod retention;
 mod schemas;
 mod share;
+mod tables;
 mod transactions;
 mod view;
 
