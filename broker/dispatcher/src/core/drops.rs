@@ -90,15 +90,16 @@ impl<B: Batch> Core<B> {
     }
 
     /// Removes the messages in these runs that no consumer holds, because a policy of the topic takes them. It replaces the runs of
-    /// the call before.
+    /// the call before. The scout reads them first, since some may be aborted, compacted away or for another subscription.
     pub fn on_overdue(&mut self, runs: Vec<(u64, u64)>, cause: Cause) {
+        self.terms.need_scout();
         self.drops.overdue = Some((runs.into(), cause));
     }
 
-    /// Goes on with that, as far as the scout has applied the filter and dead letters may be made.
+    /// Goes on with that, as far as the scout has come and dead letters may be made.
     pub(super) fn remove_overdue(&mut self) {
         let Some((mut runs, cause)) = self.drops.overdue.take() else { return };
-        let until = if self.terms.scouts() { self.next_to_scout() } else { self.stable_end() };
+        let until = self.next_to_scout();
         while let Some((from, end)) = runs.pop_front() {
             let (from, end) = (from.max(self.offsets.mark_delete()), end.min(self.offsets.end()));
             let first = (from < end).then(|| self.offsets.first_unheld(from)).flatten();

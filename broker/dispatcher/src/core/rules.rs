@@ -23,6 +23,7 @@ impl<B: Batch> Core<B> {
         }
         self.expiry.first = First::Nothing;
         self.drops.blocks_deliveries = false;
+        self.drops.overdue = None; // the policy's next check finds them again
         if reads_again {
             self.reading.was_reset(self.offsets.frontier());
             self.restart_scout();

@@ -1,6 +1,6 @@
 //! The scout reads each batch once, ahead of the frontier and without credit. It drops the messages that do not match the filter,
-//! sorts the others by priority, and notes their sizes. It runs only with a filter, priorities or a length limit, and stops at the
-//! last stable offset. It does not apply a filter that works on demand.
+//! sorts the others by priority, and notes their sizes. It runs only with a filter, priorities or a length limit, or once a policy of
+//! the topic makes dead letters. It stops at the last stable offset, and does not apply a filter that works on demand.
 //!
 //! ```text
 //!  mark-delete      frontier                        scout            end

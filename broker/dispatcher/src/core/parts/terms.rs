@@ -102,6 +102,11 @@ impl Terms {
         self.scouts
     }
 
+    /// The scout runs until the rules change, even if they do not need it.
+    pub(crate) fn need_scout(&mut self) {
+        self.scouts = true;
+    }
+
     pub(crate) fn expires(&self) -> bool {
         self.expires
     }

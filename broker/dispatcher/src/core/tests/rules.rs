@@ -306,6 +306,20 @@ fn what_a_policy_takes_becomes_dead_letters_unless_it_is_held_or_does_not_match(
 }
 
 #[test]
+fn a_policy_makes_no_dead_letters_of_offsets_that_have_no_message_for_the_subscription() {
+    let mut run = Run::new(Rules { expects_ttls: true, dead_letters: true, ..Rules::default() });
+    let txn = super::log::txn_id(1);
+    run.append(2);
+    run.log.append(3, 300, Vec::new(), Some(txn));
+    run.log.mark(txn, geminga_proto::txn::TxnOutcome::Aborted);
+    run.publish(3);
+    run.core.on_overdue(vec![(0, 7)], Cause::Expired);
+    run.work();
+    assert_eq!(run.letters, [0, 1, 5, 6].map(|offset| (offset, Cause::Expired)));
+    assert_eq!(run.take(10), [7]);
+}
+
+#[test]
 fn credit_does_not_raise_a_limit_that_is_full_of_messages_which_no_consumer_can_take() {
     let mut run = Run::new(Rules { messages_max: Some(4), refuses: true, ..Rules::default() });
     run.attach(1);
