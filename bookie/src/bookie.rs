@@ -2,10 +2,9 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
 use geminga_metadata::{LeaseKeeper, SharedStore};
 use geminga_proto::ids::Incarnation;
-use geminga_runtime::{clock::SharedClock, disk::SharedDisk, io::Io, random::Random};
+use geminga_runtime::{boxed, clock::SharedClock, disk::SharedDisk, io::Io, random::Random};
 use tokio::sync::watch;
 
 use crate::{
@@ -65,12 +64,8 @@ impl Bookie {
     ///
     /// # Errors
     /// [`StartError`]. The bookie has then served no request.
-    pub fn start(parts: BookieParts) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Boxed, because an `async fn` is compiled in each caller's crate.
-        Box::pin(Self::start_unboxed(parts))
-    }
-
-    async fn start_unboxed(parts: BookieParts) -> Result<Self, StartError> {
+    #[boxed]
+    pub async fn start(parts: BookieParts) -> Result<Self, StartError> {
         let (store, random) = (parts.store.clone(), parts.random.clone());
         let started = start::start(parts).await?;
         let shared = started.shared;

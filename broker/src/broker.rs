@@ -12,7 +12,7 @@ use geminga_grpc::{Foreign, Health, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
 use geminga_rocketmq::RocketMqMetrics;
-use geminga_runtime::{tasks::Failure, telemetry::MetricsGuard};
+use geminga_runtime::{boxed, tasks::Failure, telemetry::MetricsGuard};
 use tokio::{io::DuplexStream, sync::watch};
 use tonic::{
     Status,
@@ -69,42 +69,40 @@ impl Broker {
     ///
     /// # Errors
     /// [`StartError`]; nothing keeps running then.
-    pub fn start(parts: BrokerParts) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Boxed, because an `async fn` is compiled in each caller's crate.
-        Box::pin(async move {
-            let mut core = Core::start(parts).await?;
-            let handle = core.handle().clone();
+    #[boxed]
+    pub async fn start(parts: BrokerParts) -> Result<Self, StartError> {
+        let mut core = Core::start(parts).await?;
+        let handle = core.handle().clone();
 
-            let kafka = Kafka::new(handle.clone());
-            core.register(kafka.clone());
-            core.register(Pulsar::new(handle.clone()));
-            core.register(Amqp::new(handle.clone()));
+        let kafka = Kafka::new(handle.clone());
+        core.register(kafka.clone());
+        core.register(Pulsar::new(handle.clone()));
+        core.register(Amqp::new(handle.clone()));
 
-            let for_brokers = core
-                .broker_services()
-                .add_service(RelayService::server(handle.clone(), kafka.clone()));
-            let (services, health) = geminga_grpc::routes(&handle, for_brokers);
-            let (answer, rocketmq) = geminga_rocketmq::service(&handle);
-            let foreign = Foreign {
-                service: geminga_rocketmq::SERVICE_NAME,
-                answer,
-                refused_status: geminga_rocketmq::refused_status,
-                refuse_binary: geminga_rocketmq::refuse_remoting,
-            };
-            health.set_serving(true).await;
-            let paths = geminga_gateway::router(&handle, services.clone().into_axum_router());
-            core.serve_grpc(|connections, closing| {
-                geminga_grpc::serve(
-                    &handle,
-                    paths.into(),
-                    PLAIN_HTTP,
-                    foreign,
-                    connections,
-                    closing,
-                )
-            });
-            Ok(Self { core, health, services, kafka, rocketmq })
-        })
+        let for_brokers = core
+            .broker_services()
+            .add_service(RelayService::server(handle.clone(), kafka.clone()));
+        let (services, health) = geminga_grpc::routes(&handle, for_brokers);
+        let (answer, rocketmq) = geminga_rocketmq::service(&handle);
+        let foreign = Foreign {
+            service: geminga_rocketmq::SERVICE_NAME,
+            answer,
+            refused_status: geminga_rocketmq::refused_status,
+            refuse_binary: geminga_rocketmq::refuse_remoting,
+        };
+        health.set_serving(true).await;
+        let paths = geminga_gateway::router(&handle, services.clone().into_axum_router());
+        core.serve_grpc(|connections, closing| {
+            geminga_grpc::serve(
+                &handle,
+                paths.into(),
+                PLAIN_HTTP,
+                foreign,
+                connections,
+                closing,
+            )
+        });
+        Ok(Self { core, health, services, kafka, rocketmq })
     }
 
     /// The address of the gRPC port.

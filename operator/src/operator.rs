@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use geminga_runtime::{clock::SharedClock, random::Random, tasks::Tasks};
+use geminga_runtime::{boxed, clock::SharedClock, random::Random, tasks::Tasks};
 use kube::{
     Client,
     runtime::events::{Recorder, Reporter},
@@ -77,13 +76,10 @@ struct Leading {
 }
 
 /// Runs until `stop`. Not cancel-safe: dropped, the controllers go on until `tasks` ends.
-pub fn run(parts: OperatorParts, stop: CancellationToken) -> BoxFuture<'static, ()> {
-    // Boxed, because an `async fn` is compiled in each caller's crate, and this one contains every controller.
-    Box::pin(serve(parts, stop))
-}
-
-/// Leads, except while the watched namespace is being deleted: then every replica only releases finalizers.
-async fn serve(parts: OperatorParts, stop: CancellationToken) {
+///
+/// It leads, except while the watched namespace is being deleted: then every replica only releases finalizers.
+#[boxed]
+pub async fn run(parts: OperatorParts, stop: CancellationToken) {
     let Some(namespace) = parts.config.namespace.clone() else {
         return Box::pin(lead_until(parts, stop)).await;
     };

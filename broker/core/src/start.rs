@@ -13,7 +13,7 @@ use geminga_metadata::{
 };
 use geminga_proto::internal::v1::segments_server::SegmentsServer;
 use geminga_runtime::{
-    budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
+    boxed, budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
 };
 use tokio::{
     io::DuplexStream,
@@ -135,16 +135,14 @@ impl Core {
     ///
     /// # Errors
     /// [`StartError`]; nothing keeps running then.
-    pub fn start(parts: BrokerParts) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Boxed, because an `async fn` is compiled in each caller's crate.
-        Box::pin(async move {
-            let tasks = Tasks::new(format!("broker {}", parts.config.id));
-            let started = Self::start_in(parts, &tasks).await;
-            if started.is_err() {
-                tasks.abort();
-            }
-            started
-        })
+    #[boxed]
+    pub async fn start(parts: BrokerParts) -> Result<Self, StartError> {
+        let tasks = Tasks::new(format!("broker {}", parts.config.id));
+        let started = Self::start_in(parts, &tasks).await;
+        if started.is_err() {
+            tasks.abort();
+        }
+        started
     }
 
     async fn start_in(parts: BrokerParts, tasks: &Tasks) -> Result<Self, StartError> {
