@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use geminga_client::{
-    Client, Consumer, Error, MessageId, Position, Reader, Reason, Received, SubscriptionSettings,
+    Client, Consumer, Error, MessageId, Reason, Received, SubscriptionSettings,
 };
 use geminga_proto::v1::{
     Assigned, Claim, ConsumeOpened, Delivery, OffsetRange, Route, Settle, consume_frame::Frame,
-    consume_reply::Reply, read_from, settle::Verb,
+    consume_reply::Reply, settle::Verb,
 };
 use geminga_scripted::{ConsumeCall, Server, delivery, go_away, jump, refusal, soon};
 
@@ -18,17 +18,17 @@ use tonic::Status;
 use crate::clock::{in_paused_time, within_ms};
 
 /// A consumer and its stream, opened at mark-delete 0.
-async fn consumer(server: &Server, client: &Client) -> (Consumer, ConsumeCall) {
+pub(crate) async fn consumer(server: &Server, client: &Client) -> (Consumer, ConsumeCall) {
     let (consumer, call) =
         tokio::join!(soon(client.consumer("t", "s").build()), server.consume_from(0));
     (consumer.expect("it opened"), call)
 }
 
-async fn next(consumer: &mut Consumer) -> Received {
+pub(crate) async fn next(consumer: &mut Consumer) -> Received {
     soon(consumer.next()).await.expect("a message").expect("a message")
 }
 
-async fn offsets(consumer: &mut Consumer, count: usize) -> Vec<u64> {
+pub(crate) async fn offsets(consumer: &mut Consumer, count: usize) -> Vec<u64> {
     let mut all = Vec::new();
     for _ in 0..count {
         let received = next(consumer).await;
@@ -590,153 +590,6 @@ async fn a_server_that_gives_no_sign_of_life_is_given_up_for_a_new_stream() {
     assert_eq!(offsets(&mut consumer, 1).await, [0]);
 }
 
-/// Batches of the offsets 3 to 5 that are not what they say.
-fn undecodable() -> Vec<Delivery> {
-    let bomb = zstd::bulk::compress(&vec![0u8; 5_000_000], 1).expect("compressed");
-    let good = || delivery(3, 3, "h");
-    vec![
-        Delivery { codec: 2, uncompressed_size: 100, payload: bomb.clone().into(), ..good() },
-        Delivery { codec: 2, uncompressed_size: 6_000_000, payload: bomb.clone().into(), ..good() },
-        Delivery { codec: 2, uncompressed_size: u32::MAX, payload: bomb.into(), ..good() },
-        Delivery { codec: 1, payload: Bytes::from_static(b"not lz4"), ..good() },
-        Delivery { codec: 77, ..good() },
-        Delivery { format: 0, ..good() },
-        Delivery { count: 4, ..good() },
-        Delivery { uncompressed_size: 3, ..good() },
-        Delivery { payload: Bytes::from_static(b"\x0a\xff"), uncompressed_size: 2, ..good() },
-    ]
-}
-
-/// A batch of which the message in the middle cannot be decoded: "a", bytes that are no record, "b".
-fn undecodable_within(base_offset: u64) -> Delivery {
-    let payload = Bytes::from_static(b"\x0a\x03\x12\x01a\x0a\x01\xff\x0a\x03\x12\x01b");
-    let uncompressed_size = payload.len() as u32;
-    Delivery { payload, uncompressed_size, ..delivery(base_offset, 3, "h") }
-}
-
-/// The ranges of the next reject.
-async fn rejected(call: &mut ConsumeCall) -> Vec<(u64, u64)> {
-    let settle = call.settle().await;
-    let Some(Verb::Reject(reject)) = &settle.verb else { panic!("a reject, not {settle:?}") };
-    assert!(reject.reason.starts_with("it cannot be decoded: ") && reject.reason.len() <= 256);
-    call.settled(&settle, 0).await;
-    reject.ranges.iter().map(|range| (range.first, range.last)).collect()
-}
-
-#[tokio::test]
-async fn a_batch_that_cannot_be_decoded_is_rejected_and_its_neighbours_are_handed_out() {
-    let server = Server::start().await;
-    let client = server.client().await;
-    for bad in undecodable() {
-        let (mut consumer, mut call) = consumer(&server, &client).await;
-        for delivery in [delivery(0, 3, "h"), bad, delivery(6, 3, "h")] {
-            call.deliver(delivery).await;
-        }
-        assert_eq!(offsets(&mut consumer, 6).await, [0, 1, 2, 6, 7, 8]);
-        assert_eq!(rejected(&mut call).await, [(3, 5)]);
-    }
-    let (mut consumer, mut call) = consumer(&server, &client).await;
-    call.deliver(undecodable_within(0)).await;
-    for (offset, value) in [(0, "a"), (2, "b")] {
-        let received = next(&mut consumer).await;
-        assert_eq!((received.id.offset, &received.value[..]), (offset, value.as_bytes()));
-    }
-    assert_eq!(rejected(&mut call).await, [(1, 1)]);
-}
-
-#[tokio::test]
-async fn a_reader_names_what_cannot_be_decoded_and_goes_on_behind_it_over_breaks_too() {
-    let server = Server::start().await;
-    let client = server.client().await;
-    for bad in undecodable() {
-        let (reader, call) = tokio::join!(soon(client.reader("t").build()), server.consume_from(0));
-        let mut reader = reader.expect("it opened");
-        call.deliver(bad).await;
-        let error = soon(reader.next()).await.expect("an item").expect_err("not decoded");
-        assert!(matches!(error, Error::Damaged(_)), "{error}");
-        assert!(
-            error.to_string().contains("offsets 3 to 5") && error.to_string().contains("from 6")
-        );
-        drop(call);
-        let call = server.consume_from(0).await;
-        let from = call.open.reader.expect("a place").from;
-        assert_eq!(from, Some(read_from::From::Offset(6)), "it does not come again");
-        call.deliver(delivery(6, 1, "")).await;
-        let read = soon(reader.next()).await.expect("a message").expect("a message");
-        assert_eq!(read.id.offset, 6);
-    }
-}
-
-#[tokio::test]
-async fn a_delivery_of_offsets_that_it_does_not_have_is_a_typed_error() {
-    let range = |first, last| OffsetRange { first, last };
-    let good = || delivery(0, 3, "h");
-    let bad = [
-        Delivery { deliver: vec![], ..good() },
-        Delivery { deliver: vec![range(0, 3)], ..good() },
-        Delivery { deliver: vec![range(2, 1)], ..good() },
-        Delivery { deliver: vec![range(1, 2), range(0, 0)], ..good() },
-        Delivery { deliver: vec![range(0, 1), range(1, 2)], ..good() },
-        Delivery { base_offset: u64::MAX, ..good() },
-    ];
-    let server = Server::start().await;
-    let client = server.client().await;
-    for delivery in bad {
-        let (mut consumer, call) = consumer(&server, &client).await;
-        let what = format!("{delivery:?}");
-        call.deliver(delivery).await;
-        let error = soon(consumer.next()).await.expect("an item").expect_err(&what);
-        assert!(matches!(error, Error::Damaged(_)), "{error}");
-        assert!(soon(consumer.next()).await.is_none(), "it has ended");
-    }
-}
-
-#[tokio::test]
-async fn a_delivery_beyond_the_granted_credit_fails_with_credit_exceeded() {
-    let server = Server::start().await;
-    let client = server.client().await;
-    for over in ["messages", "bytes"] {
-        let building = client.consumer("t", "s").window(3, 64 << 10).build();
-        let (consumer, mut call) = tokio::join!(soon(building), server.consume_from(0));
-        let mut consumer = consumer.expect("it opened");
-        let large = || {
-            let mut payload = vec![0x0a, 0x85, 0x80, 0x04, 0x12, 0x81, 0x80, 0x04];
-            payload.resize(8 + (64 << 10) + 1, b'x');
-            Delivery {
-                uncompressed_size: payload.len() as u32,
-                payload: payload.into(),
-                ..delivery(0, 1, "h")
-            }
-        };
-        match over {
-            "messages" => call.deliver(delivery(0, 4, "h")).await,
-            _ => {
-                call.deliver(large()).await;
-                let end = OffsetRange { first: 1, last: 1 };
-                call.deliver(Delivery { base_offset: 1, deliver: vec![end], ..large() }).await;
-            }
-        }
-        while soon(call.next()).await.is_some() {} // until the client has left
-        let error = loop {
-            match soon(consumer.next()).await.expect("an error, not the end") {
-                Ok(received) => assert_eq!((over, received.id.offset), ("bytes", 0)),
-                Err(error) => break error,
-            }
-        };
-        assert_eq!(error.reason(), Some(Reason::CreditExceeded), "{over}");
-    }
-}
-
-#[tokio::test]
-async fn a_frame_over_the_limit_is_a_typed_error() {
-    let server = Server::start().await;
-    let client = server.client().await;
-    let (mut consumer, call) = consumer(&server, &client).await;
-    call.deliver(Delivery { payload: vec![0; 17 << 20].into(), ..delivery(0, 1, "h") }).await;
-    let error = soon(consumer.next()).await.expect("an item").expect_err("too large");
-    assert_eq!(error.reason(), Some(Reason::MessageTooLarge));
-}
-
 #[tokio::test]
 async fn an_unanswered_open_fails_the_builder_at_its_timeout() {
     let server = Server::start().await;
@@ -858,45 +711,4 @@ async fn accepts_become_durable_after_a_break_though_nobody_asks_for_more_messag
     for accept in accepts {
         soon(accept).await.expect("durable");
     }
-}
-
-/// A reader and its stream.
-async fn reader(server: &Server, client: &Client, from: Position) -> (Reader, ConsumeCall) {
-    let (reader, call) =
-        tokio::join!(soon(client.reader("t").from(from).build()), server.consume_from(0));
-    (reader.expect("it opened"), call)
-}
-
-#[tokio::test]
-async fn a_reader_names_no_subscription_and_goes_on_behind_what_it_handed_out() {
-    let server = Server::start().await;
-    let client = server.client().await;
-    let (mut reader, call) = reader(&server, &client, Position::TimeMs(77)).await;
-    assert!(call.open.subscription.is_empty() && call.open.create_at.is_none());
-    let from = |call: &ConsumeCall| call.open.reader.expect("a place").from.expect("a place");
-    assert_eq!(from(&call), read_from::From::TimeMs(77));
-    call.deliver(delivery(10, 3, "")).await;
-    for offset in [10, 11] {
-        assert_eq!(soon(reader.next()).await.expect("one").expect("one").id.offset, offset);
-    }
-    drop(call);
-    let call = server.consume_from(0).await;
-    assert_eq!(from(&call), read_from::From::Offset(12), "once each");
-    drop(call);
-    let call = server.consume_from(0).await;
-    assert_eq!(from(&call), read_from::From::Offset(12));
-    call.deliver(delivery(12, 1, "")).await;
-    assert_eq!(soon(reader.next()).await.expect("one").expect("one").value, "12");
-}
-
-#[tokio::test]
-async fn a_reader_that_got_nothing_begins_again_where_the_server_had_placed_it() {
-    let server = Server::start().await;
-    let client = server.client().await;
-    let building = client.reader("t").from(Position::Latest).build();
-    let (_reader, call) = tokio::join!(soon(building), server.consume_from(40));
-    drop(call);
-    let call = server.consume().await;
-    let from = call.open.reader.expect("a place").from;
-    assert_eq!(from, Some(read_from::From::Offset(40)), "nothing published meanwhile is skipped");
 }

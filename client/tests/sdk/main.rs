@@ -1,6 +1,7 @@
 //! The SDK against a scripted server: over real connections, and the test decides what is answered, and when.
 
 mod accepts;
+mod bad_deliveries;
 mod calls;
 mod chaos;
 mod client;
@@ -13,6 +14,7 @@ mod life;
 mod pattern;
 mod processor;
 mod producer;
+mod reader;
 mod record;
 mod split;
 mod table;
