@@ -79,9 +79,8 @@ impl Broker {
         core.register(Pulsar::new(handle.clone()));
         core.register(Amqp::new(handle.clone()));
 
-        let for_brokers = core
-            .broker_services()
-            .add_service(RelayService::server(handle.clone(), kafka.clone()));
+        let for_brokers =
+            core.broker_services().add_service(RelayService::server(handle.clone(), kafka.clone()));
         let (services, health) = geminga_grpc::routes(&handle, for_brokers);
         let (answer, rocketmq) = geminga_rocketmq::service(&handle);
         let foreign = Foreign {
@@ -93,14 +92,7 @@ impl Broker {
         health.set_serving(true).await;
         let paths = geminga_gateway::router(&handle, services.clone().into_axum_router());
         core.serve_grpc(|connections, closing| {
-            geminga_grpc::serve(
-                &handle,
-                paths.into(),
-                PLAIN_HTTP,
-                foreign,
-                connections,
-                closing,
-            )
+            geminga_grpc::serve(&handle, paths.into(), PLAIN_HTTP, foreign, connections, closing)
         });
         Ok(Self { core, health, services, kafka, rocketmq })
     }

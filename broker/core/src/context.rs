@@ -11,6 +11,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{GoAway, OwnerHint},
 };
+use geminga_records::filter::Filter;
 use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks, waits::Seldom};
 use parking_lot::Mutex;
 use tokio::{
@@ -134,6 +135,16 @@ impl Context {
     pub(crate) async fn knows_queues(&self) -> Result<(), Refusal> {
         let words = "filters, priorities, expiry, length limits, inboxes and AMQP clients are not available until every node is upgraded";
         self.feature_level.check(geminga_proto::QUEUES_SINCE, words, self.catalog.store()).await
+    }
+
+    /// As [`Self::knows_kafka`], for a filter that older brokers may not be able to parse.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST; an error of the metadata store.
+    pub(crate) async fn knows_filter(&self, filter: Option<&Filter>) -> Result<(), Refusal> {
+        let level = filter.map_or(0, Filter::feature_level);
+        let words = "this filter is not available until every node is upgraded";
+        self.feature_level.check(level, words, self.catalog.store()).await
     }
 
     /// The tenant whose share a request uses. Without authentication any caller could use any tenant's share.

@@ -431,10 +431,7 @@ pub(crate) async fn check_queue(
     };
     queue_settings::check(queue, kind)?;
     context.knows_queues().await?;
-    let level =
-        queue_settings::parse_filter(&queue.filter)?.map_or(0, |filter| filter.feature_level());
-    let message = "this filter is not available until every node is upgraded";
-    context.feature_level.check(level, message, context.catalog.store()).await
+    context.knows_filter(queue_settings::parse_filter(&queue.filter)?.as_ref()).await
 }
 
 /// Checks that a caller may set a length limit that refuses messages. It stops the producers of the whole topic, so it needs the

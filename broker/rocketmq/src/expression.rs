@@ -39,8 +39,8 @@ impl Wanted {
             .map_err(|error| illegal(error.to_string()))
     }
 
-    pub(crate) fn feature_level(&self) -> u32 {
-        self.0.as_ref().map_or(0, Filter::feature_level)
+    pub(crate) fn filter(&self) -> Option<&Filter> {
+        self.0.as_ref()
     }
 
     /// Empty for every message.

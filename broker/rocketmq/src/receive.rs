@@ -63,8 +63,7 @@ pub(crate) async fn receive(
     let topic = request.queue.and_then(|queue| queue.topic).unwrap_or_default();
     let group = caller.group(Some(&topic), request.group.as_ref())?;
     let wanted = Wanted::of(request.filter.as_ref())?;
-    let too_new = "this filter is not available until every node is upgraded";
-    caller.shared.core.require_feature_level(wanted.feature_level(), too_new).await?;
+    caller.shared.core.require_filter(wanted.filter()).await?;
     let (is_push, attempt_id) = (request.auto_renew, request.attempt_id);
     let asked_ms = (!is_push).then(|| invisible_ms(request.invisible_for, 1)).transpose()?;
     let found = Box::pin(groups::find(caller, &group)).await?;

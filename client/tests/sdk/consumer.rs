@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use geminga_client::{
-    Client, Consumer, Error, MessageId, Reason, Received, SubscriptionSettings,
-};
+use geminga_client::{Client, Consumer, Error, MessageId, Reason, Received, SubscriptionSettings};
 use geminga_proto::v1::{
     Assigned, Claim, ConsumeOpened, Delivery, OffsetRange, Route, Settle, consume_frame::Frame,
     consume_reply::Reply, settle::Verb,

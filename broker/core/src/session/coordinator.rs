@@ -12,6 +12,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{names::NamespaceName, storage::v1::KafkaGroupValue};
+use geminga_records::filter::Filter;
 use geminga_runtime::{boxed, random::Random};
 use prost::Message;
 use tokio::time::sleep;
@@ -133,6 +134,13 @@ impl CoreHandle {
     #[boxed]
     pub async fn require_feature_level(&self, level: u32, message: &str) -> Result<(), Refusal> {
         Box::pin(self.shared.feature_level.check(level, message, self.shared.catalog.store())).await
+    }
+
+    /// # Errors
+    /// INVALID_REQUEST while some broker cannot parse the filter.
+    #[boxed]
+    pub async fn require_filter(&self, filter: Option<&Filter>) -> Result<(), Refusal> {
+        self.shared.knows_filter(filter).await
     }
 
     /// All topics of a namespace, from the metadata cache.
