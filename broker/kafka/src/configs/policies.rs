@@ -86,13 +86,15 @@ pub(crate) fn apply(
     around: &Surroundings,
 ) -> Result<(), Failure> {
     let (before, showed) = (said.clone(), shown(said, own, around));
+    let value_shown =
+        |name: &str| showed.iter().find(|old| old.name == name).and_then(|old| old.value.as_ref());
     let mut changed = Vec::new();
     for (name, value) in changes {
         let Some(value) = value else {
             changed.extend(said.remove(name).map(|_| name.as_str()));
             continue;
         };
-        let old = showed.iter().find(|old| old.name == *name).and_then(|old| old.value.as_ref());
+        let old = value_shown(name);
         // An earlier release may have taken a value that is refused now.
         let value = if old == Some(value) { value.clone() } else { checked(name, value)? };
         if old != Some(&value) {
@@ -102,9 +104,17 @@ pub(crate) fn apply(
         }
         said.insert(name.clone(), value);
     }
-    let (was, kept) = (Kept::by(&before), Kept::by(said));
+    let (was, now) = (Kept::by(&before), Kept::by(said));
+    let has_new_cleanup = (was.compacts(), was.deletes()) != (now.compacts(), now.deletes());
+    // A new cleanup policy applies the retention again, but not a value that a native change has replaced.
+    for name in [RETENTION_MS, RETENTION_BYTES] {
+        let is_replaced = was.number(name).map(|it| it.to_string()).as_ref() != value_shown(name);
+        if has_new_cleanup && is_replaced && !changes.contains_key(name) {
+            said.remove(name);
+        }
+    }
+    let kept = Kept::by(said);
     let is_changed = |name: &str| around.made == Made::Now || changed.contains(&name);
-    let has_new_cleanup = (was.compacts(), was.deletes()) != (kept.compacts(), kept.deletes());
     if let (Some(least), Some(most)) = (kept.number(LAG_MIN_MS), kept.number(LAG_MAX_MS))
         && least > most
     {

@@ -109,6 +109,19 @@ fn a_policy_that_was_set_natively_is_shown_and_stays_until_its_name_is_set() {
 }
 
 #[test]
+fn a_new_cleanup_policy_brings_back_no_retention_that_a_native_change_has_replaced() {
+    for cleanup in ["compact,delete", "compact"] {
+        let mut topic = Topic::made(&[]);
+        topic.around.expires_groups = true;
+        topic.change(&[(RETENTION_MS, Some("5")), (RETENTION_BYTES, Some("6"))]).expect("valid");
+        (topic.own.retention_ms, topic.own.retention_bytes) = (Some(50), Some(60));
+        topic.change(&[(CLEANUP, Some(cleanup))]).expect("valid");
+        assert_eq!(topic.in_force()[2..], [50, 60], "{cleanup}");
+        assert_eq!([RETENTION_MS, RETENTION_BYTES].map(|name| topic.value(name)), ["50", "60"]);
+    }
+}
+
+#[test]
 fn a_value_that_a_client_set_outlasts_the_namespaces() {
     let above = Policies { retention_bytes: Some(3), ..ages(Some(5), Some(5)) };
     let mut topic = Topic::made_in(above, &[]);
