@@ -2,16 +2,26 @@
 
 import base64
 import json
+from collections.abc import Callable
 from contextlib import closing
+from dataclasses import dataclass
 from typing import Any
 
 import pulsar
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.schema_registry import SchemaRegistryClient, topic_record_subject_name_strategy
+from confluent_kafka.schema_registry import (
+    SchemaRegistryClient,
+    record_subject_name_strategy,
+    topic_record_subject_name_strategy,
+    topic_subject_name_strategy,
+)
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+from google.protobuf.message import DecodeError
 
 from machine import TIMEOUT
 from standalone import Standalone, geminga
@@ -116,3 +126,88 @@ def test_json_crosses_in_both_directions_whoever_begins_the_subject(
     for number in range(2):
         assert reader.read_next(TIMEOUT * 1000).value().id == number
         assert deserialize(first_record(server, topic, number).value(), SerializationContext(topic, MessageField.VALUE)) == {"id": number}
+
+
+@dataclass
+class Type:
+    """A record of one number, for both kinds of clients."""
+
+    serializer: Any
+    deserializer: Any
+    of_pulsar: Any
+    for_kafka: Callable[[int], object]
+    for_pulsar: Callable[[int], object]
+
+
+def avro_type(server: Standalone, name: str, field: str, settings: dict[str, Any]) -> Type:
+    schema = {"type": "record", "name": name, "fields": [{"name": field, "type": "int"}]}
+    serializer, deserializer = AvroSerializer(registry(server), json.dumps(schema), conf=settings), AvroDeserializer(registry(server))
+    return Type(serializer, deserializer, pulsar.schema.AvroSchema(None, schema), lambda n: {field: n}, lambda n: {field: n})
+
+
+def json_type(server: Standalone, name: str, field: str, settings: dict[str, Any]) -> Type:
+    schema = json.dumps({"title": name, "type": "object", "properties": {field: {"type": "integer"}}, "required": [field]})
+    record = type(name, (pulsar.schema.Record,), {field: pulsar.schema.Long(required=True)})
+    serializer = JSONSerializer(schema, registry(server), conf=settings)
+    deserializer = JSONDeserializer(None, schema_registry_client=registry(server))
+    return Type(serializer, deserializer, pulsar.schema.JsonSchema(record), lambda n: {field: n}, lambda n: record(**{field: n}))
+
+
+def protobuf_type(server: Standalone, name: str, field: str, settings: dict[str, Any]) -> Type:
+    """The second message of its file, so that its values need a message index."""
+    text = f"""name: "{name}.proto" syntax: "proto3" message_type {{ name: "First" }}
+        message_type {{ name: "{name}" field {{ name: "{field}" number: 1 label: LABEL_OPTIONAL type: TYPE_INT32 }} }}"""
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(text_format.Parse(text, descriptor_pb2.FileDescriptorProto()).SerializeToString())
+    message = message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
+
+    def value(n: int) -> object:
+        return message(**{field: n})
+
+    serializer = ProtobufSerializer(message, registry(server), settings)
+    deserializer = ProtobufDeserializer(message, schema_registry_client=registry(server))
+    return Type(serializer, deserializer, pulsar.schema.ProtobufNativeSchema(message), value, value)
+
+
+@pytest.mark.parametrize("strategy", [topic_subject_name_strategy, record_subject_name_strategy, topic_record_subject_name_strategy])
+@pytest.mark.parametrize("make_type", [avro_type, json_type, protobuf_type])
+def test_values_stay_true_through_a_pulsar_processor_and_a_kafka_processor(
+    server: Standalone, client: pulsar.Client, topic: str, make_type: Callable[..., Type], strategy: Any
+) -> None:
+    """Kafka's serializer writes the first topic. Each processor writes another type, and keeps its input's headers."""
+    settings = {"subject.name.strategy": strategy}
+    headers: Any = []
+    for number, field in enumerate(["ordered", "invoiced", "paid"], start=7):
+        name = f"{topic}-{field}"
+        typed = make_type(server, name.title().replace("-", ""), field, settings)
+        if field == "invoiced":
+            properties = {key: value.decode() for key, value in headers}
+            client.create_producer(name, schema=typed.of_pulsar).send(typed.for_pulsar(number), properties=properties)
+        else:
+            write(server, name, typed.serializer, typed.for_kafka(number), headers)
+
+        by_pulsar = client.create_reader(name, pulsar.MessageId.earliest, schema=typed.of_pulsar).read_next(TIMEOUT * 1000)
+        assert by_pulsar.value() == typed.for_pulsar(number)
+        by_kafka = first_record(server, name)
+        context = SerializationContext(name, MessageField.VALUE, by_kafka.headers())
+        assert typed.deserializer(by_kafka.value(), context) == typed.for_kafka(number)
+        [natively] = geminga("--server", server.url, "consume", name, "--reader", "--from", "earliest", "--count", 1, "--decode")
+        assert json.loads(natively) == {field: number}
+        of_pulsar = [(key, value.encode()) for key, value in by_pulsar.properties().items()]
+        headers = of_pulsar if field == "ordered" else by_kafka.headers()
+
+
+@pytest.mark.parametrize("strategy", [record_subject_name_strategy, topic_record_subject_name_strategy])
+@pytest.mark.parametrize(("make_type", "error"), [(avro_type, EOFError), (json_type, ValueError), (protobuf_type, DecodeError)])
+def test_a_pulsar_consumer_fails_at_another_type_of_its_topic_and_goes_on(
+    server: Standalone, client: pulsar.Client, topic: str, make_type: Callable[..., Type], error: type[Exception], strategy: Any
+) -> None:
+    name, settings = topic.title().replace("-", ""), {"subject.name.strategy": strategy}
+    invoices, orders = make_type(server, f"{name}Invoice", "due", settings), make_type(server, f"{name}Order", "id", settings)
+    for typed in (invoices, orders):
+        write(server, topic, typed.serializer, typed.for_kafka(7))
+    consumer = client.subscribe(topic, "work", schema=orders.of_pulsar, initial_position=pulsar.InitialPosition.Earliest)
+    invoice = consumer.receive(TIMEOUT * 1000)
+    with pytest.raises(error):
+        invoice.value()
+    assert consumer.receive(TIMEOUT * 1000).value() == orders.for_pulsar(7)
