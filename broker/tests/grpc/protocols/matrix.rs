@@ -21,7 +21,6 @@ use geminga_proto::{
         messages_client::MessagesClient,
     },
 };
-use tokio::time::sleep;
 
 use super::{
     Adapter, Connection, Protocol, Refused, TOPIC,
@@ -421,22 +420,20 @@ impl Reader {
     /// The messages without the markers, and why the reading has ended before the last marker.
     async fn read_to_end(&mut self, mut markers: usize) -> (Vec<Seen>, Result<(), String>) {
         let mut all = Vec::new();
-        let read = async {
-            while markers > 0 {
-                let receive = async || self.connection.receive(&self.subscription).await;
-                let seen = final_answer(receive).await.map_err(|why| format!("{why:?}"))?;
-                if seen.is_empty() {
-                    sleep(Duration::from_millis(20)).await;
-                }
-                for one in seen {
-                    match one.value.contains(MARKER) {
-                        true => markers = markers.saturating_sub(1),
-                        false => all.push(one),
-                    }
+        let read = until("the last marker", async || {
+            let receive = async || self.connection.receive(&self.subscription).await;
+            let seen = match final_answer(receive).await {
+                Ok(seen) => seen,
+                Err(why) => return Some(Err(format!("{why:?}"))),
+            };
+            for one in seen {
+                match one.value.contains(MARKER) {
+                    true => markers = markers.saturating_sub(1),
+                    false => all.push(one),
                 }
             }
-            Ok::<(), String>(())
-        };
+            (markers == 0).then_some(Ok(()))
+        });
         let ended = caught(TIMEOUT, read).await.and_then(|ended| ended);
         (all, ended)
     }
@@ -448,7 +445,7 @@ async fn segments(cluster: &Cluster, topic: &str) -> Vec<SegmentState> {
     described.expect("described").into_inner().segments
 }
 
-async fn compact(cluster: &Cluster, topic: &str) {
+pub(super) async fn compact(cluster: &Cluster, topic: &str) {
     let request = CompactTopicRequest { topic: topic.into() };
     let begun = cluster.client().await.admin().compact_topic(request).await;
     let mut steps = begun.expect("begun").into_inner();

@@ -363,15 +363,23 @@ async fn connect_and_publish<A: Adapter>(
 
 /// Repeats an attempt until it has a result.
 async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    until_ok(async || attempt().await.ok_or_else(|| what.to_owned())).await
+}
+
+/// As [`until`], but the attempt says what is still missing.
+async fn until_ok<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let mut missing = "an answer".to_owned();
     let repeat = async {
         loop {
             match attempt().await {
-                Some(result) => return result,
-                None => sleep(Duration::from_millis(5)).await,
+                Ok(result) => return result,
+                Err(what) => missing = what,
             }
+            sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(TIMEOUT, repeat).await.unwrap_or_else(|_| panic!("never: {what}"))
+    let ended = timeout(TIMEOUT, repeat).await;
+    ended.unwrap_or_else(|_| panic!("never: {missing}"))
 }
 
 /// Repeats a request while its refusal is retriable, as a client does.
