@@ -87,7 +87,7 @@ impl Client {
 
     /// The topics that clients match their patterns against.
     pub(super) fn listed_topics(&self) -> impl Iterator<Item = Topic> {
-        self.topics().filter(|topic| !holds_dead_letters(topic))
+        self.topics().filter(|topic| !topic.holds_dead_letters())
     }
 
     /// Kafka's id of a topic. It differs between clusters.
@@ -125,11 +125,6 @@ pub(super) fn full_name(namespace: &NamespaceName, topic: &str) -> Result<TopicN
 /// The part of a dead-letter topic's alias after the prefix.
 fn aliased(topic: &str) -> Option<&str> {
     topic.strip_prefix(ALIAS_PREFIX).filter(|parts| parts.contains(ALIAS_TILDE))
-}
-
-/// A pattern such as `orders.*` must not match such a topic: it would deliver a message twice, and some clients reject the `~`.
-pub(super) fn holds_dead_letters(topic: &Topic) -> bool {
-    topic.name.topic().ends_with("~dlq")
 }
 
 /// Partition n is segment n.

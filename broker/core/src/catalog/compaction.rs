@@ -5,12 +5,17 @@ use geminga_proto::storage::v1::KafkaTopic;
 
 const DAY_MS: u64 = 86_400_000;
 
+/// Whether the topic's `cleanup.policy` lists this word.
+pub(crate) fn cleanup_has(topic: &KafkaTopic, word: &str) -> bool {
+    let cleanup = topic.configs.get("cleanup.policy").map_or("delete", String::as_str);
+    cleanup.split(',').any(|item| item.trim() == word)
+}
+
 /// Kafka's defaults stand in for absent names. A topic whose `cleanup.policy` does not compact has the core's defaults, but the view of
 /// an earlier policy expires like the log.
 pub(crate) fn compaction_policy(topic: &KafkaTopic) -> CompactionPolicy {
     let configs = &topic.configs;
-    let cleanup = configs.get("cleanup.policy").map_or("delete", String::as_str);
-    let has = |word: &str| cleanup.split(',').any(|item| item.trim() == word);
+    let has = |word: &str| cleanup_has(topic, word);
     if !has("compact") {
         let expires = topic.was_compacted && has("delete");
         let only_null_deletes = topic.was_compacted && topic.strict_publish;

@@ -42,7 +42,7 @@ use tokio_util::sync::CancellationToken;
 use crate::errors::{Refusal, provisional};
 
 pub(crate) use announced::Announced;
-pub(crate) use compaction::compaction_policy;
+pub(crate) use compaction::{cleanup_has, compaction_policy};
 pub use coverage::Coverage;
 pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
 pub(crate) use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};

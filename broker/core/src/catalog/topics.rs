@@ -13,7 +13,9 @@ use geminga_proto::{
     key_hash::{equal_ranges, kafka_segment, key_hash, pulsar_segment},
     names::{NamespaceName, TopicName},
     reason::Reason,
-    storage::v1::{self as storage, KafkaTopic, TopicValue, topic_value},
+    storage::v1::{
+        self as storage, KafkaTopic, TopicValue, kafka_topic::KeyPlacement, topic_value,
+    },
     txn::COORDINATORS,
     v1::{KeyRange, Layout, Partitioner, Policies, SegmentInfo, Split},
 };
@@ -212,6 +214,18 @@ impl Topic {
     #[must_use]
     pub fn is_placed_by_ranges(&self) -> bool {
         self.partitioner == Partitioner::Unspecified || self.segments.len() == 1
+    }
+
+    /// Whether Kafka or Pulsar producers place its keys by a hash of their own, and not by its partitioner.
+    #[must_use]
+    pub fn has_custom_placement(&self) -> bool {
+        matches!(self.kafka.key_placement(), KeyPlacement::Custom | KeyPlacement::Pulsar)
+    }
+
+    /// A pattern such as `orders.*` must not match such a topic: it would deliver a message twice, and some clients reject the `~`.
+    #[must_use]
+    pub fn holds_dead_letters(&self) -> bool {
+        self.name.topic().ends_with("~dlq")
     }
 
     /// Raises the number of segments of a topic with a modulo partitioner to this one, if it is lower.

@@ -19,7 +19,7 @@ use geminga_proto::{
 use geminga_records::{kafka, pulsar::Frame};
 use tokio::time::Instant;
 
-use super::{inflate_elsewhere, keys::Writer};
+use super::{inflate_elsewhere, key_rule::Writer};
 use crate::{
     catalog::Topic,
     context::SharedContext,

@@ -1,19 +1,7 @@
 //! Keeps each key in one segment, whichever protocol writes it.
 //!
-//! Native producers, and the broker for its other protocols, follow the topic's partitioner. Kafka and Pulsar producers choose the segment
-//! themselves, and may use any hash as long as no other protocol writes keys. The first writer decides, by a compare-and-swap of a mark in
-//! the topic's record:
-//!
-//! | mark | native key | Kafka or Pulsar key, at the partitioner's place | Kafka or Pulsar key, elsewhere |
-//! |---|---|---|---|
-//! | none, `Open` | sets `Native` | stored | refused if another protocol has stored keys. Else sets `Custom` or `Pulsar`, or a Kafka key switches from ranges to Kafka's partitioner |
-//! | `Native` | stored | stored | refused |
-//! | `Custom` | refused | only Kafka's | only Kafka's |
-//! | `Pulsar` | refused | only Pulsar's | only Pulsar's |
-//!
-//! On a topic with Kafka's or Pulsar's partitioner, the other of the two protocols must always follow it, so that no visitor locks the
-//! topic's own producers out. With Pulsar's partitioner and no mark, only the first keyed batches of each Pulsar producer are opened,
-//! which shows its hash. Without `strict_publish`, Pulsar batches and the topics with that partitioner are exempt.
+//! `key_rule.rs` says what a topic allows each kind of producer. This file applies that, and sets the topic's mark by a compare-and-swap.
+//! Without `strict_publish`, the topics with Pulsar's partitioner are exempt.
 //!
 //! Keys that were stored without a mark count as the first writer's: `key_search.rs` finds them. A write that needs a mark is never
 //! stored without it, so it gets a retriable error while the metadata store is unavailable.
@@ -37,6 +25,7 @@ use tokio::time::timeout;
 
 use super::{
     batch::has_keys,
+    key_rule::{KeyRule, Writer},
     key_search::{self, modulo_segment},
     rules::{self, RuleCheck},
     unary::segments_of_keys,
@@ -57,26 +46,6 @@ const STORE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A decision is repeated if another writer has changed the layout or the mark meanwhile.
 const TRIES_MAX: usize = 8;
 
-/// The kind of a producer, by the way in which it places keys.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Writer {
-    #[default]
-    Native,
-    Kafka,
-    Pulsar,
-}
-
-impl Writer {
-    /// The mark of a topic whose keys it places.
-    fn mark(self) -> KeyPlacement {
-        match self {
-            Self::Native => KeyPlacement::Native,
-            Self::Kafka => KeyPlacement::Custom,
-            Self::Pulsar => KeyPlacement::Pulsar,
-        }
-    }
-}
-
 /// Compares the keys of a Kafka or Pulsar batch for one segment with the topic's partitioner. The default accepts every key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct KeyCheck {
@@ -87,8 +56,7 @@ pub(super) struct KeyCheck {
     segments: u32,
     /// The segment's key hashes, if the topic places keys by ranges.
     range: Option<(u32, u32)>,
-    /// The other of the two protocols has its mark on the topic.
-    is_taken: bool,
+    rule: KeyRule,
     has_key: bool,
     is_outside_range: bool,
     /// The topic's modulo partitioner puts one of the keys elsewhere; on a topic with ranges, Kafka's.
@@ -96,31 +64,19 @@ pub(super) struct KeyCheck {
 }
 
 impl KeyCheck {
-    /// Whether the topic has a rule for the segments that this kind of producer chooses.
-    pub(super) fn applies(shared: &Context, topic: &Topic, writer: Writer) -> bool {
-        let mark = topic.kafka.key_placement();
-        let is_checked = match writer {
-            Writer::Native => false,
-            Writer::Kafka => true,
-            Writer::Pulsar => topic.kafka.strict_publish,
-        };
-        is_checked && mark != writer.mark() && has_rule(shared, topic)
-    }
-
-    /// Whether no key of this producer can be refused yet, and the check only finds out which hash it uses.
-    pub(super) fn only_samples(topic: &Topic, writer: Writer) -> bool {
-        (writer, topic.partitioner) == (Writer::Pulsar, Partitioner::Pulsar)
-            && matches!(topic.kafka.key_placement(), KeyPlacement::Unspecified | KeyPlacement::Open)
+    /// The topic's rule for the segments that this kind of producer chooses.
+    pub(super) fn rule(shared: &Context, topic: &Topic, writer: Writer) -> KeyRule {
+        let is_checked = writer != Writer::Native && has_rule(shared, topic);
+        if is_checked { KeyRule::of(topic, writer) } else { KeyRule::Any }
     }
 
     pub(super) fn new(shared: &Context, topic: &Topic, segment: u32, writer: Writer) -> Self {
-        if !Self::applies(shared, topic, writer) {
+        let rule = Self::rule(shared, topic, writer);
+        if rule == KeyRule::Any {
             return Self::default();
         }
-        let is_taken =
-            matches!(topic.kafka.key_placement(), KeyPlacement::Custom | KeyPlacement::Pulsar);
         // The topic may have grown several times, so a segment from before the last growth takes every key.
-        if !is_taken
+        if rule != KeyRule::Taken
             && segment < topic.kafka.segments_before
             && shared.catalog.now_ms() < topic.kafka.grown_at_ms + OLD_LAYOUT_MS
         {
@@ -134,13 +90,17 @@ impl KeyCheck {
             segment,
             segments: topic.segments.len() as u32,
             range: range.map(|range| (range.first, range.last)),
-            is_taken,
+            rule,
             ..Self::default()
         }
     }
 
     pub(super) fn is_needed(&self) -> bool {
         self.segments > 0
+    }
+
+    pub(super) fn is_sample(&self) -> bool {
+        self.rule == KeyRule::Sampled
     }
 
     pub(super) fn see(&mut self, key: &[u8]) {
@@ -159,7 +119,7 @@ impl KeyCheck {
     pub(super) fn needs_admission(&self) -> bool {
         let is_misplaced =
             if self.range.is_some() { self.is_outside_range } else { self.is_custom };
-        is_misplaced || (self.is_taken && self.has_key)
+        is_misplaced || (self.rule == KeyRule::Taken && self.has_key)
     }
 
     /// As the topic is now: it may have grown or switched its partitioner since the check began.
@@ -193,7 +153,7 @@ pub(super) async fn admit_placed(
     let mut topic = stored_topic(shared, segment, check).await?;
     for _ in 0..TRIES_MAX {
         let placement = topic.kafka.key_placement();
-        if !KeyCheck::applies(shared, &topic, writer) {
+        if KeyCheck::rule(shared, &topic, writer) == KeyRule::Any {
             return Ok(topic);
         }
         check(&topic)?;
@@ -299,17 +259,9 @@ fn contended(topic: &Topic) -> Refusal {
 /// # Errors
 /// INVALID_REQUEST.
 pub(super) fn check_mark(topic: &Topic, writer: Writer, is_misplaced: bool) -> Result<(), Refusal> {
-    let is_visitor = matches!(
-        (writer, topic.partitioner),
-        (Writer::Kafka, Partitioner::Pulsar) | (Writer::Pulsar, Partitioner::Kafka)
-    );
-    match topic.kafka.key_placement() {
-        mark @ (KeyPlacement::Custom | KeyPlacement::Pulsar) if mark != writer.mark() => {
-            Err(placed_by_others(topic))
-        }
-        mark if is_misplaced && (is_visitor || mark == KeyPlacement::Native) => {
-            Err(would_split(topic, writer))
-        }
+    match KeyRule::of(topic, writer) {
+        KeyRule::Taken => Err(placed_by_others(topic)),
+        KeyRule::Follows if is_misplaced => Err(would_split(topic, writer)),
         _ => Ok(()),
     }
 }

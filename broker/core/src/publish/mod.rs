@@ -5,6 +5,7 @@ mod batch;
 mod exclusive;
 mod inflate;
 mod joins;
+mod key_rule;
 mod key_search;
 mod keys;
 mod order;
@@ -32,8 +33,9 @@ use crate::{
 pub(crate) use admission::{Admission, Overload};
 pub(crate) use admission::{Appending, not_stored_in_time, stops_pipelining};
 pub use inflate::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
+pub(crate) use key_rule::Writer;
 pub(crate) use key_search::step as search_keys;
-pub(crate) use keys::{Writer, set_strict};
+pub(crate) use keys::set_strict;
 pub(crate) use replayed::store as store_replayed;
 pub(crate) use routed::{store as store_routed, store_own};
 pub use rules::RuleCheck;

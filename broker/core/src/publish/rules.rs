@@ -23,16 +23,16 @@ use tokio::sync::watch;
 
 use super::{
     INFLATE_INLINE_BYTES_MAX, batch, inflate_elsewhere,
-    keys::{self, KeyCheck, Writer},
+    key_rule::{KeyRule, Writer},
+    keys::{self, KeyCheck},
 };
 use crate::{
-    catalog::Topic,
+    catalog::{Topic, cleanup_has},
     context::{Context, SharedContext},
     errors::Refusal,
     ownership::Segment,
 };
 
-const CLEANUP: &str = "cleanup.policy";
 const MESSAGE_BYTES: &str = "max.message.bytes";
 const TIME_BEFORE_MS: &str = "message.timestamp.before.max.ms";
 const TIME_AFTER_MS: &str = "message.timestamp.after.max.ms";
@@ -62,9 +62,8 @@ impl Rules {
         let text = |name: &str| topic.kafka.configs.get(name).map(String::as_str);
         let limit = |name: &str| text(name)?.parse::<i64>().ok().filter(|limit| *limit < i64::MAX);
         let has_own_times = text("message.timestamp.type") != Some("LogAppendTime");
-        let compacts = |policy: &str| policy.split(',').any(|item| item.trim() == "compact");
         Self {
-            needs_keys: text(CLEANUP).is_some_and(compacts),
+            needs_keys: cleanup_has(&topic.kafka, "compact"),
             message_bytes_max: limit(MESSAGE_BYTES).filter(|_| !is_kafka).map(i64::cast_unsigned),
             time_before_ms: limit(TIME_BEFORE_MS).filter(|_| has_own_times),
             time_after_ms: limit(TIME_AFTER_MS).filter(|_| has_own_times),
@@ -74,7 +73,7 @@ impl Rules {
 
 /// Whether the topic has a rule for every batch of this kind of producer.
 fn binds(shared: &Context, topic: &Topic, writer: Writer) -> bool {
-    (KeyCheck::applies(shared, topic, writer) && !KeyCheck::only_samples(topic, writer))
+    !matches!(KeyCheck::rule(shared, topic, writer), KeyRule::Any | KeyRule::Sampled)
         || Rules::of(topic, writer) != Rules::default()
 }
 
@@ -110,6 +109,10 @@ impl RuleCheck {
             keys: KeyCheck::new(shared, topic, segment, writer),
             ..Self::default()
         }
+    }
+
+    fn is_needed(&self) -> bool {
+        self.rules != Rules::default() || self.keys.is_needed()
     }
 
     pub fn see(&mut self, record: &Record<'_>) {
@@ -161,7 +164,7 @@ impl RuleCheck {
         }
         // As in Kafka, the size that is sent counts. These clients do not know the limit, so a larger batch is no fault in itself.
         self.rules.message_bytes_max.take_if(|most| sent_bytes <= *most);
-        if self.rules != Rules::default() || self.keys.is_needed() {
+        if self.is_needed() {
             let mut records = payload.records()?;
             while let Some(record) = records.read() {
                 self.see(&record?);
@@ -232,29 +235,38 @@ fn writer_of(batch: &Batch) -> Writer {
     if batch.format() == PayloadFormat::Pulsar { Writer::Pulsar } else { Writer::Native }
 }
 
-/// Whether a client's native or Pulsar batch must pass [`check`]. This reads only the metadata cache.
-pub(super) fn may_bind(shared: &Context, segment: &Segment, batch: &Batch) -> bool {
-    let cached = |topic: &Topic| binds(shared, topic, writer_of(batch));
-    shared.metadata_cache.with_topic(segment.id().topic, cached) != Some(false)
-}
-
-/// Checks a client's native or Pulsar batch on its segment's owner.
+/// Checks a client's native or Pulsar batch on its segment's owner. On a topic without rules this reads only the metadata cache.
 ///
 /// # Errors
 /// As [`RuleCheck::admit`].
-#[boxed]
 pub(super) async fn check(
     shared: &SharedContext,
     segment: &Segment,
     batch: &Batch,
 ) -> Result<(), Refusal> {
-    let (id, writer) = (segment.id(), writer_of(batch));
-    let begin = |topic: &Topic| {
-        (RuleCheck::of(shared, topic, id.segment, writer), KeyCheck::only_samples(topic, writer))
+    let id = segment.id();
+    let begin = |topic: &Topic| RuleCheck::of(shared, topic, id.segment, writer_of(batch));
+    let checking = match shared.metadata_cache.with_topic(id.topic, begin) {
+        Some(check) if !check.is_needed() => return Ok(()),
+        cached => open_and_check(shared, segment, batch, cached),
     };
-    let (check, is_sample) = match shared.metadata_cache.with_topic(id.topic, begin) {
+    checking.await
+}
+
+#[boxed]
+async fn open_and_check(
+    shared: &SharedContext,
+    segment: &Segment,
+    batch: &Batch,
+    cached: Option<RuleCheck>,
+) -> Result<(), Refusal> {
+    let writer = writer_of(batch);
+    let check = match cached {
         Some(check) => check,
-        None => begin(&shared.catalog.topic(segment.topic()).await?),
+        None => {
+            let topic = shared.catalog.topic(segment.topic()).await?;
+            RuleCheck::of(shared, &topic, segment.id().segment, writer)
+        }
     };
     let inflated_bytes = match writer {
         Writer::Pulsar => Frame::of(&batch.payload).map_or(0, |it| it.metadata().uncompressed_size),
@@ -269,7 +281,7 @@ pub(super) async fn check(
     let seen = seen.map_err(batch::unreadable)?;
     match seen.admit(shared, segment).await {
         // A topic's own producers do not wait for the metadata store. Another protocol's search finds their keys.
-        Err(refusal) if is_sample && refusal.is_transient() => Ok(()),
+        Err(refusal) if seen.keys.is_sample() && refusal.is_transient() => Ok(()),
         admitted => admitted.map(drop),
     }
 }
@@ -309,7 +321,7 @@ struct Bound {
 impl Bound {
     fn of(shared: &Context, topic: &Topic) -> Self {
         let [native, pulsar] = [Writer::Native, Writer::Pulsar].map(|by| binds(shared, topic, by));
-        let pulsar_keys = KeyCheck::applies(shared, topic, Writer::Pulsar);
+        let pulsar_keys = KeyCheck::rule(shared, topic, Writer::Pulsar) != KeyRule::Any;
         Self { revision: topic.revision, native, pulsar, pulsar_keys }
     }
 }
@@ -321,7 +333,7 @@ impl RuleWatch {
         Self { changes, topic: topic.id, known: Bound::of(shared, topic), samples_left: SAMPLES }
     }
 
-    /// As [`may_bind`].
+    /// Whether the batch must pass [`check`].
     pub(super) fn may_bind(&mut self, shared: &Context, batch: &Batch) -> bool {
         if self.changes.has_changed().unwrap_or(false) {
             self.changes.mark_unchanged();

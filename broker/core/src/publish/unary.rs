@@ -157,9 +157,7 @@ pub(super) async fn store(
         if schemas::validates(segment) {
             Box::pin(schemas::validate(shared, segment, batch.clone())).await?;
         }
-        if rules::may_bind(shared, segment, &batch) {
-            rules::check(shared, segment, &batch).await?;
-        }
+        rules::check(shared, segment, &batch).await?;
         if keys::needs_admission(shared, segment, &batch) {
             keys::admit_native(shared, segment, &batch).await?;
         }

@@ -16,11 +16,7 @@ use regex::{Regex, RegexBuilder};
 use tokio::sync::oneshot;
 
 use super::{Coordinated, Turn, not_coordinator, turn};
-use crate::{
-    client::{Client, holds_dead_letters},
-    distinct,
-    failure::Failure,
-};
+use crate::{client::Client, distinct, failure::Failure};
 use geminga_core::Topic;
 
 /// The memory of a member in addition to its metadata, in bytes.
@@ -251,7 +247,7 @@ fn matching(client: &Client, pattern: &str) -> Result<Arc<[Topic]>, Code> {
     }
     let whole = whole_match(pattern)?;
     // As for native consumers, only a pattern with a tilde matches dead-letter topics.
-    let is_meant = |topic: &Topic| pattern.contains('~') || !holds_dead_letters(topic);
+    let is_meant = |topic: &Topic| pattern.contains('~') || !topic.holds_dead_letters();
     // All clients share the result, so it is not filtered by the grants of this one.
     let topics: Arc<[Topic]> = client
         .kafka

@@ -22,7 +22,7 @@ use geminga_proto::{
     internal::v1::segment_request::{ReadProducers, StoreReplayed, Verb},
     outputs,
     reason::Reason,
-    storage::v1::{ReplayCheckpoint, kafka_topic::KeyPlacement},
+    storage::v1::ReplayCheckpoint,
     v1::{Batch, OffsetRange, Record},
 };
 use prost::Message;
@@ -100,9 +100,7 @@ impl Replay<'_> {
     /// The original segment of a key, on a topic whose producers do not follow its partitioner.
     fn custom_segment(&self, message: &Record) -> Option<u32> {
         let topic = &self.queue.topic;
-        let is_custom =
-            matches!(topic.kafka.key_placement(), KeyPlacement::Custom | KeyPlacement::Pulsar);
-        if message.key.is_none() || !is_custom {
+        if message.key.is_none() || !topic.has_custom_placement() {
             return None;
         }
         let (segment, _) = message.headers.get(dead_letter::REPLAY_ORIGIN)?.split_once(':')?;

@@ -1,0 +1,62 @@
+//! The rule of a topic for the keys of one kind of producer. Pure.
+//!
+//! Native producers, and the broker for its other protocols, follow the topic's partitioner. Kafka and Pulsar producers choose the segment
+//! themselves, and may use any hash as long as no other protocol writes keys. The first writer decides, by a mark in the topic's record.
+
+use geminga_proto::{storage::v1::kafka_topic::KeyPlacement, v1::Partitioner};
+
+use crate::catalog::Topic;
+
+/// The kind of a producer, by the way in which it places keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Writer {
+    #[default]
+    Native,
+    Kafka,
+    Pulsar,
+}
+
+impl Writer {
+    /// The mark of a topic whose keys it places.
+    pub(super) fn mark(self) -> KeyPlacement {
+        match self {
+            Self::Native => KeyPlacement::Native,
+            Self::Kafka => KeyPlacement::Custom,
+            Self::Pulsar => KeyPlacement::Pulsar,
+        }
+    }
+}
+
+/// A key is *misplaced* if the topic's partitioner puts it into another segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum KeyRule {
+    /// Every key is stored.
+    #[default]
+    Any,
+    /// A misplaced key is refused if another protocol has stored keys. Else it sets the producer's mark, or a Kafka key switches the
+    /// topic from ranges to Kafka's partitioner.
+    Undecided,
+    /// As `Undecided`, but only the first keyed batches of each producer are opened, which show its hash.
+    Sampled,
+    /// A misplaced key is refused.
+    Follows,
+    /// Every key is refused: another protocol places them by a hash of its own.
+    Taken,
+}
+
+impl KeyRule {
+    pub(super) fn of(topic: &Topic, writer: Writer) -> Self {
+        use KeyPlacement as Mark;
+        use Writer::{Kafka, Pulsar};
+        match (writer, topic.partitioner, topic.kafka.key_placement()) {
+            (Pulsar, ..) if !topic.kafka.strict_publish => Self::Any,
+            (_, _, mark) if mark == writer.mark() => Self::Any,
+            (_, _, Mark::Custom | Mark::Pulsar) => Self::Taken,
+            (_, _, Mark::Native) => Self::Follows,
+            // No visitor locks the topic's own producers out.
+            (Kafka, Partitioner::Pulsar, _) | (Pulsar, Partitioner::Kafka, _) => Self::Follows,
+            (Pulsar, Partitioner::Pulsar, _) => Self::Sampled,
+            _ => Self::Undecided,
+        }
+    }
+}
