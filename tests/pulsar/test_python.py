@@ -81,10 +81,13 @@ def test_batches_larger_than_the_receiver_queue_stay_acknowledged(client: pulsar
     assert subscribe(client, topic, consumer_type=pulsar.ConsumerType.Shared).receive(WAIT_MS).data() == b"last"
 
 
-def test_a_refused_send_fails_and_the_next_one_succeeds(client: pulsar.Client, topic: str) -> None:
+def test_a_refused_send_fails_and_logs_its_cause_and_the_next_one_succeeds(
+    client: pulsar.Client, topic: str, capfd: pytest.CaptureFixture[str]
+) -> None:
     consumer, producer = subscribe(client, topic), client.create_producer(topic, send_timeout_millis=0)
     with pytest.raises(pulsar.ChecksumError):
         producer.send(b"after the year 9999", deliver_at=2**62)
+    assert "is after the year 9999" in capfd.readouterr().out
     producer.send(b"next")
     assert consumer.receive(WAIT_MS).data() == b"next"
 

@@ -17,6 +17,7 @@ import org.apache.pulsar.client.api.KeySharedPolicy;
 import org.apache.pulsar.client.api.Message;
 import org.apache.pulsar.client.api.MessageId;
 import org.apache.pulsar.client.api.Producer;
+import org.apache.pulsar.client.api.PulsarClient;
 import org.apache.pulsar.client.api.PulsarClientException;
 import org.apache.pulsar.client.api.Range;
 import org.apache.pulsar.client.api.SubscriptionInitialPosition;
@@ -173,6 +174,17 @@ public final class Consuming extends Scenario {
             Message<byte[]> message = next(consumer);
             equal(text(message), message.getTopicName());
             equal(true, missing.remove(text(message)));
+        }
+    }
+
+    /** Over HTTP the client polls, so Apache Pulsar skips this message. */
+    @GemingaOnly
+    public void aPatternConsumerWithHttpLookupsReadsANewTopicFromItsFirstMessage() throws Exception {
+        try (PulsarClient polling = PulsarClient.builder().serviceUrl(admin.getServiceUrl()).build()) {
+            Consumer<byte[]> consumer = polling.newConsumer().topicsPattern(topic + "-.*").subscriptionName(SUBSCRIPTION)
+                .patternAutoDiscoveryPeriod(3, TimeUnit.SECONDS).subscribe();
+            client.newProducer().topic(topic + "-new").create().send(bytes("first"));
+            equal("first", text(next(consumer)));
         }
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use geminga_proto::{
-    admin::v1::{DescribeSubscriptionRequest, SetPoliciesRequest, TierStatusRequest},
+    admin::v1::{
+        DescribeSubscriptionRequest, SetPoliciesRequest, TierStatusRequest, UpdateTopicRequest,
+    },
     dead_letter::UNDECODABLE,
     v1::{self, Delivery, PayloadFormat, SubscriptionType, settle::Verb},
 };
@@ -243,4 +245,23 @@ async fn a_chunk_that_cannot_be_joined_says_that_it_is_no_whole_value() {
         assert_eq!(record.offset, at as i64);
         assert!(record.headers.keys().any(|name| name.as_str() == mark), "{mark}");
     }
+}
+
+#[tokio::test]
+async fn a_fetch_fails_at_an_encrypted_message_unless_the_topic_is_not_strict() {
+    let (cluster, client) = started().await;
+    let [plain, secret] = [pulsar::client::single("plain"), pulsar::client::encrypted()];
+    publish(&cluster, &[&plain, &secret, &plain]).await;
+    let fetch = async |offset| Wire::to(cluster.broker()).await.fetch("t", 0, offset).await;
+    assert_eq!(values(&fetch(0).await), [(0, "plain".to_owned())]);
+    assert_eq!(fetch(1).await.error_code, Code::CORRUPT_MESSAGE);
+    assert_eq!(values(&fetch(2).await), [(2, "plain".to_owned())]);
+
+    let (name, strict_publish) = (TOPIC.into(), Some(false));
+    let request = UpdateTopicRequest { name, strict_publish, ..Default::default() };
+    client.admin().update_topic(request).await.expect("updated");
+    eventually("it is served", async || fetch(1).await.error_code == Code::NONE).await;
+    let batch = RecordBatchDecoder::decode(&mut Bytes::from(fetch(1).await.records.0.concat()));
+    let record = batch.expect("a batch").records.remove(0);
+    assert!(record.headers.keys().any(|name| name.as_str() == UNDECODABLE));
 }

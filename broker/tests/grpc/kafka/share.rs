@@ -346,6 +346,22 @@ async fn a_member_gets_the_chunks_of_a_message_as_one_record() {
 }
 
 #[tokio::test]
+async fn a_member_gets_no_encrypted_message() {
+    let (cluster, _client) = chunks::started().await;
+    let frames = [crate::pulsar::client::encrypted(), crate::pulsar::client::single("plain")];
+    chunks::publish(&cluster, &[&frames[0], &frames[1]]).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    assert_eq!(wire.configure_share_group(&[EARLIEST]).await, Code::NONE);
+    let mut member = Member::join(cluster.broker(), "m").await;
+    let all = member.take(1).await;
+    assert_eq!((all[0].offset, counts(&all)), (1, vec![("plain", 1)]));
+    assert_eq!(member.acknowledge(&all, &[ACCEPT]).await, Code::NONE);
+    let offsets = async || Wire::to(cluster.broker()).await.share_offsets().await;
+    eventually("both are settled", async || offsets().await == [(2, 0)]).await;
+    assert_eq!(wire.fetch("t~s~dlq", 0, 0).await.high_watermark, 1);
+}
+
+#[tokio::test]
 async fn a_lease_ends_unless_it_is_renewed_and_a_late_acknowledgement_settles_nothing() {
     // A run in which the machine stalls for a whole lease proves nothing, and is repeated with a longer one.
     for lease in [1, 4, 16].map(Duration::from_secs) {

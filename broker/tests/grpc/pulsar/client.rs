@@ -43,6 +43,13 @@ impl Metadata {
     }
 }
 
+/// A message whose metadata names a key that has encrypted it.
+pub(crate) fn encrypted() -> Vec<u8> {
+    let key = [0x6a, 6, 0x0a, 1, b'k', 0x12, 1, b'v'];
+    let head = [&Metadata::default().encode_to_vec()[..], &key].concat();
+    [&(head.len() as u32).to_be_bytes()[..], &head, b"ciphertext"].concat()
+}
+
 pub(crate) fn single(value: &str) -> Vec<u8> {
     Metadata::default().with_body(value.as_bytes())
 }
@@ -89,6 +96,7 @@ pub(crate) struct Received {
     pub(crate) command: pb::Message,
     pub(crate) id: (i64, i64),
     pub(crate) body: Bytes,
+    pub(crate) publish_time_ms: u64,
 }
 
 /// None: the broker has closed the connection.
@@ -207,11 +215,12 @@ impl Wire {
     pub(crate) async fn receive(&mut self) -> Received {
         let frame = self.next_of(&[Kind::Message]).await.expect("a message");
         let command: pb::Message = frame.decode().expect("the command");
-        let body = geminga_records::pulsar::Frame::of(&frame.entry).expect("an entry").body();
+        let entry = geminga_records::pulsar::Frame::of(&frame.entry).expect("an entry");
         Received {
             id: command.id.as_ref().map(|id| (id.ledger, id.entry)).expect("an id"),
             command,
-            body,
+            body: entry.body(),
+            publish_time_ms: entry.metadata().publish_time_ms,
         }
     }
 

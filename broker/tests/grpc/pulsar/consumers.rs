@@ -179,7 +179,7 @@ async fn the_matches_in_a_batch_come_singly_and_no_ack_or_seek_of_one_skips_anot
     let exclusive = consumer(0, "t", Sharing::Exclusive);
     wire.subscribe(&exclusive, 100).await.expect("subscribed");
     for n in [0u8, 2, 3, 4] {
-        let Received { id, command, body } = wire.receive().await;
+        let Received { id, command, body, .. } = wire.receive().await;
         assert_eq!((id.1, command.ack_set), (i64::from(n), vec![]));
         assert_eq!(body[..], message(b'0' + n));
     }
@@ -219,10 +219,11 @@ async fn a_seek_reconnects_its_consumer_and_a_reader_keeps_the_position_that_it_
     for consumer in [consumer(0, "t", Sharing::Failover), reader(0, "t", latest)] {
         reconnect(&mut wire, &consumer, 0).await;
         let rest = if consumer.durable() { vec![] } else { vec![0b1100] };
+        let within = if consumer.durable() { vec![] } else { vec![0b1100] };
         for (to, time_ms, expected) in [
             (Some(id((ledger, 8), &[])), None, (8, vec![])),
             (Some(id((ledger, 3), &[])), None, (4, vec![])),
-            (Some(id((ledger, 2), &[])), None, (0, vec![])),
+            (Some(id((ledger, 2), &[])), None, (0, within)),
             (Some(id((ledger, 1), &[])), None, (4, vec![])),
             (Some(id((ledger, 4), &[0b1100])), None, (4, rest)),
             (None, Some(1), (0, vec![])),
@@ -278,6 +279,76 @@ async fn a_reset_behind_a_message_of_a_batch_skips_none_of_the_later_ones() {
         let next = cluster.subscription(TOPIC, "s").await.cursors[0].mark_delete_next;
         assert_eq!((answer.0, next), (204, expected), "behind message {index}");
     }
+}
+
+#[tokio::test]
+async fn a_reader_that_starts_at_the_id_of_a_split_off_message_gets_it_and_the_rest_of_its_batch() {
+    use geminga_proto::{admin::v1::CreateSubscriptionRequest, v1::QueueSettings};
+    let (cluster, mut wire) = start().await;
+    wire.open(&producer(0, "t")).await.expect("opened");
+    let (ledger, _) = wire.publish(&batch(4)).await;
+    // Java's and C++'s readers send the batch index. Go's does not, and drops every message with a lower entry id.
+    for batch_index in [Some(0), None] {
+        if batch_index.is_none() {
+            let request = CreateSubscriptionRequest {
+                topic: TOPIC.into(),
+                name: "filtered".into(),
+                queue: Some(QueueSettings { filter: "n <> 1".into(), ..QueueSettings::default() }),
+                ..CreateSubscriptionRequest::default()
+            };
+            cluster.client().await.admin().create_subscription(request).await.expect("created");
+        }
+        for entry in 1..4 {
+            let start = Some(pb::MessageId { batch_index, ..id((ledger, entry), &[]) });
+            let reader = pb::Subscribe { start, ..reader(0, "t", EARLIEST) };
+            // The broker's cache gets the subscription a moment after its creation.
+            let until_single = async {
+                reconnect(&mut wire, &reader, 10).await;
+                while !matches!(last_ids(&mut wire).await, (3, Some(0), _)) {
+                    reconnect(&mut wire, &reader, 10).await;
+                }
+            };
+            let found = tokio::time::timeout(crate::harness::TIMEOUT, until_single).await;
+            found.expect("the last id is that of a single message");
+            for expected in entry..4 {
+                assert_eq!(next(&mut wire).await, (expected, vec![]));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reset_to_the_id_of_a_split_off_message_repeats_its_batch() {
+    let (cluster, mut wire) = start().await;
+    let ledger = four_entries(&mut wire).await;
+    wire.subscribe(&consumer(0, "t", Sharing::Exclusive), 0).await.expect("subscribed");
+    wire.close_consumer(0).await.expect("closed");
+    let path = format!("/admin/v2/persistent/{TOPIC}/subscription/s/resetcursor");
+    // Without a batch index it is the "entry + 1" of a connector.
+    for (index, expected) in [(0, 4), (-1, 8)] {
+        let body = serde_json::json!({"ledgerId": ledger, "entryId": 5, "batchIndex": index});
+        let (headers, body) = ([("content-type", "application/json")], body.to_string());
+        let answer = crate::rest::call(&cluster, "POST", &path, &headers, body.as_bytes()).await;
+        let next = cluster.subscription(TOPIC, "s").await.cursors[0].mark_delete_next;
+        assert_eq!((answer.0, next), (204, expected), "index {index}");
+    }
+}
+
+#[tokio::test]
+async fn a_seek_to_a_messages_publish_time_finds_it_although_its_producers_clock_was_ahead() {
+    let (_cluster, mut wire) = start().await;
+    wire.open(&producer(0, "t")).await.expect("opened");
+    for publish_time in [1 << 50, 7] {
+        wire.publish(&Metadata { publish_time, ..Metadata::default() }.with_body(b"x")).await;
+    }
+    let exclusive = consumer(0, "t", Sharing::Exclusive);
+    wire.subscribe(&exclusive, 2).await.expect("subscribed");
+    let [ahead, behind] = [wire.receive().await, wire.receive().await];
+    assert_eq!((&ahead.body[..], behind.publish_time_ms), (&b"x"[..], 7));
+    seek(&mut wire, None, Some(ahead.publish_time_ms.cast_signed())).await;
+    wire.publish(&single("later")).await;
+    wire.subscribe(&exclusive, 1).await.expect("subscribed");
+    assert_eq!(wire.receive().await.id, ahead.id);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 pub(crate) mod adapter;
 pub(crate) mod client;
 mod consumers;
+mod keys;
 mod partitions;
 mod producers;
 mod topics;

@@ -23,6 +23,13 @@ async fn lookup(wire: &mut Wire, topic: String) -> pb::LookupResponse {
     wire.ask(Kind::Lookup, &request, Kind::LookupResponse).await.expect("a response")
 }
 
+/// The topics of `public/default`.
+async fn list(wire: &mut Wire, request: pb::Topics) -> Vec<String> {
+    let request = pb::Topics { namespace: "public/default".into(), ..request };
+    let listed = wire.ask::<pb::TopicsResponse>(Kind::Topics, &request, Kind::TopicsResponse);
+    listed.await.expect("listed").topics
+}
+
 #[tokio::test]
 async fn topics_show_their_partitions_and_a_missing_one_is_created_on_first_use() {
     let (cluster, mut wire) = start().await;
@@ -71,22 +78,52 @@ async fn after_a_split_only_producers_may_keep_the_plain_name_of_a_topic_that_ha
 
 #[tokio::test]
 async fn a_pattern_consumer_gets_what_a_new_topic_had_before_the_poll_that_found_it() {
-    async fn poll(wire: &mut Wire) {
-        let request = pb::Topics { namespace: "public/default".into(), ..Default::default() };
-        let listed = wire.ask::<pb::TopicsResponse>(Kind::Topics, &request, Kind::TopicsResponse);
-        listed.await.expect("listed");
-    }
     let (cluster, mut polls) = start().await;
     // Clients poll and consume on different connections.
     let mut wire = Wire::to(cluster.broker()).await;
     for (id, topic, backlog) in [(0, "old", 0), (1, "new", 1)] {
         wire.open(&producer(id, topic)).await.expect("opened");
         wire.publish_as(pb::Send { producer_id: id, ..Default::default() }, &single("x")).await;
-        poll(&mut polls).await;
+        list(&mut polls, pb::Topics::default()).await;
         let latest = pb::Subscribe { from_earliest: None, ..consumer(id, topic, Sharing::Shared) };
         wire.subscribe(&latest, 0).await.expect("subscribed");
         let cursors = cluster.subscription(&format!("public/default/{topic}"), "s").await.cursors;
         assert_eq!(cursors[0].backlog_messages, backlog, "{topic}");
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_that_says_it_has_a_pattern_reads_a_new_topic_whole_wherever_it_has_polled() {
+    let (cluster, mut wire) = start().await;
+    // Java's and Go's pattern consumers create no topic. Java's others say that they do.
+    for (id, topic, creates_topic, backlog) in [(0, "found", false, 1), (1, "named", true, 0)] {
+        wire.open(&producer(id, topic)).await.expect("opened");
+        wire.publish_as(pb::Send { producer_id: id, ..Default::default() }, &single("x")).await;
+        for _poll in 0..if creates_topic { 2 } else { 0 } {
+            list(&mut wire, pb::Topics::default()).await;
+        }
+        let latest = pb::Subscribe {
+            from_earliest: None,
+            creates_topic: Some(creates_topic),
+            ..consumer(id, topic, Sharing::Shared)
+        };
+        wire.subscribe(&latest, 0).await.expect("subscribed");
+        let cursors = cluster.subscription(&format!("public/default/{topic}"), "s").await.cursors;
+        assert_eq!(cursors[0].backlog_messages, backlog, "{topic}");
+    }
+}
+
+#[tokio::test]
+async fn no_list_that_patterns_are_matched_against_has_the_brokers_dead_letter_topics() {
+    let (cluster, mut wire) = start().await;
+    cluster.client().await.topic("public/default/t~s~dlq", 1).await;
+    wire.open(&producer(0, "t")).await.expect("opened");
+    let expected = [format!("persistent://{TOPIC}")];
+    assert_eq!(list(&mut wire, pb::Topics::default()).await, expected);
+    for path in ["namespaces/public/default/topics", "persistent/public/default"] {
+        let listed =
+            crate::rest::call(&cluster, "GET", &format!("/admin/v2/{path}"), &[], b"").await;
+        assert_eq!(listed.2, serde_json::json!(expected), "{path}");
     }
 }
 
