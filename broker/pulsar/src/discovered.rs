@@ -1,6 +1,8 @@
 //! The topics that pattern consumers have just found. They poll a namespace's topics once a minute, and subscribe to a new one at its
-//! latest message, so they would skip what was published until the poll. They poll and subscribe on different connections, so a client is
-//! known by its host.
+//! latest message, so they would skip what was published until the poll.
+//!
+//! Java's and Go's pattern consumers subscribe without the wish to create the topic, so every broker knows them, and the topic's age
+//! decides. C++'s subscribe like any other. They poll and subscribe on different connections, so such a client is known by its host.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -13,6 +15,8 @@ const POLL_PERIOD_MS_MAX: u64 = 3_600_000;
 const DISCOVERED_FOR_MS: u64 = 150_000;
 /// A poll may miss a topic that was created this long before it: the metadata cache lags, and clocks differ.
 const LAG_MS_MAX: u64 = 5_000;
+/// A topic is new for this long: a poll may fail, or the consumer may be restarting.
+const NEW_FOR_MS: u64 = 300_000;
 const ENTRIES_MAX: usize = 100_000;
 
 #[derive(Default)]
@@ -46,8 +50,22 @@ impl DiscoveredTopics {
         discovered.extend(new.take(capacity).map(|(id, _)| ((host, *id), now_ms)));
     }
 
+    /// Whether a new subscription begins at the topic's first message. `creates_topic` is the field of the consumer's request.
+    pub(crate) fn is_new_to(
+        &self,
+        (host, creates_topic): (IpAddr, Option<bool>),
+        (topic, created_at_ms): (TopicId, u64),
+        now_ms: u64,
+    ) -> bool {
+        match creates_topic {
+            Some(true) => false,
+            Some(false) if now_ms < created_at_ms + NEW_FOR_MS => true,
+            Some(false) | None => self.contains(host, topic, now_ms),
+        }
+    }
+
     /// Whether the topic was created between two polls of this host, and the second was a moment ago.
-    pub(crate) fn contains(&self, host: IpAddr, topic: TopicId, now_ms: u64) -> bool {
+    fn contains(&self, host: IpAddr, topic: TopicId, now_ms: u64) -> bool {
         let discovered = self.discovered_at_ms.lock();
         discovered.get(&(host, topic)).is_some_and(|at_ms| now_ms < at_ms + DISCOVERED_FOR_MS)
     }
@@ -56,6 +74,14 @@ impl DiscoveredTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_a_poll_only_a_young_topic_is_new_and_only_to_a_pattern_consumer() {
+        let (all, host) = (DiscoveredTopics::default(), IpAddr::from([127, 0, 0, 1]));
+        let is_new = |creates, now_ms| all.is_new_to((host, creates), (TopicId(1), 0), now_ms);
+        assert!(is_new(Some(false), NEW_FOR_MS - 1) && !is_new(Some(false), NEW_FOR_MS));
+        assert!(!is_new(Some(true), 1) && !is_new(None, 1));
+    }
 
     #[test]
     fn only_a_topic_from_between_two_polls_is_discovered_and_only_for_that_host_and_a_while() {

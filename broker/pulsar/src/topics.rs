@@ -27,6 +27,7 @@ pub(crate) struct Partition {
     pub name: PulsarTopic,
     pub segment: SegmentId,
     pub ledger: i64,
+    pub created_at_ms: u64,
     /// The client names a topic without partitions, which has gained some by a split.
     is_part_of_plain_name: bool,
 }
@@ -57,7 +58,13 @@ impl Partition {
         }
         let (segment, ledger) = (topic.segment(name.segment())?, ledger_of(&topic).cast_signed());
         let is_part_of_plain_name = name.partition.is_none() && topic.segments.len() > 1;
-        Ok(Self { name, segment, ledger, is_part_of_plain_name })
+        Ok(Self {
+            name,
+            segment,
+            ledger,
+            created_at_ms: topic.created_at_ms,
+            is_part_of_plain_name,
+        })
     }
 
     /// Refuses a consumer or a reader that would miss the messages of the other partitions.
@@ -175,7 +182,9 @@ fn names(client: &Client, request: &pb::Topics) -> Result<Vec<String>, Refusal> 
         return Ok(names);
     }
     let (now_ms, mut listed) = (client.pulsar.core.now_ms(), Vec::new());
-    let topics = session.visible_topics(&namespace);
+    // As for Kafka and native consumers, only a pattern with a tilde matches dead-letter topics.
+    let is_meant = |topic: &Topic| request.pattern().contains('~') || !topic.holds_dead_letters();
+    let topics = session.visible_topics(&namespace).filter(is_meant);
     let topics = topics.inspect(|topic| listed.push((topic.id, topic.created_at_ms)));
     for name in topics.flat_map(|topic| PulsarTopic::all_of(&topic)) {
         let name = name.to_string();

@@ -139,7 +139,8 @@ async fn serve_existing(asked: &Asked<'_>, target: &Target, path: &[&str]) -> An
     }
 }
 
-/// The topics that the caller may look up: every partition, or only the names of the partitioned topics.
+/// The topics that the caller may look up: every partition, or only the names of the partitioned topics. Pattern consumers with HTTP
+/// lookups use this list, so it has none of the broker's dead-letter topics.
 pub(super) async fn list(
     asked: &Asked<'_>,
     namespace: &NamespaceName,
@@ -154,7 +155,11 @@ pub(super) async fn list(
         _ => {}
     }
     let mut names = Vec::new();
-    for topic in asked.session.visible_topics(namespace).filter(|topic| !topic.deleting) {
+    for topic in asked
+        .session
+        .visible_topics(namespace)
+        .filter(|topic| !topic.deleting && !topic.holds_dead_letters())
+    {
         if !only_partitioned {
             names.extend(PulsarTopic::all_of(&topic).iter().map(ToString::to_string));
         } else if partitions_of(&topic) > 0 {

@@ -69,8 +69,9 @@ pub(super) async fn open(
     let is_reader =
         sought.is_some() || (start.is_some() && request.sharing() == Sharing::Exclusive);
     let (host, now_ms) = (client.peer.ip(), client.pulsar.core.now_ms());
+    let created = (partition.segment.topic, partition.created_at_ms);
     let from_earliest = request.from_earliest()
-        || client.pulsar.discovered.contains(host, partition.segment.topic, now_ms);
+        || client.pulsar.discovered.is_new_to((host, request.creates_topic), created, now_ms);
     let mut log = Log {
         client: Arc::clone(client),
         partition,

@@ -120,6 +120,9 @@ async fn no_list_that_patterns_are_matched_against_has_the_brokers_dead_letter_t
     wire.open(&producer(0, "t")).await.expect("opened");
     let expected = [format!("persistent://{TOPIC}")];
     assert_eq!(list(&mut wire, pb::Topics::default()).await, expected);
+    let with_tilde =
+        pb::Topics { pattern: Some("public/default/.*~dlq".into()), ..Default::default() };
+    assert_eq!(list(&mut wire, with_tilde).await.len(), 2);
     for path in ["namespaces/public/default/topics", "persistent/public/default"] {
         let listed =
             crate::rest::call(&cluster, "GET", &format!("/admin/v2/{path}"), &[], b"").await;
