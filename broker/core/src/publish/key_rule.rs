@@ -2,6 +2,7 @@
 //!
 //! Native producers, and the broker for its other protocols, follow the topic's partitioner. Kafka and Pulsar producers choose the segment
 //! themselves, and may use any hash as long as no other protocol writes keys. The first writer decides, by a mark in the topic's record.
+//! On a topic that was created with Kafka's or Pulsar's partitioner, every other protocol must follow that.
 
 use geminga_proto::{storage::v1::kafka_topic::KeyPlacement, v1::Partitioner};
 
@@ -40,6 +41,8 @@ pub(super) enum KeyRule {
     Sampled,
     /// A misplaced key is refused.
     Follows,
+    /// As `Follows`, and the first key sets the mark `Native`, so that the topic's own producers are no longer only sampled.
+    EndsSampling,
     /// Every key is refused: another protocol places them by a hash of its own.
     Taken,
 }
@@ -47,14 +50,16 @@ pub(super) enum KeyRule {
 impl KeyRule {
     pub(super) fn of(topic: &Topic, writer: Writer) -> Self {
         use KeyPlacement as Mark;
-        use Writer::{Kafka, Pulsar};
+        use Writer::{Kafka, Native, Pulsar};
+        let is_strict = topic.kafka.strict_publish;
         match (writer, topic.partitioner, topic.kafka.key_placement()) {
-            (Pulsar, ..) if !topic.kafka.strict_publish => Self::Any,
-            (_, _, mark) if mark == writer.mark() => Self::Any,
+            (Pulsar, ..) if !is_strict => Self::Any,
+            (Kafka, _, Mark::Custom) | (Pulsar, _, Mark::Pulsar) => Self::Any,
             (_, _, Mark::Custom | Mark::Pulsar) => Self::Taken,
-            (_, _, Mark::Native) => Self::Follows,
-            // No visitor locks the topic's own producers out.
-            (Kafka, Partitioner::Pulsar, _) | (Pulsar, Partitioner::Kafka, _) => Self::Follows,
+            (Native, Partitioner::Unspecified, _) => Self::Any,
+            (Native, ..) if !is_strict || topic.kafka.was_native => Self::Any,
+            (Native, ..) | (_, _, Mark::Native) | (Pulsar, Partitioner::Kafka, _) => Self::Follows,
+            (Kafka, Partitioner::Pulsar, _) => Self::EndsSampling,
             (Pulsar, Partitioner::Pulsar, _) => Self::Sampled,
             _ => Self::Undecided,
         }

@@ -46,7 +46,7 @@ const STORE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A decision is repeated if another writer has changed the layout or the mark meanwhile.
 const TRIES_MAX: usize = 8;
 
-/// Compares the keys of a Kafka or Pulsar batch for one segment with the topic's partitioner. The default accepts every key.
+/// Compares the keys of a batch for a segment that its producer has chosen with the topic's partitioner. The default accepts every key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct KeyCheck {
     writer: Writer,
@@ -66,8 +66,11 @@ pub(super) struct KeyCheck {
 impl KeyCheck {
     /// The topic's rule for the segments that this kind of producer chooses.
     pub(super) fn rule(shared: &Context, topic: &Topic, writer: Writer) -> KeyRule {
-        let is_checked = writer != Writer::Native && has_rule(shared, topic);
-        if is_checked { KeyRule::of(topic, writer) } else { KeyRule::Any }
+        match (KeyRule::of(topic, writer), writer) {
+            (KeyRule::Taken, Writer::Native) => KeyRule::Any, // `admit_native` refuses these unopened
+            (rule, _) if has_rule(shared, topic) => rule,
+            _ => KeyRule::Any,
+        }
     }
 
     pub(super) fn new(shared: &Context, topic: &Topic, segment: u32, writer: Writer) -> Self {
@@ -75,10 +78,12 @@ impl KeyCheck {
         if rule == KeyRule::Any {
             return Self::default();
         }
-        // The topic may have grown several times, so a segment from before the last growth takes every key.
+        // The topic may have grown several times, so a segment from before the last growth takes every key. Native
+        // producers with their own sequence numbers keep to those segments for good.
         if rule != KeyRule::Taken
             && segment < topic.kafka.segments_before
-            && shared.catalog.now_ms() < topic.kafka.grown_at_ms + OLD_LAYOUT_MS
+            && (writer == Writer::Native
+                || shared.catalog.now_ms() < topic.kafka.grown_at_ms + OLD_LAYOUT_MS)
         {
             return Self::default();
         }
@@ -119,7 +124,8 @@ impl KeyCheck {
     pub(super) fn needs_admission(&self) -> bool {
         let is_misplaced =
             if self.range.is_some() { self.is_outside_range } else { self.is_custom };
-        is_misplaced || (self.rule == KeyRule::Taken && self.has_key)
+        is_misplaced
+            || (matches!(self.rule, KeyRule::Taken | KeyRule::EndsSampling) && self.has_key)
     }
 
     /// As the topic is now: it may have grown or switched its partitioner since the check began.
@@ -138,7 +144,7 @@ pub(super) fn has_rule(shared: &Context, topic: &Topic) -> bool {
         && shared.feature_level.get() >= KAFKA_APPLICATIONS_SINCE
 }
 
-/// Decides about a Kafka or Pulsar batch whose keys need it. Returns the topic as the store has it afterwards.
+/// Decides about a batch whose keys need it. Returns the topic as the store has it afterwards.
 ///
 /// # Errors
 /// INVALID_REQUEST if a key would get a second segment; BUSY or METADATA_UNAVAILABLE if that cannot be decided now.
@@ -153,10 +159,15 @@ pub(super) async fn admit_placed(
     let mut topic = stored_topic(shared, segment, check).await?;
     for _ in 0..TRIES_MAX {
         let placement = topic.kafka.key_placement();
-        if KeyCheck::rule(shared, &topic, writer) == KeyRule::Any {
+        let rule = KeyCheck::rule(shared, &topic, writer);
+        if rule == KeyRule::Any {
             return Ok(topic);
         }
         check(&topic)?;
+        if rule == KeyRule::EndsSampling {
+            topic = end_sampling(shared, &topic, segment.id()).await?;
+            continue;
+        }
         if !keys.is_misplaced_in(&topic) {
             return Ok(topic);
         }
@@ -184,6 +195,21 @@ pub(super) async fn admit_placed(
         topic = change_if_same(shared, &topic, mark).await?;
     }
     Err(contended(&topic))
+}
+
+/// Gives the topic to its Pulsar producers if they have misplaced a key between the samples, and otherwise binds them too.
+async fn end_sampling(
+    shared: &SharedContext,
+    topic: &Topic,
+    own: SegmentId,
+) -> Result<Topic, Refusal> {
+    let found = key_search::in_topic(shared, topic, own, Writer::Native).await?;
+    let is_taken = found.pulsar_misplaced && !found.native;
+    let mark = |stored: &mut Topic| {
+        set_mark(stored, if is_taken { KeyPlacement::Pulsar } else { KeyPlacement::Native });
+        Ok(())
+    };
+    change_if_same(shared, topic, mark).await
 }
 
 /// Reads a segment's topic from the store. While that is unavailable, `check` may still refuse by the cached topic.
@@ -261,7 +287,7 @@ fn contended(topic: &Topic) -> Refusal {
 pub(super) fn check_mark(topic: &Topic, writer: Writer, is_misplaced: bool) -> Result<(), Refusal> {
     match KeyRule::of(topic, writer) {
         KeyRule::Taken => Err(placed_by_others(topic)),
-        KeyRule::Follows if is_misplaced => Err(would_split(topic, writer)),
+        KeyRule::Follows | KeyRule::EndsSampling if is_misplaced => Err(would_split(topic, writer)),
         _ => Ok(()),
     }
 }

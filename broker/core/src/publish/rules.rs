@@ -71,12 +71,6 @@ impl Rules {
     }
 }
 
-/// Whether the topic has a rule for every batch of this kind of producer.
-fn binds(shared: &Context, topic: &Topic, writer: Writer) -> bool {
-    !matches!(KeyCheck::rule(shared, topic, writer), KeyRule::Any | KeyRule::Sampled)
-        || Rules::of(topic, writer) != Rules::default()
-}
-
 /// Compares the records of one batch with the rules of its topic. The default accepts everything.
 #[derive(Clone, Debug, Default)]
 pub struct RuleCheck {
@@ -109,6 +103,11 @@ impl RuleCheck {
             keys: KeyCheck::new(shared, topic, segment, writer),
             ..Self::default()
         }
+    }
+
+    fn of_batch(shared: &Context, topic: &Topic, segment: u32, batch: &Batch) -> Self {
+        let check = Self::of(shared, topic, segment, writer_of(batch));
+        if may_misplace(batch) { check } else { Self { keys: KeyCheck::default(), ..check } }
     }
 
     fn is_needed(&self) -> bool {
@@ -235,6 +234,11 @@ fn writer_of(batch: &Batch) -> Writer {
     if batch.format() == PayloadFormat::Pulsar { Writer::Pulsar } else { Writer::Native }
 }
 
+/// A native batch has a layout epoch if that layout has placed its keys. A Pulsar batch's index shows only its first key.
+fn may_misplace(batch: &Batch) -> bool {
+    writer_of(batch) == Writer::Pulsar || (batch.layout_epoch == 0 && batch::has_keys(batch))
+}
+
 /// Checks a client's native or Pulsar batch on its segment's owner. On a topic without rules this reads only the metadata cache.
 ///
 /// # Errors
@@ -245,7 +249,7 @@ pub(super) async fn check(
     batch: &Batch,
 ) -> Result<(), Refusal> {
     let id = segment.id();
-    let begin = |topic: &Topic| RuleCheck::of(shared, topic, id.segment, writer_of(batch));
+    let begin = |topic: &Topic| RuleCheck::of_batch(shared, topic, id.segment, batch);
     let checking = match shared.metadata_cache.with_topic(id.topic, begin) {
         Some(check) if !check.is_needed() => return Ok(()),
         cached => open_and_check(shared, segment, batch, cached),
@@ -265,7 +269,7 @@ async fn open_and_check(
         Some(check) => check,
         None => {
             let topic = shared.catalog.topic(segment.topic()).await?;
-            RuleCheck::of(shared, &topic, segment.id().segment, writer)
+            RuleCheck::of_batch(shared, &topic, segment.id().segment, batch)
         }
     };
     let inflated_bytes = match writer {
@@ -291,7 +295,7 @@ async fn open_and_check(
 /// # Errors
 /// As [`RuleCheck::verdict`]; INVALID_REQUEST if another protocol places the topic's keys.
 pub(crate) fn check_ahead(shared: &Context, topic: &Topic, batch: &Batch) -> Result<(), Refusal> {
-    let check = RuleCheck::of(shared, topic, 0, Writer::Native).after_seeing(batch);
+    let check = RuleCheck::of_batch(shared, topic, 0, batch).after_seeing(batch);
     check.map_err(batch::unreadable)?.verdict()?;
     match batch::has_keys(batch) && keys::has_rule(shared, topic) {
         true => keys::check_mark(topic, Writer::Native, false),
@@ -308,21 +312,23 @@ pub(super) struct RuleWatch {
     samples_left: u8,
 }
 
-/// The producers that a topic has rules for, at one revision of it.
+/// A topic's rules for native and Pulsar producers, at one revision of it.
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     revision: Revision,
-    native: bool,
-    pulsar: bool,
-    /// The keys of Pulsar producers are checked, if only in samples.
-    pulsar_keys: bool,
+    has_rules: bool,
+    native_keys: KeyRule,
+    pulsar_keys: KeyRule,
 }
 
 impl Bound {
     fn of(shared: &Context, topic: &Topic) -> Self {
-        let [native, pulsar] = [Writer::Native, Writer::Pulsar].map(|by| binds(shared, topic, by));
-        let pulsar_keys = KeyCheck::rule(shared, topic, Writer::Pulsar) != KeyRule::Any;
-        Self { revision: topic.revision, native, pulsar, pulsar_keys }
+        Self {
+            revision: topic.revision,
+            has_rules: Rules::of(topic, Writer::Native) != Rules::default(),
+            native_keys: KeyCheck::rule(shared, topic, Writer::Native),
+            pulsar_keys: KeyCheck::rule(shared, topic, Writer::Pulsar),
+        }
     }
 }
 
@@ -341,11 +347,17 @@ impl RuleWatch {
             self.known =
                 cached.filter(|it| it.revision >= self.known.revision).unwrap_or(self.known);
         }
-        if writer_of(batch) == Writer::Native {
-            return self.known.native;
-        }
-        let is_sample = self.known.pulsar_keys && self.samples_left > 0 && batch::has_keys(batch);
-        self.samples_left -= u8::from(is_sample);
-        self.known.pulsar || is_sample
+        let is_native = writer_of(batch) == Writer::Native;
+        let checks_keys =
+            match if is_native { self.known.native_keys } else { self.known.pulsar_keys } {
+                KeyRule::Any => false,
+                KeyRule::Sampled => {
+                    let is_sample = self.samples_left > 0 && batch::has_keys(batch);
+                    self.samples_left -= u8::from(is_sample);
+                    is_sample
+                }
+                _ => may_misplace(batch),
+            };
+        self.known.has_rules || checks_keys
     }
 }
