@@ -29,6 +29,7 @@ const ORDER: &[&str] = &[
     "presence",
     "ownership",
     "context",
+    "ciphertext",
     "spans",
     "rights",
     "relay",

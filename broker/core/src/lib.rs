@@ -51,6 +51,7 @@ mod auth;
 mod backups;
 mod balancer;
 mod catalog;
+mod ciphertext;
 pub mod config;
 mod console;
 mod context;

@@ -26,6 +26,7 @@ use tokio::{
 use super::{Routed, Session};
 use crate::{
     catalog::{Record, Topic},
+    ciphertext::check_not_encrypted,
     default_retention,
     errors::Refusal,
     limits::Pool,
@@ -473,7 +474,8 @@ impl Reader<'_> {
             return Ok(None);
         }
         let (topic, segment) = (self.segment.topic(), self.segment.id().segment);
-        let batch = format.encode(stored).map_err(|why| {
+        let checked = check_not_encrypted(&self.session.shared, &self.segment, stored);
+        let batch = checked.and_then(|()| format.encode(stored)).map_err(|why| {
             tracing::warn!(%topic, segment, %base, next = %end, %why, "a client cannot read a batch: seek past it");
             let message = format!("the batch from {base} to {end} cannot be read: {why}");
             Refusal::new(Reason::ReadDamaged, message)

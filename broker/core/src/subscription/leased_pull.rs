@@ -17,6 +17,7 @@ use geminga_records::kafka::as_kafka;
 use super::{calls::ask, commits::find};
 use crate::{
     catalog::Subscription,
+    ciphertext::check_not_encrypted,
     context::SharedContext,
     dispatchers::{Command, PullAsked, SettleWanted},
     errors::Refusal,
@@ -62,7 +63,7 @@ pub(crate) async fn pull_leased_here(
     deliveries.iter_mut().for_each(|delivery| delivery.payload = Bytes::new());
     deliveries.sort_unstable_by_key(first);
     let to = (shared, segment, &subscription);
-    match read(segment, deliveries.clone().into(), limits.outbox_bytes_max).await {
+    match read(shared, segment, deliveries.clone().into(), limits.outbox_bytes_max).await {
         Ok(Pulled { leased, batches, damaged, gone }) => {
             settle(to, gone, |runs| Verb::Accept { runs }).await;
             let reason = || "the message cannot be decoded".to_owned();
@@ -89,6 +90,7 @@ fn runs(delivery: &Delivery) -> impl Iterator<Item = (u64, u64)> {
 
 /// Each delivery is within one stored batch.
 async fn read(
+    shared: &SharedContext,
     segment: &Segment,
     mut unread: VecDeque<Delivery>,
     bytes_max: usize,
@@ -121,7 +123,7 @@ async fn read(
                 continue;
             };
             let leased = stored.only(own.iter().flat_map(runs));
-            match as_kafka(&leased) {
+            match check_not_encrypted(shared, segment, &leased).and_then(|()| as_kafka(&leased)) {
                 Ok(served) if served.messages() > 0 => {
                     pulled.batches.extend(served.at(stored.base_offset));
                     pulled.leased.extend(own);
