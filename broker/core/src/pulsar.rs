@@ -9,9 +9,10 @@ use std::{cmp::Ordering, fmt};
 
 use geminga_proto::{
     access::{Action, Scope},
+    ids::TopicId,
     names::{SubscriptionName, TopicName},
     reason::Reason,
-    v1::{ReadFrom, SubscriptionStart, read_from},
+    v1::{Located, QueueSettings, ReadFrom, SubscriptionStart, read_from},
 };
 use geminga_runtime::boxed;
 
@@ -114,12 +115,25 @@ pub fn position_of(ledger: u64, id: (i64, i64)) -> ReadFrom {
     ReadFrom { from: Some(from) }
 }
 
-/// The start for an id whose entry is an offset in the batch of `count` messages from `base` on. Clients compute the ids next to an entry
-/// as "entry - 1" and "entry + 1", and both mean the start of the next batch here. Any other offset is that of a single message.
+/// Whether an id whose entry is an inner offset of this batch means the start of the next one. Clients compute the ids next to an entry as
+/// "entry - 1" and "entry + 1". But a message that was split off its batch has its offset as entry, so in doubt the id is that message's:
+/// if it has a batch index, as no computed id does, or if the topic has a subscription with queue settings, which splits batches.
 #[must_use]
-pub fn start_within(base: u64, count: u32, offset: u64) -> u64 {
-    let end = base + u64::from(count);
-    if offset > base && (offset == base + 1 || offset + 1 == end) { end } else { base }
+pub fn means_next_batch(
+    core: &CoreHandle,
+    topic: TopicId,
+    batch: &Located,
+    (offset, has_index): (u64, bool),
+) -> bool {
+    let cache = &core.shared.metadata_cache;
+    let splits = |name: &SubscriptionName| {
+        cache.subscription(topic, name).is_some_and(|it| it.queue != QueueSettings::default())
+    };
+    let (base, end) = (batch.base_offset, batch.base_offset + u64::from(batch.count));
+    offset > base
+        && (offset == base + 1 || offset + 1 == end)
+        && !has_index
+        && !cache.subscription_names(topic).iter().any(splits)
 }
 
 /// The plain and the TLS address for a lookup: with the addressing `owners` the segment's owner, otherwise this broker, or any other

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use geminga_core::{
     Refusal, Topic,
-    pulsar::{PulsarTopic, escape, ledger_of, position_of, start_within, unescape},
+    pulsar::{PulsarTopic, escape, ledger_of, means_next_batch, position_of, unescape},
 };
 use geminga_proto::{
     admin::v1::{
@@ -52,9 +52,7 @@ pub(super) async fn serve(asked: &Asked<'_>, target: &Target, path: &[&str]) -> 
         ("POST", ["resetcursor"]) => {
             let body = asked.json()?;
             let place = place_of(&target.topic, &body)?;
-            let index = body["batchIndex"].as_u64().unwrap_or(u64::MAX);
-            let excluded = (body["excluded"] == true).then_some(index);
-            let place = entry_at(asked, target, &name, place, excluded).await?;
+            let place = entry_at(asked, target, &name, place, &body).await?;
             seek(asked, target, &name, place).await?;
         }
         ("POST", ["skip", count]) => skip(&Log::of(asked, target, &name)?, number(count)?).await?,
@@ -129,7 +127,7 @@ pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -
         return Err(exists(format!("subscription {name}")));
     }
     let place = if body.is_null() { LATEST } else { place_of(&target.topic, &body)? };
-    let place = entry_at(asked, target, &escaped, place, None).await?;
+    let place = entry_at(asked, target, &escaped, place, &body).await?;
     let start =
         if place == LATEST { SubscriptionStart::Latest } else { SubscriptionStart::Earliest };
     let request = CreateSubscriptionRequest {
@@ -175,25 +173,26 @@ fn place_of(topic: &Topic, body: &Value) -> Result<Place, Refused> {
     Ok(position_of(ledger_of(topic), id).from.unwrap_or(LATEST))
 }
 
-/// Moves an offset to the start of an entry, so that no subscription starts within a batch. The caller has `excluded` the entry's messages
-/// up to this index; the entry is passed only if those are all.
+/// Moves an offset to the start of an entry, so that no subscription starts within a batch. If the `body` excludes the entry's messages
+/// up to its batch index, the entry is passed only if those are all.
 async fn entry_at(
     asked: &Asked<'_>,
     target: &Target,
     name: &str,
     place: Place,
-    excluded: Option<u64>,
+    body: &Value,
 ) -> Result<Place, Refused> {
     let Place::Offset(offset) = place else { return Ok(place) };
     let Some(entry) = Log::of(asked, target, name)?.locate(Some(place)).await? else {
         return Ok(LATEST);
     };
-    let is_passed = entry.base_offset == offset
-        && excluded.is_some_and(|index| index.saturating_add(1) >= u64::from(entry.count));
-    Ok(Place::Offset(match is_passed {
-        true => entries::end_of(&entry),
-        false => start_within(entry.base_offset, entry.count, offset),
-    }))
+    let index = body["batchIndex"].as_u64();
+    let is_excluded = body["excluded"] == true
+        && entry.base_offset == offset
+        && index.is_none_or(|index| index.saturating_add(1) >= u64::from(entry.count));
+    let is_passed = is_excluded
+        || means_next_batch(asked.core, target.topic.id, &entry, (offset, index.is_some()));
+    Ok(Place::Offset(if is_passed { entries::end_of(&entry) } else { entry.base_offset }))
 }
 
 async fn seek(asked: &Asked<'_>, target: &Target, name: &str, place: Place) -> Result<(), Refused> {

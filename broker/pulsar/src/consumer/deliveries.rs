@@ -46,7 +46,8 @@ impl Consumer {
         let is_partial = found.first().is_some_and(|entry| !entry.ack_set.is_empty());
         let hides_settled = !is_partial || Box::pin(self.log.hides_settled()).await;
         if is_partial
-            && self.log.splits_batches()
+            && (self.log.splits_batches()
+                || self.log.starts_within(delivery.base_offset, delivery.count))
             && let Some(split) = split_entries(
                 &Delivery { payload: found[0].frame.clone(), ..delivery.clone() },
                 bytes_max,

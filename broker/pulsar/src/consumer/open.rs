@@ -79,6 +79,7 @@ pub(super) async fn open(
         compacted: request.read_compacted(),
         had_queue_settings: false,
         batch_index_clients: None,
+        start_entry: None,
     };
     let from = match (start, request.rollback_s()) {
         (None, _) => sought,
@@ -87,6 +88,9 @@ pub(super) async fn open(
             Some(at(Place::TimeMs(now_ms.saturating_sub(back_s.saturating_mul(1_000)))))
         }
     };
+    let named_entry = request.start.as_ref().and_then(|id| u64::try_from(id.entry).ok());
+    log.start_entry =
+        named_entry.filter(|entry| is_reader && from == Some(at(Place::Offset(*entry))));
     let again = OpenConsume {
         topic: topic.to_string(),
         segment,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use geminga_core::{
     Refusal,
-    pulsar::{position_of, start_within},
+    pulsar::{means_next_batch, position_of},
 };
 use geminga_proto::v1::{
     Locate, Located, PeekRequest, PeekResponse, ReadFrom, SubscriptionStart,
@@ -25,6 +25,8 @@ pub(super) struct Log {
     pub had_queue_settings: bool,
     /// The libraries that acknowledge parts of batches on the subscription; none until that is needed.
     pub batch_index_clients: Option<u32>,
+    /// The offset at which a reader starts, if that is also the entry of the id that it has named.
+    pub start_entry: Option<u64>,
 }
 
 pub(super) fn at(place: Place) -> ReadFrom {
@@ -58,7 +60,7 @@ impl Log {
         Ok((found.located.filter(contains), found.next_offset))
     }
 
-    /// The position of a seek or a start: the id's entry, or see [`start_within`]. The client drops what it does not want of that entry.
+    /// The position of a seek or a start: the id's entry, or see [`means_next_batch`]. The client drops what it does not want of that entry.
     pub(super) async fn position_of(&self, id: &pb::MessageId) -> Result<ReadFrom, Refusal> {
         let from = position_of(self.partition.ledger.cast_unsigned(), (id.ledger, id.entry));
         let Some(Place::Offset(offset)) = from.from else { return Ok(from) };
@@ -67,7 +69,14 @@ impl Log {
                 Place::Offset(offset)
             }
             (Some(entry), _) if entry.base_offset < offset => {
-                Place::Offset(start_within(entry.base_offset, entry.count, offset))
+                let has_index =
+                    id.batch_index.is_some_and(|index| index >= 0) || !id.ack_set.is_empty();
+                let (core, topic) = (&self.client.pulsar.core, self.partition.segment.topic);
+                Place::Offset(match means_next_batch(core, topic, &entry, (offset, has_index)) {
+                    true => entry.base_offset + u64::from(entry.count),
+                    false if self.subscription.is_empty() => offset,
+                    false => entry.base_offset,
+                })
             }
             (Some(entry), _) => {
                 let skipped = first_left_out(&id.ack_set, entry.count).unwrap_or(0);
@@ -76,6 +85,12 @@ impl Log {
             (None, end) if offset > end => Place::At(SubscriptionStart::Latest.into()),
             (None, _) => Place::Offset(offset),
         }))
+    }
+
+    /// Whether a reader has started at the id of a message that was split off this batch. It gets the rest as single messages too,
+    /// because clients compare ids with their start: Go's drops all lower entries.
+    pub(super) fn starts_within(&self, base: u64, count: u32) -> bool {
+        self.start_entry.is_some_and(|start| base < start && start < base + u64::from(count))
     }
 
     /// The position as it is now, so that a reader that reconnects to it misses nothing that is published meanwhile.
@@ -92,9 +107,12 @@ impl Log {
     /// The id of the last message that the consumer can get, and its mark-delete position if it has settled everything below `next`.
     /// Clients compare the two to learn whether a message is available.
     pub(super) async fn last_ids(&self, next: u64) -> Result<[pb::MessageId; 2], Refusal> {
-        let Some(last) = self.locate(None).await?.located else {
+        let Some(mut last) = self.locate(None).await?.located else {
             return Ok([-1, -1].map(|entry| self.partition.id(entry)));
         };
+        if self.starts_within(last.base_offset, last.count) {
+            last.base_offset = last.offset;
+        }
         let entry = last.base_offset.cast_signed();
         let batch_index = last.is_batch.then(|| (last.offset - last.base_offset) as i32);
         let settled = if next > last.offset { entry } else { next.cast_signed().min(entry) - 1 };
