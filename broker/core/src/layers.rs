@@ -13,6 +13,7 @@ use std::{
 const ORDER: &[&str] = &[
     "errors",
     "escapes",
+    "pulsar_frames",
     "metrics",
     "config",
     "followers",

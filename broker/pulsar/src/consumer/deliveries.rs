@@ -1,7 +1,7 @@
 //! Permits, and the messages that they allow.
 
-use geminga_core::Refusal;
-use geminga_proto::v1::{Credit, Delivery, consume_frame::Frame};
+use geminga_core::{Refusal, pulsar::published_by};
+use geminga_proto::v1::{Credit, Delivery, PayloadFormat, consume_frame::Frame};
 use geminga_records::pulsar::{Entry, split_entries};
 
 use super::Consumer;
@@ -43,6 +43,12 @@ impl Consumer {
         }
         let bytes_max = self.log.client.pulsar.message_bytes;
         let mut found = self.schemas.entries(delivery, bytes_max).await?;
+        if delivery.format() == PayloadFormat::Pulsar
+            && let Some(entry) = found.first_mut()
+            && let Some(frame) = published_by(&entry.frame, delivery.publish_time_ms)
+        {
+            entry.frame = frame;
+        }
         let is_partial = found.first().is_some_and(|entry| !entry.ack_set.is_empty());
         let hides_settled = !is_partial || Box::pin(self.log.hides_settled()).await;
         if is_partial
