@@ -16,9 +16,9 @@ use std::{
 use geminga_proto::{
     SCHEMA_FRAMING_SINCE,
     names::TopicName,
-    v1::{Delivery, PulsarSchema},
+    v1::{Delivery, PayloadFormat, PulsarSchema},
 };
-use geminga_records::pulsar::{self, Entry, Form, Origin};
+use geminga_records::pulsar::{self, Entry, Form, Frame, Origin};
 use geminga_schemas::{Payload, Schema, SchemaKey, check_reader, pulsar_type_name, reads_payload};
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ use super::{
     View, in_memory, latest, named::Named, parsed::parse_pulsar, reader::busy, show::key_text,
     value_subject,
 };
-use crate::{context::SharedContext, errors::Refusal};
+use crate::{context::SharedContext, errors::Refusal, pulsar_frames::without_schema_version};
 
 /// The time for which a namespace without a registry is taken to have none, unless the metadata cache knows better.
 const NO_REGISTRY_FOR: Duration = Duration::from_secs(1);
@@ -53,6 +53,8 @@ pub struct PulsarReader {
     forms: Forms,
     /// The empty registry, and until when it holds.
     no_registry: Option<(View, Instant)>,
+    /// For the schema versions of Pulsar batches, whether the topic's subject has them.
+    has_version: BTreeMap<u32, bool>,
 }
 
 impl PulsarReader {
@@ -76,7 +78,7 @@ impl PulsarReader {
             names_ids: false,
             has_warned: false,
         };
-        Self { shared: Arc::clone(shared), forms, no_registry: None }
+        Self { shared: Arc::clone(shared), forms, no_registry: None, has_version: BTreeMap::new() }
     }
 
     /// The entries of a delivery.
@@ -88,6 +90,15 @@ impl PulsarReader {
         delivery: &Delivery,
         frame_bytes_max: usize,
     ) -> Result<Vec<Entry>, Refusal> {
+        if let Some(version) = self.avro_version(delivery) {
+            let is_known = match self.has_version.get(&version) {
+                Some(is_known) => *is_known,
+                None => Box::pin(self.find_version(version)).await?,
+            };
+            if !is_known && let Some(entries) = all_unreadable(delivery, frame_bytes_max) {
+                return Ok(entries);
+            }
+        }
         let (forms, mut undecided) = (&self.forms, None);
         let entries = forms.consumer.entries(delivery, frame_bytes_max, |value, origin| {
             forms.remembered(value, origin, &mut undecided)
@@ -96,6 +107,31 @@ impl PulsarReader {
             None => Ok(entries),
             Some(new) => Box::pin(self.decide(delivery.clone(), frame_bytes_max, new)).await,
         }
+    }
+
+    /// The subject's version that a Pulsar batch names, if the consumer decodes Avro. Python's client takes its own schema for one that
+    /// it cannot get.
+    fn avro_version(&self, delivery: &Delivery) -> Option<u32> {
+        (delivery.format() == PayloadFormat::Pulsar && self.forms.consumer.is_avro())
+            .then_some(())?;
+        let version = Frame::of(&delivery.payload).ok()?.metadata().schema_version_number()?;
+        u32::try_from(version).ok()?.checked_add(1)
+    }
+
+    async fn find_version(&mut self, version: u32) -> Result<bool, Refusal> {
+        let topic = &self.forms.topic;
+        let (namespace, subject) = (topic.namespace(), value_subject(topic));
+        let has = |view: &View| view.state().version(&subject, version, true).is_ok();
+        let is_known = in_memory(&self.shared, namespace).is_some_and(|view| has(&view))
+            || has(&latest(&self.shared, namespace).await.map_err(busy)?);
+        if !is_known {
+            tracing::warn!(%topic, version, "a Pulsar consumer fails at the messages of a schema version that was deleted permanently");
+        }
+        if self.has_version.len() == VERDICTS_MAX {
+            self.has_version.clear();
+        }
+        self.has_version.insert(version, is_known);
+        Ok(is_known)
     }
 
     /// `new` are the schemas without a verdict.
@@ -144,6 +180,13 @@ impl PulsarReader {
             view.log.is_none().then(|| (view.clone(), Instant::now() + NO_REGISTRY_FOR));
         Ok(view)
     }
+}
+
+/// The entries of a Pulsar batch, with values at which an Avro decoder fails. None if it is encrypted or a chunk.
+fn all_unreadable(delivery: &Delivery, frame_bytes_max: usize) -> Option<Vec<Entry>> {
+    let bare = Delivery { payload: without_schema_version(&delivery.payload)?, ..delivery.clone() };
+    let form = Some(Form::Unreadable { stand_in: Some(b"") });
+    pulsar::typed_entries(&bare, frame_bytes_max, form, |_, _| form)
 }
 
 #[derive(Clone, Debug)]

@@ -328,7 +328,7 @@ impl Producer {
 /// No error fails a single send in every client, and each of them repeats a send without end after the wrong one. Returns the failure
 /// for the producer's next request.
 fn fail_send(client: &Client, send: pb::Send, mut failure: Failure) -> Option<Failure> {
-    // C++'s client does not show the text.
+    // C++'s client only logs the text.
     tracing::info!(cause = %failure.message, "refused a message of a Pulsar producer");
     let is_damaged = failure.code == ServerError::ChecksumError;
     if client.is_go() {
