@@ -42,7 +42,12 @@ impl Consumer {
             return Ok(());
         }
         let bytes_max = self.log.client.pulsar.message_bytes;
-        let mut found = self.schemas.entries(delivery, bytes_max).await?;
+        let joined = match self.begun.lacks_beginning(delivery) {
+            true => Box::pin(self.log.joined(delivery.base_offset)).await?,
+            false => None,
+        };
+        let mut found =
+            self.schemas.entries(joined.as_ref().unwrap_or(delivery), bytes_max).await?;
         if delivery.format() == PayloadFormat::Pulsar
             && let Some(entry) = found.first_mut()
             && let Some(frame) = published_by(&entry.frame, delivery.publish_time_ms)

@@ -5,6 +5,7 @@
 
 mod acks;
 mod calls;
+mod chunks;
 mod deliveries;
 mod open;
 mod partial;
@@ -83,6 +84,7 @@ struct Consumer {
     /// A reader has got the entries below this offset before, and gets only the unacknowledged ones again.
     rewound_from: u64,
     unacked: Unacked,
+    begun: chunks::BegunMessages,
     last_token: u64,
     answered_token: u64,
     /// The answers that the client waits for, by the token of their settle.

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use super::{
     Consumer,
+    chunks::BegunMessages,
     positions::{Log, at},
     unacked::Unacked,
 };
@@ -149,6 +150,7 @@ pub(super) async fn open(
         delivered_below: opened.mark_delete_next,
         rewound_from: 0,
         unacked: Unacked::default(),
+        begun: BegunMessages::default(),
         last_token: 0,
         answered_token: 0,
         awaited: BTreeMap::new(),

@@ -214,6 +214,26 @@ async fn a_pulsar_consumer_gets_all_chunks_of_a_message_that_a_native_one_has_gi
 }
 
 #[tokio::test]
+async fn a_pulsar_consumer_whose_position_is_between_two_chunks_gets_their_message_whole() {
+    let (cluster, client) = started().await;
+    let ([a0, a1], [b0, b1]) = (chunks("a", ["a", "1"]), chunks("b", ["b", "2"]));
+    let [c0, c1] = chunks("c", ["c", "3"]);
+    publish(&cluster, &[&a0, &b0, &a1, &b1, &c0, &c1]).await;
+    let mut wire = Pulsar::to(cluster.broker()).await;
+    let consumer = pulsar::client::consumer(0, TOPIC, Sharing::Exclusive);
+    wire.subscribe(&consumer, 0).await.expect("subscribed");
+    wire.close_consumer(0).await.expect("closed");
+    let (topic, subscription) = (TOPIC.into(), "s".into());
+    let behind_a = v1::SeekRequest { topic, subscription, segment: Some(0), to: offset(3) };
+    client.subscriber().seek(behind_a).await.expect("moved");
+    wire.subscribe(&consumer, 10).await.expect("subscribed");
+    for (entry, body) in [(3, "b2"), (4, "c"), (5, "3")] {
+        let received = wire.receive().await;
+        assert_eq!((received.id.1, &received.body[..]), (entry, body.as_bytes()));
+    }
+}
+
+#[tokio::test]
 async fn a_message_whose_first_chunk_has_expired_is_gone() {
     let (cluster, client) = started().await;
     let [first, last] = chunks("a", ["x", "y"]);
