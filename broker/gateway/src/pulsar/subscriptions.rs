@@ -117,11 +117,14 @@ pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -
         session.create_pulsar_topic(&topic.topic, 0).await?;
     }
     let target = &Target::find(asked, topic).await?;
-    let missing: Vec<Option<u32>> = match describe(asked, target, &escaped).await {
+    let request =
+        DescribeSubscriptionRequest { topic: topic.topic.to_string(), name: escaped.clone() };
+    let missing: Vec<Option<u32>> = match session.describe_subscription(request).await {
         Ok(found) => {
             partitions(target).into_iter().filter(|at| !covers(&found, *at)).map(Some).collect()
         }
-        Err(_) => vec![target.partition],
+        Err(refusal) if refusal.reason == Reason::SubscriptionNotFound => vec![target.partition],
+        Err(refusal) => return Err(refusal.into()),
     };
     if missing.is_empty() {
         return Err(exists(format!("subscription {name}")));
