@@ -11,7 +11,7 @@ use geminga_kafka_protocol::{
     messages::{FetchRequest, FetchResponse, FetchedPartition},
 };
 use geminga_proto::ids::Offset;
-use geminga_records::kafka::{Served, skip};
+use geminga_records::kafka::{Served, abort_marker, skip};
 use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -23,7 +23,7 @@ use crate::{
     in_turns,
     nodes::local,
 };
-use geminga_core::{ExternalRead, ReadBatch, Reader, config::KAFKA};
+use geminga_core::{ExternalRead, Isolation, ReadBatch, Reader, config::KAFKA};
 
 /// Time for segments to be loaded. Those that are late do not hold up the others: the client asks again.
 pub(super) const PLACING_MAX: Duration = Duration::from_secs(3);
@@ -34,6 +34,8 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const THROTTLE_MAX: Duration = Duration::from_secs(5);
 /// Partitions that are read at the same time. Each may bring one batch more than it should.
 const READS_AT_ONCE: usize = 16;
+/// Some clients with older versions of Fetch hand a marker to the application, as segmentio/kafka-go does.
+const HIDES_MARKERS_SINCE: i16 = 11;
 
 /// A partition that is read.
 struct Part<'a> {
@@ -88,11 +90,17 @@ pub(super) async fn fetch(
         has_waited = true;
     }
     fetch.response.throttle_time_ms = throttle(&fetch.parts).as_millis() as i32;
+    // librdkafka's position follows only records and markers, and applications wait for it to reach the end offset.
+    let takes_marker = header.version >= HIDES_MARKERS_SINCE
+        && isolation(request.isolation_level) == Isolation::Committed;
     for part in std::mem::take(&mut fetch.parts) {
         // Only offsets without records were passed. A client that reads up to the end offset must get past them too.
         let answer = fetch.answer(part.at);
         if part.from < part.next && answer.records.0.is_empty() && answer.error_code == Code::NONE {
-            answer.records.0.extend(skip(Offset(part.from), Offset(part.next)));
+            answer.records.0.extend(match takes_marker {
+                true => abort_marker().at(Offset(part.next - 1)),
+                false => skip(Offset(part.from), Offset(part.next)),
+            });
         }
         // A grant may have been taken away meanwhile.
         if has_waited

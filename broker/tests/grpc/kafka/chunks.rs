@@ -285,3 +285,15 @@ async fn a_fetch_fails_at_an_encrypted_message_unless_the_topic_is_not_strict() 
     let record = batch.expect("a batch").records.remove(0);
     assert!(record.headers.keys().any(|name| name.as_str() == UNDECODABLE));
 }
+
+#[tokio::test]
+async fn a_gap_at_the_end_of_the_log_ends_with_a_marker_for_a_read_committed_consumer() {
+    let (cluster, _client) = started().await;
+    let [first, second, _] = chunks("a", ["0", "1", "2"]);
+    publish(&cluster, &[&first, &second]).await;
+    let request = FetchRequest { isolation_level: 1, ..fetch("t", &[(0, 0)], 0) };
+    let answer = Wire::to(cluster.broker()).await.ask(request).await;
+    let mut bytes = Bytes::from(answer.responses[0].partitions[0].records.0.concat());
+    let records = RecordBatchDecoder::decode(&mut bytes).expect("a batch").records;
+    assert_eq!(Vec::from_iter(records.iter().map(|it| (it.offset, it.control))), [(1, true)]);
+}
