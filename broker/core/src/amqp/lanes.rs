@@ -87,11 +87,11 @@ pub struct Confirm {
     refused: Option<Box<Refused>>,
 }
 
-/// The reason why no queue has taken a message, unless that is a length limit or an exclusive queue.
+/// The reason why a queue has not taken a message, unless that is a length limit or an exclusive queue.
 #[derive(Debug)]
 pub struct Refused {
     pub message: String,
-    /// It breaks a rule of a topic, so it would be refused again.
+    /// No queue has the message, and it breaks a rule of a topic, so it would be refused again.
     pub is_invalid: bool,
 }
 
@@ -146,8 +146,10 @@ impl Drop for Pending {
             (0, _) => Outcome::Unroutable,
             _ => Outcome::Stored,
         };
-        // One queue of many must not close the channel, which would stop the messages of all others.
-        let refused = self.refused.take().filter(|_| *self.stored.get_mut() == 0);
+        let mut refused = self.refused.take();
+        if let Some(refused) = &mut refused {
+            refused.is_invalid &= *self.stored.get_mut() == 0;
+        }
         if let Some(answer) = self.answer.take() {
             let _or_unawaited = answer.send((outcome, refused));
         }
@@ -406,7 +408,8 @@ async fn store_all(
         // As in RabbitMQ, a length limit is silent. The owner of an exclusive queue hears of its losses itself.
         if queue.id.is_some() && !is_full {
             let is_invalid = refusal.fact(RuleCheck::RULE).is_some();
-            let why = || Box::new(Refused { message: refusal.message.clone(), is_invalid });
+            let text = format!("{} (queue '{}')", refusal.message, queue.queue);
+            let why = || Box::new(Refused { message: text.clone(), is_invalid });
             for message in &rest[..refused] {
                 message.refused.get_or_init(why);
             }
