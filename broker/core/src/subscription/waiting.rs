@@ -1,23 +1,32 @@
-//! Counts and purges the messages of a subscription that no consumer holds.
+//! Counts and purges the messages of a subscription that no consumer holds, and waits for those that are dead letters.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use geminga_proto::internal::v1::{
-    Waiting,
-    segment_request::{CountWaiting, Purge, Verb},
+use geminga_proto::{
+    internal::v1::{
+        Waiting,
+        segment_request::{CountWaiting, ExplainSegment, Purge, Verb},
+    },
+    v1::HeldBy,
 };
+use geminga_runtime::boxed;
+use tokio::time::{Instant, sleep};
 
 use super::{
     calls::{ask, here, subscription_of},
     start,
 };
 use crate::{
+    catalog::{Subscription, Topic},
     context::SharedContext,
     dispatchers::Command,
     errors::Refusal,
     lifecycle,
     ownership::{Segment, open_cursor},
+    relay,
 };
+
+const LETTERS_PAUSE: Duration = Duration::from_millis(20);
 
 /// Purges all segments, and returns the number of messages. Some segments may be purged when the call fails.
 ///
@@ -87,4 +96,33 @@ pub(crate) async fn count_waiting_here(
     }
     let deadline = shared.config.limits.unary_deadline;
     ask(shared, segment, &subscription, Command::CountWaiting, deadline).await
+}
+
+/// Waits until a subscription's dead letters are stored. False if they are not within a third of a call's time. Messages that are
+/// published meanwhile do not count then, because a busy queue always has some dead letters on their way.
+///
+/// # Errors
+/// SUBSCRIPTION_NOT_FOUND; an error from loading a segment.
+#[boxed]
+pub(crate) async fn await_dead_letters(
+    shared: &SharedContext,
+    topic: &Topic,
+    subscription: &Subscription,
+) -> Result<bool, Refusal> {
+    let until = Instant::now() + shared.config.limits.unary_deadline / 3;
+    for id in subscription.segments(topic) {
+        let mut first_end = None;
+        loop {
+            let verb = Verb::Explain(ExplainSegment { name: subscription.name.to_string() });
+            let explained = relay::ask(shared, id, verb).await?.explained.unwrap_or_default();
+            let end = *first_end.get_or_insert(explained.next_offset);
+            let letters = explained.held.iter().filter(|held| held.by() == HeldBy::DeadLetter);
+            match letters.map(|held| held.first_offset).min() {
+                Some(_) if Instant::now() < until => sleep(LETTERS_PAUSE).await,
+                Some(oldest) if oldest < end => return Ok(false),
+                _ => break,
+            }
+        }
+    }
+    Ok(true)
 }

@@ -31,6 +31,7 @@ use crate::{
     errors::Refusal,
     lifecycle,
     session::{Inbox, NewQueue, QueueCounts},
+    subscription::await_dead_letters,
 };
 
 /// Attempts to declare a queue; each failure means that it was deleted meanwhile.
@@ -396,7 +397,11 @@ impl VirtualHost {
     ) -> Result<Option<u64>, Refusal> {
         let name = amqp::cleaned(name)?;
         let Some(found) = self.find(&name).await? else { return Ok(None) };
-        let counts = match self.counts(&found, false).await {
+        let counted = async {
+            self.check_letters_stored(&name, &found).await?;
+            self.counts(&found, false).await
+        };
+        let counts = match counted.await {
             Err(refusal) if is_gone(&refusal) => QueueCounts::default(),
             counts => counts?,
         };
@@ -430,6 +435,23 @@ impl VirtualHost {
             }
         }
         Ok(Some(counts.messages))
+    }
+
+    /// A stored queue's dead letters would be deleted with it. An inbox still routes them after its end.
+    async fn check_letters_stored(&self, name: &str, found: &Found) -> Result<(), Refusal> {
+        if let Found::Stored(stored) = found
+            && let Some(subscription) = &stored.subscription
+            && !await_dead_letters(&self.0.shared, &stored.topic, subscription).await?
+        {
+            let message = format!(
+                "{} has dead letters that cannot be stored yet: give them a queue with space, or drop them with: geminga sub delete {} {}",
+                Named::queue(name, &self.0.name),
+                stored.topic.name,
+                subscription.name
+            );
+            return Err(Refusal::new(Reason::NotEmpty, message));
+        }
+        Ok(())
     }
 
     async fn unregister_if_gone(&self, name: &str) -> Result<(), Refusal> {
