@@ -1,10 +1,8 @@
 //! Declares and deletes exchanges and bindings.
 //!
 //! A client that reconnects declares its auto-delete exchange while the bindings of its broken connection may still exist, on any
-//! broker. Their end then deletes the exchange. So a connection remembers such a declaration, and repeats it if its next use finds
-//! the exchange gone: the outcome is that of a deletion that came first.
-
-use std::time::Duration;
+//! broker. Their end then deletes the exchange. So a declaration holds until its connection first uses the exchange: if that use
+//! finds it gone, the declaration is repeated. The outcome is that of a deletion that came first.
 
 use geminga_proto::{
     access::{Action, Scope},
@@ -19,9 +17,8 @@ use crate::{
     errors::Refusal,
 };
 
-/// A connection remembers so many declarations of auto-delete exchanges, each for so long.
+/// A connection remembers so many declarations of auto-delete exchanges, and forgets the oldest.
 const REDECLARED_MAX: usize = 1_000;
-const REDECLARED_FOR: Duration = Duration::from_secs(30);
 
 pub(super) fn cleaned(binding: Binding) -> Result<Binding, Refusal> {
     let (source, destination) =
@@ -37,22 +34,27 @@ impl VirtualHost {
             let is_new = self.declare_exchange_with(asked, None).await?;
             let Some(asked) = kept.filter(|_| !is_new) else { return Ok(()) };
             let name = amqp::cleaned(&asked.name)?;
+            // Other arguments have no effect, and may be large.
+            let alternate = asked.arguments.0.iter().find(|(name, _)| name == amqp::ALTERNATE);
+            let arguments = Table(alternate.cloned().into_iter().collect());
             let mut redeclared = self.0.redeclared.lock();
-            redeclared.retain(|_, (at, _)| at.elapsed() < REDECLARED_FOR);
-            if redeclared.len() < REDECLARED_MAX {
-                // Other arguments have no effect, and may be large.
-                let alternate = asked.arguments.0.iter().find(|(name, _)| name == amqp::ALTERNATE);
-                let arguments = Table(alternate.cloned().into_iter().collect());
-                redeclared
-                    .insert(name, (Instant::now(), ExchangeDeclaration { arguments, ..asked }));
+            redeclared.insert(name, (Instant::now(), ExchangeDeclaration { arguments, ..asked }));
+            if redeclared.len() > REDECLARED_MAX
+                && let Some((oldest, _)) = redeclared.iter().min_by_key(|(_, (at, _))| *at)
+            {
+                let oldest = oldest.clone();
+                redeclared.remove(&oldest);
             }
             Ok(())
         })
     }
 
-    fn take_redeclared(&self, name: &str) -> Option<ExchangeDeclaration> {
-        let found = self.0.redeclared.lock().remove(&amqp::cleaned(name).ok()?);
-        found.filter(|(at, _)| at.elapsed() < REDECLARED_FOR).map(|(_, asked)| asked)
+    pub(super) fn take_redeclared(&self, name: &str) -> Option<ExchangeDeclaration> {
+        let mut redeclared = self.0.redeclared.lock();
+        if redeclared.is_empty() {
+            return None; // spares each publish a copy of the name
+        }
+        redeclared.remove(&amqp::cleaned(name).ok()?).map(|(_, asked)| asked)
     }
 
     /// Repeats the remembered declarations of these exchanges, if the refusal says that one is gone. True if any was repeated.

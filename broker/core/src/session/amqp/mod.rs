@@ -45,7 +45,7 @@ struct Host {
     exclusive: Mutex<BTreeMap<String, Arc<Exclusive>>>,
     /// Serializes the declarations of exclusive queues, and the deletions of unused ones.
     declaring: tokio::sync::Mutex<()>,
-    /// The auto-delete exchanges that existed when this connection declared them, and that it has not bound since.
+    /// The auto-delete exchanges that existed when this connection declared them, and that it has not used since.
     redeclared: Mutex<BTreeMap<String, (Instant, ExchangeDeclaration)>>,
 }
 

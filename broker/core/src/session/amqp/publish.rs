@@ -18,6 +18,7 @@ impl VirtualHost {
     pub async fn publish(&self, message: &Message) -> Result<Confirm, Refusal> {
         let session = self.session();
         let (copies, routed) = session.counted(self.route(&session, message).await)?;
+        self.take_redeclared(&message.exchange);
         let sender = Sender(&session.connection, &self.0.tenant);
         session.counted(amqp::enqueue(&self.0.shared, sender, (message, &copies), routed).await)
     }
