@@ -78,7 +78,10 @@ pub(crate) async fn lag(
     }
     let (snapshot, scopes) = snapshot_for(context, connection, snapshots).await?;
     let is = |asked: &str, name: &str| asked.is_empty() || asked == name;
-    let matches = |LagRow { shown, .. }: &LagRow| {
+    let matches = |LagRow { shown, is_placeholder, .. }: &LagRow| {
+        if *is_placeholder && request.topic.is_empty() {
+            return false;
+        }
         let has_text = match request.contains.split_once(':') {
             Some((topic, name)) => shown.topic.ends_with(topic) && shown.name.starts_with(name),
             None => {

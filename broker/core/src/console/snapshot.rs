@@ -58,6 +58,8 @@ pub(super) struct LagRow {
     pub(super) topic: Arc<TopicName>,
     pub(super) name: SubscriptionName,
     pub(super) ids: Of,
+    /// It only holds dead letters, which the rows of their own subscriptions show.
+    pub(super) is_placeholder: bool,
     pub(super) shown: SubscriptionLag,
 }
 
@@ -236,12 +238,14 @@ impl Snapshot {
                 row.settled_messages_per_s += cursor.settled_messages_per_s;
                 row.consumers = row.consumers.max(cursor.consumers);
             }
-            shown.backlog_messages += lag.messages;
+            let is_placeholder = subscription.flags.is_placeholder;
+            shown.backlog_messages += if is_placeholder { 0 } else { lag.messages };
             shown.settled_messages_per_s += row.settled_messages_per_s;
             self.subscriptions.push(LagRow {
                 topic: Arc::clone(&topic.name),
                 name: subscription.name,
                 ids: Of { topic: topic.id.0, subscription: id },
+                is_placeholder,
                 shown: SubscriptionLag { lag: Some(lag), dead_letters: Some(decided), ..row },
             });
         }

@@ -33,14 +33,15 @@ impl<'a> BacklogGauges<'a> {
         Self { vectors, series: BTreeMap::new() }
     }
 
-    /// Sets the gauges of a segment's subscriptions.
+    /// Sets the gauges of a segment's subscriptions. Held dead letters are no backlog: their own subscription reports them.
     pub(super) fn report(&mut self, segment: &Segment, now_ms: u64) {
-        for (id, name) in segment.subscriptions() {
+        let all = segment.known_subscriptions().into_iter();
+        for (id, known) in all.filter(|(_, known)| !known.is_placeholder) {
             let Some((behind, not_due)) = segment.backlog(id) else { continue };
             let labels = BacklogOf {
                 topic: segment.topic().to_string(),
                 segment: segment.id().segment,
-                subscription: name.to_string(),
+                subscription: known.name.to_string(),
             };
             let age_ms = behind.oldest_publish_ms.map_or(0, |at| now_ms.saturating_sub(at));
             let dead = segment.ledger().dead_letters(id).map_or(0, |letters| letters.decided);

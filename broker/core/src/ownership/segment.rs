@@ -70,6 +70,8 @@ pub(crate) struct Known {
     pub revision: Revision,
     /// Its dispatcher runs without clients.
     pub is_always_on: bool,
+    /// It only holds the dead letters of other subscriptions.
+    pub is_placeholder: bool,
 }
 
 /// A segment on its way to another broker.
@@ -264,7 +266,8 @@ impl Segment {
         }
         let (kind, is_always_on) =
             (subscription.settings.r#type(), queue_settings::is_always_on(queue));
-        all.insert(*id, Known { name: name.clone(), kind, revision: *revision, is_always_on });
+        let (revision, is_placeholder) = (*revision, subscription.flags.is_placeholder);
+        all.insert(*id, Known { name: name.clone(), kind, revision, is_always_on, is_placeholder });
         self.ledger.set_share_group(*id, subscription.is_of_share_group());
         self.ledger.set_length_limit(*id, queue_settings::refusing_limit(name, queue));
         self.ledger.set_takes_overdue(*id, queue.expired() == ExpiredAction::DeadLetter);
