@@ -11,7 +11,7 @@
 
 mod topics;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_managed_ledger::salvage::{Salvage, SalvageError, SalvageParts, Salvaged};
@@ -27,15 +27,18 @@ use geminga_proto::{
 };
 use geminga_runtime::{boxed, random::Random};
 use prost::Message;
+use tokio::time::timeout;
 
 use self::topics::{make_topics, unmark_open_topics};
-use crate::store_watch::read_all;
+use crate::{catalog::Catalog, store_watch::read_all};
 
 /// Keys that go into one transaction.
 const KEYS_AT_ONCE: usize = 100;
 /// Segments that are worked on at a time.
 const SEGMENTS_AT_ONCE: usize = 16;
 const FORMAT: u32 = 1;
+/// Time for one read of the store by a broker.
+const READ_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The reason why a restore failed. Completed work is kept, and the same command resumes it.
 #[derive(Debug, thiserror::Error)]
@@ -398,6 +401,18 @@ pub async fn confirm(store: &SharedStore) -> Result<(), RestoreError> {
         return Err(RestoreError::UnderWay);
     }
     change(store, |cluster| Cluster { confirmed: cluster.generation, ..cluster }).await
+}
+
+/// Whether an operator has confirmed the last restore (G3). False if the store does not say so in time. A restore restarts the
+/// brokers, so one that started in a confirmed cluster need not ask.
+#[boxed]
+pub(crate) async fn is_confirmed(catalog: &Catalog) -> bool {
+    let says_so = |cluster: &Cluster| cluster.generation == cluster.confirmed;
+    if says_so(catalog.cluster()) {
+        return true;
+    }
+    let read = timeout(READ_DEADLINE, state(catalog.store())).await;
+    read.is_ok_and(|read| read.is_ok_and(|cluster| says_so(&cluster)))
 }
 
 async fn change(

@@ -29,7 +29,7 @@ use crate::{
     catalog::{State, Subscription, SubscriptionKey, Topic},
     context::SharedContext,
     errors::Refusal,
-    lifecycle, relay,
+    lifecycle, relay, restore,
 };
 
 /// Attempts to change the type; each failure means that another caller changed the subscription.
@@ -259,6 +259,10 @@ pub(crate) async fn expire(shared: SharedContext) {
             consume_budget().await;
         }
         due.retain(|key| !postponed.contains_key(key));
+        // A backup may have an older, shorter `expires_ms`, and no seek undoes a deletion.
+        if !due.is_empty() && !restore::is_confirmed(&shared.catalog).await {
+            due.clear();
+        }
         let checks: Vec<_> = due.into_iter().map(|key| check_expiry(&shared, key)).collect();
         let later: Vec<_> = stream::iter(checks).buffer_unordered(EXPIRIES_AT_ONCE).collect().await;
         postponed.extend(later);

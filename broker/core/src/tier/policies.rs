@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_managed_ledger::{BacklogAction, TierPolicy};
 use geminga_metadata::{
-    Change, Cluster, Key, KeyValue, Revision, SharedStore,
+    Change, Key, KeyValue, Revision, SharedStore,
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
@@ -32,6 +32,7 @@ use crate::{
     errors::Refusal,
     limits::limits_of,
     ownership::Segment,
+    restore,
     store_watch::{self, Seen, pause_after_pass},
 };
 
@@ -149,7 +150,7 @@ pub(super) async fn keep(shared: SharedContext, levels: Levels) {
     // The versions and the time at which the last round began; none if it left work.
     let mut last: Option<((u64, u64), Instant)> = None;
     loop {
-        if keeper.is_unconfirmed && is_confirmed(keeper.shared.catalog.store()).await {
+        if keeper.is_unconfirmed && restore::is_confirmed(&keeper.shared.catalog).await {
             (keeper.is_unconfirmed, keeper.reported, last) = (false, BTreeMap::new(), None);
         }
         topics.borrow_and_update();
@@ -177,15 +178,6 @@ pub(super) async fn keep(shared: SharedContext, levels: Levels) {
             }
         }
     }
-}
-
-/// Whether an operator has confirmed the last restore (G3). False if the store does not say so in time.
-async fn is_confirmed(store: &SharedStore) -> bool {
-    let key = keys::cluster();
-    let Ok(Ok((_, Some(found)))) = timeout(READ_DEADLINE, store.get(&key)).await else {
-        return false;
-    };
-    Cluster::decode(&found.value).is_ok_and(|cluster| cluster.generation == cluster.confirmed)
 }
 
 struct Keeper {
