@@ -7,7 +7,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Ownership, Segment, loading, moves::CLOSE_MAX};
+use super::{Ownership, Segment, loading, moves::CLOSE_MAX, registry::Turn};
 use crate::errors::Refusal;
 
 impl Ownership {
@@ -35,6 +35,30 @@ impl Ownership {
         });
         let _dropped = closed.await;
         Ok(())
+    }
+
+    /// Runs `mark` only if the segment is not loaded, and holds loads back meanwhile. True if it has marked the topic as being deleted.
+    /// Not cancel-safe.
+    ///
+    /// # Errors
+    /// NOT_OWNER, METADATA_UNAVAILABLE; an error of `mark`.
+    pub(crate) async fn end_unloaded(
+        &self,
+        id: SegmentId,
+        mark: impl Future<Output = Result<bool, Refusal>>,
+    ) -> Result<bool, Refusal> {
+        self.claim(id).await?;
+        if self.leaving(id).is_some() || !matches!(self.inner.registry.ask(id), Turn::Load(_)) {
+            return Ok(false);
+        }
+        let marked = mark.await;
+        if matches!(marked, Ok(true)) {
+            let gone = Refusal::new(Reason::TopicNotFound, format!("topic {} was deleted", id.topic));
+            self.inner.registry.loaded_with(id, Err(gone));
+        } else {
+            self.inner.parts.tasks.spawn("segment load", self.clone().load(id));
+        }
+        marked
     }
 
     /// Runs until it is dropped.

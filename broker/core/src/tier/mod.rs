@@ -4,8 +4,10 @@
 //!   policy is neither trimmed nor offloaded.
 //! - `check`: reports what policies keep, and what a change of them would delete; `notes` has its remarks on single topics.
 //! - `unasked`: loads the segments that have such a policy, and that no client asks for.
+//! - `abandoned`: deletes the topics of deleted queues, once they are empty and unused.
 //! - `sweep`: the janitor's rounds over cold storage (X4), which the brokers of a cluster share.
 
+mod abandoned;
 pub(crate) mod check;
 mod notes;
 mod policies;

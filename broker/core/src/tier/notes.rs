@@ -72,7 +72,7 @@ pub(super) fn notes(topic: &Topic, set: &SetPolicies, is_unsubscribed: bool) -> 
     }
     if topic.is_of_queue && is_unsubscribed {
         note(
-            "Its AMQP queue was deleted. The topic stays, because it keeps history.",
+            "Its AMQP queue was deleted. The topic stays until it is empty and unused.",
             format!("geminga topic delete {name}"),
         );
     }

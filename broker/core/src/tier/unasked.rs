@@ -9,7 +9,7 @@ use std::{
 
 use geminga_metadata::Revision;
 use geminga_proto::{
-    ids::{Bundle, SegmentId},
+    ids::{Bundle, SegmentId, TopicId},
     names::TopicName,
 };
 use tokio::{
@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::policies::{Hint, Levels, policy_of};
+use super::{abandoned, policies::{Hint, Levels, policy_of}};
 use crate::{
     catalog::{TOPICS_PER_READ, Topic},
     context::{Context, SharedContext},
@@ -52,6 +52,8 @@ struct Placed {
     topics_version: u64,
     bundles: BTreeSet<Bundle>,
     segments: Vec<SegmentId>,
+    /// The topics of one segment that were created for queues, also if their deletion has begun.
+    of_queues: Vec<TopicId>,
 }
 
 /// While this stays the same, so do the hints and tenures of all placed segments.
@@ -89,6 +91,7 @@ pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
             let brokers = shared.ownership.members().with(|view| view.brokers.len());
             sleep(READ_PAUSE * brokers as u32).await;
         }
+        abandoned::delete_among(&shared, &placed.of_queues).await;
     }
 }
 
@@ -101,21 +104,25 @@ impl Placed {
         if topics_version == self.topics_version && bundles == self.bundles {
             return;
         }
-        let (mut segments, mut last) = (Vec::new(), None);
+        let (mut segments, mut of_queues, mut last) = (Vec::new(), Vec::new(), None);
         while let Some(topic) = context.metadata_cache.topic_after(last) {
             consume_budget().await;
             last = Some(topic.id);
+            let is_here = |id: &SegmentId| bundles.contains(&id.bundle(count));
+            let first = SegmentId { topic: topic.id, segment: 0 };
+            if topic.is_of_queue && topic.segments.len() == 1 && is_here(&first) {
+                of_queues.push(topic.id);
+            }
             if topic.deleting {
                 continue;
             }
-            let is_here = |id: &SegmentId| bundles.contains(&id.bundle(count));
             segments.extend(topic.segment_ids().filter(is_here));
             if context.metadata_cache.has_half_logs(topic.id) {
                 let Logs { prepared, dead_letters, outcomes } = Logs::of(topic.id);
                 segments.extend([prepared, dead_letters, outcomes].into_iter().filter(is_here));
             }
         }
-        *self = Self { topics_version, bundles, segments };
+        *self = Self { topics_version, bundles, segments, of_queues };
     }
 
     fn versions(&self, context: &Context, levels: &Levels) -> Versions {
