@@ -173,6 +173,15 @@ impl Feed {
         self.buffer.clear();
     }
 
+    /// Gives the messages that the client has not got back to the queue.
+    pub(super) fn return_unseen(&mut self) {
+        let bytes: u64 = self.buffer.drain(..).map(|(batch, _)| batch.payload_bytes()).sum();
+        if let Link::Open(line) = &mut self.link {
+            line.freed_bytes += bytes;
+        }
+        self.held.return_unseen();
+    }
+
     /// Requeues the client's messages. The others are freed by the end of the stream, so they do not overtake those.
     pub(super) fn leave(&mut self) {
         if replace(&mut self.goal, Goal::Leave) != Goal::Leave {

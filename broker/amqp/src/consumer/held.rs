@@ -63,7 +63,7 @@ pub(super) struct Held {
     /// The offsets whose settles are to be sent, in the order of the client's acks.
     unsent: VecDeque<u64>,
     sent: VecDeque<Sent>,
-    /// The messages in `sent` that are not accepted, and those of them that are requeued.
+    /// The messages in `sent` that are not accepted, and those of them that go back to their queue.
     awaited: u64,
     requeued: u64,
     last_token: u64,
@@ -150,7 +150,7 @@ impl Held {
         }
     }
 
-    /// The messages that use credit without being with the client. A requeued one does until it is back in its queue, or later
+    /// The messages that use credit without being with the client. A requeued or returned one does until it is back in its queue, or later
     /// messages would overtake it.
     pub(super) fn reserved(&self) -> u64 {
         self.unseen + self.requeued
@@ -195,7 +195,7 @@ impl Held {
         self.last_token = token;
         let messages = offsets.len() as u64;
         self.awaited += if verb == Verb::Accept { 0 } else { messages };
-        self.requeued += if verb == Verb::Requeue { messages } else { 0 };
+        self.requeued += if verb.comes_again() { messages } else { 0 };
         self.sent.push_back(Sent { token, verb, offsets });
         let (unawaited, verb) = (verb == Verb::Accept, Some(of_wire(verb, ranges, handle)));
         Some(Settle { token, unawaited, verb, ..Settle::default() })
@@ -208,7 +208,7 @@ impl Held {
             return;
         };
         self.awaited -= if verb == Verb::Accept { 0 } else { offsets.len() as u64 };
-        self.requeued -= if verb == Verb::Requeue { offsets.len() as u64 } else { 0 };
+        self.requeued -= if verb.comes_again() { offsets.len() as u64 } else { 0 };
         for offset in offsets {
             // A requeued message may have arrived again before this answer.
             let Entry::Occupied(message) = self.messages.entry(offset) else { continue };

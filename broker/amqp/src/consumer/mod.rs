@@ -14,14 +14,17 @@ use std::{
     collections::VecDeque,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use geminga_core::{Queue, Refusal, amqp::Delivered};
 use geminga_proto::{
     FEATURE_LEVEL,
-    v1::{OpenConsume, Route},
+    v1::{OpenConsume, Route, SubscriptionType},
 };
+use geminga_runtime::waits::Alarm;
+use tokio::time::Instant;
 
 use self::feed::Feed;
 pub(crate) use self::{feed::Interruption, held::Verb};
@@ -39,6 +42,8 @@ const TURN_BYTES: usize = 128 << 10;
 /// The frames of a delivery beside its properties and its body, roughly.
 const DELIVERY_BYTES: usize = 128;
 const OPENS_AT_ONCE: usize = 16;
+/// Messages wait this long for a consumer whose prefetch is full.
+const SURPLUS_WAIT_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) enum Role {
     Subscribed {
@@ -83,6 +88,9 @@ pub(crate) struct Consumer {
     unacked: u64,
     /// The deliveries without acks, each with the position in the connection's output at which it is accepted.
     unwritten: VecDeque<(u64, Place)>,
+    /// The time at which the messages beyond its prefetch go back to the queue.
+    surplus_due: Option<Instant>,
+    alarm: Alarm,
 }
 
 impl Consumer {
@@ -132,6 +140,8 @@ impl Consumer {
             turn: 0,
             unacked: 0,
             unwritten,
+            surplus_due: None,
+            alarm: Alarm::default(),
         })
     }
 
@@ -267,6 +277,7 @@ impl Consumer {
             feed.receive(context)?;
         }
         self.deliver(context, sink);
+        self.return_surplus(context);
         if !self.unwritten.is_empty() {
             self.accept_written(sink.out.written());
         }
@@ -278,6 +289,20 @@ impl Consumer {
         let capacity = self.capacity();
         self.feeds.iter_mut().for_each(|feed| feed.send(context, capacity));
         Ok(())
+    }
+
+    /// Each segment may send as many messages as the client can take, so together they may send more. Other consumers get those.
+    fn return_surplus(&mut self, context: &mut Context<'_>) {
+        let has_surplus = self.queue.kind == SubscriptionType::Shared
+            && self.tag().is_some()
+            && self.capacity() == 0
+            && self.feeds.iter().any(Feed::has_messages);
+        self.surplus_due = has_surplus
+            .then(|| self.surplus_due.unwrap_or_else(|| Instant::now() + SURPLUS_WAIT_MAX));
+        if self.alarm.poll_until(context, self.surplus_due).is_ready() {
+            self.surplus_due = None;
+            self.feeds.iter_mut().for_each(Feed::return_unseen);
+        }
     }
 
     fn deliver(&mut self, context: &Context<'_>, sink: &mut Sink<'_>) {

@@ -236,6 +236,25 @@ async fn a_consumer_of_a_native_topic_reads_all_its_segments_within_one_prefetch
 }
 
 #[tokio::test]
+async fn a_busy_consumer_keeps_no_message_of_another_segment_from_an_idle_one() {
+    let (cluster, mut wire) = start().await;
+    let client = cluster.client().await;
+    client.topic("public/default/t", 4).await;
+    wire.ok(1, &queue("t")).await;
+    for segment in 0..4 {
+        let topic = "public/default/t".into();
+        let open = geminga_proto::v1::OpenPublish { topic, segment, stream_number: 1, ..Default::default() };
+        client.open_producer(open).await.expect("opened").publish(2, "x").await;
+    }
+    wire.ok(1, &prefetch(1)).await;
+    wire.ok(1, &consumer("t")).await;
+    wire.deliveries(1, 1).await;
+    wire.ok(2, &consumer("t")).await;
+    let others = wire.deliveries(2, 7).await;
+    assert!(!others.iter().any(|one| one.ends_with('*')), "none is redelivered: {others:?}");
+}
+
+#[tokio::test]
 async fn a_direct_reply_reaches_the_channel_that_has_asked() {
     let (cluster, mut asker) = start().await;
     let mut server = Wire::to(cluster.broker()).await;
