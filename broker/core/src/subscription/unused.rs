@@ -25,6 +25,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use super::waiting::await_dead_letters;
 use crate::{
     catalog::{State, Subscription, SubscriptionKey, Topic},
     context::SharedContext,
@@ -194,7 +195,9 @@ async fn delete_if_idle(
     let first = shared.ownership.segment(topic.segment(0)?).await?;
     let dispatchers = first.dispatchers();
     let decision = dispatchers.begin_deletion(found.id).await;
-    if dispatchers.seen(found.id).is_some_and(|seen| seen.has_letters_due) {
+    if dispatchers.seen(found.id).is_some_and(|seen| seen.has_letters_due)
+        || (topic.segments.len() > 1 && !await_dead_letters(shared, topic, found, Duration::ZERO).await?)
+    {
         return Ok(Verdict::HasLettersDue);
     }
     let idle_ms = match idle_ms(shared, topic, found.id).await? {

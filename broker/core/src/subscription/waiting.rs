@@ -98,7 +98,7 @@ pub(crate) async fn count_waiting_here(
     ask(shared, segment, &subscription, Command::CountWaiting, deadline).await
 }
 
-/// Waits until a subscription's dead letters are stored. False if they are not within a third of a call's time. Messages that are
+/// Waits until a subscription's dead letters are stored. False if they are not within this time. Messages that are
 /// published meanwhile do not count then, because a busy queue always has some dead letters on their way.
 ///
 /// # Errors
@@ -108,8 +108,9 @@ pub(crate) async fn await_dead_letters(
     shared: &SharedContext,
     topic: &Topic,
     subscription: &Subscription,
+    wait: Duration,
 ) -> Result<bool, Refusal> {
-    let until = Instant::now() + shared.config.limits.unary_deadline / 3;
+    let until = Instant::now() + wait;
     for id in subscription.segments(topic) {
         let mut first_end = None;
         loop {

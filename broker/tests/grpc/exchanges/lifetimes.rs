@@ -66,6 +66,27 @@ async fn messages_that_are_rejected_just_before_their_queue_is_deleted_reach_its
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_auto_delete_queue_waits_for_the_dead_letters_of_all_its_segments() {
+    const COUNT: u32 = 2_000;
+    let cluster = Cluster::start_with(listens).await;
+    let (mut wire, client) = (Wire::to(cluster.broker()).await, cluster.client().await);
+    let topic = format!("{NAMESPACE}/q");
+    client.topic(&topic, 2).await;
+    wire.ok(1, &queue("dead")).await;
+    let arguments = table(&letters_to("dead"));
+    wire.ok(1, &QueueDeclare { auto_delete: true, arguments, ..queue("q") }).await;
+    let open = geminga_proto::v1::OpenPublish { topic, segment: 1, stream_number: 1, ..Default::default() };
+    client.open_producer(open).await.expect("opened").publish(COUNT, "x").await;
+    wire.ok(1, &consumer("q")).await;
+    wire.deliveries(1, COUNT as usize).await;
+    wire.send(1, &BasicNack { delivery_tag: COUNT.into(), multiple: true, requeue: false }).await;
+    wire.ok(1, &cancel()).await;
+    let host = connect(cluster.broker()).await;
+    let stored = async || host.find_queue("dead").await.map(|found| found.messages);
+    eventually("all are stored", async || stored().await == Ok(COUNT.into())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_queue_is_not_deleted_while_its_dead_letters_cannot_be_stored() {
     let cluster = Cluster::start_with(|config| config.limits.unary_deadline = SHORT_DEADLINE).await;
     let host = connect(cluster.broker()).await;

@@ -439,9 +439,10 @@ impl VirtualHost {
 
     /// A stored queue's dead letters would be deleted with it. An inbox still routes them after its end.
     async fn check_letters_stored(&self, name: &str, found: &Found) -> Result<(), Refusal> {
+        let wait = self.0.shared.config.limits.unary_deadline / 3;
         if let Found::Stored(stored) = found
             && let Some(subscription) = &stored.subscription
-            && !await_dead_letters(&self.0.shared, &stored.topic, subscription).await?
+            && !await_dead_letters(&self.0.shared, &stored.topic, subscription, wait).await?
         {
             let message = format!(
                 "{} has dead letters that cannot be stored yet: give them a queue with space, or drop them with: geminga sub delete {} {}",
