@@ -80,9 +80,9 @@ impl Source {
         self.stored.base_offset
     }
 
+    /// False for a message that a compacted view has left out.
     pub(super) fn has(&self, offset: u64) -> bool {
-        let at = offset.checked_sub(self.stored.base_offset.0);
-        at.is_some_and(|at| at < u64::from(self.stored.header.count))
+        self.stored.kept().iter().any(|(first, last)| (first.0..=last.0).contains(&offset))
     }
 
     fn message(&self, at: usize) -> Found {
@@ -241,6 +241,14 @@ mod tests {
         let batch = stored(payload, Codec::Unspecified, 1);
         let key = copy_of(10, Some(&batch), None, &Extent::Whole).record.key.expect("copied");
         assert!(!batch.payload.as_ptr_range().contains(&key.as_ptr()));
+    }
+
+    #[test]
+    fn a_source_lacks_the_messages_that_compaction_has_removed() {
+        let mut batch = stored("", Codec::Unspecified, 3);
+        batch.header.kept_runs = vec![0, 1];
+        let source = Source::new(batch);
+        assert_eq!([9, 10, 11, 13].map(|offset| source.has(offset)), [false, true, false, false]);
     }
 
     fn says(copy: &Copy, name: &str) -> Option<String> {
