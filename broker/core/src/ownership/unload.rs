@@ -53,7 +53,8 @@ impl Ownership {
         }
         let marked = mark.await;
         if matches!(marked, Ok(true)) {
-            let gone = Refusal::new(Reason::TopicNotFound, format!("topic {} was deleted", id.topic));
+            let gone =
+                Refusal::new(Reason::TopicNotFound, format!("topic {} was deleted", id.topic));
             self.inner.registry.loaded_with(id, Err(gone));
         } else {
             self.inner.parts.tasks.spawn("segment load", self.clone().load(id));

@@ -11,7 +11,10 @@
 
 mod topics;
 
-use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{StreamExt, stream};
 use geminga_managed_ledger::salvage::{Salvage, SalvageError, SalvageParts, Salvaged};

@@ -73,4 +73,6 @@ pub(crate) use takeover::note_group_start;
 pub(crate) use unused::{
     delete_if_unused, delete_unused_here, expire as expire_idle, sweep as sweep_temporary,
 };
-pub(crate) use waiting::{await_dead_letters, count_waiting, count_waiting_here, purge, purge_here};
+pub(crate) use waiting::{
+    await_dead_letters, count_waiting, count_waiting_here, purge, purge_here,
+};

@@ -196,7 +196,8 @@ async fn delete_if_idle(
     let dispatchers = first.dispatchers();
     let decision = dispatchers.begin_deletion(found.id).await;
     if dispatchers.seen(found.id).is_some_and(|seen| seen.has_letters_due)
-        || (topic.segments.len() > 1 && !await_dead_letters(shared, topic, found, Duration::ZERO).await?)
+        || (topic.segments.len() > 1
+            && !await_dead_letters(shared, topic, found, Duration::ZERO).await?)
     {
         return Ok(Verdict::HasLettersDue);
     }

@@ -17,7 +17,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{abandoned, policies::{Hint, Levels, policy_of}};
+use super::{
+    abandoned,
+    policies::{Hint, Levels, policy_of},
+};
 use crate::{
     catalog::{TOPICS_PER_READ, Topic},
     context::{Context, SharedContext},

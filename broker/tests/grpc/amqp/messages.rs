@@ -243,7 +243,12 @@ async fn a_busy_consumer_keeps_no_message_of_another_segment_from_an_idle_one() 
     wire.ok(1, &queue("t")).await;
     for segment in 0..4 {
         let topic = "public/default/t".into();
-        let open = geminga_proto::v1::OpenPublish { topic, segment, stream_number: 1, ..Default::default() };
+        let open = geminga_proto::v1::OpenPublish {
+            topic,
+            segment,
+            stream_number: 1,
+            ..Default::default()
+        };
         client.open_producer(open).await.expect("opened").publish(2, "x").await;
     }
     wire.ok(1, &prefetch(1)).await;

@@ -75,7 +75,12 @@ async fn an_auto_delete_queue_waits_for_the_dead_letters_of_all_its_segments() {
     wire.ok(1, &queue("dead")).await;
     let arguments = table(&letters_to("dead"));
     wire.ok(1, &QueueDeclare { auto_delete: true, arguments, ..queue("q") }).await;
-    let open = geminga_proto::v1::OpenPublish { topic, segment: 1, stream_number: 1, ..Default::default() };
+    let open = geminga_proto::v1::OpenPublish {
+        topic,
+        segment: 1,
+        stream_number: 1,
+        ..Default::default()
+    };
     client.open_producer(open).await.expect("opened").publish(COUNT, "x").await;
     wire.ok(1, &consumer("q")).await;
     wire.deliveries(1, COUNT as usize).await;

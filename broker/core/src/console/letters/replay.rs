@@ -97,14 +97,26 @@ pub(crate) async fn replay(
 }
 
 impl Replay<'_> {
-    /// The original segment of a key, on a topic whose producers do not follow its partitioner.
-    fn custom_segment(&self, message: &Record) -> Option<u32> {
-        let topic = &self.queue.topic;
-        if message.key.is_none() || !topic.has_custom_placement() {
-            return None;
+    /// The segment for a message that the partitioner places in `placed`. It goes back to its original one if the topic's producers
+    /// place its key themselves, or if the subscription lacks `placed`.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST if the subscription lacks that too, so that it would not get the message.
+    fn segment_for(&self, message: &Record, placed: u32) -> Result<u32, Refusal> {
+        let Queue { topic, subscription, .. } = &self.queue;
+        let origin = message.headers.get(dead_letter::REPLAY_ORIGIN);
+        let origin = origin.and_then(|origin| origin.split_once(':')?.0.parse().ok());
+        let origin = origin.filter(|segment: &u32| topic.segment(*segment).is_ok());
+        let is_custom = message.key.is_some() && topic.has_custom_placement();
+        let goes_back = is_custom || !subscription.coverage.covers(placed);
+        let to = origin.filter(|_| goes_back).unwrap_or(placed);
+        if subscription.coverage.covers(to) {
+            return Ok(to);
         }
-        let (segment, _) = message.headers.get(dead_letter::REPLAY_ORIGIN)?.split_once(':')?;
-        segment.parse().ok().filter(|segment| topic.segment(*segment).is_ok())
+        Err(Refusal::request(format!(
+            "dead letters of partition {to} stay on the list, because subscription {} has left that partition: subscribe to it again, or discard them",
+            subscription.name
+        )))
     }
 
     /// Replays the first selected dead letters of a range. Returns the position to continue from.
@@ -132,6 +144,7 @@ impl Replay<'_> {
             return Err(Refusal::new(Reason::Busy, words));
         }
         let (mut batches, mut finished) = (BTreeMap::<u32, Vec<Letter>>::new(), Vec::new());
+        let mut refused = None;
         for (offset, message) in
             letters.into_iter().filter(|letter| runs::contains(&open.runs, letter.0))
         {
@@ -143,11 +156,13 @@ impl Replay<'_> {
             if outputs::sequence(offset, 0).is_some_and(|its| its <= replayed) {
                 finished.push(offset);
             } else {
-                let to = self.custom_segment(&message.record).unwrap_or(to);
-                batches.entry(to).or_default().push((offset, message));
+                match self.segment_for(&message.record, to) {
+                    Ok(to) => batches.entry(to).or_default().push((offset, message)),
+                    Err(refusal) => refused = Some(refusal),
+                }
             }
         }
-        let (passed_over, mut refused) = (finished.len() as u64, None);
+        let passed_over = finished.len() as u64;
         let mut stores = Vec::new();
         for (to, letters) in batches {
             stores.push(self.store(
