@@ -132,7 +132,7 @@ def test_the_migration_page_moves_topics_configuration_and_groups(apache: Apache
         mirror.until(lambda: target.committed("billing", "orders") == target.ends("orders"), "the group has followed", limit=300)
         assert lags(page.run_tool("consumer-groups")) == lags(page.run_tool("consumer-groups")) == ["0"] * 3
         mirror.stop()
-    assert source.topics() == {*TOPICS, "__consumer_offsets"}
+    assert source.topics() == {*TOPICS, "__consumer_offsets", "__transaction_state"}
 
     assert any("billing" in line for line in page.run_geminga()) and not page.commands
     target.write("orders", [Row("key 0", "after the switch")])
