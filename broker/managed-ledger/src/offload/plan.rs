@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::Range};
 use geminga_proto::ids::{LedgerId, Offset};
 
 use crate::{
-    list::{LEDGERS_PER_CHANGE, List, Listed, ListedState, Stage},
+    list::{Counts, LEDGERS_PER_CHANGE, List, Listed, ListedState, Stage},
     moment::Moment,
     policy::TierPolicy,
 };
@@ -86,6 +86,15 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
         upload,
         bind: bind(situation),
     }
+}
+
+/// Whether a trim could remove the open ledger, if that were closed now with these counts.
+pub(crate) fn frees_open(situation: &Situation<'_>, counts: Counts) -> bool {
+    let Some(open) = situation.list.data.last().filter(|row| row.is_open()) else { return false };
+    let mut list = situation.list.clone();
+    list.data = vec![Listed { state: ListedState::Closed, counts, ..open.clone() }];
+    let (list, dedup_next) = (&list, list.closed_end());
+    trim(&Situation { list, dedup_next, open_bytes: 0, ..situation.clone() }, 1).0 == 1
 }
 
 /// The number of ledgers that a trim removes (M3): a contiguous prefix of up to `rows`. It never passes a cursor, an open
@@ -224,7 +233,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::list::{Counts, Log, Object};
+    use crate::list::{Log, Object};
 
     #[derive(Clone, Debug)]
     struct Ledger {

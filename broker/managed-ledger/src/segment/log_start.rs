@@ -30,6 +30,7 @@ use crate::{
     error::ReadError,
     limits::{self, StartRule},
     list::List,
+    offload::plan,
     policy::TierPolicy,
     types::Settlement,
 };
@@ -229,24 +230,14 @@ impl Owner {
     pub(super) fn has_waste_in_open_ledger(&self) -> bool {
         let list = self.changes.list();
         let Some(open) = list.data.last().filter(|row| row.is_open()) else { return false };
-        let half = open.base_offset.advance(self.publishing.counts().records / 2);
-        let policy = self.shared.policy.borrow();
+        let (policy, counts) = (self.shared.policy.borrow().clone(), self.publishing.counts());
+        let half = open.base_offset.advance(counts.records / 2);
         let erases = policy.as_ref().is_some_and(|policy| policy.compaction.lag_max_ms.is_some());
-        let counts = self.publishing.counts();
-        let keeps_nothing = policy.as_ref().is_some_and(|policy| {
-            policy.retention_ms == Some(0) || policy.retention_bytes == Some(0)
-        });
-        let end = open.base_offset.advance(counts.records);
-        let awaits_compaction = list.compacted_to < end
-            && policy.as_ref().is_some_and(|policy| policy.compacts_first(list.compacted_to));
-        let is_drained = keeps_nothing
-            && !awaits_compaction
-            && self.shared.view.open_bytes() >= WASTE_BYTES_MIN
-            && self.settling.slowest_cursor() >= Some(end);
         self.publishing.is_open_for(WASTE_AGE_MIN)
-            && (is_drained
-                || half < self.shared.view.log_start()
-                || (erases && open.base_offset < list.compacted_to))
+            && (half < self.shared.view.log_start()
+                || (erases && open.base_offset < list.compacted_to)
+                || (self.shared.view.open_bytes() >= WASTE_BYTES_MIN
+                    && self.decide_by(policy, |now| plan::frees_open(now, counts))))
     }
 
     /// Settles the messages below the log start for every subscription, including delayed ones.

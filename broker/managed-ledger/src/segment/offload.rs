@@ -85,7 +85,7 @@ impl Owner {
         let policy = self.shared.policy.borrow().clone();
         let planned_by = policy.as_ref().map(|policy| policy.read_from.clone()).unwrap_or_default();
         let Plan { snapshot, trim, follow, unbind, delete, upload, bind } =
-            self.plan_old_ledgers(policy);
+            self.decide_by(policy, plan::plan);
         // Without settles, nothing else has triggered a snapshot.
         if snapshot {
             self.replay.want();
@@ -172,7 +172,12 @@ impl Owner {
         .boxed()
     }
 
-    fn plan_old_ledgers(&self, mut policy: Option<TierPolicy>) -> Plan {
+    /// Asks a function of [`plan`] about the segment as it is now.
+    pub(super) fn decide_by<T>(
+        &self,
+        mut policy: Option<TierPolicy>,
+        decide: impl FnOnce(&Situation<'_>) -> T,
+    ) -> T {
         if let Some(policy) = &mut policy {
             // Expired messages are trimmed like deleted ones, regardless of the current retention.
             policy.deleted_below = self.shared.view.log_start();
@@ -180,7 +185,7 @@ impl Owner {
             let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
             policy.compaction.lag_max_ms.take_if(|_| level < LOG_START_SINCE);
         }
-        plan::plan(&Situation {
+        decide(&Situation {
             list: self.changes.list(),
             now: self.shared.resources.moment(),
             policy: policy.as_ref(),

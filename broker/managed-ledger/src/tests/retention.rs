@@ -310,21 +310,24 @@ async fn groups_expire_with_the_retention_and_other_subscriptions_do_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drained_queue_frees_its_large_open_ledger() {
-    let world = World::new().await;
-    let node = node(&world);
-    let log = node.load().await;
-    log.create_cursor(SUB, Start::Earliest).await.expect("made");
-    log.set_policy(TierPolicy { retention_ms: Some(0), ..TierPolicy::default() });
-    let producer = Producer::named(&log, "p", 1).await;
-    for n in 1..=5 {
-        let batch =
-            PublishBatch { payload: vec![7; 1 << 20].into(), ..producer.batch(n - 1, n, n) };
-        log.publish(batch).await.expect("stored");
-    }
-    for (last, first_stored) in [(3, 0), (4, 5)] {
-        log.settle(SUB, Settlement::UpTo(Offset(last))).await.expect("settled");
-        pass(120.0).await;
-        assert_eq!(world.list().await.first_offset, Offset(first_stored));
+    // Without a retention, acknowledged messages are deleted too.
+    for retention_ms in [Some(0), None] {
+        let world = World::new().await;
+        let node = node(&world);
+        let log = node.load().await;
+        log.create_cursor(SUB, Start::Earliest).await.expect("made");
+        log.set_policy(TierPolicy { retention_ms, ..TierPolicy::default() });
+        let producer = Producer::named(&log, "p", 1).await;
+        for n in 1..=5 {
+            let batch =
+                PublishBatch { payload: vec![7; 1 << 20].into(), ..producer.batch(n - 1, n, n) };
+            log.publish(batch).await.expect("stored");
+        }
+        for (last, first_stored) in [(3, 0), (4, 5)] {
+            log.settle(SUB, Settlement::UpTo(Offset(last))).await.expect("settled");
+            pass(120.0).await;
+            assert_eq!(world.list().await.first_offset, Offset(first_stored));
+        }
     }
 }
 
