@@ -94,6 +94,7 @@ pub use self::{
     auth::basic_credentials,
     catalog::{
         Coverage, LOG_RETENTION_MS, NewTopic, State, Subscription, Topic, default_retention_ms,
+        inheriting,
     },
     console::Announced,
     errors::{Refusal, unreadable},

@@ -45,6 +45,7 @@ pub(crate) use announced::Announced;
 pub(crate) use compaction::{cleanup_has, compaction_policy};
 pub use coverage::Coverage;
 pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
+pub use policies::inheriting;
 pub(crate) use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};
 pub(crate) use policies::{TOPICS_PER_READ, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX};
 pub(crate) use records::Record;

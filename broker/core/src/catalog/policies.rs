@@ -307,6 +307,12 @@ fn lowest_level(
     Some(("default", default_level(topic, &laid_over(Policies::default(), levels).0)?))
 }
 
+/// One level's policies, with those from above where it sets none.
+#[must_use]
+pub fn inheriting(own: Policies, above: Policies) -> Policies {
+    laid_over(above, &[("topic", own)]).0
+}
+
 /// Merges levels, the nearest first, over the given defaults.
 fn laid_over(
     mut policies: Policies,

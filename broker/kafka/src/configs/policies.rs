@@ -60,14 +60,9 @@ pub(crate) struct Surroundings {
 impl Surroundings {
     /// The topic's default retention, if it is in force and not for ever.
     fn default_in_force(&self, own: &Policies) -> Option<u64> {
-        let set = Policies {
-            retention_ms: own.retention_ms.or(self.above.retention_ms),
-            retention_bytes: own.retention_bytes.or(self.above.retention_bytes),
-            ttl_ms: own.ttl_ms.or(self.above.ttl_ms),
-            ..Policies::default()
-        };
-        let deletes_acknowledged = self.made == Made::Natively
-            && own.delete_acknowledged.or(self.above.delete_acknowledged) == Some(1);
+        let set = geminga_core::inheriting(*own, self.above);
+        let deletes_acknowledged =
+            self.made == Made::Natively && set.delete_acknowledged == Some(1);
         let stored_ms = self.stored_default_ms.or(deletes_acknowledged.then_some(0));
         geminga_core::default_retention_ms(stored_ms, &set)
     }
