@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
+from urllib.request import Request, urlopen
 
 import pulsar
 import pytest
@@ -105,6 +106,28 @@ def test_under_a_record_name_strategy_a_consumer_reads_its_type_and_fails_at_ano
     with pytest.raises(EOFError):
         invoice.value()
     assert base64.b64decode(invoice.properties()["geminga-value-base64"]).endswith(b"\x0e")
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_a_consumer_fails_at_a_message_whose_schema_was_deleted_permanently(
+    server: Standalone, client: pulsar.Client, topic: str, is_batch: bool
+) -> None:
+    count = {"name": "count", "type": "int"}
+    client.subscribe(topic, "work").close()
+    producer = client.create_producer(topic, schema=avro(count, ID), batching_enabled=is_batch)
+    for _ in range(2):
+        producer.send_async({"count": 3, "id": 7}, None)
+    producer.flush()
+    for query in ("", "?permanent=true"):
+        urlopen(Request(f"{server.url}/subjects/{topic}-value{query}", method="DELETE"), timeout=TIMEOUT).close()
+    client.create_producer(topic, schema=avro(ID, count)).send({"id": 8, "count": 4})
+    consumer = client.subscribe(topic, "work", schema=avro(ID, count))
+    for _ in range(2):
+        orphan = consumer.receive(TIMEOUT * 1000)
+        with pytest.raises(EOFError):
+            orphan.value()
+        assert base64.b64decode(orphan.properties()["geminga-value-base64"]) == b"\x06\x0e"
+    assert consumer.receive(TIMEOUT * 1000).value() == {"id": 8, "count": 4}
 
 
 class Parcel(pulsar.schema.Record):  # type: ignore[misc]
