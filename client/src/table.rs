@@ -30,6 +30,8 @@ const DAMAGES_MAX: usize = 1_000;
 const REMOVALS_KEPT: usize = 500_000;
 /// While no message arrives, the server is asked for its read position this often.
 const ASK_EVERY: Duration = Duration::from_millis(50);
+/// The server's names for Kafka producers begin with this. No client can choose a name with a colon.
+const KAFKA_PRODUCER: &str = "session:kafka:";
 
 /// Settings of a [`Table`].
 #[derive(Clone, Debug)]
@@ -156,7 +158,8 @@ async fn next_or_end(
     .await
 }
 
-/// The latest value of each key. Messages without a key are skipped, and a message with an empty or null value removes its key.
+/// The latest value of each key. Messages without a key are skipped. A null value removes its key, and so does an empty one unless
+/// a Kafka producer wrote it.
 ///
 /// Within a segment, the message with the higher offset is the later one. The child of a split is later than its parent up to
 /// the cut. Across other segments, it is the one with the later publish time.
@@ -213,12 +216,15 @@ impl Table {
     }
 
     fn take_in(&mut self, stored: &StoredRecord) -> Result<Option<Update>, Error> {
-        let stored = stored.to_stored();
+        let (is_removal, stored) = (is_tombstone(stored), stored.to_stored());
         self.latest.layout = self.reader.layout();
-        if stored.value.is_empty() && self.latest.layout.table.has_grown() {
+        if !is_removal {
+            return self.latest.put(stored);
+        }
+        if self.latest.layout.table.has_grown() {
             self.latest.remember_removal(&stored);
         }
-        self.latest.apply(stored)
+        Ok(self.latest.remove(&stored))
     }
 
     fn pass_by(&mut self, damage: Damage) -> Result<(), Error> {
@@ -250,6 +256,12 @@ impl Table {
             }
         }
     }
+}
+
+/// An empty value means what it means in its producer's protocol: native and Pulsar producers delete with it, and Kafka's do not.
+fn is_tombstone(stored: &StoredRecord) -> bool {
+    let is_kafka = stored.producer.starts_with(KAFKA_PRODUCER);
+    stored.record.value.as_ref().is_none_or(|value| value.is_empty() && !is_kafka)
 }
 
 /// The table itself. Pure.
@@ -298,15 +310,21 @@ impl Latest {
         last.is_some_and(|removal| self.is_later(*removal, when(stored)))
     }
 
-    /// Applies a message, and returns the change, if any.
-    fn apply(&mut self, stored: Stored) -> Result<Option<Update>, Error> {
+    /// Applies a tombstone, and returns the change, if any.
+    fn remove(&mut self, removal: &Stored) -> Option<Update> {
+        let key = removal.key.as_ref()?;
+        if self.is_later(when(self.entries.get(key)?), when(removal)) {
+            return None;
+        }
+        self.entries.remove(key).map(|_| Update::Removed(key.clone()))
+    }
+
+    /// Applies a value, and returns the change, if any.
+    fn put(&mut self, stored: Stored) -> Result<Option<Update>, Error> {
         let Some(key) = stored.key.clone() else { return Ok(None) };
         let before = self.entries.get(&key);
         if before.is_some_and(|before| self.is_later(when(before), when(&stored))) {
             return Ok(None);
-        }
-        if stored.value.is_empty() {
-            return Ok(self.entries.remove(&key).map(|_| Update::Removed(key)));
         }
         if self.is_removed_later(&key, &stored) {
             return Ok(None);
@@ -370,8 +388,10 @@ mod tests {
                 if let Some(message) = read[segment as usize].next() {
                     if message.value.is_empty() {
                         latest.remember_removal(&message);
+                        latest.remove(&message);
+                    } else {
+                        latest.put(message).expect("few keys");
                     }
-                    latest.apply(message).expect("few keys");
                 }
             }
             prop_assert_eq!(latest.entries, model);
@@ -379,13 +399,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_removes_its_key_and_the_limit_is_an_error() {
+    fn a_tombstone_removes_its_key_and_the_limit_is_an_error() {
         let mut latest = Latest::new(1);
-        assert_eq!(latest.apply(stored(0, 0, None, "x")), Ok(None));
-        assert!(matches!(latest.apply(stored(0, 1, Some(1), "x")), Ok(Some(Update::Put(_)))));
-        assert!(latest.apply(stored(0, 2, Some(2), "x")).is_err());
-        let removed = latest.apply(stored(0, 3, Some(1), ""));
-        assert_eq!(removed, Ok(Some(Update::Removed(Bytes::from_static(&[1])))));
-        assert_eq!(latest.apply(stored(0, 4, Some(1), "")), Ok(None));
+        assert_eq!(latest.put(stored(0, 0, None, "x")), Ok(None));
+        assert!(matches!(latest.put(stored(0, 1, Some(1), "x")), Ok(Some(Update::Put(_)))));
+        assert!(latest.put(stored(0, 2, Some(2), "x")).is_err());
+        let removed = latest.remove(&stored(0, 3, Some(1), ""));
+        assert_eq!(removed, Some(Update::Removed(Bytes::from_static(&[1]))));
+        assert_eq!(latest.remove(&stored(0, 4, Some(1), "")), None);
     }
 }
