@@ -37,7 +37,7 @@ type Options struct {
 	// Heartbeat is how often both sides of a stream give a sign of life; after three times that the stream is opened again. Held
 	// between a second and a day. Default 10 s; [None] promises nothing.
 	Heartbeat time.Duration
-	// Logger hears of broken streams (debug), and of rejected messages and failed handlers (warn). Default: [slog.Default].
+	// Logger hears of broken streams (debug), and of failed sends, rejected messages and failed handlers (warn). Default: [slog.Default].
 	Logger *slog.Logger
 }
 

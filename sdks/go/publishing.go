@@ -242,9 +242,13 @@ func (s *publishing) answer(b *batch, receipt Receipt, err *Error) {
 	b.outcome.end()
 }
 
-// fail answers with err, but as indeterminate where a batch may be stored.
+// fail answers with err, but as indeterminate where a batch may be stored. It logs that, since the receipts may never be read.
 func (s *publishing) fail(err *Error, batches ...*batch) {
+	messages := 0
 	for _, b := range batches {
+		if b.txn == nil { // a transaction reports its own failure
+			messages += b.count()
+		}
 		switch {
 		case !b.uncertain:
 			s.answer(b, Receipt{}, err)
@@ -253,6 +257,9 @@ func (s *publishing) fail(err *Error, batches ...*batch) {
 		default:
 			s.answer(b, Receipt{}, failure(ErrIndeterminate, "%s", err.Message))
 		}
+	}
+	if messages > 0 {
+		s.log.Warn("messages failed", "messages", messages, "error", err)
 	}
 }
 

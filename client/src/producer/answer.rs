@@ -90,6 +90,17 @@ impl Ticket {
         Self { shared: Arc::clone(&self.shared), index: self.index, waker_at: None }
     }
 
+    /// Whether the message was stored, if it has its answer.
+    pub(crate) fn result(&self) -> Option<Result<(), &Error>> {
+        let mut ticket = self;
+        loop {
+            match ticket.shared.result.get()? {
+                Outcome::Given(first) => return Some(first.as_ref().map(|_| ())),
+                Outcome::Forwarded(tickets) => ticket = &tickets[ticket.index as usize],
+            }
+        }
+    }
+
     pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Receipt, Error>> {
         loop {
             let index = self.index;

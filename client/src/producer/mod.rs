@@ -4,13 +4,15 @@
 //! send: size? -> bytes of the budget -> segment by the watched layout -> the open batch of its lane.rs
 //! segment_stream.rs: the task; batcher.rs cuts batches; chain.rs keeps their sequences over refusals and breaks;
 //! content.rs: a sealed batch; answer.rs: its receipt; line.rs: the stream, its credit and heartbeat; numbers.rs: of one stream after the other;
-//! numbered.rs: the layout of messages with sequences of their own; ranges.rs and reroute.rs: messages across a split
+//! numbered.rs: the layout of messages with sequences of their own; ranges.rs and reroute.rs: messages across a split;
+//! dropped.rs: failures that no receipt reports
 //! ```
 
 mod answer;
 mod batcher;
 mod chain;
 mod content;
+mod dropped;
 mod lane;
 mod line;
 mod numbered;
@@ -50,6 +52,7 @@ pub use self::batcher::Batching;
 use self::{
     answer::Ticket,
     batcher::{Asks, Queued},
+    dropped::DroppedReceipts,
     lane::Lane,
     numbered::Numbered,
     numbers::Numbers,
@@ -246,6 +249,7 @@ impl ProducerBuilder {
                 by_key,
             },
             trace_ratio: self.trace_ratio,
+            dropped: Arc::new(Mutex::new(DroppedReceipts::new(topic.clone()))),
             topic,
             parts,
         })))
@@ -266,6 +270,7 @@ struct Inner {
     trace_ratio: f64,
     budget: ByteBudget,
     lanes: Mutex<Lanes>,
+    dropped: Arc<Mutex<DroppedReceipts>>,
 }
 
 #[derive(Debug)]
@@ -325,19 +330,31 @@ impl Drop for Inner {
     }
 }
 
-/// A future for one message's receipt. Dropping it discards the receipt, but does not cancel the message.
+/// A future for one message's receipt. Dropping it discards the receipt, but does not cancel the message. If it was never polled,
+/// a failure is logged, and [`Producer::close`] returns it.
 #[derive(Debug)]
 #[must_use = "a message is known to be stored only once its receipt has arrived"]
 pub struct Pending {
     ticket: Ticket,
     /// Ends when the receipt is taken, or given up.
     _span: Option<Box<MessageSpan>>,
+    /// Takes the ticket if this is dropped before its first poll. None in a transaction, whose commit reports the failure.
+    if_unread: Option<Arc<Mutex<DroppedReceipts>>>,
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if let Some(dropped) = &self.if_unread {
+            dropped.lock().add(self.ticket.copy());
+        }
+    }
 }
 
 impl Future for Pending {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.if_unread = None;
         // A loop over receipts that are already there must let other tasks run.
         let budget = ready!(coop::poll_proceed(context));
         let result = ready!(self.ticket.poll(context));
@@ -493,6 +510,7 @@ impl Producer {
                 permit
             }
         };
+        let if_unread = txn.is_none().then(|| Arc::clone(&inner.dropped));
         let mut queued = Queued { asks, record, size, hash: 0, deadline, permit, txn };
         let lane = {
             let mut lanes = inner.lanes.lock();
@@ -502,12 +520,16 @@ impl Producer {
             // Entered under the lock of all lanes, so that the route is still valid.
             if let Some(state) = lane.try_enter() {
                 drop(lanes);
-                return Ok(Pending { ticket: lane.push(state, queued, now)?, _span: span });
+                return Ok(Pending {
+                    ticket: lane.push(state, queued, now)?,
+                    _span: span,
+                    if_unread,
+                });
             }
             lane
         };
         let wait = Box::pin(timeout_at(deadline, self.push_later(lane, queued)));
-        Ok(Pending { ticket: wait.await.map_err(late)??, _span: span })
+        Ok(Pending { ticket: wait.await.map_err(late)??, _span: span, if_unread })
     }
 
     /// Queues a message once its lane has drained. A split may give its key another lane meanwhile. Cancel-safe.
@@ -551,9 +573,10 @@ impl Producer {
     /// again.
     ///
     /// # Errors
-    /// None today.
+    /// The first failure of a message whose [`Pending`] was dropped without being polled. The producer is closed all the same.
     pub async fn close(&self) -> Result<(), Error> {
-        self.flush_all(true).await
+        self.flush_all(true).await?;
+        self.0.dropped.lock().take_failure().map_or(Ok(()), Err)
     }
 
     /// The topic it publishes to.
@@ -579,6 +602,8 @@ impl Producer {
                 if closes {
                     lanes.streams.values().for_each(|lane| lane.finish());
                 }
+                drop(lanes);
+                self.0.dropped.lock().check();
                 return Ok(());
             }
         }

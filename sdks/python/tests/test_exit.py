@@ -110,3 +110,13 @@ def test_gevent_in_a_forked_worker_is_refused_by_name(server: str, topic: str) -
         os.wait()
     """
     assert run(source, server, topic) == "gevent\n"
+
+
+def test_a_failure_whose_receipt_nobody_reads_is_printed_by_default(server: str, topic: str) -> None:
+    source = """
+        with geminga.sync.Client(SERVER) as client, client.producer(TOPIC) as producer:
+            producer.enqueue("lost", expected_offset=7)
+    """
+    command = [sys.executable, "-c", program(source, server, topic)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
+    assert f"1 messages for {topic} failed" in done.stderr
