@@ -1,4 +1,4 @@
-//! Appends one batch of a Kafka producer, unchanged, to a segment of this broker.
+//! Appends one batch of a Kafka producer to a segment of this broker.
 
 use std::time::Duration;
 
@@ -57,11 +57,16 @@ pub(super) fn holder_of(
 pub(super) async fn send(
     client: &Client,
     (topic, producer): (&Topic, Producer<'_>),
-    payload: Bytes,
+    mut payload: Bytes,
     (follows, holder): (bool, Option<Holder>),
 ) -> Result<(Appending, Duration), Failure> {
     let kept = Kept::of(topic);
-    let Checked { rules, traceparent } = records::check(producer.rule_check(), &payload).await?;
+    let Checked { rules, traceparent, contested_schema_id } =
+        records::check(producer.rule_check(), &payload).await?;
+    if let Some(id) = contested_schema_id {
+        payload = producer.rename_copied_headers(payload, id).await.map_err(not_sent)?;
+        check_size(client, kept, &payload)?;
+    }
     let payload = configs::stored_form(client, kept, payload).await?;
     let batch = Batch::of(&payload).map_err(Refusal::internal)?;
     let (format, count, numbers) = (PayloadFormat::KafkaV2, batch.count(), batch.producer());

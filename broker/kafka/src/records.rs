@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use geminga_core::{INFLATE_INLINE_BYTES_MAX, RuleCheck, inflate_elsewhere};
+use geminga_core::{INFLATE_INLINE_BYTES_MAX, Producer, RuleCheck, inflate_elsewhere};
 use geminga_kafka_protocol::Code;
 use geminga_records::kafka::{Batch, INFLATED_BYTES_MAX, Record, Unfit};
 use geminga_runtime::telemetry::TraceContext;
@@ -23,6 +23,8 @@ pub(super) struct Checked {
     pub(super) rules: RuleCheck,
     /// The trace context of the first record that is sampled, or empty.
     pub(super) traceparent: String,
+    /// The highest schema id in a prefix that has a schema header beside it.
+    pub(super) contested_schema_id: Option<u32>,
 }
 
 /// The findings about the records of a readable batch.
@@ -30,6 +32,7 @@ struct Inspected {
     inflated_bytes: usize,
     rules: RuleCheck,
     trace: Option<TraceContext>,
+    contested_schema_id: Option<u32>,
 }
 
 /// Checks a small batch in this task. A batch that is large, or turns out to be, is checked off the runtime's threads.
@@ -49,18 +52,21 @@ pub(super) async fn check(rules: RuleCheck, payload: &Bytes) -> Result<Checked, 
             pause => sleep(pause).await,
         }
     }
-    let Inspected { rules, trace, .. } = inspected.map_err(refusal)?;
-    Ok(Checked { rules, traceparent: trace.map(|trace| trace.to_string()).unwrap_or_default() })
+    let Inspected { rules, trace, contested_schema_id, .. } = inspected.map_err(refusal)?;
+    let traceparent = trace.map(|trace| trace.to_string()).unwrap_or_default();
+    Ok(Checked { rules, traceparent, contested_schema_id })
 }
 
 /// The inflated records are freed when this returns: no budget counts them.
 fn inspect(mut rules: RuleCheck, payload: &Bytes, bytes_max: usize) -> Result<Inspected, Unfit> {
     let mut trace: Option<TraceContext> = None;
+    let mut contested_schema_id = None;
     let records = Batch::inspect_within(payload, bytes_max, |record| {
         rules.see(record);
         trace = trace.or_else(|| sampled_trace(record));
+        contested_schema_id = contested_schema_id.max(Producer::contested_schema_id(record));
     })?;
-    Ok(Inspected { inflated_bytes: records.bytes(), rules, trace })
+    Ok(Inspected { inflated_bytes: records.bytes(), rules, trace, contested_schema_id })
 }
 
 fn sampled_trace(record: &Record<'_>) -> Option<TraceContext> {

@@ -10,8 +10,9 @@
 //! - `parsed`: parses and compares schemas; `extensions`: their metadata and rules; `show`: the answers of the API.
 //! - `log`: both ends of reads and appends; `replicas`: the registries in this broker's memory; `maintain`: the owner's background work.
 //! - `named`: the schema that a message names; `reader`: decodes messages; `pulsar_reader`: types them for a Pulsar consumer.
-//! - `validate`: checks published batches.
+//! - `validate`: checks published batches; `copied_headers`: renames the schema headers that a stream processor left in them.
 
+mod copied_headers;
 pub(crate) mod decide;
 mod extensions;
 mod log;
@@ -37,6 +38,7 @@ use geminga_proto::{
 };
 
 pub(crate) use self::{
+    copied_headers::{contested_id, rename_copied_headers},
     log::{append_here, read_here},
     maintain::{delete_log, maintain},
     pulsar_reader::id_in_version,

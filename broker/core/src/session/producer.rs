@@ -19,7 +19,7 @@ use geminga_proto::{
     txn::TxnId,
     v1::{Batch, Codec, PayloadFormat, PublishRequest, RecordIndex},
 };
-use geminga_records::WrappingSequence;
+use geminga_records::{Record, WrappingSequence};
 use geminga_runtime::{boxed, budget::Permit};
 use tokio::time::timeout;
 
@@ -203,6 +203,22 @@ impl Producer<'_> {
     #[must_use]
     pub fn rule_check(&self) -> RuleCheck {
         self.publisher.rule_check(self.segment.id().segment)
+    }
+
+    /// The id in a record's prefix, if a header beside it names a schema too. Its batch needs [`Self::rename_copied_headers`].
+    #[must_use]
+    pub fn contested_schema_id(record: &Record<'_>) -> Option<u32> {
+        schemas::contested_id(record)
+    }
+
+    /// Renames the schema headers of a valid Kafka batch that its prefixes overrule. `id` is the highest contested one.
+    ///
+    /// # Errors
+    /// BUSY if the registry cannot be read now.
+    pub async fn rename_copied_headers(&self, payload: Bytes, id: u32) -> Result<Bytes, Refusal> {
+        let (session, namespace) = (self.publisher.session, self.segment.topic().namespace());
+        session
+            .counted(schemas::rename_copied_headers(&session.shared, namespace, payload, id).await)
     }
 
     /// Joins the holder's open transaction ahead of [`Self::send`], so that the Joins of several segments run at the same time.
