@@ -361,6 +361,9 @@ impl Server for AdminServer {
     }
 
     async fn update(&self, resource: &ServerResource) -> Result<(), ServerError> {
+        if let ServerResource::Topic { name, strict_publish: Some(is_strict), .. } = resource {
+            self.call(self.admin().set_strict_publish(name, *is_strict)).await?;
+        }
         match resource {
             ServerResource::Subscription { topic, name, settings, .. } => {
                 let (queue, settings) = (Some(settings.queue.on_the_wire()), to_wire(settings));
@@ -441,8 +444,10 @@ impl AdminServer {
                 Found::Namespace { auto_create_topics: found.auto_create_topics }
             }
             ServerResource::Topic { name, .. } => {
-                let layout = admin.topic(name).await?.layout.unwrap_or_default();
+                let topic = admin.topic(name).await?;
+                let layout = topic.layout.unwrap_or_default();
                 Found::Topic {
+                    strict_publish: topic.strict_publish,
                     segments: u32::try_from(layout.segments.len()).unwrap_or(u32::MAX),
                     partitioner: match layout.partitioner() {
                         wire::Partitioner::Unspecified => Partitioner::Ranges,
@@ -469,16 +474,18 @@ impl AdminServer {
             ServerResource::Namespace { name, auto_create_topics } => {
                 admin.create_namespace(name, *auto_create_topics).await.map(drop)
             }
-            ServerResource::Topic { name, segments, partitioner, .. } => {
+            ServerResource::Topic { name, segments, partitioner, strict_publish, .. } => {
                 let partitioner = match partitioner.unwrap_or_default() {
                     Partitioner::Ranges => wire::Partitioner::Unspecified,
                     Partitioner::Kafka => wire::Partitioner::Kafka,
                     Partitioner::Pulsar => wire::Partitioner::Pulsar,
                 };
-                admin
-                    .create_topic_as(name, segments.unwrap_or_default(), partitioner)
-                    .await
-                    .map(drop)
+                let segments = segments.unwrap_or_default();
+                let created = admin.create_topic_as(name, segments, partitioner).await?;
+                match strict_publish.filter(|wanted| *wanted != created.strict_publish) {
+                    Some(is_strict) => admin.set_strict_publish(name, is_strict).await.map(drop),
+                    None => Ok(()),
+                }
             }
             ServerResource::Subscription { topic, name, start, settings } => {
                 let start = match start {

@@ -44,6 +44,8 @@ pub enum ServerResource {
         partitioner: Option<Partitioner>,
         /// Ranges are split although some clients may lose the order of keys.
         unordered: bool,
+        /// None: as it is.
+        strict_publish: Option<bool>,
     },
     /// A subscription.
     Subscription {
@@ -103,12 +105,16 @@ pub enum Found {
         auto_create_topics: bool,
     },
     /// A topic.
+    #[serde(rename_all = "camelCase")]
     Topic {
         /// As many segments.
         segments: u32,
         /// The mapping from keys to segments.
         #[serde(default)]
         partitioner: Partitioner,
+        /// Whether its rules bind every protocol.
+        #[serde(default)]
+        strict_publish: bool,
     },
     /// A subscription.
     Subscription(Settings),
@@ -171,9 +177,12 @@ impl ServerResource {
                 _ => Compared::Same,
             },
             (
-                Self::Topic { segments, partitioner, .. },
-                Found::Topic { segments: has, partitioner: by },
-            ) => compare_topic(*segments, *partitioner, *has, *by),
+                Self::Topic { segments, partitioner, strict_publish, .. },
+                Found::Topic { segments: has, partitioner: by, strict_publish: is_strict },
+            ) => match compare_topic(*segments, *partitioner, *has, *by) {
+                Compared::Same if *strict_publish == Some(!is_strict) => Compared::Changed,
+                compared => compared,
+            },
             (Self::Subscription { settings: wanted, .. }, Found::Subscription(found)) => {
                 if wanted.kind != found.kind {
                     Compared::Conflict(format!(
@@ -312,6 +321,7 @@ impl Described for Topic {
                 segments,
                 partitioner: self.spec.partitioner,
                 unordered: self.spec.unordered.unwrap_or(false),
+                strict_publish: self.spec.strict_publish,
             },
             policies: values(self.spec.policies.as_ref()),
             deletion: self.spec.deletion_policy,

@@ -286,7 +286,8 @@ fn decided(case: &Case) -> (Vec<String>, StatusReport, Value) {
             let before: GemingaClusterStatus = read(case.before.clone());
             let (owner, spec) = (owner("GemingaCluster", "demo"), cluster_spec(&case.spec));
             let observed = case.world.of_cluster(&spec);
-            let plan = cluster::plan::plan(&owner, &spec, &case.marks, &before, &observed);
+            let now = Timestamp(case.now_ms);
+            let plan = cluster::plan::plan(&owner, &spec, &case.marks, &before, &observed, now);
             let mut status = json!(plan.status);
             for action in &plan.actions {
                 if let cluster::plan::Action::Apply(manifest) = action {

@@ -151,7 +151,7 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
     world
         .topic(
             "orders",
-            json!({"segments": 3, "policies": {"retentionMs": 60_000, "retentionBytes": 7, "deduplication": true, "schemaValidation": "Id"}}),
+            json!({"segments": 3, "strictPublish": false, "policies": {"retentionMs": 60_000, "retentionBytes": 7, "deduplication": true, "schemaValidation": "Id"}}),
         )
         .await;
     let object = kubernetes.settles("Topic", "orders", "True", "AsSpecified").await;
@@ -168,9 +168,11 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
 
     // A policy that is removed from the spec waits to be unset; one that another client set is left alone.
     let name = topic_name("orders").expect("a name");
+    assert!(!world.admin.topic(&name).await.expect("it exists").strict_publish);
     let foreign = Policies { ttl_ms: Some(9), ..Policies::default() };
     world.admin.set_policies(&name.to_string(), foreign, Vec::new()).await.expect("set");
-    world.topic("orders", json!({"segments": 3, "policies": {"retentionMs": 60_000}})).await;
+    let spec = json!({"segments": 3, "strictPublish": true, "policies": {"retentionMs": 60_000}});
+    world.topic("orders", spec).await;
     let removed = eventually("retention_bytes waits", async || {
         kubernetes.get("Topic", "orders").await?["status"]["removedPolicies"].as_object().cloned()
     })
@@ -178,6 +180,7 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
     assert_eq!(Vec::from_iter(removed.keys()), ["retention_bytes"]);
     let own = world.own("orders").await;
     assert_eq!((own.retention_bytes, own.ttl_ms), (Some(7), Some(9)));
+    assert!(world.admin.topic(&name).await.expect("it exists").strict_publish);
 
     // The timer corrects drift: a changed policy, and a deleted topic.
     let drift = Policies { retention_ms: Some(1), ..Policies::default() };

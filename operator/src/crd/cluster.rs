@@ -344,6 +344,9 @@ pub struct GemingaClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub managed_policies: Vec<String>,
+    /// When each policy left the spec, in Unix ms. It is unset 5 minutes later.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed_policies: BTreeMap<String, i64>,
     /// With geminga.io/dry-run: what would be done, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plan: Vec<String>,

@@ -57,6 +57,9 @@ pub struct TopicSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self == oldSelf").message("the partitioner is chosen when the topic is created"))]
     pub partitioner: Option<Partitioner>,
+    /// Whether the topic's rules bind every protocol; absent: it keeps its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict_publish: Option<bool>,
     /// Topic-level policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("!has(self.topicsMax)").message("topicsMax is a policy of namespaces, not of a topic"))]

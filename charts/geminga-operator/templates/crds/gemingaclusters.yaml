@@ -1343,6 +1343,12 @@ spec:
                 items:
                   type: string
                 type: array
+              removedPolicies:
+                additionalProperties:
+                  format: int64
+                  type: integer
+                description: When each policy left the spec, in Unix ms. It is unset 5 minutes later.
+                type: object
               tlsThroughout:
                 description: "Every broker has its certificate: clients can use https."
                 type: boolean

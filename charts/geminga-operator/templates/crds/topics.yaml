@@ -299,6 +299,10 @@ spec:
                 minimum: 1.0
                 nullable: true
                 type: integer
+              strictPublish:
+                description: "Whether the topic's rules bind every protocol; absent: it keeps its own."
+                nullable: true
+                type: boolean
               unordered:
                 description: |-
                   Whether ranges are split although some clients may see the messages of a key out of order; absent: the topic does not grow

@@ -84,7 +84,7 @@ impl Controlled for GemingaCluster {
         let observed = observe::observe(self, marks, context).await?;
         let owner = self.owner();
         let spec = context.on_platform(&owner.namespace, &owner.name, &self.spec).await?;
-        let decided = plan(&self.owner(), &spec, marks, &self.before(), &observed);
+        let decided = plan(&owner, &spec, marks, &self.before(), &observed, context.clock.now());
         Ok(Planned { actions: decided.actions, status: decided.status, report: decided.report })
     }
 
@@ -103,6 +103,7 @@ impl Controlled for GemingaCluster {
                 so_far.managed_policies.clone_from(names);
                 kubernetes.write_status::<Self>(&self.name_any(), so_far).await?;
             }
+            Action::Announce(_) => {}
             Action::DeletedPool { pool, step: PoolAction::Note(drains) } => {
                 for note in so_far.deleted_pools.iter_mut().filter(|note| note.name == *pool) {
                     note.drains.clone_from(drains);

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use geminga_runtime::clock::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -15,7 +16,7 @@ use super::zones::{self, PoolZone};
 use crate::{
     controllers::{
         marks::Marks,
-        policies::{Changes, changes},
+        policies::{Changes, DueChanges, due_changes, mention_waiting, write_announcement},
         pool::plan::{Action as PoolAction, ServerSeen},
     },
     crd::{
@@ -100,6 +101,8 @@ pub enum Action {
     },
     /// Writes to the status which policies are ours, before they are set.
     Note(Vec<String>),
+    /// Changes nothing. Its event says that these policies have left the spec, and will be un-set.
+    Announce(Vec<String>),
     /// Sets and un-sets policies of the cluster's level.
     SetPolicies {
         /// Fields to set.
@@ -123,6 +126,7 @@ impl fmt::Display for Action {
             Self::DeleteService { name, .. } => write!(f, "delete Service {name}"),
             Self::DeletedPool { step, .. } => write!(f, "{step}"),
             Self::Note(names) => write!(f, "note policies {}", names.join(", ")),
+            Self::Announce(names) => write_announcement(f, names),
             Self::SetPolicies { set, unset } => {
                 f.write_str("policies of the cluster:")?;
                 for (name, value) in set {
@@ -153,12 +157,15 @@ pub fn plan(
     marks: &Marks,
     before: &GemingaClusterStatus,
     observed: &Observed,
+    now: Timestamp,
 ) -> Plan {
     let facts = match &observed.server {
         ServerSeen::Answers(facts) => Ok(facts),
         ServerSeen::Silent(why) => Err(why.as_str()),
     };
     let mut status = counted(owner, before, observed, facts.ok());
+    let wanted = spec.policies.as_ref().map(|policies| policies.values()).unwrap_or_default();
+    status.removed_policies.retain(|name, _| !wanted.contains_key(name));
     let only = |status, report| Plan { actions: Vec::new(), status, report };
     if marks.deleting_since_ms.is_some() {
         let why = "brokers are deleted with it; bookies' volumes are kept";
@@ -212,9 +219,7 @@ pub fn plan(
         );
     }
     if facts.is_ok() {
-        let wanted = spec.policies.as_ref().map(|policies| policies.values()).unwrap_or_default();
-        actions.extend(policies(&wanted, &before.managed_policies, &observed.own_policies));
-        status.managed_policies = wanted.into_keys().collect();
+        actions.extend(policies(&wanted, &observed.own_policies, &mut status, now));
     }
     let mut report = report(spec, observed, facts, waits, applies);
     maintenance.finish(&mut actions, &mut status, &mut report);
@@ -227,6 +232,9 @@ pub fn plan(
     }
     if let Ok(facts) = facts {
         status.zones = Some(zones::assess(&spec.ledgers, &observed.zones, facts, &mut report));
+    }
+    if report == StatusReport::ready() {
+        mention_waiting(&mut report, &status.removed_policies);
     }
     Plan { actions, status, report }
 }
@@ -278,12 +286,21 @@ fn image(spec: &GemingaClusterSpec, observed: &Observed) -> (String, Option<Stri
     }
 }
 
-fn policies(wanted: &PolicyValues, managed: &[String], own: &PolicyValues) -> Vec<Action> {
-    let Changes { note, set, unset } = changes(wanted, managed, own);
+/// The steps for the policies. `status` has them as they were, and gets them as they will be.
+fn policies(
+    wanted: &PolicyValues,
+    own: &PolicyValues,
+    status: &mut GemingaClusterStatus,
+    now: Timestamp,
+) -> Vec<Action> {
+    let DueChanges { changes: Changes { note, set, unset }, announce, managed, removed } =
+        due_changes(wanted, &status.managed_policies, &status.removed_policies, own, now);
+    (status.managed_policies, status.removed_policies) = (managed, removed);
     let mut actions: Vec<Action> = note.into_iter().map(Action::Note).collect();
     if !set.is_empty() || !unset.is_empty() {
         actions.push(Action::SetPolicies { set, unset });
     }
+    actions.extend(announce.map(Action::Announce));
     actions
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! being deleted ──► Retain: let go │ Delete: delete, then let go │ cluster gone, or silent for LET_GO: let go
-//! otherwise     ──► finalizer as the deletion policy needs it ─► create │ update │ conflict ─► policies: note, set, un-set after UNSET_AFTER
+//! otherwise     ──► finalizer as the deletion policy needs it ─► create │ update │ conflict ─► policies: note, set, un-set later
 //! ```
 
 use std::{collections::BTreeMap, fmt, time::Duration};
@@ -12,20 +12,15 @@ use serde::Deserialize;
 
 use crate::{
     controllers::marks::Marks,
-    controllers::policies::{Changes, changes},
+    controllers::policies::{
+        Changes, DueChanges, due_changes, mention_waiting, write_announcement,
+    },
     crd::{DeletionPolicy, PolicyValues, Reason, ResourceStatus, StatusReport},
     server_resource::{Compared, Found, ServerResource, Wish},
 };
 
 /// The time that a deletion waits for an unreachable or refusing server before the finalizer is removed anyway.
 pub const LET_GO: Duration = Duration::from_secs(300);
-
-/// The time for which a policy stays on the server after it has left the spec. The object that it moves to, such as the namespace's,
-/// may be applied later, and a shorter retention would delete messages meanwhile.
-pub const UNSET_AFTER: Duration = Duration::from_secs(300);
-
-/// These change together: a new quota with an old action, or the reverse, could evict messages that neither spec lets go.
-const QUOTA: [&str; 3] = ["backlog_action", "backlog_quota_bytes", "backlog_quota_ms"];
 
 /// Whether the cluster that the object names can be asked.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -92,14 +87,7 @@ impl fmt::Display for Action {
             Self::AddFinalizer => f.write_str("add finalizer"),
             Self::RemoveFinalizer => f.write_str("remove finalizer"),
             Self::Note(names) => write!(f, "note policies {}", names.join(", ")),
-            Self::Announce(names) => {
-                let minutes = UNSET_AFTER.as_secs() / 60;
-                write!(
-                    f,
-                    "left the spec, and will be un-set in {minutes} minutes: {}",
-                    names.join(", ")
-                )
-            }
+            Self::Announce(names) => write_announcement(f, names),
             Self::Create(resource) => write!(f, "create {resource}"),
             Self::Update(resource) => write!(f, "update {resource}"),
             Self::SetPolicies { scope, set, unset } => {
@@ -181,31 +169,20 @@ pub fn plan(
             }
         },
     }
-    let Changes { note, set, mut unset } =
-        changes(&wish.policies, &managed, &observed.own_policies);
-    let mut removed_policies = postponed(&unset, &removed, now);
-    if set.keys().any(|name| QUOTA.contains(&name.as_str())) {
-        removed_policies.retain(|name, _| !QUOTA.contains(&name.as_str()));
-    }
-    unset.retain(|name| !removed_policies.contains_key(name));
+    let DueChanges {
+        changes: Changes { note, set, unset },
+        announce,
+        managed: managed_policies,
+        removed: removed_policies,
+    } = due_changes(&wish.policies, &managed, &removed, &observed.own_policies, now);
     actions.extend(note.map(Action::Note));
-    let waiting: Vec<String> = removed_policies.keys().cloned().collect();
-    let new: Vec<String> =
-        waiting.iter().filter(|name| !removed.contains_key(*name)).cloned().collect();
     if let Some(scope) = wish.resource.policy_scope()
         && !(set.is_empty() && unset.is_empty())
     {
         actions.push(Action::SetPolicies { scope, set, unset });
     }
-    if !new.is_empty() {
-        actions.push(Action::Announce(new));
-    }
-    // It stays ready: a deployment tool may wait for that before it applies the object that the policy moves to.
-    if !waiting.is_empty() && report.reason == Reason::AsSpecified {
-        report.message = format!("as specified; waiting to un-set {}", waiting.join(", "));
-    }
-    let mut managed_policies: Vec<String> = wish.policies.keys().cloned().chain(waiting).collect();
-    managed_policies.sort();
+    actions.extend(announce.map(Action::Announce));
+    mention_waiting(&mut report, &removed_policies);
     Plan { actions, report, managed_policies, removed_policies }
 }
 
@@ -215,19 +192,6 @@ fn finalizer(deletion: DeletionPolicy, marks: &Marks) -> Vec<Action> {
         (DeletionPolicy::Retain, true) => vec![Action::RemoveFinalizer],
         _ => Vec::new(),
     }
-}
-
-/// The policies that left the spec less than [`UNSET_AFTER`] ago, each with that time. `known` has the times that were noted before.
-fn postponed(
-    left: &[String],
-    known: &BTreeMap<String, i64>,
-    now: Timestamp,
-) -> BTreeMap<String, i64> {
-    let since =
-        |name: &String| (name.clone(), known.get(name).copied().unwrap_or(now.0.cast_signed()));
-    let waits =
-        |(_, since): &(String, i64)| now.since(Timestamp(since.cast_unsigned())) < UNSET_AFTER;
-    left.iter().map(since).filter(waits).collect()
 }
 
 /// The finalizer is always removed eventually: at once if there is nothing to delete or no server to ask, otherwise after
