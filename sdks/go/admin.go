@@ -154,6 +154,17 @@ func (a Admin) growTopic(ctx context.Context, topic string, segments uint32, uno
 	return administer[adminv1.Topic](ctx, a, adminv1.Admin_UpdateTopic_FullMethodName, request)
 }
 
+// SetStrictPublish sets whether the topic's rules for keys, sizes, timestamps and tombstones bind the publishers of every protocol, or
+// only Kafka's.
+func (a Admin) SetStrictPublish(ctx context.Context, topic string, isStrict bool) (*adminv1.Topic, error) {
+	topic, err := fullTopic(topic)
+	if err != nil {
+		return nil, err
+	}
+	request := &adminv1.UpdateTopicRequest{Name: topic, StrictPublish: &isStrict}
+	return administer[adminv1.Topic](ctx, a, adminv1.Admin_UpdateTopic_FullMethodName, request)
+}
+
 // SplitOptions are the settings of [Admin.SplitSegment].
 type SplitOptions struct {
 	// At is the first hash of the new segment. Default: the middle of the range. With it, a repeated call changes nothing.
@@ -320,4 +331,13 @@ func (a Admin) Policies(ctx context.Context, scope string) (*adminv1.PoliciesRes
 func (a Admin) SetPolicies(ctx context.Context, scope string, policies *pb.Policies, unset ...string) (*adminv1.PoliciesResponse, error) {
 	request := &adminv1.SetPoliciesRequest{Scope: scope, Policies: policies, Unset: unset}
 	return administer[adminv1.PoliciesResponse](ctx, a, adminv1.Admin_SetPolicies_FullMethodName, request)
+}
+
+// CheckPolicies returns what the scope's topics keep, and what [Admin.SetPolicies] would delete. It changes nothing.
+func (a Admin) CheckPolicies(ctx context.Context, scope string, policies *pb.Policies, unset ...string) ([]*adminv1.TopicRetention, error) {
+	return listing(func(token string) ([]*adminv1.TopicRetention, string, error) {
+		request := &adminv1.CheckPoliciesRequest{Scope: scope, Policies: policies, Unset: unset, PageToken: token}
+		page, err := administer[adminv1.CheckPoliciesResponse](ctx, a, adminv1.Admin_CheckPolicies_FullMethodName, request)
+		return page.GetTopics(), page.GetNextPageToken(), err
+	})
 }

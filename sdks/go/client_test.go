@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log"
 	"net"
 	"os"
 	"os/exec"
@@ -274,6 +275,41 @@ func TestAdminPeekAndExplainReachTheirCalls(t *testing.T) {
 	want(t, must(client.SeekSegment(ctx, "a/b/c", "s", 0, geminga.Latest()))[0], geminga.ID{Offset: 1})
 	wantError(t, admin.DeleteTenant(ctx, "a"), geminga.ReasonNotEmpty)
 	check(errors.Join(admin.DeleteSubscription(ctx, "a/b/c", "s"), admin.DeleteTopic(ctx, "a/b/c"), admin.DeleteNamespace(ctx, "a/b"), admin.DeleteTenant(ctx, "a")))
+}
+
+func TestStrictPublishingIsTurnedOffAndOn(t *testing.T) {
+	ctx, client := served(t)
+	must(client.Admin().CreateTopic(ctx, "t", 1))
+	for _, isStrict := range []bool{false, true} {
+		want(t, must(client.Admin().SetStrictPublish(ctx, "t", isStrict)).StrictPublish, isStrict)
+	}
+}
+
+func TestACheckOfPoliciesSaysWhatTheyWouldDeleteAndSetsNone(t *testing.T) {
+	ctx, client := served(t)
+	topic := must(client.Admin().CreateTopic(ctx, "t", 1)).Name
+	publish(ctx, client, 3, 1)
+	checked := must(client.Admin().CheckPolicies(ctx, topic, &gemingav1.Policies{RetentionMs: proto.Uint64(0)}))
+	want(t, checked[0].DeletedMessages, 3)
+	want(t, proto.Size(must(client.Admin().Policies(ctx, topic)).Own), 0)
+}
+
+// It is not parallel: the default logger is the whole process's.
+func TestAFailureWhoseReceiptNobodyReadsIsLoggedByDefault(t *testing.T) {
+	var logged bytes.Buffer
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	ctx, client := connect(t, startServer(t).address, nil)
+	must(client.Admin().CreateTopic(ctx, "t", 1))
+	must(client.Admin().SetPolicies(ctx, "public/default/t", &gemingav1.Policies{SchemaValidation: gemingav1.SchemaValidation_SCHEMA_VALIDATION_ID.Enum()}))
+	producer := must(client.Producer(ctx, "t", nil))
+	must(producer.SendAsync(ctx, geminga.Message{Value: []byte("no schema")}))
+	check(producer.Close(ctx))
+	for _, part := range []string{"WARN messages failed", "topic=public/default/t", "messages=1", "names no schema"} {
+		if !strings.Contains(logged.String(), part) {
+			t.Errorf("%q is not in the log: %s", part, &logged)
+		}
+	}
 }
 
 func TestATokenFunctionIsAskedAgainAndTLSMistakesAreNamed(t *testing.T) {

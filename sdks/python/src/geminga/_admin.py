@@ -15,13 +15,20 @@ from .reasons import InvalidRequest
 from .v1.common_pb2 import PARTITIONER_KAFKA, PARTITIONER_PULSAR, PARTITIONER_UNSPECIFIED, Policies
 
 R = TypeVar("R", bound=Proto)
-_Listing = wire.ListTenantsRequest | wire.ListNamespacesRequest | wire.ListTopicsRequest | wire.ListSubscriptionsRequest
+_Listing = (
+    wire.ListTenantsRequest
+    | wire.ListNamespacesRequest
+    | wire.ListTopicsRequest
+    | wire.ListSubscriptionsRequest
+    | wire.CheckPoliciesRequest
+)
 Page = TypeVar(
     "Page",
     wire.ListTenantsResponse,
     wire.ListNamespacesResponse,
     wire.ListTopicsResponse,
     wire.ListSubscriptionsResponse,
+    wire.CheckPoliciesResponse,
 )
 
 _PAGE_ITEMS, _PAGES_MAX = 500, 2_000
@@ -48,7 +55,8 @@ class Admin:
 
     async def _pages(self, request: _Listing, reply: type[Page]) -> list[Page]:
         pages: list[Page] = []
-        request.page_size = _PAGE_ITEMS
+        if not isinstance(request, wire.CheckPoliciesRequest):
+            request.page_size = _PAGE_ITEMS
         while len(pages) < _PAGES_MAX:
             pages.append(await self._call(request, reply))
             request.page_token = pages[-1].next_page_token
@@ -107,6 +115,10 @@ class Admin:
         count = unsigned("segments", segments, 32)
         request = wire.UpdateTopicRequest(name=topic_name(topic), segments=count, unordered=unordered)
         return await self._call(request, wire.Topic)
+
+    async def set_strict_publish(self, topic: str, is_strict: bool) -> wire.Topic:
+        """Sets whether the topic's rules for keys, sizes, timestamps and tombstones bind every protocol."""
+        return await self._call(wire.UpdateTopicRequest(name=topic_name(topic), strict_publish=is_strict), wire.Topic)
 
     async def split_segment(
         self, topic: str, segment: int, *, at: int | None = None, dry_run: bool = False, unordered: bool = False
@@ -207,3 +219,10 @@ class Admin:
         """Sets the fields that are present; those in `unset` are inherited again."""
         request = wire.SetPoliciesRequest(scope=scope, policies=policies or Policies(), unset=unset)
         return await self._call(request, wire.PoliciesResponse)
+
+    async def check_policies(
+        self, scope: str, policies: Policies | None = None, *, unset: Iterable[str] = ()
+    ) -> list[wire.TopicRetention]:
+        """Returns what the scope's topics keep, and what `set_policies` would delete. It changes nothing."""
+        request = wire.CheckPoliciesRequest(scope=scope, policies=policies or Policies(), unset=unset)
+        return [topic for page in await self._pages(request, wire.CheckPoliciesResponse) for topic in page.topics]

@@ -53,6 +53,7 @@ class Admin:
     delete_namespace = _blocking(_admin.Admin.delete_namespace)
     create_topic = _blocking(_admin.Admin.create_topic)
     grow_topic = _blocking(_admin.Admin.grow_topic)
+    set_strict_publish = _blocking(_admin.Admin.set_strict_publish)
     split_segment = _blocking(_admin.Admin.split_segment)
     list_topics = _blocking(_admin.Admin.list_topics)
     describe_topic = _blocking(_admin.Admin.describe_topic)
@@ -67,6 +68,7 @@ class Admin:
     backlog = _blocking(_admin.Admin.backlog)
     get_policies = _blocking(_admin.Admin.get_policies)
     set_policies = _blocking(_admin.Admin.set_policies)
+    check_policies = _blocking(_admin.Admin.check_policies)
 
 
 class Schemas:
