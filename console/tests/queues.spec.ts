@@ -50,3 +50,10 @@ test('a message is published and shown with its subject, priority and TTL', asyn
   await link(page, '0:0').click();
   await expect(page.getByRole('region', { name: 'Message 0:0' })).toContainText(/Subjectorder\.paid.*Priority7TTL2 h/);
 });
+
+test('a delayed message is shown with its delivery time', async ({ page, server }) => {
+  const topic = await server.topic('public/default/postponed');
+  await server.publish(topic, [{ value: 'x', deliver_at_ms: Date.UTC(2099, 5, 15, 12) }]);
+  await page.goto(server.page(`/topics/${topic}/messages/0/0`));
+  await expect(page.getByRole('region', { name: 'Message 0:0' })).toContainText('Delivery time2099-06-1');
+});

@@ -107,6 +107,16 @@ test('a policy says what it would delete before it is set, and a check says what
   await expect(rows(page, 'What is kept')).toHaveText([/retentionIts retention is set to for ever/]);
 });
 
+test('strict publishing is shown, and turned off and on', async ({ page, server }) => {
+  const topic = await server.topic('public/default/strict');
+  await page.goto(server.page(`/topics/${topic}/policies`));
+  const section = page.getByRole('region', { name: 'Strict publishing' });
+  await change(page, 'Turn strict publishing off');
+  await expect(section).toContainText('Off: ');
+  await change(page, 'Turn strict publishing on');
+  await expect(section).toContainText('On: ');
+});
+
 test('an error shows its reason, message and advice, and a form keeps what was typed', async ({ page, server, expected }) => {
   expected.push(/^404 .*(missing|\/v1\/topics$)/);
   await page.goto(server.page('/topics/public/default/missing'));

@@ -55,7 +55,13 @@ export type SegmentState = {
   ledgers: number;
   compacted_to: number;
 };
-export type Topic = { name: string; created_at_ms: number; segments: SegmentState[]; layout?: { partitioner: string } };
+export type Topic = {
+  name: string;
+  created_at_ms: number;
+  segments: SegmentState[];
+  layout?: { partitioner: string };
+  strict_publish?: boolean;
+};
 export type SegmentPlace = { segment: number; bundle: number; broker: string; address: string; placed: string };
 export type SegmentTier = {
   segment: number;
@@ -184,6 +190,7 @@ export type Found = {
   decoded_key?: Decoded;
   decoded_value?: Decoded;
   json_bytes?: number;
+  deliver_at_ms?: number;
   priority?: number;
   ttl_ms?: number;
 };

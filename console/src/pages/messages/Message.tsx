@@ -119,6 +119,7 @@ export function MessageDetail({
             Schema: schema(decoded_value),
             Published: <Time ms={message.publish_time_ms} />,
             'Event time': message.event_time_ms !== undefined && <Time ms={message.event_time_ms} />,
+            'Delivery time': message.deliver_at_ms !== undefined && <Time ms={message.deliver_at_ms} />,
             Priority: !!message.priority && message.priority,
             TTL: message.ttl_ms !== undefined && span(message.ttl_ms),
             Producer: <code>{message.producer_name}</code>,

@@ -19,6 +19,7 @@ import { TopicSchemas } from '../schemas/Schemas';
 import { HalfMessages } from './HalfMessages';
 import { PoliciesPart } from './Policies';
 import { Storage } from './Storage';
+import { StrictPublish } from './StrictPublish';
 import { Summary } from './Summary';
 
 type Props = { topic: string; part?: string; segment?: string; offset?: string };
@@ -56,7 +57,13 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
       case 'schemas':
         return <TopicSchemas namespace={namespace} name={name} />;
       case 'policies':
-        return found ? <PoliciesPart topic={topic} rights={rights} /> : <NotGranted role="view" scope={topic} />;
+        if (!found) return <NotGranted role="view" scope={topic} />;
+        return (
+          <>
+            <PoliciesPart topic={topic} rights={rights} />
+            <StrictPublish topic={found} rights={rights} />
+          </>
+        );
       case 'storage':
         return found ? <Storage found={found} rights={rights} /> : <NotGranted role="view" scope={topic} />;
       default:
