@@ -48,11 +48,16 @@ func join(address, topic string, words []string) {
 	check(reader.Close())
 }
 
-// fetch prints the values of one response from an offset, and then the offset at which the client would go on.
+// fetch prints the values of one response from an offset, and then the offset at which the client would go on. A second word makes
+// it read only committed records.
 func fetch(address, topic string, words []string) {
 	connection := must(kafka.DialLeader(context.Background(), "tcp", address, topic, 0))
 	must(connection.Seek(must(strconv.ParseInt(words[0], 10, 64)), kafka.SeekAbsolute))
-	batch := connection.ReadBatchWith(kafka.ReadBatchConfig{MinBytes: 1, MaxBytes: 1 << 20, MaxWait: 100 * time.Millisecond})
+	config := kafka.ReadBatchConfig{MinBytes: 1, MaxBytes: 1 << 20, MaxWait: 100 * time.Millisecond}
+	if len(words) > 1 {
+		config.IsolationLevel = kafka.ReadCommitted
+	}
+	batch := connection.ReadBatchWith(config)
 	for message, err := batch.ReadMessage(); err == nil; message, err = batch.ReadMessage() {
 		fmt.Println(string(message.Value))
 	}
