@@ -73,9 +73,9 @@ impl View {
             return Ok(message);
         }
         let (topic, segment) = (self.segment.topic.0, self.segment.segment);
-        // No subscription was owed it: those keep the earlier chunks until they have settled the message.
+        // Individual acks keep the earlier chunks until the message is settled. A commit or a cumulative ack between them does not.
         if has_expired {
-            tracing::info!(
+            tracing::warn!(
                 topic,
                 segment,
                 offset = at.0,
