@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicU32};
 
-use geminga_metadata::{KeyValue, Op, StoreError, keys};
+use geminga_metadata::{Compare, KeyValue, Op, StoreError, keys};
 use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
 use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
@@ -75,13 +75,22 @@ impl ManagedLedgers {
         let lists: Vec<_> = segments.iter().copied().map(keys::segment_list).collect();
         let (_, found) = self.0.store.get_many(&lists).await?;
         let keeps = |found: Option<KeyValue>| {
-            let Some(Ok(list)) = found.map(|found| List::decode(&found.value)) else {
-                return false;
-            };
-            let mut ledgers = list.data.iter().chain(&list.compacted);
-            ledgers.any(|one| one.state != ListedState::Closed || one.counts.records > 0)
+            found.is_some_and(|found| List::decode(&found.value).is_ok_and(|it| has_messages(&it)))
         };
         Ok(found.into_iter().map(keeps).collect())
+    }
+
+    /// If a segment is certainly empty, a condition that holds until it is loaded or written to.
+    ///
+    /// # Errors
+    /// The store's error.
+    #[boxed]
+    pub async fn while_empty(&self, segment: SegmentId) -> Result<Option<Compare>, StoreError> {
+        let key = keys::segment_list(segment);
+        let (_, found) = self.0.store.get(&key).await?;
+        let Some(found) = found else { return Ok(Some(Compare::Absent(key))) };
+        let is_empty = List::decode(&found.value).is_ok_and(|list| !has_messages(&list));
+        Ok(is_empty.then_some(Compare::ModRevision(key, found.mod_revision)))
     }
 
     /// The cluster's feature level as the broker knows it, which determines what may be stored (U2).
@@ -130,4 +139,9 @@ impl ManagedLedgers {
     ) -> Result<Vec<SegmentId>, SweepError> {
         inventory::segments(&self.0, topic).await
     }
+}
+
+fn has_messages(list: &List) -> bool {
+    let mut ledgers = list.data.iter().chain(&list.compacted);
+    ledgers.any(|one| one.state != ListedState::Closed || one.counts.records > 0)
 }

@@ -1,16 +1,24 @@
-//! Deletes the topic that a deleted queue has left behind, once it has no subscription, no message and no client.
+//! Deletes the topic that a deleted queue has left behind, once it has no subscription, message, client or setting of its own.
 //!
 //! A segment that a client uses is loaded, and stays so for `broker.unload_ms`. Loads wait for the decision, so a use either prevents the
 //! deletion, or finds the topic gone.
 
-use geminga_metadata::{Compare, keys};
-use geminga_proto::ids::{SegmentId, TopicId};
+use geminga_proto::{ids::{SegmentId, TopicId}, v1::Policies};
 use geminga_runtime::boxed;
 use tokio::task::coop::consume_budget;
 
-use crate::{context::SharedContext, errors::Refusal, lifecycle, restore};
+use crate::{catalog::Topic, context::SharedContext, errors::Refusal, lifecycle, restore};
 
-/// Checks these topics, which were created for queues and are placed on this broker.
+/// Whether it exists only for a queue. One that somebody has configured is wanted, and an upgrade deletes none that it finds.
+pub(super) fn is_disposable(topic: &Topic) -> bool {
+    topic.is_of_queue
+        && topic.segments.len() == 1
+        && topic.default_retention_ms.is_some()
+        && topic.policies.unwrap_or_default() == Policies::default()
+        && topic.kafka.configs.is_empty()
+}
+
+/// Checks these topics, which are disposable and placed on this broker.
 pub(super) async fn delete_among(shared: &SharedContext, topics: &[TopicId]) {
     let cache = &shared.metadata_cache;
     for &topic in topics {
@@ -34,16 +42,12 @@ async fn delete_if_abandoned(shared: &SharedContext, id: SegmentId) -> Result<()
     }
     let Some(topic) = catalog.topic_by_id(id.topic).await? else { return Ok(()) };
     let mark = async {
-        // Every load changes the list, so the mark cannot commit after one, on any broker.
-        let key = keys::segment_list(id);
-        let not_loaded = match catalog.store().get(&key).await?.1 {
-            Some(list) => Compare::ModRevision(key, list.mod_revision),
-            None => Compare::Absent(key),
-        };
-        let is_empty = ownership.managed().keep_messages(&[id]).await? == [false];
-        Ok(is_empty && catalog.mark_unsubscribed_topic_deleting(&topic, not_loaded).await?)
+        match ownership.managed().while_empty(id).await? {
+            Some(is_empty) => catalog.mark_unsubscribed_topic_deleting(&topic, is_empty).await,
+            None => Ok(false),
+        }
     };
-    if topic.deleting || (topic.segments.len() == 1 && ownership.end_unloaded(id, mark).await?) {
+    if topic.deleting || (is_disposable(&topic) && ownership.end_unloaded(id, mark).await?) {
         tracing::info!(topic = %topic.name, "deleting the empty, unused topic of a deleted queue");
         lifecycle::finish_delete(shared, &topic).await?;
     }

@@ -72,7 +72,7 @@ pub(super) fn notes(topic: &Topic, set: &SetPolicies, is_unsubscribed: bool) -> 
     }
     if topic.is_of_queue && is_unsubscribed {
         note(
-            "Its AMQP queue was deleted. The topic stays until it is empty and unused.",
+            "Its AMQP queue was deleted. The topic stays while it has messages, clients or settings of its own.",
             format!("geminga topic delete {name}"),
         );
     }

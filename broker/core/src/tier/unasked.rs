@@ -55,7 +55,7 @@ struct Placed {
     topics_version: u64,
     bundles: BTreeSet<Bundle>,
     segments: Vec<SegmentId>,
-    /// The topics of one segment that were created for queues, also if their deletion has begun.
+    /// The topics that exist only for queues, also if their deletion has begun.
     of_queues: Vec<TopicId>,
 }
 
@@ -113,7 +113,7 @@ impl Placed {
             last = Some(topic.id);
             let is_here = |id: &SegmentId| bundles.contains(&id.bundle(count));
             let first = SegmentId { topic: topic.id, segment: 0 };
-            if topic.is_of_queue && topic.segments.len() == 1 && is_here(&first) {
+            if abandoned::is_disposable(&topic) && is_here(&first) {
                 of_queues.push(topic.id);
             }
             if topic.deleting {

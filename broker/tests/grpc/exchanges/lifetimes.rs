@@ -2,7 +2,7 @@
 
 use geminga_amqp::codec::{BasicConsume, BasicNack, ConfirmSelect, QueueDeclare, QueueDelete};
 use geminga_proto::{
-    admin::v1::SetPoliciesRequest,
+    admin::v1::{DeleteSubscriptionRequest, SetPoliciesRequest},
     v1::{BacklogAction, Policies, SeekRequest},
 };
 
@@ -118,30 +118,35 @@ async fn the_topic_of_a_deleted_queue_is_deleted_once_it_is_empty_and_unused() {
     .await;
     let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
     let topic = |queue: &str| format!("{NAMESPACE}/{queue}");
-    let retain = async |queue: &str, ms: u64| {
+    let retain = async |scope: String, ms: u64| {
         let policies = Some(Policies { retention_ms: Some(ms), ..Policies::default() });
-        let request = SetPoliciesRequest { scope: topic(queue), policies, unset: Vec::new() };
+        let request = SetPoliciesRequest { scope, policies, unset: Vec::new() };
         client.admin().set_policies(request).await.expect("set");
     };
     client.topic(&topic("native"), 1).await;
-    let queues = ["declared", "history", "subscribed", "produced", "empty"];
+    let queues = ["declared", "subscribed", "configured", "history", "produced", "empty"];
     for queue in queues {
         host.declare_queue(durable(queue, &[])).await.expect("declared");
-        retain(queue, 3_600_000).await;
+        drop(client.consumer(&topic(queue), "other").await);
     }
+    retain(topic("configured"), 3_600_000).await;
     client.producer(&topic("history")).await.publish(1, "x").await;
-    drop(client.consumer(&topic("subscribed"), "other").await);
     let mut producer = client.producer(&topic("produced")).await;
     for queue in &queues[1..] {
         host.delete_queue(queue, false, false).await.expect("deleted");
     }
+    for queue in &queues[2..] {
+        let request = DeleteSubscriptionRequest { topic: topic(queue), name: "other".into() };
+        client.admin().delete_subscription(request).await.expect("deleted");
+    }
     eventually("the empty one goes", async || !exists(&cluster, "empty").await).await;
-    for kept in ["native", "declared", "history", "subscribed", "produced"] {
+    producer.publish(1, "x").await;
+    assert!(exists(&cluster, "history").await);
+    retain(NAMESPACE.to_owned(), 1).await;
+    eventually("it goes with its history", async || !exists(&cluster, "history").await).await;
+    for kept in ["native", "declared", "subscribed", "configured", "produced"] {
         assert!(exists(&cluster, kept).await, "{kept}");
     }
-    producer.publish(1, "x").await;
-    retain("history", 1).await;
-    eventually("it goes with its history", async || !exists(&cluster, "history").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
