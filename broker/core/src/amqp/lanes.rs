@@ -8,7 +8,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -135,6 +135,8 @@ struct Pending {
     gone: AtomicUsize,
     /// Of the first queue that has refused it.
     refused: OnceLock<Box<Refused>>,
+    /// A topic with `strict_publish` has refused it, so its publisher hears of that although other queues have it.
+    is_strict: AtomicBool,
     answer: Option<oneshot::Sender<Answer>>,
     _memory: (Permit, Share, Permit),
 }
@@ -146,7 +148,8 @@ impl Drop for Pending {
             (0, _) => Outcome::Unroutable,
             _ => Outcome::Stored,
         };
-        let mut refused = self.refused.take();
+        let is_reported = *self.stored.get_mut() == 0 || *self.is_strict.get_mut();
+        let mut refused = self.refused.take().filter(|_| is_reported);
         if let Some(refused) = &mut refused {
             refused.is_invalid &= *self.stored.get_mut() == 0;
         }
@@ -240,6 +243,7 @@ pub(crate) async fn enqueue(
         stored: AtomicUsize::new(0),
         gone: AtomicUsize::new(0),
         refused: OnceLock::new(),
+        is_strict: AtomicBool::new(false),
         answer: Some(answer),
         _memory: memory,
     });
@@ -406,12 +410,14 @@ async fn store_all(
             }
         };
         // As in RabbitMQ, a length limit is silent. The owner of an exclusive queue hears of its losses itself.
-        if queue.id.is_some() && !is_full {
+        if let Some(id) = queue.id.filter(|_| !is_full) {
+            let is_strict = shared.metadata_cache.with_topic(id, |topic| topic.kafka.strict_publish);
             let is_invalid = refusal.fact(RuleCheck::RULE).is_some();
             let text = format!("{} (queue '{}')", refusal.message, queue.queue);
             let why = || Box::new(Refused { message: text.clone(), is_invalid });
             for message in &rest[..refused] {
                 message.refused.get_or_init(why);
+                message.is_strict.fetch_or(is_strict == Some(true), Relaxed);
             }
         }
         shared.count_refusal(&refusal);

@@ -251,6 +251,32 @@ async fn an_amqp_publisher_hears_of_one_queue_of_several_that_refuses_its_copy()
 }
 
 #[tokio::test]
+async fn a_full_topic_without_strict_publish_closes_no_channel_whose_other_queues_take_the_message() {
+    use amqp::client::{Wire, message, queue};
+    use geminga_amqp::codec::{BasicPublish, QueueBind};
+    let cluster = with_kafka_topic(1, &[]).await;
+    set_strict(&cluster, false).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    for name in ["t", "other"] {
+        wire.ok(1, &queue(name)).await;
+        let (queue, exchange) = (name.into(), "amq.fanout".into());
+        wire.ok(1, &QueueBind { queue, exchange, ..QueueBind::default() }).await;
+    }
+    let policies = Some(v1::Policies { backlog_quota_bytes: Some(1), ..Default::default() });
+    let request = geminga_proto::admin::v1::SetPoliciesRequest { scope: TOPIC.into(), policies, unset: Vec::new() };
+    cluster.client().await.admin().set_policies(request).await.expect("set");
+    let to_all = BasicPublish { exchange: "amq.fanout".into(), ..BasicPublish::default() };
+    let refused = "geminga_broker_amqp_routed_messages_total{outcome=\"refused\"";
+    let (mut count, until) = (0, tokio::time::Instant::now() + harness::TIMEOUT);
+    while cluster.metric(refused) < 2 {
+        assert!(tokio::time::Instant::now() < until, "the quota refuses nothing");
+        count += 1;
+        wire.write(&message(1, &to_all, &Properties::default(), "body")).await;
+        assert_eq!(wire.counts(1, "other").await, Ok((count, 0)));
+    }
+}
+
+#[tokio::test]
 async fn the_size_limit_and_the_timestamp_bounds_hold_for_every_publisher() {
     const HOUR_MS: u64 = 3_600_000;
     let configs = [
