@@ -76,6 +76,8 @@ async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refus
     let time_s = shared.catalog.now_ms() / 1_000;
     let (mut routes, mut dropped) = (BTreeMap::<TopicName, Vec<RoutedLetter>>::new(), 0);
     for letter in letters {
+        // AMQP has no null and no milliseconds, which another protocol's message keeps.
+        let (is_null, event_time_ms) = (letter.record.value.is_none(), letter.record.event_time_ms);
         let (mut message, mut copies) = Message::of_record(letter.record, queue);
         deaths::record(
             &mut message,
@@ -106,7 +108,9 @@ async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refus
             check_publish(shared, declarer, (namespace, exchange), &queues)?;
         }
         dropped += u64::from(queues.is_empty());
-        let record = message.record(&copies);
+        let mut record = message.record(&copies);
+        record.value.take_if(|_| is_null);
+        record.event_time_ms = event_time_ms;
         for to in queues.iter().map(Arc::as_ref) {
             let schedule = Schedule {
                 priority: to.priority_of(message.properties.priority),

@@ -411,7 +411,8 @@ async fn store_all(
         };
         // As in RabbitMQ, a length limit is silent. The owner of an exclusive queue hears of its losses itself.
         if let Some(id) = queue.id.filter(|_| !is_full) {
-            let is_strict = shared.metadata_cache.with_topic(id, |topic| topic.kafka.strict_publish);
+            let is_strict =
+                shared.metadata_cache.with_topic(id, |topic| topic.kafka.strict_publish);
             let is_invalid = refusal.fact(RuleCheck::RULE).is_some();
             let text = format!("{} (queue '{}')", refusal.message, queue.queue);
             let why = || Box::new(Refused { message: text.clone(), is_invalid });

@@ -3,7 +3,10 @@
 //! A segment that a client uses is loaded, and stays so for `broker.unload_ms`. Loads wait for the decision, so a use either prevents the
 //! deletion, or finds the topic gone.
 
-use geminga_proto::{ids::{SegmentId, TopicId}, v1::Policies};
+use geminga_proto::{
+    ids::{SegmentId, TopicId},
+    v1::Policies,
+};
 use geminga_runtime::boxed;
 use tokio::task::coop::consume_budget;
 

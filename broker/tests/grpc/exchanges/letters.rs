@@ -53,6 +53,25 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
     assert_eq!(host.find_queue("full").await.expect("found").messages, 2);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_keeps_the_null_value_and_the_exact_time_of_another_protocol() {
+    use geminga_proto::v1::{Message, SendRequest};
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let expiring =
+        [("x-message-ttl", Value::U8(0)), ("x-dead-letter-exchange", Value::text("amq.fanout"))];
+    for queue in [durable("source", &expiring), durable("dead", &[])] {
+        host.declare_queue(queue).await.expect("declared");
+    }
+    host.bind(binding("amq.fanout", "dead", "")).await.expect("bound");
+    let messages = vec![Message { event_time_ms: Some(1_700_000_000_123), ..Message::default() }];
+    let request =
+        SendRequest { topic: "public/default/source".into(), messages, ..SendRequest::default() };
+    crate::messages::send(&client, request).await.expect("stored");
+    let letter = receive(&host, "dead", 1).await.remove(0).message.expect("a message");
+    assert_eq!((letter.value, letter.event_time_ms), (None, Some(1_700_000_000_123)));
+}
+
 /// A queue whose messages expire at once, and go to the queue that this exchange chooses.
 pub(super) fn at_least_once(name: &str, overflow: &str, exchange: &str) -> QueueDeclaration {
     let arguments = [

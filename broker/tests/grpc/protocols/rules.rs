@@ -251,7 +251,8 @@ async fn an_amqp_publisher_hears_of_one_queue_of_several_that_refuses_its_copy()
 }
 
 #[tokio::test]
-async fn a_full_topic_without_strict_publish_closes_no_channel_whose_other_queues_take_the_message() {
+async fn a_full_topic_without_strict_publish_closes_no_channel_whose_other_queues_take_the_message()
+{
     use amqp::client::{Wire, message, queue};
     use geminga_amqp::codec::{BasicPublish, QueueBind};
     let cluster = with_kafka_topic(1, &[]).await;
@@ -263,7 +264,11 @@ async fn a_full_topic_without_strict_publish_closes_no_channel_whose_other_queue
         wire.ok(1, &QueueBind { queue, exchange, ..QueueBind::default() }).await;
     }
     let policies = Some(v1::Policies { backlog_quota_bytes: Some(1), ..Default::default() });
-    let request = geminga_proto::admin::v1::SetPoliciesRequest { scope: TOPIC.into(), policies, unset: Vec::new() };
+    let request = geminga_proto::admin::v1::SetPoliciesRequest {
+        scope: TOPIC.into(),
+        policies,
+        unset: Vec::new(),
+    };
     cluster.client().await.admin().set_policies(request).await.expect("set");
     let to_all = BasicPublish { exchange: "amq.fanout".into(), ..BasicPublish::default() };
     let refused = "geminga_broker_amqp_routed_messages_total{outcome=\"refused\"";
