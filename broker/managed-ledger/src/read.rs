@@ -3,7 +3,7 @@
 
 mod cached;
 mod chapters;
-mod chunks;
+pub(crate) mod chunks;
 pub(crate) mod compacted;
 mod fetch;
 mod index;

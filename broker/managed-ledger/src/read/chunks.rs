@@ -1,7 +1,7 @@
 //! Joins chunks for readers of other formats. A message lies at the offset of its last chunk, and the earlier chunks are gaps. A read
 //! that meets a last chunk searches backwards for the others, so no reader has a state, and each can begin anywhere.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use geminga_proto::{ids::Offset, v1::PayloadFormat};
 use geminga_records::Joiner;
@@ -15,8 +15,37 @@ use crate::{error::ReadError, types::StoredBatch};
 const SEARCH_BYTES_MAX: usize = 256 << 20;
 /// The least that a batch counts towards that.
 const BATCH_BYTES_MIN: usize = 512;
+/// The rest of a message that a ledger's end has cut is looked for in this many bytes after it: three of the largest that are joined.
+pub(crate) const CUT_BYTES_MAX: u64 = 32 << 20;
 
 impl View {
+    /// The offset after the last chunk, up to `end`, of a message that begins below `cut`; `cut` if there is none.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    #[boxed]
+    pub(crate) async fn end_of_cut_messages(
+        self: Arc<Self>,
+        cut: Offset,
+        end: Offset,
+    ) -> Result<Offset, ReadError> {
+        let (mut begun, mut found, mut from, mut bytes) = (BTreeSet::new(), cut, cut, 0);
+        while from < end && bytes < CUT_BYTES_MAX {
+            let (batches, next) = self.read_earlier(from, end, false).await?;
+            for batch in &batches {
+                bytes += batch.payload.len().max(BATCH_BYTES_MIN) as u64;
+                match batch.chunk() {
+                    Some(chunk) if chunk.index == 0 => drop(begun.insert(chunk.message)),
+                    Some(chunk) if !begun.contains(&chunk.message) => found = batch.end(),
+                    _ => {}
+                }
+            }
+            from = next;
+            consume_budget().await; // cached batches never wait
+        }
+        Ok(found)
+    }
+
     /// See [`crate::ManagedLedger::join_chunks`].
     #[boxed]
     pub(crate) async fn join_chunks(
@@ -73,7 +102,6 @@ impl View {
             return Ok(message);
         }
         let (topic, segment) = (self.segment.topic.0, self.segment.segment);
-        // Individual acks keep the earlier chunks until the message is settled. A commit or a cumulative ack between them does not.
         if has_expired {
             tracing::warn!(
                 topic,

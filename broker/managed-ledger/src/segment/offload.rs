@@ -59,6 +59,8 @@ pub(super) enum Step {
     Delete(LedgerId),
     /// Trims this many ledgers from the front.
     Trim(usize),
+    /// Nothing has changed: the chunks after the end of a planned trim were examined.
+    FindCut(Range<Offset>),
     /// Messages below this offset have expired (M7).
     LogStart(Offset),
     /// An index ledger was expanded into the list.
@@ -94,7 +96,7 @@ impl Owner {
             self.start_check(listed);
         }
         if trim > 0 {
-            return Some(self.trim_data(trim, planned_by));
+            return self.find_cut(trim).or_else(|| Some(self.trim_data(trim, planned_by)));
         }
         if follow && self.publishing.lane.is_idle() {
             return Some(self.follow_last());
@@ -189,7 +191,7 @@ impl Owner {
             list: self.changes.list(),
             now: self.shared.resources.moment(),
             policy: policy.as_ref(),
-            slowest: self.settling.slowest_cursor(),
+            slowest: self.slowest_with_chunks(),
             dedup_next: self.replay.next(),
             stable: self.shared.stable_offset(),
             compacting: self.compaction.is_running(),
@@ -373,7 +375,11 @@ impl Owner {
                     self.upload_failed(ledger, why);
                 }
                 // Nothing happened, and nothing depends on it: the next tick plans anew.
-                Step::Delete(_) | Step::Trim(_) | Step::LogStart(_) | Step::Unbind(..) => {
+                Step::Delete(_)
+                | Step::Trim(_)
+                | Step::FindCut(_)
+                | Step::LogStart(_)
+                | Step::Unbind(..) => {
                     tracing::info!(topic = self.shared.segment.topic.0, why, "nothing trimmed");
                     self.shared.errors.lock().change = why;
                 }
@@ -403,6 +409,9 @@ impl Owner {
                 self.shared.errors.lock().change.clear();
                 self.shared.metrics().offloaded_deletes.inc();
                 tracing::info!(topic, segment, ledger, "offloaded ledgers deleted on bookies");
+            }
+            Step::FindCut(Range { start, end }) => {
+                self.old_ledgers.cut_messages.insert(start, end);
             }
             Step::LogStart(start) => self.log_start_stored(start),
             Step::Unbind(chapter, rows) => self.old_ledgers.unbound(chapter, &rows),

@@ -1,9 +1,12 @@
 //! The owner's state for old ledgers, besides the list: whether work is due, the upload and the check in progress, and requests to
 //! offload now.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use geminga_proto::ids::LedgerId;
+use geminga_proto::ids::{LedgerId, Offset};
 use tokio::{sync::mpsc, task::JoinHandle, time::Instant};
 
 use super::object_checks::ObjectChecks;
@@ -27,6 +30,8 @@ pub(super) struct OldLedgers {
     not_before: Option<Instant>,
     forced: Forced,
     pub(super) checks: ObjectChecks,
+    /// By the end of a planned trim, the end of the chunked messages that begin before it.
+    pub(super) cut_messages: BTreeMap<Offset, Offset>,
 }
 
 /// An upload that runs in parallel with the owner, and stops with it.
@@ -80,6 +85,7 @@ impl OldLedgers {
             not_before: None,
             forced: Forced::default(),
             checks: ObjectChecks::default(),
+            cut_messages: BTreeMap::new(),
         }
     }
 
@@ -158,6 +164,7 @@ impl OldLedgers {
 
     /// Handles a trim. The upload of a trimmed ledger is useless, and its objects are left to the janitor.
     pub(super) fn trimmed(&mut self, list: &List) {
+        self.cut_messages.retain(|cut, _| *cut > list.first_offset);
         let gone = |ledger: LedgerId| list.data.iter().all(|one| one.id != ledger);
         self.upload.take_if(|running| gone(running.ledger));
         self.uploaded.take_if(|uploaded| gone(uploaded.ledger));

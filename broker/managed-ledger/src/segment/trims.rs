@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Entry};
-use geminga_proto::ids::{EntryId, LedgerId};
+use geminga_proto::ids::{EntryId, LedgerId, Offset};
 
 use super::{
     changes::Job,
@@ -13,10 +13,12 @@ use super::{
     owner::Owner,
 };
 use crate::{
+    backlog,
     change::ChangeError,
     cursor_log::Fold,
     list::{Counts, LEDGERS_PER_CHANGE, Log},
     policy_keys::PolicyKeys,
+    read::chunks::CUT_BYTES_MAX,
 };
 
 /// The reason given when a trim is cancelled while it is still reading.
@@ -62,6 +64,39 @@ impl Owner {
             }
         }
         .boxed()
+    }
+
+    /// A commit or a cumulative ack passes the first chunks of a later message, if producers' chunks interleave. So a trim of `count`
+    /// ledgers that ends shortly before a cursor with a backlog first looks for messages that it would cut.
+    pub(super) fn find_cut(&mut self, count: usize) -> Option<Job> {
+        let (list, open) = (self.changes.list(), *self.shared.open_counts.lock());
+        let (cut, end) = (list.data[count - 1].end(), *self.shared.end.borrow());
+        let slowest = self.settling.slowest_cursor().filter(|slowest| *slowest < end)?;
+        let bytes_from = |from| backlog::estimate(list, &open, from).bytes;
+        if self.old_ledgers.cut_messages.contains_key(&cut)
+            || bytes_from(cut).saturating_sub(bytes_from(slowest)) > CUT_BYTES_MAX
+        {
+            return None;
+        }
+        let (preempt, current) = (self.changes.preemptible(), self.changes.current());
+        let search = Arc::clone(&self.shared.view).end_of_cut_messages(cut, end);
+        let job = async move {
+            let (until, result) = match preempt.run_until_cancelled(search).await {
+                Some(Ok(until)) => (until, Ok(current)),
+                Some(Err(error)) => (cut, Err(not_now(&error.to_string()))),
+                None => (cut, Err(not_now(PREEMPTED))),
+            };
+            Done::OldLedgers(OldLedgersChanged { step: Step::FindCut(cut..until), result })
+        };
+        Some(job.boxed())
+    }
+
+    /// The slowest cursor; or an offset before it, while it is owed a message that begins in an earlier ledger.
+    pub(super) fn slowest_with_chunks(&self) -> Option<Offset> {
+        let slowest = self.settling.slowest_cursor()?;
+        let mut passed = self.old_ledgers.cut_messages.range(..=slowest);
+        let owed = passed.find(|(_, until)| slowest < **until);
+        Some(owed.map_or(slowest, |(cut, _)| Offset(cut.0.saturating_sub(1))))
     }
 
     /// Deletes the first `count` data ledgers (M3). They count as deleted from now until the change finishes.

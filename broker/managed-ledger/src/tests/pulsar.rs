@@ -15,10 +15,10 @@ use self::other_side::{MessageMetadata, SingleMessageMetadata, chunk, encrypted,
 use super::{
     aborts::{history, node, send, session},
     compaction::compact,
-    harness::{Producer, World},
+    harness::{Producer, SUB, World, pass},
     transactions::join,
 };
-use crate::{ManagedLedger, PublishBatch, StoredBatch};
+use crate::{ManagedLedger, PublishBatch, Settlement, Start, StoredBatch, TierPolicy};
 
 async fn publish(log: &ManagedLedger, producer: &mut Producer, sent: Bytes) {
     let v1::Batch { format, uncompressed_size, index, count, payload, .. } =
@@ -106,6 +106,28 @@ async fn compaction_keeps_all_chunks_of_a_keys_latest_message_and_sees_the_key_o
     assert_eq!(compacted(&log).await, [4, 5, 6, 7]);
     publish(&log, &mut producer, batch(&[("large", "small")])).await;
     assert_eq!(compacted(&log).await, [4, 8]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trim_keeps_the_first_chunk_of_a_message_that_a_cursor_has_passed_only_in_part() {
+    let world = World::new().await;
+    let piece = |id: i32| framed(&chunk("large", "cut", id), b"piece");
+    let first = node(&world);
+    let log = first.load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    publish(&log, &mut session(&log).await, piece(0)).await;
+    first.kill();
+    let log = node(&world).load().await;
+    let mut producer = session(&log).await;
+    for sent in [batch(&[("other", "1")]), piece(1), piece(2), batch(&[("other", "2")])] {
+        publish(&log, &mut producer, sent).await;
+    }
+    log.set_policy(TierPolicy::default());
+    for settled in 1..=3 {
+        log.settle(SUB, Settlement::UpTo(Offset(settled))).await.expect("settled");
+        pass(100.0).await;
+        assert_eq!(world.list().await.first_offset > Offset(0), settled == 3, "up to {settled}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
