@@ -163,14 +163,15 @@ fn subscription(topic: &Topic, of: Protocol) -> Subscription {
     Subscription { topic: topic.name, name, is_typed: false }
 }
 
-/// Its value is its offset.
+/// Its value is its offset, and letters that Kafka's adapter cannot compress.
 fn message_at(offset: u64) -> Sent {
-    let text = format!("{offset:0width$}", width = VALUE_BYTES as usize);
+    let (random, mut text) = (Random::from_seed(offset), offset.to_string());
+    text.extend((0..VALUE_BYTES).map(|_| char::from(b'a' + random.below(26) as u8)));
     Sent { key: Some(key_at(offset)), ..Sent::of(text) }
 }
 
 fn offset_in(value: &str) -> u64 {
-    value.parse().expect("an offset")
+    value.trim_end_matches(char::is_alphabetic).parse().expect("an offset")
 }
 
 fn with_other_policies(policies: Policies) -> Policies {
@@ -260,10 +261,14 @@ impl Run {
         let one_of = |all: &[u64]| sets.then(|| all[below(all.len())]);
         let any_of = |all: &[u64]| Some(all[below(all.len())]);
         let can_delete = topic.first.max(topic.deleted_below) < topic.end();
+        // A shared subscription passes an open transaction, and the oracle's cursors have no holes.
+        let stays_in_order = topic.stable() + 1 >= topic.end();
         match (below(110), subscriber) {
             (0..4, _) => Step::Create(at, by),
             (4..15, _) if !topic.cursors.contains_key(&by) => Step::Subscribe(at, by),
-            (15..28, Some(subscriber)) => Step::Consume(at, subscriber),
+            (15..28, Some(subscriber)) if stays_in_order || subscriber.has_groups() => {
+                Step::Consume(at, subscriber)
+            }
             (28..31, Some(subscriber)) => Step::Unsubscribe(at, subscriber),
             (31..33, _) if can_delete && topic.cleanup != Cleanup::Compact => {
                 Step::DeleteOldest(at)
@@ -397,8 +402,15 @@ impl Run {
             retried(async || Ok(self.client.admin().delete_topic(request.clone()).await?)).await;
         }
         self.created += 1;
-        let name = format!("{TOPIC}{}", self.created).leak();
-        by.connect(&self.cluster).await.create(&self.cluster, name, 1).await.expect("created");
+        let name: &'static str = format!("{TOPIC}{}", self.created).leak();
+        // A request that has timed out may have created it.
+        until_ok(async || {
+            let created = by.connect(&self.cluster).await.create(&self.cluster, name, 1).await;
+            let request = DescribeTopicRequest { name: name.into() };
+            let found = self.client.admin().describe_topic(request).await;
+            found.map(drop).map_err(|_| format!("the topic is created: {created:?}"))
+        })
+        .await;
         self.topics[at] = Some(Topic::new(name, by, !self.is_upgraded && self.excuses_older_data));
         Scope::Topic(at)
     }
