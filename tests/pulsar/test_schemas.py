@@ -108,6 +108,22 @@ def test_under_a_record_name_strategy_a_consumer_reads_its_type_and_fails_at_ano
     assert base64.b64decode(invoice.properties()["geminga-value-base64"]).endswith(b"\x0e")
 
 
+def test_a_value_that_a_producer_without_a_schema_passes_on_in_chunks_arrives_true(
+    server: Standalone, client: pulsar.Client, topic: str
+) -> None:
+    sent = {"id": 7, "note": "large " * 1_000_000}
+    serialize: Any = AvroSerializer(registry(server), json.dumps(order(ID, NOTE)))
+    value = serialize(sent, SerializationContext(topic, MessageField.VALUE))
+    consumer = client.subscribe(topic, "work", schema=avro(ID, NOTE))
+    client.create_producer(topic, chunking_enabled=True).send(value)
+    message = consumer.receive(TIMEOUT * 1000)
+    assert message.value() == sent
+    consumer.acknowledge(message)
+    consumer.close()
+    with urlopen(f"{server.url}/admin/v2/persistent/public/default/{topic}/stats", timeout=TIMEOUT) as stats:
+        assert json.load(stats)["subscriptions"]["work"]["msgBacklog"] == 0
+
+
 @pytest.mark.parametrize("is_batch", [False, True])
 def test_a_consumer_fails_at_a_message_whose_schema_was_deleted_permanently(
     server: Standalone, client: pulsar.Client, topic: str, is_batch: bool

@@ -105,6 +105,11 @@ impl Consumer {
                 }
                 continue;
             };
+            for chunk in self.chunks.take_replaced(extent.0) {
+                if self.unacked.count_of(chunk).is_some() {
+                    self.unacked.ack((chunk, 1), &[], &mut ranges);
+                }
+            }
             if !self.unacked.ack(extent, &id.ack_set, &mut ranges) && in_txn {
                 // The core decides whether the repeated ack is a conflict.
                 Unacked::default().ack(extent, &id.ack_set, &mut ranges);

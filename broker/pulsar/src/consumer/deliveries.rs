@@ -42,12 +42,14 @@ impl Consumer {
             return Ok(());
         }
         let bytes_max = self.log.client.pulsar.message_bytes;
-        let joined = match self.begun.lacks_beginning(delivery) {
-            true => Box::pin(self.log.joined(delivery.base_offset)).await?,
-            false => None,
+        let joined = match self.chunks.note(delivery) {
+            Some(last) => Box::pin(self.in_place_of(last, delivery.base_offset)).await?,
+            None => None,
         };
-        let mut found =
-            self.schemas.entries(joined.as_ref().unwrap_or(delivery), bytes_max).await?;
+        let mut found = match joined {
+            Some(entries) => entries,
+            None => self.schemas.entries(delivery, bytes_max).await?,
+        };
         if delivery.format() == PayloadFormat::Pulsar
             && let Some(entry) = found.first_mut()
             && let Some(frame) = published_by(&entry.frame, delivery.publish_time_ms)

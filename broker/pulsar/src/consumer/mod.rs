@@ -84,7 +84,9 @@ struct Consumer {
     /// A reader has got the entries below this offset before, and gets only the unacknowledged ones again.
     rewound_from: u64,
     unacked: Unacked,
-    begun: chunks::BegunMessages,
+    chunks: chunks::Chunks,
+    /// The client decodes values, by a schema of its own or with `AUTO_CONSUME`.
+    has_schema: bool,
     last_token: u64,
     answered_token: u64,
     /// The answers that the client waits for, by the token of their settle.

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::{
     Consumer,
-    chunks::BegunMessages,
+    chunks::Chunks,
     positions::{Log, at},
     unacked::Unacked,
 };
@@ -150,7 +150,8 @@ pub(super) async fn open(
         delivered_below: opened.mark_delete_next,
         rewound_from: 0,
         unacked: Unacked::default(),
-        begun: BegunMessages::default(),
+        chunks: Chunks::default(),
+        has_schema: request.schema.as_ref().is_some_and(|schema| schema.kind > 0),
         last_token: 0,
         answered_token: 0,
         awaited: BTreeMap::new(),
