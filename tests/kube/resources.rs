@@ -177,7 +177,8 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
         kubernetes.get("Topic", "orders").await?["status"]["removedPolicies"].as_object().cloned()
     })
     .await;
-    assert_eq!(Vec::from_iter(removed.keys()), ["retention_bytes"]);
+    let names = Vec::from_iter(removed.keys());
+    assert_eq!(names, ["deduplication", "retention_bytes", "schema_validation"]);
     let own = world.own("orders").await;
     assert_eq!((own.retention_bytes, own.ttl_ms), (Some(7), Some(9)));
     assert!(world.admin.topic(&name).await.expect("it exists").strict_publish);
