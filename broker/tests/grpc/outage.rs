@@ -96,7 +96,7 @@ async fn what_needs_a_change_is_refused(client: &Client) {
 }
 
 async fn started() -> (Cluster, Client) {
-    let cluster = Cluster::start_with(|config| config.lease_ttl = Duration::from_secs(1)).await;
+    let cluster = Cluster::start_with(|config| config.lease_ttl = Duration::from_secs(3)).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let shared = OpenConsume {
