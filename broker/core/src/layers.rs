@@ -13,7 +13,6 @@ use std::{
 const ORDER: &[&str] = &[
     "errors",
     "escapes",
-    "pulsar_frames",
     "metrics",
     "config",
     "followers",

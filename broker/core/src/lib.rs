@@ -75,7 +75,6 @@ mod peers;
 mod presence;
 mod publish;
 pub mod pulsar;
-mod pulsar_frames;
 mod relay;
 mod restore;
 mod rights;

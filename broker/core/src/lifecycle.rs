@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use crate::{
     auth::Pass,
-    catalog::{Beginning, Limit, NewTopic, State, Subscription, Topic, queue_settings},
+    catalog::{Beginning, Leftover, Limit, NewTopic, State, Subscription, Topic, queue_settings},
     config::Mode,
     context::SharedContext,
     errors::Refusal,
@@ -588,7 +588,9 @@ pub(crate) async fn finish_delete_subscription(
     topic: &Topic,
     marked: &Subscription,
 ) -> Result<(), Refusal> {
-    if marked.flags.owns_topic && context.catalog.mark_owned_topic_deleting(marked).await? {
+    if marked.flags.owns_topic
+        && context.catalog.mark_leftover_deleting(&Leftover::Of(marked)).await?
+    {
         tracing::info!(topic = %topic.name, subscription = %marked.name, "deleting a queue's topic with its subscription");
         return finish_delete(context, topic).await;
     }

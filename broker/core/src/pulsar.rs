@@ -16,15 +16,12 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
+pub use crate::escapes::{escape, unescape};
 use crate::{
     catalog::{NewTopic, Topic},
     config::{Addressing, PULSAR},
     errors::Refusal,
     session::{CoreHandle, Session},
-};
-pub use crate::{
-    escapes::{escape, unescape},
-    pulsar_frames::published_by,
 };
 
 /// The namespace of short topic names.

@@ -12,6 +12,7 @@ mod coverage;
 mod group_configs;
 pub(crate) mod half;
 mod kafka_acls;
+mod leftovers;
 mod metadata_cache;
 mod policies;
 pub(crate) mod queue_settings;
@@ -44,6 +45,7 @@ use crate::errors::{Refusal, provisional};
 pub(crate) use announced::Announced;
 pub(crate) use compaction::{cleanup_has, compaction_policy};
 pub use coverage::Coverage;
+pub(crate) use leftovers::Leftover;
 pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
 pub use policies::inheriting;
 pub(crate) use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};
@@ -70,6 +72,8 @@ const TENANTS: &str = "tenants";
 const TRIES_MAX: u32 = 32;
 /// After this time without an answer, the caller learns that the outcome of its change is unknown.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
+/// The time that a background task waits for one read of the store.
+pub(crate) const READ_DEADLINE: Duration = Duration::from_secs(10);
 /// The time that the store has for a read before the cache answers instead.
 const USE_CACHE_AFTER: Duration = Duration::from_secs(1);
 /// The read timeout while claims are provisional, so that callers soon learn that the store is unavailable.

@@ -631,64 +631,6 @@ impl Catalog {
         Err(contended("the subscription"))
     }
 
-    /// Begins to delete the topic of a subscription that is Deleting and owns it. True if the topic is being deleted; false if it
-    /// keeps acknowledged messages, or has another subscription or a successor of this one.
-    ///
-    /// # Errors
-    /// An error of the metadata store.
-    #[boxed]
-    pub(crate) async fn mark_owned_topic_deleting(
-        &self,
-        owner: &Subscription,
-    ) -> Result<bool, Refusal> {
-        let _turn = self.subscribing.lock().await;
-        for _ in 0..TRIES_MAX {
-            let none_created = self.unchanged(SUBSCRIPTIONS).await?;
-            let Some(topic) = self.topic_by_id(owner.topic).await? else { return Ok(false) };
-            if topic.deleting {
-                return Ok(true);
-            }
-            let now = self.find_subscription(owner.topic, &owner.name).await?;
-            if topic.keeps_history()
-                || now.is_none_or(|now| now.id != owner.id)
-                || self.subscription_count(owner.topic).await? > 1
-            {
-                return Ok(false);
-            }
-            if self.commit(&topic.marked_deleting().when(none_created)).await? {
-                return Ok(true);
-            }
-        }
-        Err(contended("the list of subscriptions"))
-    }
-
-    /// Begins to delete a topic that has no subscription and has not changed since it was read, if `also` holds. True if it has.
-    ///
-    /// # Errors
-    /// An error of the metadata store.
-    #[boxed]
-    pub(crate) async fn mark_unsubscribed_topic_deleting(
-        &self,
-        topic: &Topic,
-        also: Compare,
-    ) -> Result<bool, Refusal> {
-        let _turn = self.subscribing.lock().await;
-        for _ in 0..TRIES_MAX {
-            let none_created = self.unchanged(SUBSCRIPTIONS).await?;
-            let now = self.topic_by_id(topic.id).await?;
-            if now.as_ref().is_none_or(|now| now.revision != topic.revision) {
-                return Ok(now.is_none_or(|now| now.deleting));
-            }
-            if self.subscription_count(topic.id).await? > 0 {
-                return Ok(false);
-            }
-            if self.commit(&topic.marked_deleting().when(none_created).when(also.clone())).await? {
-                return Ok(true);
-            }
-        }
-        Err(contended("the list of subscriptions"))
-    }
-
     /// Removes the key of a subscription that is Deleting. This is the last step (C6).
     ///
     /// # Errors

@@ -11,10 +11,7 @@
 
 mod topics;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
 use geminga_managed_ledger::salvage::{Salvage, SalvageError, SalvageParts, Salvaged};
@@ -33,15 +30,16 @@ use prost::Message;
 use tokio::time::timeout;
 
 use self::topics::{make_topics, unmark_open_topics};
-use crate::{catalog::Catalog, store_watch::read_all};
+use crate::{
+    catalog::{Catalog, READ_DEADLINE},
+    store_watch::read_all,
+};
 
 /// Keys that go into one transaction.
 const KEYS_AT_ONCE: usize = 100;
 /// Segments that are worked on at a time.
 const SEGMENTS_AT_ONCE: usize = 16;
 const FORMAT: u32 = 1;
-/// Time for one read of the store by a broker.
-const READ_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The reason why a restore failed. Completed work is kept, and the same command resumes it.
 #[derive(Debug, thiserror::Error)]

@@ -26,7 +26,7 @@ use super::{
     View, in_memory, latest, named::Named, parsed::parse_pulsar, reader::busy, show::key_text,
     value_subject,
 };
-use crate::{context::SharedContext, errors::Refusal, pulsar_frames::without_schema_version};
+use crate::{context::SharedContext, errors::Refusal};
 
 /// The time for which a namespace without a registry is taken to have none, unless the metadata cache knows better.
 const NO_REGISTRY_FOR: Duration = Duration::from_secs(1);
@@ -184,7 +184,8 @@ impl PulsarReader {
 
 /// The entries of a Pulsar batch, with values at which an Avro decoder fails. None if it is encrypted or a chunk.
 fn all_unreadable(delivery: &Delivery, frame_bytes_max: usize) -> Option<Vec<Entry>> {
-    let bare = Delivery { payload: without_schema_version(&delivery.payload)?, ..delivery.clone() };
+    let payload = Frame::of(&delivery.payload).ok()?.without_schema_version();
+    let bare = Delivery { payload, ..delivery.clone() };
     let form = Some(Form::Unreadable { stand_in: Some(b"") });
     pulsar::typed_entries(&bare, frame_bytes_max, form, |_, _| form)
 }

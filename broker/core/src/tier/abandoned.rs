@@ -10,7 +10,12 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::task::coop::consume_budget;
 
-use crate::{catalog::Topic, context::SharedContext, errors::Refusal, lifecycle, restore};
+use crate::{
+    catalog::{Leftover, Topic},
+    context::SharedContext,
+    errors::Refusal,
+    lifecycle, restore,
+};
 
 /// Whether it exists only for a queue. One that somebody has configured is wanted, and an upgrade deletes none that it finds.
 pub(super) fn is_disposable(topic: &Topic) -> bool {
@@ -46,7 +51,9 @@ async fn delete_if_abandoned(shared: &SharedContext, id: SegmentId) -> Result<()
     let Some(topic) = catalog.topic_by_id(id.topic).await? else { return Ok(()) };
     let mark = async {
         match ownership.managed().while_empty(id).await? {
-            Some(is_empty) => catalog.mark_unsubscribed_topic_deleting(&topic, is_empty).await,
+            Some(is_empty) => {
+                catalog.mark_leftover_deleting(&Leftover::Empty(&topic, is_empty)).await
+            }
             None => Ok(false),
         }
     };

@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use crate::{
-    catalog::{BUILT_IN, SetPolicies, TOPICS_PER_READ, has_storage_policy},
+    catalog::{BUILT_IN, READ_DEADLINE, SetPolicies, TOPICS_PER_READ, has_storage_policy},
     context::SharedContext,
     errors::Refusal,
     limits::limits_of,
@@ -38,8 +38,6 @@ use crate::{
 
 /// The shortest pause after a round in which a policy could not be read.
 const RETRY: Duration = Duration::from_secs(1);
-/// Time for one read of the store.
-const READ_DEADLINE: Duration = Duration::from_secs(10);
 /// `compact_after_bytes` of a compacted Kafka topic on which it was unset: the default of `segment.bytes`.
 const COMPACT_AFTER_BYTES: u64 = 128 << 20;
 

@@ -1,8 +1,8 @@
 //! Permits, and the messages that they allow.
 
-use geminga_core::{Refusal, pulsar::published_by};
+use geminga_core::Refusal;
 use geminga_proto::v1::{Credit, Delivery, PayloadFormat, consume_frame::Frame};
-use geminga_records::pulsar::{Entry, split_entries};
+use geminga_records::pulsar::{self, Entry, split_entries};
 
 use super::Consumer;
 use crate::{codec::pb, incoming::Held};
@@ -52,7 +52,8 @@ impl Consumer {
         };
         if delivery.format() == PayloadFormat::Pulsar
             && let Some(entry) = found.first_mut()
-            && let Some(frame) = published_by(&entry.frame, delivery.publish_time_ms)
+            && let Ok(stored) = pulsar::Frame::of(&entry.frame)
+            && let Some(frame) = stored.published_by(delivery.publish_time_ms)
         {
             entry.frame = frame;
         }

@@ -116,6 +116,29 @@ impl<'a> Frame<'a> {
         codec::inflate(self.metadata.compression, self.body(), self.metadata.uncompressed_size)
     }
 
+    /// The frame with this publish time, if its producer's is later. A seek goes by the time at which the broker stored a message, so it
+    /// would pass a message whose producer's clock was ahead.
+    #[must_use]
+    pub fn published_by(self, stored_at_ms: u64) -> Option<Bytes> {
+        (self.metadata.publish_time_ms > stored_at_ms).then(|| {
+            let mut encoded = metadata::without(self.encoded_metadata(), &[metadata::PUBLISH_TIME]);
+            metadata::put_number(&mut encoded, metadata::PUBLISH_TIME, stored_at_ms);
+            self.with_metadata(&encoded)
+        })
+    }
+
+    #[must_use]
+    pub fn without_schema_version(self) -> Bytes {
+        self.with_metadata(&metadata::without(self.encoded_metadata(), &[metadata::SCHEMA_VERSION]))
+    }
+
+    fn with_metadata(self, encoded: &[u8]) -> Bytes {
+        sealed(
+            &mut BytesMut::new(),
+            &[&size_field(encoded)[..], encoded, &self.bytes[self.body_at..]],
+        )
+    }
+
     pub(crate) fn chunk(self) -> Option<Chunk> {
         let Metadata { uuid, chunk_id, chunks, .. } = self.metadata;
         (chunks > 1).then(|| Chunk::new(uuid, chunk_id, chunks))
