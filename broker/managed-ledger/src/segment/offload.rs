@@ -29,6 +29,7 @@ use crate::{
         upload::Upload,
     },
     policy::TierPolicy,
+    policy_keys::PolicyKeys,
     resources::upload_memory_bytes,
     types::TierProgress,
 };
@@ -61,6 +62,8 @@ pub(super) enum Step {
     Trim(usize),
     /// Nothing has changed: the chunks after the end of a planned trim were examined.
     FindCut(Range<Offset>),
+    /// Nothing has changed: the policy of a planned trim is the stored one.
+    CheckPolicy(PolicyKeys),
     /// Messages below this offset have expired (M7).
     LogStart(Offset),
     /// An index ledger was expanded into the list.
@@ -95,8 +98,13 @@ impl Owner {
         if let Some(listed) = self.old_ledgers.to_check(&delete).and_then(|id| self.listed(id)) {
             self.start_check(listed);
         }
+        let is_policy_checked =
+            self.old_ledgers.checked_policy.take().as_ref() == Some(&planned_by);
         if trim > 0 {
-            return self.find_cut(trim).or_else(|| Some(self.trim_data(trim, planned_by)));
+            return Some(self.find_cut(trim).unwrap_or_else(|| match is_policy_checked {
+                true => self.trim_data(trim, planned_by),
+                false => self.check_policy(planned_by),
+            }));
         }
         if follow && self.publishing.lane.is_idle() {
             return Some(self.follow_last());
@@ -378,6 +386,7 @@ impl Owner {
                 Step::Delete(_)
                 | Step::Trim(_)
                 | Step::FindCut(_)
+                | Step::CheckPolicy(_)
                 | Step::LogStart(_)
                 | Step::Unbind(..) => {
                     tracing::info!(topic = self.shared.segment.topic.0, why, "nothing trimmed");
@@ -413,6 +422,7 @@ impl Owner {
             Step::FindCut(Range { start, end }) => {
                 self.old_ledgers.cut_messages.insert(start, end);
             }
+            Step::CheckPolicy(keys) => self.old_ledgers.checked_policy = Some(keys),
             Step::LogStart(start) => self.log_start_stored(start),
             Step::Unbind(chapter, rows) => self.old_ledgers.unbound(chapter, &rows),
             Step::Trim(ledgers) => {

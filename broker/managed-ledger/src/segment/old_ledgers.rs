@@ -13,6 +13,7 @@ use super::object_checks::ObjectChecks;
 use crate::{
     list::{List, Listed, ListedState, Object, Stage},
     offload::{check::Verdict, plan::waits, upload::UploadError},
+    policy_keys::PolicyKeys,
     types::TierProgress,
 };
 
@@ -32,6 +33,8 @@ pub(super) struct OldLedgers {
     pub(super) checks: ObjectChecks,
     /// By the end of a planned trim, the end of the chunked messages that begin before it.
     pub(super) cut_messages: BTreeMap<Offset, Offset>,
+    /// The policy that was found to be the stored one since the last plan.
+    pub(super) checked_policy: Option<PolicyKeys>,
 }
 
 /// An upload that runs in parallel with the owner, and stops with it.
@@ -86,6 +89,7 @@ impl OldLedgers {
             forced: Forced::default(),
             checks: ObjectChecks::default(),
             cut_messages: BTreeMap::new(),
+            checked_policy: None,
         }
     }
 

@@ -99,6 +99,17 @@ impl Owner {
         Some(owed.map_or(slowest, |(cut, _)| Offset(cut.0.saturating_sub(1))))
     }
 
+    /// A trim hides its ledgers from readers as soon as it begins, so an outdated policy must not begin one.
+    pub(super) fn check_policy(&self, planned_by: PolicyKeys) -> Job {
+        let (current, shared) = (self.changes.current(), Arc::clone(&self.shared));
+        async move {
+            let checked = planned_by.check(&shared.resources.store).await;
+            let result = checked.map(|()| current).map_err(ChangeError::NotNow);
+            Done::OldLedgers(OldLedgersChanged { step: Step::CheckPolicy(planned_by), result })
+        }
+        .boxed()
+    }
+
     /// Deletes the first `count` data ledgers (M3). They count as deleted from now until the change finishes.
     pub(super) fn trim_data(&mut self, count: usize, planned_by: PolicyKeys) -> Job {
         let preempt = self.changes.preemptible();

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use geminga_metadata::{KeyValue, MetadataStore, keys};
+use geminga_metadata::{FaultPlan, KeyValue, MetadataStore, keys};
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE, RETENTION_RULE_SINCE,
     ids::{Offset, SubscriptionId},
@@ -388,8 +388,13 @@ async fn a_policy_whose_stored_form_has_changed_deletes_nothing() {
     pass(100.0).await;
     assert_eq!((log.log_start(), log.external_log_start()), (Offset(0), Offset(0)));
     log.remove_cursor(GROUP).await.expect("removed");
-    pass(100.0).await;
-    assert_eq!(world.list().await.first_offset, Offset(0));
+    let delay_max = Duration::from_secs(1);
+    world.store.set_plan(FaultPlan { delay: 1.0, delay_max, ..FaultPlan::default() });
+    for _ in 0..1_000 {
+        pass(0.1).await;
+        assert_eq!(log.first_offset(), Offset(0), "a new reader would begin here");
+    }
+    world.store.set_plan(FaultPlan::default());
 
     let (_, found) = world.store.get(&key).await.expect("read");
     log.set_policy(policy_read_as(found.as_ref()));
