@@ -20,6 +20,7 @@ use geminga_proto::{
 };
 use geminga_records::pulsar::{self, Entry, Form, Frame, Origin};
 use geminga_schemas::{Payload, Schema, SchemaKey, check_reader, pulsar_type_name, reads_payload};
+use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::{
@@ -190,6 +191,11 @@ fn all_unreadable(delivery: &Delivery, frame_bytes_max: usize) -> Option<Vec<Ent
     pulsar::typed_entries(&bare, frame_bytes_max, form, |_, _| form)
 }
 
+fn is_json_document(value: &[u8]) -> bool {
+    matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
+        && serde_json::from_slice::<IgnoredAny>(value).is_ok()
+}
+
 #[derive(Clone, Debug)]
 enum Consumer {
     Bytes,
@@ -255,6 +261,11 @@ impl Forms {
         Named::of(value, origin.header).filter(|_| !keeps_bytes || origin.is_from_pulsar)
     }
 
+    /// As from a publisher without a serializer, such as the command line.
+    fn is_json_for_avro(&self, value: &[u8]) -> bool {
+        self.consumer.is_avro() && is_json_document(value)
+    }
+
     fn verdict(&self, value: &[u8], named: &Named<'_>) -> Option<Verdict> {
         if let Some(header) = named.header {
             return self.by_header.get(header).copied();
@@ -271,7 +282,12 @@ impl Forms {
         origin: Origin<'_>,
         undecided: &mut Option<BTreeSet<SchemaKey>>,
     ) -> Option<Form> {
-        let named = self.named(value, origin)?;
+        let Some(named) = self.named(value, origin) else {
+            if self.is_json_for_avro(value) {
+                undecided.get_or_insert_default();
+            }
+            return None;
+        };
         match self.verdict(value, &named) {
             Some(Verdict::Always(form)) if !named.is_ambiguous() => form,
             verdict => {
@@ -292,13 +308,16 @@ impl Forms {
     }
 
     fn decide(&mut self, view: &View, value: &[u8], origin: Origin<'_>) -> Option<Form> {
-        let named = self.named(value, origin)?.resolved(view);
+        let Some(named) = self.named(value, origin) else {
+            return self.is_json_for_avro(value).then(|| self.unreadable(value, true, None))?;
+        };
+        let named = named.resolved(view);
         let writer = view.state().schema(named.key).and_then(|stored| {
             let body = named.payload.body(&stored.type_name).ok()?;
             Some((stored.id, view.parsed(stored.id).ok()?, value.len() - body.len()))
         });
         let Some((id, writer, prefix_bytes)) = writer else {
-            return self.unreadable(value, true, named.key);
+            return self.unreadable(value, true, Some(named.key));
         };
         let verdict = self.verdict(value, &named).unwrap_or_else(|| {
             let verdict = self.judge(view, id, &writer, &named.payload, prefix_bytes);
@@ -317,7 +336,7 @@ impl Forms {
                 Some(form)
             }
             Verdict::IfReadable { .. } | Verdict::Unreadable => {
-                self.unreadable(value, named.header.is_none(), named.key)
+                self.unreadable(value, named.header.is_none(), Some(named.key))
             }
         }
     }
@@ -376,13 +395,18 @@ impl Forms {
     }
 
     /// `may_be_bare`: the value may have been written with the consumer's own schema, and only look as if it named another.
-    fn unreadable(&mut self, value: &[u8], may_be_bare: bool, key: SchemaKey) -> Option<Form> {
+    fn unreadable(
+        &mut self,
+        value: &[u8],
+        may_be_bare: bool,
+        key: Option<SchemaKey>,
+    ) -> Option<Form> {
         let own = self.own.as_ref().filter(|own| !own.is_string())?;
         if may_be_bare && own.is_well_formed(&Payload::bare(value)) {
             return None;
         }
         if !std::mem::replace(&mut self.has_warned, true) {
-            let schema = key_text(key);
+            let schema = key.map_or_else(|| "none".to_owned(), key_text);
             tracing::warn!(topic = %self.topic, %schema, "a Pulsar consumer fails at a message, whose schema is unknown or does not fit its own");
         }
         // Neither JSON nor Protobuf begins with a zero byte.

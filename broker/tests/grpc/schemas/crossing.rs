@@ -168,6 +168,20 @@ async fn a_typed_consumer_reads_its_type_from_any_subject_and_fails_at_every_oth
 }
 
 #[tokio::test]
+async fn plain_json_fails_for_an_avro_consumer_and_reaches_the_others() {
+    let (cluster, _client) = start().await;
+    let (order, text) = (record("Order", &["id"]), br#"{"id": 7}"#);
+    let mut wire = subscribed(&cluster, "typed", typed(AVRO, &order)).await;
+    // The second is the Avro value -62.
+    publish(&cluster, &[text.to_vec(), b"{".to_vec()]).await;
+    assert!(Seen::by(&mut wire).await.fails());
+    let bare = Seen::by(&mut wire).await;
+    assert!(bare.schema.is_none() && bare.body == b"{"[..], "{bare:?}");
+    let mut wire = subscribed(&cluster, "bytes", None).await;
+    assert_eq!(Seen::by(&mut wire).await.body, text[..]);
+}
+
+#[tokio::test]
 async fn a_value_that_only_looks_like_one_with_a_prefix_is_not_changed() {
     let (cluster, client) = start().await;
     client.register(NAMESPACE, "other", avro(r#""string""#)).await.expect("id 1");
