@@ -1,5 +1,5 @@
-//! Backups of the metadata store. One broker writes them every few minutes, and soon after topics, subscriptions or policies
-//! change. Bookies keep deleted ledgers until a backup has recorded the deletion.
+//! Backups of the metadata store. One broker writes them every few minutes, and soon after a change that a restore could not find
+//! elsewhere. Bookies keep deleted ledgers until a backup has recorded the deletion.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -9,22 +9,21 @@ use geminga_managed_ledger::{
     backups::{BackupFile, BackupFileError, BackupStorage},
 };
 use geminga_metadata::{
-    BackupReader, Cluster, Compare, Election, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome, keys,
+    BackupReader, Cluster, Compare, Election, Key, LeaseKeeper, Op, Revision, SharedStore, Txn,
+    TxnOutcome,
+    keys::{self, ParsedKey},
     newest_backup,
 };
 use geminga_proto::storage::v1::Backup;
 use geminga_runtime::tasks::Tasks;
 use prost::Message;
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep, sleep_until, timeout_at},
-};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::{
-    config::BackupConfig, context::SharedContext, ownership::Segment, store_watch::on_change,
+    config::BackupConfig, context::SharedContext, ownership::Segment, store_watch::change_after,
 };
 
-/// The delay of a backup after a change of topics, subscriptions or policies.
+/// The delay of a backup after an urgent change.
 const AFTER_CHANGE: Duration = Duration::from_secs(10);
 /// Pause after a failure, and between checks of whether this broker writes the backups.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -57,24 +56,8 @@ pub(crate) fn start(
     };
     let (id, instance) = (&shared.config.id, shared.random.uuid());
     let election = Election::start(store.clone(), ROLE, id, instance, lease.clone(), tasks);
-    let changed = Arc::new(Notify::new());
-    for prefix in [
-        keys::tenants(),
-        keys::namespaces(),
-        keys::topics(),
-        keys::subscriptions(),
-        keys::cluster_policies(),
-        keys::cookies(),
-        keys::access(),
-    ] {
-        let changed = Arc::clone(&changed);
-        tasks.spawn(
-            "backup trigger",
-            on_change(store.clone(), prefix, move || changed.notify_one()),
-        );
-    }
     tasks.spawn("cursor copies", copy_cursors(shared.clone(), config.interval));
-    tasks.spawn("backups", keep(shared.clone(), store.clone(), config, election, changed));
+    tasks.spawn("backups", keep(shared.clone(), store.clone(), config, election));
 }
 
 /// Removes the key `backup` once no broker writes backups: bookies would keep every deleted ledger for a day, waiting for the next one.
@@ -184,15 +167,9 @@ impl Schedule {
     }
 }
 
-async fn keep(
-    shared: SharedContext,
-    store: SharedStore,
-    config: BackupConfig,
-    election: Election,
-    changed: Arc<Notify>,
-) {
+async fn keep(shared: SharedContext, store: SharedStore, config: BackupConfig, election: Election) {
     let mut schedule = Schedule::new(config.interval, Instant::now());
-    let mut paced_for = PACED_FOR;
+    let (mut paced_for, mut backed_up) = (PACED_FOR, None);
     loop {
         let newest = store.get(&keys::backup()).await.ok().and_then(|(_, found)| found);
         if let Some(newest) = newest.as_ref().and_then(newest_backup) {
@@ -204,10 +181,12 @@ async fn keep(
             continue;
         }
         if Instant::now() < schedule.due {
-            if timeout_at(schedule.due, changed.notified()).await.is_ok() {
+            if let Some(revision) = backed_up
+                && timeout_at(schedule.due, change_after(&store, revision, is_urgent)).await.is_ok()
+            {
                 schedule.changed(Instant::now());
-                sleep_until(schedule.due).await;
             }
+            sleep_until(schedule.due).await;
             continue;
         }
         let begun = Instant::now();
@@ -216,7 +195,10 @@ async fn keep(
         // The store may keep less history than the pauses need, so the backup after a failure has none.
         paced_for = if written.is_ok() { PACED_FOR } else { Duration::ZERO };
         match written {
-            Ok(()) => schedule.written(begun, Instant::now() - throttle.paused),
+            Ok(revision) => {
+                backed_up = Some(revision);
+                schedule.written(begun, Instant::now() - throttle.paused);
+            }
             Err(error) => {
                 shared.metrics.backup_failures.inc();
                 tracing::warn!(%error, "failed to back up the metadata store");
@@ -226,18 +208,64 @@ async fn keep(
     }
 }
 
+/// Whether a change of this key is backed up soon, because a restore could not find it elsewhere.
+fn is_urgent(key: &Key) -> bool {
+    use ParsedKey as K;
+    let Some(kind) = keys::parse(key) else { return false };
+    match kind {
+        K::Cluster
+        | K::Cookie(_)
+        | K::Lost(_)
+        | K::DrainingBookie(_)
+        | K::DrainingBroker(_)
+        | K::AutoRecoveryPause
+        | K::ClusterPolicies
+        | K::Tenant(_)
+        | K::Namespace(_)
+        | K::TopicName(_)
+        | K::Topic(_)
+        | K::Subscription(..)
+        | K::Amqp(..)
+        | K::Principal(_)
+        | K::Grant(_)
+        | K::AccessVersion => true,
+        // A restore finds these out from the bookies and cold storage.
+        K::Counter(_)
+        | K::Ledger(_)
+        | K::SegmentList(_)
+        | K::JournalMark(_)
+        | K::UnderReplicated(_)
+        | K::SettledLimbo(_) => false,
+        // These end with their processes or their generation.
+        K::Available(_)
+        | K::Broker(_)
+        | K::Owner(_)
+        | K::Pins
+        | K::KafkaGroup(..)
+        | K::AmqpRouters
+        | K::Election(_)
+        | K::ReplicationLock(_)
+        | K::Generation(_)
+        | K::Changes(_)
+        | K::RestoreNote(..)
+        | K::Backup
+        | K::RelayKey => false,
+    }
+}
+
+/// Returns the revision of the backup.
 async fn write(
     shared: &SharedContext,
     store: &SharedStore,
     storage: &BackupStorage,
     throttle: &mut Throttle,
-) -> Result<(), BackupFileError> {
+) -> Result<Revision, BackupFileError> {
     let at_ms = shared.catalog.now_ms();
     let reader = BackupReader::new(store.clone(), at_ms).await?;
     let cluster = Cluster::decode(&reader.head.cluster);
     let generation = cluster.map_or(shared.catalog.cluster().generation, |one| one.generation);
     let revision = reader.head.revision;
-    let name = BackupStorage::name(generation, geminga_metadata::Revision(revision));
+    let name = BackupStorage::name(generation, Revision(revision));
     let written =
         storage.write_paced(&name, reader, || throttle.after_page(Instant::now())).await?;
     let (bytes, keys) = (written.bytes, written.keys);
@@ -248,7 +276,7 @@ async fn write(
     if let Err(error) = thin(storage, at_ms).await {
         tracing::warn!(%error, "failed to delete old backups");
     }
-    Ok(())
+    Ok(Revision(revision))
 }
 
 async fn thin(storage: &BackupStorage, now_ms: u64) -> Result<(), BackupFileError> {
@@ -277,6 +305,7 @@ fn superseded(all: &[BackupFile], now_ms: u64) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use geminga_metadata::MemoryStore;
+    use geminga_proto::{ids::LedgerId, names::NamespaceName};
 
     use super::*;
 
@@ -291,6 +320,19 @@ mod tests {
         store.txn(Txn::new().then(Op::Delete(keys::election(ROLE)))).await.expect("deleted");
         forget_newest(store.clone()).await;
         assert!(!is_there().await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_binding_makes_a_backup_due_and_a_new_ledger_does_not() {
+        let store: SharedStore = Arc::new(MemoryStore::new());
+        let namespace = NamespaceName::parse("public/default").expect("a name");
+        let binding = keys::amqp_entry(&namespace, keys::AmqpEntry::Binding, "b");
+        for (key, is_due) in [(binding, true), (keys::ledger(LedgerId(1)), false)] {
+            let (before, _) = store.get(&key).await.expect("read");
+            store.txn(Txn::new().then(Op::put(key, "there"))).await.expect("put");
+            let change = change_after(&store, before, is_urgent);
+            assert_eq!(timeout_at(Instant::now() + INTERVAL, change).await.is_ok(), is_due);
+        }
     }
 
     const INTERVAL: Duration = Duration::from_secs(300);

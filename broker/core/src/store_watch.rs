@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use geminga_metadata::{
-    Change, Key, KeyValue, RangeRequest, Revision, SharedStore, StoreError, WatchError,
+    Change, Key, KeyValue, RangeRequest, Revision, SharedStore, StoreError, WatchError, keys,
 };
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 /// Pause before the store is asked again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -57,19 +58,19 @@ pub(crate) async fn follow(
     }
 }
 
-/// Calls `changed` after changes below `prefix`, until it is dropped. It reads none of the keys, and misses the changes in lost
-/// history.
-pub(crate) async fn on_change(store: SharedStore, prefix: Key, mut changed: impl FnMut() + Send) {
-    let mut apply = move |_: Seen<'_>| changed();
-    loop {
-        match store.get(&geminga_metadata::keys::cluster()).await {
-            Ok((revision, _)) => watch(&store, &prefix, revision, &mut apply).await,
-            Err(error) => {
-                tracing::debug!(%error, "failed to read the metadata store's revision; will retry");
-                sleep(RETRY).await;
+/// Waits until a key that `matters` has changed after this revision, or until the history since then is lost. It reads no key, and
+/// watches them all.
+pub(crate) async fn change_after(store: &SharedStore, seen: Revision, matters: fn(&Key) -> bool) {
+    let (all, found) = (keys::all(), CancellationToken::new());
+    let mut apply = |update: Seen<'_>| {
+        let Seen::Changes(changes) = update else { return };
+        for Change::Put(KeyValue { key, .. }) | Change::Deleted { key, .. } in changes {
+            if matters(key) {
+                found.cancel();
             }
         }
-    }
+    };
+    found.run_until_cancelled(watch(store, &all, seen, &mut apply)).await;
 }
 
 /// Everything below a prefix, at one revision, linearizably.
