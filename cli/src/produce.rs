@@ -1,6 +1,6 @@
 //! `geminga produce`: publishes standard input to a topic, and prints receipts in the order of the input.
 //!
-//! A failed load reports which lines are stored, and the line to resume from.
+//! A failed load reports the lines to send again.
 
 mod delays;
 mod stored;
@@ -234,11 +234,10 @@ async fn send_all(
                 continue;
             }
             place = place.at(line.number);
+            // No message is sent unless its receipt will be read.
+            let Ok(slot) = awaited.reserve().await else { return Ok(()) };
             let sent = Box::pin(send(args, producer, line, place)).await;
-            let pending = sent.map_err(|failure| (place, failure))?;
-            if awaited.send((place, pending)).await.is_err() {
-                return Ok(());
-            }
+            slot.send((place, sent.map_err(|failure| (place, failure))?));
         }
     }
 }
@@ -314,7 +313,7 @@ async fn print_all(
                 }
                 // The load goes on even if the reader of its receipts has left.
                 if format != Format::Table && printed.is_ok() {
-                    printed = out.element(format, &receipt_value(&receipt));
+                    printed = out.element(format, &receipt_value(place, &receipt));
                 }
             }
             Err(error) => {
@@ -326,8 +325,9 @@ async fn print_all(
     (stored, printed.and_then(|()| out.flush()))
 }
 
-fn receipt_value(receipt: &Receipt) -> Value {
+fn receipt_value(place: Place, receipt: &Receipt) -> Value {
     json!({
+        "line": place.line,
         "segment": receipt.segment,
         "offset": receipt.id.map(|id| id.offset),
         "level": receipt.level.as_str(),

@@ -70,8 +70,10 @@ fn a_load_that_fails_says_where_to_go_on_and_with_once_it_is_simply_repeated() {
     values.sort_unstable();
     assert_eq!(values, (1..=600).collect::<Vec<_>>(), "each once");
 
-    let plain =
-        server.run_with(&["produce", "u", "--ndjson"], "{\"value\":1}\n\n{\"value\":2}\nx\n");
+    let load = ["produce", "u", "--ndjson", "-o", "json"];
+    let plain = server.run_with(&load, "{\"value\":1}\n\n{\"value\":2}\nx\n");
+    let receipts = json_lines(&text(&plain.stdout));
+    assert_eq!(receipts.iter().map(|receipt| receipt["line"].clone()).collect::<Vec<_>>(), [1, 3]);
     let error = text(&plain.stderr);
     assert!(error.contains("line 4: not JSON") && error.contains("tail -n +4"), "{error}");
 }

@@ -2,9 +2,6 @@
 
 use crate::exit::Failure;
 
-/// Runs of stored lines that an error names.
-const RUNS_SHOWN: usize = 5;
-
 /// The place of a message in the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
@@ -73,6 +70,21 @@ impl Stored {
         self.runs.iter().map(|(first, last)| last.message - first.message + 1).sum()
     }
 
+    /// All lines without a receipt. There are no more ranges than receipts were awaited when the first one failed.
+    fn missing_lines(&self) -> String {
+        let (mut ranges, mut next) = (Vec::new(), Place::default().next());
+        for (first, last) in &self.runs {
+            if first.message > next.message {
+                ranges.push(match (next.line, first.line - 1) {
+                    (from, to) if from == to => from.to_string(),
+                    (from, to) => format!("{from}-{to}"),
+                });
+            }
+            next = last.next();
+        }
+        format!("{} and all from {} on", ranges.join(", "), next.line)
+    }
+
     /// `once`: the same input may come again.
     ///
     /// # Errors
@@ -91,14 +103,12 @@ impl Stored {
             1 if before => {
                 format!("{count} messages are stored, all before it; resume there: tail -n +{line}")
             }
-            runs => {
-                let run = |(first, last): &(Place, Place)| match (first.line, last.line) {
-                    (first, last) if first == last => first.to_string(),
-                    (first, last) => format!("{first}-{last}"),
-                };
-                let shown: Vec<String> = self.runs.iter().take(RUNS_SHOWN).map(run).collect();
-                let more = if runs > RUNS_SHOWN { ", ..." } else { "" };
-                format!("{count} messages are stored, from lines {}{more}", shown.join(", "))
+            _ => {
+                let twice = if self.is_uncertain { ", which may store some twice" } else { "" };
+                format!(
+                    "{count} messages are stored; send these lines again{twice}: {}",
+                    self.missing_lines()
+                )
             }
         };
         let mut failure = failure.clone();
@@ -159,12 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn messages_stored_after_a_failure_are_reported_by_line() {
+    fn with_messages_stored_after_a_failure_every_line_to_send_again_is_named() {
         assert_eq!(
             reported(&[1, 2, 5, 7, 8], &[4, 6]),
-            "line 4: why\n  5 messages are stored, from lines 1-2, 5, 7-8"
+            "line 4: why\n  5 messages are stored; send these lines again: 3-4, 6 and all from 9 on"
         );
-        let many: Vec<u64> = (5..40).step_by(2).collect();
-        assert!(reported(&many, &[4]).ends_with("from lines 5, 7, 9, 11, 13, ..."));
+        let many: Vec<u64> = (5..20).step_by(2).collect();
+        let all = ": 1-4, 6, 8, 10, 12, 14, 16, 18 and all from 20 on";
+        assert!(reported(&many, &[1]).ends_with(all));
     }
 }
