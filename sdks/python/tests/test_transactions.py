@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import gc
 import time
+from unittest.mock import MagicMock, patch
 
 import pytest
 from conftest import TIMEOUT, eventually, publish
@@ -19,6 +20,16 @@ def committed(client: geminga.sync.Client, topic: str) -> list[bytes]:
     with client.producer(topic) as producer, client.reader(topic) as reader:
         producer.send(b"end")
         return list(iter(lambda: reader.receive(TIMEOUT).value, b"end"))
+
+
+def test_a_send_waits_for_another_thread_that_uses_the_producer(client: geminga.sync.Client, topic: str) -> None:
+    with client.producer(topic) as producer, client.transaction() as txn:
+        lock = producer._outbox._lock
+        contended = MagicMock(wraps=lock, __enter__=lambda _: lock.acquire(), __exit__=lambda *_: lock.release())
+        contended.locked.return_value = True
+        with patch.object(producer._outbox, "_lock", contended):
+            txn.send(producer, "one")
+    assert committed(client, topic) == [b"one"]
 
 
 def test_a_block_commits_and_an_exception_a_drop_and_closing_abort(

@@ -42,6 +42,8 @@ def locking(function: F) -> F:
 def interrupts_a_lock(depth: int = 1) -> bool:
     """Whether such a function is halted below the caller. Whoever waits for the SDK then, waits for ever."""
     frame: FrameType | None = sys._getframe(depth).f_back
+    while frame is not None and frame.f_code in _locking:  # these have made the call: no handler lies between
+        frame = frame.f_back
     while frame is not None and frame.f_code not in _locking:
         frame = frame.f_back
     return frame is not None
