@@ -45,8 +45,8 @@ test('the browser refuses markup from a text, and inline styles', async ({ page,
 
 test('the overview names what needs a human, and leads there', async ({ page, shop }) => {
   await page.goto(shop.page('/'));
-  // The three dead letters are the backlog of their topic's subscription `replay`.
-  await expect(stat(page, 'Backlog')).toContainText('226');
+  // The three dead letters are reported as such, and not also as a backlog.
+  await expect(stat(page, 'Backlog')).toContainText('223');
   await link(page, new RegExp(`^Subscription ${ORDERS}:billing has 3 dead letters`)).click();
   await expect(page).toHaveTitle('Dead letters (3) · billing · Geminga');
 });
