@@ -369,11 +369,15 @@ async fn a_preview_names_what_a_policy_then_takes_from_the_log_and_from_cursors(
 #[tokio::test(start_paused = true)]
 async fn a_policy_whose_stored_form_has_changed_deletes_nothing() {
     let world = World::new().await;
+    // The takeover closes a ledger, which a trim could take.
+    let first = world.node();
+    fill(&first.load().await).await;
+    first.kill();
     let node = world.node();
     node.ledgers.feature_level().store(RETENTION_RULE_SINCE, Ordering::Relaxed);
     let log = node.load().await;
     make_group(&log).await;
-    fill(&log).await;
+    Producer::named(&log, "later", 1).await.store(&log, 1).await;
     world.clock.jump(2 * HOUR_MS as i64);
     let key = keys::cluster_policies();
     let policy_read_as = |found: Option<&KeyValue>| TierPolicy {
