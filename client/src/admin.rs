@@ -8,6 +8,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{OffsetRange, Partitioner, QueueSettings, SubscriptionSettings},
 };
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -18,7 +19,8 @@ use crate::{
 };
 
 /// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open timeout; a change
-/// whose call timed out may still take effect, and may be retried.
+/// whose call timed out may still take effect, and may be retried. A call that a broker refuses with `METADATA_UNAVAILABLE` is
+/// repeated at the other configured servers.
 #[derive(Clone, Debug)]
 pub struct Admin {
     connections: Connections,
@@ -30,14 +32,57 @@ const PAGE_ITEMS: u32 = 500;
 /// The maximum number of pages that one listing reads, so that it ends whatever the server answers.
 const PAGES_MAX: u32 = 2_000;
 
+/// The attempts of one call: at most one for each configured server.
+struct Attempts {
+    left: usize,
+    deadline: Instant,
+    began_at: Instant,
+}
+
+impl Attempts {
+    fn new(admin: &Admin) -> Self {
+        let now = Instant::now();
+        Self { left: admin.connections.servers(), deadline: now + admin.timeout, began_at: now }
+    }
+
+    fn request<T>(&mut self, message: T) -> Request<T> {
+        let mut request = self.without_timeout(message);
+        request.set_timeout(self.deadline.saturating_duration_since(self.began_at));
+        request
+    }
+
+    fn without_timeout<T>(&mut self, message: T) -> Request<T> {
+        (self.left, self.began_at) = (self.left - 1, Instant::now());
+        Request::new(message)
+    }
+
+    /// Whether another server may do better, and has as much time as this one took.
+    fn repeats(&self, error: &Error) -> bool {
+        error.reason() == Some(Reason::MetadataUnavailable)
+            && self.left > 0
+            && Instant::now() + self.began_at.elapsed() < self.deadline
+    }
+}
+
 macro_rules! call {
     ($self:ident, $method:ident, $request:expr) => {
         call!($self.client, $method, $request)
     };
-    ($self:ident.$service:ident, $method:ident, $request:expr) => {{
-        let mut client = $self.$service();
-        let request = $self.request($request);
-        $self.answer(client.$method(request).await)
+    ($self:ident.$service:ident, $method:ident, $request:expr) => {
+        call!($self.$service, $method, $request, request)
+    };
+    ($self:ident.$service:ident, $method:ident, $request:expr, $limited:ident) => {{
+        let message = $request;
+        let mut attempts = $crate::admin::Attempts::new($self);
+        loop {
+            $self.connections.find_server(attempts.deadline).await;
+            let mut client = $self.$service();
+            let request = attempts.$limited(Clone::clone(&message));
+            match $self.answer(client.$method(request).await) {
+                Err(error) if attempts.repeats(&error) => {}
+                result => break result,
+            }
+        }
     }};
 }
 
@@ -80,12 +125,6 @@ impl Admin {
 
     fn answer<T>(&self, result: Result<Response<T>, Status>) -> Result<T, Error> {
         result.map(Response::into_inner).map_err(|status| self.connections.error(status))
-    }
-
-    fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.set_timeout(self.timeout);
-        request
     }
 
     /// Creates a tenant.

@@ -1,16 +1,17 @@
 //! A pool of gRPC channels by server address. They are opened on first use and shared by streams. One is enough for most clients;
-//! another is added when the existing ones reach their stream limit.
+//! another is added when the existing ones reach their stream limit. A channel whose server is silent or cannot work leaves the pool.
 
 use std::{
     collections::BTreeMap,
+    io,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture, stream};
 use geminga_proto::{
     admin::v1::{
         access_client::AccessClient, admin_client::AdminClient, amqp_client::AmqpClient,
@@ -24,6 +25,7 @@ use geminga_proto::{
         transactions_client::TransactionsClient,
     },
 };
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
     sync::mpsc,
@@ -40,19 +42,19 @@ use tower::service_fn;
 use crate::{
     address::Address,
     backoff::Backoff,
+    contact::{Contact, ObservedChannel, ObservedWire},
     credentials::{Bearer, Credentials},
     dial::{CONNECT_TIMEOUT, Dialer, where_servers_are},
     error::{Error, innermost},
+    failover::{self, PING_AFTER},
     framing::{self, Encode, Replies},
     places::{Place, Places, STREAMS_MAX},
     way::Way,
 };
 
-/// A silent connection is pinged this often, and given up when a ping is not answered for as long.
+/// A connection is given up when a ping is not answered for this long. A silent connection to an owner is pinged as often.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// The same for the connections of watches. Watches report where topics moved after a host was lost, so they must leave that host
-/// before its lease expires. Dropping such a connection needlessly delays no message.
-const WATCH_KEEPALIVE: Duration = Duration::from_secs(2);
+const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The largest gRPC message in either direction, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest answer of the schema registry: the JSON of one key and one value, 16 MiB each, behind 1 MiB of others.
@@ -67,11 +69,15 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(5);
 /// New connections are given at least this many streams, because one that accepted fewer may only have been slow.
 const STREAMS_LEAST: usize = 16;
 
-pub(crate) type Channel = InterceptedService<transport::Channel, Bearer>;
+pub(crate) type Channel = InterceptedService<ObservedChannel, Bearer>;
 
 /// All channels of a client; clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Connections(Arc<Inner>);
+
+/// The pool as its own connections see it. They do not keep it alive.
+#[derive(Clone, Debug)]
+pub(crate) struct WeakConnections(Weak<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -90,10 +96,8 @@ struct Inner {
 /// A channel's destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum To {
-    /// To any of the configured servers.
+    /// To any of the configured servers, or to a verified owner if they fail.
     Any,
-    /// The same, for watches alone.
-    Watches,
     Owner(Address),
 }
 
@@ -113,13 +117,93 @@ pub(crate) struct Owner {
 
 /// A channel and the streams on it.
 #[derive(Clone, Debug)]
-struct Pooled {
+pub(crate) struct Pooled {
     channel: Channel,
+    contact: Arc<Contact>,
     places: Arc<Places>,
+}
+
+impl Pooled {
+    /// Makes a health check. Any answer will do, unless it says that the server cannot work.
+    pub(crate) async fn answers(&self) -> bool {
+        let empty = stream::iter([ConsumeFrame::default()]);
+        let _any = framing::call::<()>(self.channel.clone(), HEALTH_CHECK, empty).await;
+        self.contact.heard_at().is_some() && !self.contact.is_retired()
+    }
+}
+
+/// An open watch, which occupies a stream slot.
+pub(crate) struct Watching<R> {
+    replies: Streaming<R>,
+    contact: Arc<Contact>,
+    _place: Place,
+}
+
+impl<R> Watching<R> {
+    /// The next reply; none once the watch has ended. Cancel-safe.
+    pub(crate) async fn message(&mut self) -> Result<Option<R>, Status> {
+        self.contact.unless_replaced(self.replies.message()).await
+    }
 }
 
 /// A call that opens a stream.
 pub(crate) type Opening<R> = BoxFuture<'static, Result<Response<Streaming<R>>, Status>>;
+
+impl WeakConnections {
+    fn upgrade(&self) -> Option<Connections> {
+        self.0.upgrade().map(Connections)
+    }
+
+    /// Whether the pool has this channel to a configured server.
+    pub(crate) fn has(&self, contact: &Contact) -> bool {
+        let Some(pool) = self.upgrade() else { return false };
+        let channels = pool.0.channels.lock();
+        let mut shared = channels.get(&To::Any).into_iter().flatten();
+        shared.any(|one| std::ptr::eq(Arc::as_ptr(&one.contact), contact))
+    }
+
+    /// A channel to the next server, outside the pool.
+    pub(crate) fn connect(&self, slack: u32) -> Option<Pooled> {
+        Some(self.upgrade()?.connect(&To::Any, slack))
+    }
+
+    /// Makes this channel the first choice for watches, calls and relayed streams.
+    pub(crate) fn adopt(&self, channel: Pooled) {
+        if let Some(pool) = self.upgrade() {
+            pool.0.channels.lock().entry(To::Any).or_default().insert(0, channel);
+        }
+    }
+
+    /// The owners that have named the client's cluster and still have a stream, so their addresses lead to that cluster now.
+    fn verified_owners(&self) -> Vec<Address> {
+        let Some(pool) = self.upgrade() else { return Vec::new() };
+        let is_verified = |one: &Pooled| one.contact.is_verified() && one.places.open() > 0;
+        let channels = pool.0.channels.lock();
+        let owners = channels.iter().filter_map(|(to, shared)| match to {
+            To::Owner(address) if shared.iter().any(is_verified) => Some(address.clone()),
+            _ => None,
+        });
+        owners.collect()
+    }
+
+    /// Dials for a channel.
+    fn dial(
+        &self,
+        contact: &Arc<Contact>,
+        slack: u32,
+    ) -> BoxFuture<'static, io::Result<TokioIo<ObservedWire>>> {
+        let (pool, contact) = (self.clone(), Arc::clone(contact));
+        Box::pin(async move {
+            let (owners, lost) = if contact.dialer().is_owner() {
+                (Vec::new(), std::future::pending::<()>().boxed())
+            } else {
+                (pool.verified_owners(), failover::lost(Arc::clone(&contact), pool, slack).boxed())
+            };
+            let wire = contact.dialer().dial(owners).await?;
+            Ok(TokioIo::new(ObservedWire::new(wire, contact, lost)))
+        })
+    }
+}
 
 impl Connections {
     /// Connections to the servers in `server`; `named_by`: the source of these addresses, for errors.
@@ -152,24 +236,26 @@ impl Connections {
         Arc::as_ptr(&self.0).addr()
     }
 
-    /// A channel that connects when used and reconnects by itself.
-    fn connect(&self, to: &To) -> Pooled {
-        let (dialer, keepalive) = match to {
-            To::Any => (self.0.dialer.clone(), KEEPALIVE),
-            To::Watches => (self.0.dialer.clone(), WATCH_KEEPALIVE),
-            To::Owner(address) => (self.0.dialer.owner(address.clone()), KEEPALIVE),
-        };
-        let connector = service_fn({
-            let dialer = dialer.clone();
-            move |_| dialer.clone().dial()
-        });
-        let channel = endpoint(&dialer, keepalive).connect_with_connector_lazy(connector);
-        self.share(channel)
+    /// The number of configured servers.
+    pub(crate) fn servers(&self) -> usize {
+        self.0.dialer.count()
     }
 
-    fn share(&self, channel: transport::Channel) -> Pooled {
-        let channel = Channel::new(channel, self.0.bearer.clone());
-        Pooled { channel, places: Places::new(self.0.streams_max.load(Ordering::Relaxed)) }
+    /// A channel that connects when used.
+    fn connect(&self, to: &To, slack: u32) -> Pooled {
+        let contact = Contact::new(match to {
+            To::Any => self.0.dialer.clone(),
+            To::Owner(address) => self.0.dialer.owner(address.clone()),
+        });
+        let (pool, dialed) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(&contact));
+        let connector = service_fn(move |_| pool.dial(&dialed, slack));
+        self.share(endpoint(contact.dialer()).connect_with_connector_lazy(connector), contact)
+    }
+
+    fn share(&self, channel: transport::Channel, contact: Arc<Contact>) -> Pooled {
+        let channel = ObservedChannel { channel, contact: Arc::clone(&contact) };
+        let places = Places::new(self.0.streams_max.load(Ordering::Relaxed));
+        Pooled { channel: Channel::new(channel, self.0.bearer.clone()), contact, places }
     }
 
     /// Calls `look` with the channels to this address, and the index of one that has capacity for a stream.
@@ -184,22 +270,38 @@ impl Connections {
             channels.retain(|to, _| !matches!(to, To::Owner(_)));
         }
         let shared = channels.entry(to.clone()).or_default();
+        shared.retain(|one| !one.contact.is_retired());
         let at = shared.iter().position(|one| one.places.has_capacity()).unwrap_or_else(|| {
-            shared.push(self.connect(to));
+            shared.push(self.connect(to, 1));
             shared.len() - 1
         });
         look(shared, at)
     }
 
-    /// The channel for a call. Calls go only to the configured servers, which relay them.
+    /// The channel for a call. Its server forwards the call to the owner.
     fn channel(&self) -> Channel {
         self.with_pool(&To::Any, |shared, at| shared[at].channel.clone())
     }
 
+    /// Precedes a call that cannot be repeated: passes over configured servers that accept a connection and then say nothing.
+    pub(crate) fn find_server(&self, deadline: Instant) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            for _ in 1..self.servers() {
+                let next = self.with_pool(&To::Any, |shared, at| shared[at].clone());
+                if next.contact.heard_at().is_some()
+                    || timeout_at(deadline, next.answers()).await != Ok(false)
+                    || !next.contact.was_connected()
+                {
+                    return;
+                }
+            }
+        })
+    }
+
     /// Returns a channel with capacity for a stream, and the stream's slot on it.
-    fn for_stream(&self, to: &To) -> (Channel, Place) {
+    fn for_stream(&self, to: &To) -> (Pooled, Place) {
         self.with_pool(to, |shared, at| {
-            let place = (shared[at].channel.clone(), Place::on(&shared[at].places));
+            let place = (shared[at].clone(), Place::on(&shared[at].places));
             // The first one stays for calls.
             let mut first = true;
             shared.retain(|one| std::mem::take(&mut first) || one.places.open() > 0);
@@ -220,7 +322,7 @@ impl Connections {
         }
         let to = To::of(owner.map(|owner| owner.address.as_str()));
         loop {
-            let (channel, place) = self.for_stream(&to);
+            let (Pooled { channel, .. }, place) = self.for_stream(&to);
             let (frames, outgoing) = mpsc::channel(frames_max);
             frames.try_send(first.clone()).expect("a new queue has capacity");
             let (taking, outgoing) = place.with(ReceiverStream::new(outgoing));
@@ -247,11 +349,13 @@ impl Connections {
         (first, frames_max): (T, usize),
         method: &'static str,
     ) -> Result<(mpsc::Sender<T>, Replies<R>), Status> {
-        let (channel, place) = self.for_stream(&To::of(Some(address.as_str())));
+        let (Pooled { channel, contact, .. }, place) =
+            self.for_stream(&To::of(Some(address.as_str())));
         let (frames, outgoing) = mpsc::channel(frames_max);
         let outgoing = place.with_later(ReceiverStream::new(outgoing));
         let why = match timeout(TAKEN_WITHIN, framing::call(channel, method, outgoing)).await {
             Ok(Ok((Some(named), replies))) if named == cluster.as_str() => {
+                contact.on_verified();
                 // It fails only if the stream has ended, and then the replies say why.
                 let _ended = frames.try_send(first);
                 return Ok((frames, replies));
@@ -277,13 +381,14 @@ impl Connections {
     pub(crate) async fn reach(&self, mut backoff: Backoff, deadline: Instant) -> Result<(), Error> {
         let dialer = &self.0.dialer;
         loop {
-            let dialed = dialer.clone();
-            let connector = service_fn(move |_| dialed.clone().dial());
-            let endpoint = endpoint(dialer, KEEPALIVE);
+            let contact = Contact::new(dialer.clone());
+            let (pool, dialed) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(&contact));
+            let connector = service_fn(move |_| pool.dial(&dialed, 1));
+            let endpoint = endpoint(dialer);
             let connect = endpoint.connect_with_connector(connector);
             let words = match timeout_at(deadline, connect).await {
                 Ok(Ok(channel)) => {
-                    let first = || vec![self.share(channel)];
+                    let first = || vec![self.share(channel, contact)];
                     self.0.channels.lock().entry(To::Any).or_insert_with(first);
                     return Ok(());
                 }
@@ -350,17 +455,19 @@ impl Connections {
             .max_encoding_message_size(FRAME_BYTES_MAX)
     }
 
-    /// Opens a watch, which occupies its stream slot until it is dropped.
+    /// Opens a watch.
     pub(crate) async fn watch<R>(
         &self,
         within: Duration,
         call: impl FnOnce(DiscoveryClient<Channel>) -> Opening<R>,
-    ) -> Result<(Streaming<R>, Place), Error> {
-        let (channel, place) = self.for_stream(&To::Watches);
-        match timeout(within, call(DiscoveryClient::new(channel))).await {
+    ) -> Result<Watching<R>, Error> {
+        let (Pooled { channel, contact, .. }, place) = self.for_stream(&To::Any);
+        let opening = contact.unless_replaced(call(DiscoveryClient::new(channel)));
+        let opened = timeout(within, opening).await;
+        match opened {
             Ok(Ok(answer)) => {
                 place.take();
-                Ok((answer.into_inner(), place))
+                Ok(Watching { replies: answer.into_inner(), contact, _place: place })
             }
             Ok(Err(status)) => Err(self.error(status)),
             Err(_) => {
@@ -373,13 +480,13 @@ impl Connections {
 
     /// A client for one call that may wait for long, and so occupies a stream slot.
     pub(crate) fn messages(&self) -> (MessagesClient<Channel>, Place) {
-        let (channel, place) = self.for_stream(&To::Any);
+        let (Pooled { channel, .. }, place) = self.for_stream(&To::Any);
         (MessagesClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX), place)
     }
 
     /// As [`Self::messages`].
     pub(crate) fn half_messages(&self) -> (HalfMessagesClient<Channel>, Place) {
-        let (channel, place) = self.for_stream(&To::Any);
+        let (Pooled { channel, .. }, place) = self.for_stream(&To::Any);
         (HalfMessagesClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX), place)
     }
 
@@ -408,13 +515,13 @@ impl Connections {
     }
 }
 
-fn endpoint(dialer: &Dialer, keepalive: Duration) -> Endpoint {
+fn endpoint(dialer: &Dialer) -> Endpoint {
     // The dialer has the addresses and does TLS; at an address with https tonic would begin its own.
     Endpoint::from_static("http://dialer")
         .origin(dialer.url().parse().expect("the address was parsed"))
         .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(keepalive)
-        .keep_alive_timeout(keepalive)
+        .http2_keep_alive_interval(if dialer.is_owner() { KEEPALIVE } else { PING_AFTER })
+        .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true)
         .max_frame_size(geminga_proto::HTTP2_FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -14,7 +14,6 @@ use std::{
 
 use geminga_proto::reason::Reason;
 use geminga_runtime::tls::{ClientTls, Stream};
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -32,13 +31,15 @@ use crate::{
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The part of the connect timeout that the dials of all servers share.
 const DIALS_TIMEOUT: Duration = Duration::from_millis(3_800);
-/// If a connection ends after its server was silent for this long, the host may be lost, so other servers are dialed first for a
-/// while.
-const SILENT_AFTER: Duration = Duration::from_millis(1_500);
+/// A server that has failed is dialed last for this long.
 const SHUNNED_FOR: Duration = Duration::from_secs(30);
+/// A server is left for a refusal at most this often, since all servers refuse while the metadata store is down.
+const LEFT_EVERY: Duration = Duration::from_secs(1);
+/// The owners that one dial tries besides the configured servers.
+const OWNERS_MAX: usize = 2;
 
-/// One or several servers. Each new connection goes to the next reachable one, so a client moves away from a dead or silent server
-/// without needing a redirect.
+/// One or several servers. Each new connection goes to the next reachable one, and last to those that have failed most recently. A
+/// server counts as failed from its dial until it answers.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer(Arc<Servers>);
 
@@ -60,6 +61,8 @@ struct Servers {
     has_answered: AtomicBool,
     /// The time until which each of these servers is dialed last.
     shunned: Mutex<BTreeMap<Address, Instant>>,
+    /// The servers that were recently left for a refusal, and when.
+    left: Mutex<BTreeMap<Address, Instant>>,
 }
 
 impl Dialer {
@@ -91,8 +94,7 @@ impl Dialer {
     /// A dialer for an owner that one of these servers named. Its address may be a pod's, so its certificate may have the cluster's
     /// name instead.
     pub(crate) fn owner(&self, address: Address) -> Self {
-        let cluster = self.0.server_name.as_deref().unwrap_or(self.0.addresses[0].host());
-        let (tls, server_name) = (self.0.tls.clone(), Some(cluster.to_owned()));
+        let (tls, server_name) = (self.0.tls.clone(), Some(self.cluster_name().to_owned()));
         Self(Arc::new(Servers {
             addresses: vec![address],
             tls,
@@ -100,6 +102,19 @@ impl Dialer {
             is_owner: true,
             ..Servers::default()
         }))
+    }
+
+    fn cluster_name(&self) -> &str {
+        self.0.server_name.as_deref().unwrap_or(self.0.addresses[0].host())
+    }
+
+    pub(crate) fn is_owner(&self) -> bool {
+        self.0.is_owner
+    }
+
+    /// The number of addresses.
+    pub(crate) fn count(&self) -> usize {
+        self.0.addresses.len()
     }
 
     /// The first address, as one name for all.
@@ -116,17 +131,16 @@ impl Dialer {
         let stream = TcpStream::connect(server.to_string()).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.0.tls else { return Ok(Stream::plain(stream)) };
-        let name = self.0.server_name.as_deref().unwrap_or(server.host());
-        tls.connect(stream, name, self.0.is_owner.then(|| server.host())).await.inspect_err(
-            |error| {
-                if error.kind() == io::ErrorKind::InvalidData {
-                    self.on_distrust(
-                        server,
-                        format!("{}: {error}", self.named(&server.to_string())),
-                    );
-                }
-            },
-        )
+        let (name, own_name) = if self.0.is_owner || !self.0.addresses.contains(server) {
+            (self.cluster_name(), Some(server.host()))
+        } else {
+            (self.0.server_name.as_deref().unwrap_or(server.host()), None)
+        };
+        tls.connect(stream, name, own_name).await.inspect_err(|error| {
+            if error.kind() == io::ErrorKind::InvalidData {
+                self.on_distrust(server, format!("{}: {error}", self.named(&server.to_string())));
+            }
+        })
     }
 
     /// All addresses, and their source.
@@ -142,31 +156,51 @@ impl Dialer {
         }
     }
 
-    /// A connection to the next server, or to one after it.
+    /// Makes new connections try other servers first.
+    pub(crate) fn shun(&self, server: &Address) {
+        let (mut shunned, now) = (self.0.shunned.lock(), Instant::now());
+        shunned.retain(|_, until| *until > now);
+        shunned.insert(server.clone(), now + SHUNNED_FOR);
+    }
+
+    /// Decides whether to leave a server that cannot work, and then shuns it.
+    pub(crate) fn leaves(&self, server: &Address) -> bool {
+        let (mut left, now) = (self.0.left.lock(), Instant::now());
+        left.retain(|_, at| now < *at + LEFT_EVERY);
+        if left.contains_key(server) {
+            return false;
+        }
+        left.insert(server.clone(), now);
+        self.shun(server);
+        true
+    }
+
+    /// The servers in the order in which a new connection tries them.
+    fn candidates(&self, owners: Vec<Address>) -> Vec<Address> {
+        let addresses = &self.0.addresses;
+        let mut servers = addresses.clone();
+        servers.rotate_left(self.0.next.fetch_add(1, Ordering::Relaxed) % addresses.len());
+        servers.extend(owners.into_iter().filter(|owner| !addresses.contains(owner)));
+        let (shunned, now) = (self.0.shunned.lock(), Instant::now());
+        servers.sort_by_key(|server| shunned.get(server).copied().filter(|until| *until > now));
+        servers.truncate(addresses.len() + OWNERS_MAX);
+        servers
+    }
+
+    /// A connection to the next server, or to one after it. `owners`: further brokers that are known to be of the same cluster.
     ///
     /// # Errors
     /// The error from each server.
-    pub(crate) async fn dial(self) -> io::Result<TokioIo<Wire>> {
-        let addresses = &self.0.addresses;
-        let first = self.0.next.fetch_add(1, Ordering::Relaxed);
+    pub(crate) async fn dial(&self, owners: Vec<Address>) -> io::Result<Wire> {
         let (mut kind, mut failures) = (io::ErrorKind::NotConnected, Vec::new());
-        let server = |turn: usize| (turn, &addresses[first.wrapping_add(turn) % addresses.len()]);
-        let mut servers: Vec<_> = (0..addresses.len()).map(server).collect();
-        let (shunned, now) = (self.0.shunned.lock().clone(), Instant::now());
-        servers.sort_by_key(|(_, server)| shunned.get(server).filter(|until| **until > now));
-        for (turn, server) in servers {
+        let servers = self.candidates(owners);
+        for server in &servers {
+            self.shun(server);
             let dial = self.connect(server);
-            let error = match timeout(DIALS_TIMEOUT / addresses.len() as u32, dial).await {
+            let error = match timeout(DIALS_TIMEOUT / servers.len() as u32, dial).await {
                 Ok(Ok(stream)) => {
-                    self.0.next.store(first.wrapping_add(turn + 1), Ordering::Relaxed);
-                    let heard = false;
-                    return Ok(TokioIo::new(Wire {
-                        stream,
-                        dialer: self.clone(),
-                        server: server.clone(),
-                        heard,
-                        asked_at: None,
-                    }));
+                    let (dialer, server) = (self.clone(), server.clone());
+                    return Ok(Wire { stream, dialer, server, heard: false });
                 }
                 Ok(Err(error)) => error,
                 Err(_) => io::Error::new(io::ErrorKind::TimedOut, "it does not answer"),
@@ -241,19 +275,13 @@ pub(crate) struct Wire {
     dialer: Dialer,
     server: Address,
     heard: bool,
-    /// The first write since something was read.
-    asked_at: Option<Instant>,
-}
-
-impl Drop for Wire {
-    fn drop(&mut self) {
-        if self.asked_at.is_some_and(|at| at.elapsed() >= SILENT_AFTER) {
-            self.dialer.0.shunned.lock().insert(self.server.clone(), Instant::now() + SHUNNED_FOR);
-        }
-    }
 }
 
 impl Wire {
+    pub(crate) fn server(&self) -> &Address {
+        &self.server
+    }
+
     /// TLS 1.3 reports a refused client certificate only after the handshake.
     fn unheard(&self, error: io::Error) -> io::Error {
         if self.heard || error.kind() != io::ErrorKind::InvalidData {
@@ -272,6 +300,7 @@ impl Wire {
                 self.dialer.0.strangers.store(0, Ordering::Relaxed);
                 self.dialer.0.has_answered.store(true, Ordering::Relaxed);
                 self.dialer.0.distrust.lock().remove(&self.server);
+                self.dialer.0.shunned.lock().remove(&self.server);
                 return Ok(());
             }
             0x15 | 0x16 => "answers with TLS, so its address begins with https://",
@@ -301,7 +330,6 @@ impl AsyncRead for Wire {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))
             .map_err(|error| this.unheard(error))?;
-        this.asked_at = None;
         match buffer.filled().get(before) {
             Some(first) if !this.heard => Poll::Ready(this.hear(*first)),
             _ => Poll::Ready(Ok(())),
@@ -315,7 +343,6 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.asked_at.get_or_insert_with(Instant::now);
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -324,7 +351,6 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.asked_at.get_or_insert_with(Instant::now);
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
@@ -343,7 +369,7 @@ impl AsyncWrite for Wire {
 
 #[cfg(test)]
 mod tests {
-    use tokio::{io::AsyncWriteExt, net::TcpListener};
+    use tokio::net::TcpListener;
 
     use super::*;
 
@@ -354,16 +380,26 @@ mod tests {
         let [frozen, other] = listeners.each_ref().map(|one| one.local_addr().expect("bound"));
         let dialer = Dialer::parse(&format!("{frozen},{other}"), None, &Credentials::default())
             .expect("two");
-        let dial = async || dialer.clone().dial().await.expect("both listen").into_inner();
-        let mut wire = dial().await;
-        wire.write_all(b"ping").await.expect("its kernel takes it");
-        tokio::time::pause();
-        tokio::time::advance(SILENT_AFTER).await;
-        tokio::time::resume();
-        drop(wire);
+        let dial = async || dialer.dial(Vec::new()).await.expect("both listen");
+        drop(dial().await);
         for _ in 0..3 {
-            assert_eq!(dial().await.server.to_string(), other.to_string());
+            let mut wire = dial().await;
+            assert_eq!(wire.server.to_string(), other.to_string());
+            wire.hear(0).expect("HTTP/2");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_owner_is_dialed_first_only_while_the_configured_servers_are_shunned() {
+        let dialer = Dialer::parse("given", None, &Credentials::default()).expect("one");
+        let [given, owner] = ["given", "owner"].map(|host| Address::parse(host).expect("a host"));
+        let first = || dialer.candidates(vec![owner.clone()]).remove(0);
+        assert_eq!(first(), given);
+        assert!(dialer.leaves(&given) && !dialer.leaves(&given), "once a second");
+        assert_eq!(first(), owner);
+        tokio::time::advance(SHUNNED_FOR).await;
+        assert_eq!(first(), given);
+        assert!(dialer.leaves(&given));
     }
 
     #[tokio::test]
@@ -378,11 +414,11 @@ mod tests {
             Dialer::parse(&servers, Some("the context prod".into()), &Credentials::default())
                 .expect("three");
         for expected in [&first, &second, &first] {
-            let wire = dialer.clone().dial().await.expect("two listen").into_inner();
+            let wire = dialer.dial(Vec::new()).await.expect("two listen");
             assert_eq!(&wire.server.to_string(), expected);
         }
         drop((one, two));
-        let refused = dialer.dial().await.expect_err("nobody listens");
+        let refused = dialer.dial(Vec::new()).await.expect_err("nobody listens");
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         for address in [refuses, first, second] {
             let named = format!("{address} (from the context prod): ");

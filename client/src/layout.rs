@@ -13,13 +13,11 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},
 };
-use tonic::Streaming;
 
 use crate::{
     backoff::Backoff,
-    connection::{Connections, Opening, Owner},
+    connection::{Connections, Opening, Owner, Watching},
     error::Error,
-    places::Place,
     routing::Table,
 };
 
@@ -170,18 +168,15 @@ impl LayoutWatch {
     }
 }
 
-/// A watch, and its slot on a connection.
-type Watching = (Streaming<WatchReply>, Place);
-
 async fn open(
     connections: &Connections,
     request: &WatchRequest,
-) -> Result<(Watching, Known), Error> {
+) -> Result<(Watching<WatchReply>, Known), Error> {
     let request = request.clone();
     let call = |mut client: DiscoveryClient<_>| -> Opening<_> {
         Box::pin(async move { client.watch(request).await })
     };
-    let (mut stream, place) = connections.watch(ANSWER_TIMEOUT, call).await?;
+    let mut stream = connections.watch(ANSWER_TIMEOUT, call).await?;
     let first = async {
         while let Some(reply) =
             stream.message().await.map_err(|status| connections.error(status))?
@@ -195,7 +190,7 @@ async fn open(
     let known = timeout(ANSWER_TIMEOUT, first).await.unwrap_or_else(|_| {
         Err(Error::Unavailable("the server did not say the topic's layout in time".into()))
     })?;
-    Ok(((stream, place), known))
+    Ok((stream, known))
 }
 
 /// Follows changes; after a break it reads everything again.
@@ -203,11 +198,11 @@ async fn keep(
     connections: Connections,
     request: WatchRequest,
     mut backoff: Backoff,
-    mut stream: Watching,
+    mut stream: Watching<WatchReply>,
     learner: Arc<Learner>,
 ) {
     loop {
-        while let Ok(Some(reply)) = stream.0.message().await {
+        while let Ok(Some(reply)) = stream.message().await {
             if let Some(news) = Known::of(&reply) {
                 learner.learn(news);
             }

@@ -59,6 +59,7 @@ impl Client {
         let (connections, mut backoff) = (self.connections(), Backoff::new(self.random()));
         let deadline = Instant::now() + within;
         loop {
+            connections.find_server(deadline).await;
             let left = deadline.saturating_duration_since(Instant::now());
             let timeout_ms = as_millis(left).max(1);
             let call = RequestCall { topic: topic.clone(), message: message.clone(), timeout_ms };

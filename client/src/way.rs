@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use geminga_proto::v1::{GoAway, Route};
+use geminga_proto::{
+    reason::Reason,
+    v1::{GoAway, Route},
+};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -12,8 +15,8 @@ use crate::error::Error;
 const DOUBT_MAX: Duration = Duration::from_millis(300);
 
 /// A stream is opened at the owner that a refusal or the layout names, else at the configured server. When a named owner cannot be
-/// dialed, or another cluster answers there, the configured server is asked to relay: behind a load balancer or a mapped port the
-/// owners' own addresses mean nothing.
+/// dialed, has no metadata store, or another cluster answers there, the configured server is asked to relay: behind a load balancer
+/// or a mapped port the owners' own addresses mean nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Way {
     owner: Option<String>,
@@ -23,6 +26,8 @@ pub(crate) struct Way {
     always_relay: bool,
     /// The present attempt asks to be relayed.
     relays: bool,
+    /// The present attempt was answered.
+    is_heard: bool,
     /// Whether owners can be dialed: one has answered, or only relays have.
     direct: Option<bool>,
     /// The owner by the layout, as last seen.
@@ -38,6 +43,7 @@ impl Way {
     /// The target of the next attempt; `known` is the owner according to the layout. None means the configured server.
     pub(crate) fn next(&mut self, known: Option<&str>) -> (Option<String>, Route) {
         (self.known, self.doubt_ends) = (known.map(ToOwned::to_owned), None);
+        self.is_heard = false;
         self.relays = std::mem::take(&mut self.relay) || self.always_relay;
         if self.relays {
             self.went_to = None;
@@ -51,8 +57,12 @@ impl Way {
     pub(crate) fn on_broken(&mut self, error: &Error) -> bool {
         let moved = self.doubt_ends.take().is_some();
         self.owner = error.owner().map(ToOwned::to_owned).filter(|_| !moved);
-        let unreached = self.went_to.is_some() && matches!(error, Error::Unavailable(_));
-        self.relay = if moved { self.direct == Some(false) } else { unreached };
+        let is_unusable = matches!(error, Error::Unavailable(_))
+            || error.reason() == Some(Reason::MetadataUnavailable);
+        let only_relays = self.direct == Some(false);
+        // A client that has lost its relay needs another one.
+        let needs_relay = self.went_to.is_some() || (only_relays && self.is_heard);
+        self.relay = if moved { only_relays } else { is_unusable && needs_relay };
         moved
     }
 
@@ -80,6 +90,7 @@ impl Way {
     /// Records any frame from the server, which also answers a pending ping.
     pub(crate) fn on_heard(&mut self) {
         self.end_doubt();
+        self.is_heard = true;
         if self.went_to.is_some() {
             self.direct = Some(true);
         } else if self.relays {

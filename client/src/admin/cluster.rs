@@ -1,7 +1,7 @@
 //! Cluster administration: nodes, placement, ledgers, policies and tiered storage. Any broker answers.
 
 use geminga_proto::{admin::v1 as pb, names::TopicName, v1::Policies};
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
 use super::{Admin, PAGE_ITEMS, PAGES_MAX};
 use crate::error::Error;
@@ -116,18 +116,18 @@ impl Admin {
     /// Offloads every closed ledger of a topic now; with `roll` the open one is closed first.
     pub async fn offload_topic(&self, name: &TopicName, roll: bool) -> Result<TierWalk, Error> {
         let request = pb::OffloadTopicRequest { topic: name.to_string(), roll };
-        Ok(TierWalk(self.answer(self.client().offload_topic(Request::new(request)).await)?))
+        call!(self.client, offload_topic, request, without_timeout).map(TierWalk)
     }
 
     /// Compacts every segment of a topic up to its present end: the latest message of each key is kept for compacted readers.
     pub async fn compact_topic(&self, name: &TopicName) -> Result<TierWalk, Error> {
         let request = pb::CompactTopicRequest { topic: name.to_string() };
-        Ok(TierWalk(self.answer(self.client().compact_topic(Request::new(request)).await)?))
+        call!(self.client, compact_topic, request, without_timeout).map(TierWalk)
     }
 
     /// Reads every object of a topic and checks it.
     pub async fn verify_tier(&self, name: &TopicName) -> Result<TierWalk, Error> {
         let request = pb::VerifyTierRequest { topic: name.to_string() };
-        Ok(TierWalk(self.answer(self.client().verify_tier(Request::new(request)).await)?))
+        call!(self.client, verify_tier, request, without_timeout).map(TierWalk)
     }
 }

@@ -16,7 +16,6 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until},
 };
-use tonic::Streaming;
 
 use super::{
     Opener,
@@ -25,10 +24,9 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
-    connection::{Connections, Opening},
+    connection::{self, Connections, Opening},
     consumer::Consumer,
     error::Error,
-    places::Place,
 };
 
 /// Consumers opened at a time.
@@ -67,8 +65,7 @@ pub(super) struct Discovery {
     news: VecDeque<News>,
 }
 
-/// A watch, and its slot on a connection.
-type Watching = (Streaming<WatchTopicsReply>, Place);
+type Watching = connection::Watching<WatchTopicsReply>;
 
 enum Watch {
     Waiting { until: Instant },
@@ -93,7 +90,7 @@ impl Watch {
                 Event::Retry
             }
             Self::Opening(opening) => Event::Watching(opening.await),
-            Self::Open(watching) => Event::Reply(watching.0.message().await.map_err(Error::from)),
+            Self::Open(watching) => Event::Reply(watching.message().await.map_err(Error::from)),
         }
     }
 }
