@@ -15,10 +15,12 @@ from google.protobuf.message import Message as Proto
 from ._backoff import Backoff
 from ._credentials import Credentials
 from ._errors import Closed, Damaged, GemingaError, Indeterminate, Retry, Unavailable
+from ._failover import monitor
 from ._names import Address, address
 from ._runtime import runtime
+from ._servers import Servers
 from ._status import Distrusted, error_of, retry_after
-from .reasons import AccessEnded, ConsumerExists, ShuttingDown, Unauthenticated
+from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Unauthenticated
 
 R = TypeVar("R", bound=Proto)
 
@@ -26,6 +28,7 @@ _STREAMS_MAX = 100  # proxies often allow few more
 _STREAMS_LEAST = 16
 _CONNECT_TIMEOUT = 4.0
 _DIALS_APART = 0.25
+_HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 _OPTIONS = {
     "grpc.max_receive_message_length": 16 << 20,
     "grpc.use_local_subchannel_pool": 1,  # a channel is a connection
@@ -33,26 +36,89 @@ _OPTIONS = {
     "grpc.enable_retries": 0,
     "grpc.enable_http_proxy": 0,
     "grpc.service_config_disable_resolution": 1,
+    "grpc.keepalive_time_ms": 10_000,
+    "grpc.keepalive_timeout_ms": 10_000,
+    "grpc.http2.ping_timeout_ms": 10_000,
     "grpc.http2.max_pings_without_data": 0,
     "grpc.http2.max_frame_size": 128 << 10,
     "grpc.http2.lookahead_bytes": 8 << 20,
 }
 
 
+def _present_task() -> asyncio.Task[Any]:
+    task = asyncio.current_task()
+    assert task is not None
+    return task
+
+
 class Interrupted(Unavailable):
     """We closed the connection ourselves, for a fork."""
 
 
+class Moved(Unavailable):
+    """A stream is silent, and the layout names another owner."""
+
+
 class Connection:
-    def __init__(self, to: Address, is_owner: bool, for_watches: bool, channel: grpc.aio.Channel) -> None:
-        self.to, self.is_owner, self.for_watches = to, is_owner, for_watches
+    def __init__(self, to: Address, for_owner: bool, channel: grpc.aio.Channel, servers: Servers, slack: int) -> None:
+        self.to, self._servers = to, servers
+        self.for_owner = for_owner
+        """It carries streams to their owner. Else it carries watches, calls and relayed streams."""
         self.channel: grpc.aio.Channel | None = channel
-        self.users = 0
+        self.tasks: dict[asyncio.Task[Any], bool] = {}
+        """Its streams and calls, and whether each is a watch."""
         self.retired = False
         """It takes nothing new, and is closed behind its last user."""
+        self.is_verified = False
+        """Its owner has named the client's cluster."""
+        self.made_at, self.heard_at, self.slack = monotonic(), -inf, slack
+        self.monitor: asyncio.Task[None] | None = None
+        self._given_up: set[asyncio.Task[Any]] = set()
+
+    @property
+    def users(self) -> int:
+        return len(self.tasks)
+
+    def on_heard(self) -> None:
+        if self.heard_at == -inf and not self.for_owner:
+            self._servers.on_answered(self.to)
+        self.heard_at = monotonic()
+
+    async def probe(self) -> bool:
+        """Makes a health check. Any answer will do, unless it says that the server cannot work."""
+        if self.channel is None:
+            return False
+        try:
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(_HEALTH_CHECK)
+            await call(b"")
+        except grpc.aio.AioRpcError as status:
+            if isinstance(error_of(status), Unavailable | MetadataUnavailable | ShuttingDown):
+                return False
+        except asyncio.CancelledError:
+            return False  # not raised: its traceback would keep the call alive
+        self.on_heard()
+        return True
+
+    def on_replaced(self) -> None:
+        """Another server has answered while this one was silent."""
+        self.retired = True
+        self.give_up([task for task, is_watch in self.tasks.items() if is_watch])
+
+    def give_up(self, tasks: Sequence[asyncio.Task[Any]]) -> None:
+        self._given_up.update(tasks)
+        for task in tasks:
+            task.cancel()
+
+    def why_cancelled(self) -> Unavailable:
+        """The error of the present task, whose stream or call the SDK has cancelled."""
+        if asyncio.current_task() in self._given_up:
+            return Unavailable(f"{self.to} is silent, and another server answers")
+        return Interrupted("the process forked")
 
     async def close(self) -> None:
         channel, self.channel = self.channel, None
+        if self.monitor is not None:
+            self.monitor.cancel()
         if channel is not None:
             await channel.close()
 
@@ -60,7 +126,7 @@ class Connection:
 class Connections:
     def __init__(self, servers: Sequence[Address], credentials: Credentials) -> None:
         self._servers, self.credentials = servers, credentials
-        self._turn = 0
+        self.servers = Servers(servers)
         self._streams_max = _STREAMS_MAX
         self._own_names = False  # whether owners show certificates of their own names, not that of the first server
         self.closed = False
@@ -73,29 +139,64 @@ class Connections:
         """The tasks that touch gRPC, and whether each waits for an answer that a fork should let come."""
 
     def take(self, owner: str | None, for_watch: bool = False, server: Address | None = None) -> Connection:
-        """A place for one stream or call; `give_back` returns it."""
+        """A place for the present task's stream or call; `give_back` returns it."""
         if self.closed:
             raise Closed("the client is closed")
-        to = address(owner) if owner else server or self._servers[self._turn]
-        to = to._replace(tls=self._servers[0].tls)
-        is_owner = to not in self._servers
+        to = address(owner)._replace(tls=self._servers[0].tls) if owner else server
+        most = self._streams_max if owner else self._streams_max - 1  # one is for the probe
         for connection in self._pool:
-            fits = connection.to == to and connection.for_watches == for_watch
-            if fits and not connection.retired and connection.users < self._streams_max:
+            fits = connection.for_owner == bool(owner) and to in (None, connection.to)
+            if fits and not connection.retired and connection.users < most:
                 break
         else:
-            connection = Connection(to, is_owner, for_watch, self._dial(to, is_owner, for_watch))
+            connection = self._connect(to, bool(owner))
             self._pool.append(connection)
-            runtime.on_dialled(self)
-        connection.users += 1
+        connection.tasks[_present_task()] = for_watch
+        if not owner and (connection.monitor is None or connection.monitor.done()):
+            connection.monitor = runtime.spawn(monitor(self, connection))
+            self.users[connection.monitor] = False
+            connection.monitor.add_done_callback(self.users.pop)
         return connection
 
-    def _dial(self, to: Address, is_owner: bool, for_watch: bool) -> grpc.aio.Channel:
-        # Watches tell where topics went when a host was lost, so they must leave that host soon.
-        keepalive_ms = 2_000 if for_watch else 10_000
+    def _verified_owners(self) -> list[Address]:
+        """They have named the client's cluster and still have a stream, so their addresses lead to that cluster now."""
+        return [one.to for one in self._pool if one.is_verified and one.users and not one.retired]
+
+    def _connect(self, to: Address | None, for_owner: bool = False, slack: int = 1) -> Connection:
+        to = to or self.servers.next(self._verified_owners(), monotonic())
+        runtime.on_dialled(self)
+        return Connection(to, for_owner, self._dial(to, to not in self._servers), self.servers, slack)
+
+    async def find_other(self, timeout: float, slack: int) -> bool:
+        """Asks the next server on a new connection, which becomes the first choice if it answers."""
+        try:
+            other = self._connect(None, slack=slack)
+        except GemingaError:  # a certificate cannot be read
+            return False
+        asking = runtime.spawn(other.probe())
+        try:
+            await asyncio.wait([asking], timeout=timeout)
+            if not (asking.done() and asking.result()):
+                return False
+            for idle in self._pool:
+                idle.retired |= not idle.users
+            self._sweep()
+            self._pool.insert(0, other)
+            return True
+        finally:
+            if other not in self._pool:
+                asking.cancel()
+                await other.close()
+
+    def on_lost(self, connection: Connection) -> None:
+        """Ends all that a silent connection carries, which closes it."""
+        # gRPC also holds a probe back if the connection is full, and does not say so. The next one leaves space for it.
+        if connection.users >= _STREAMS_LEAST:
+            self._streams_max = min(self._streams_max, connection.users)
+        connection.give_up(list(connection.tasks))
+
+    def _dial(self, to: Address, is_owner: bool) -> grpc.aio.Channel:
         options: dict[str, int | str] = dict(_OPTIONS)
-        for name in ("grpc.keepalive_time_ms", "grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms"):
-            options[name] = keepalive_ms
         if not to.tls:
             return grpc.aio.insecure_channel(f"dns:///{to}", list(options.items()))
         if not (is_owner and self._own_names):
@@ -107,14 +208,18 @@ class Connections:
         """After such an error the next attempt dials anew: at another server, with the certificate of the moment."""
         if connection.retired or isinstance(error, Interrupted):
             return
-        if isinstance(error, Unavailable | AccessEnded | ShuttingDown):
-            connection.retired = True
-            if isinstance(error, Distrusted) and connection.is_owner:
-                self._own_names = not self._own_names
-            if connection.to == self._servers[self._turn] and not isinstance(error, AccessEnded):
-                self._turn = (self._turn + 1) % len(self._servers)
-                for other in self._pool:
-                    other.retired |= other.to == connection.to
+        if isinstance(error, MetadataUnavailable):
+            if connection.for_owner or not self.servers.leaves(connection.to, monotonic()):
+                return
+        elif isinstance(error, Moved) and not connection.for_owner:
+            return  # a relay is silent because its owner is
+        elif not isinstance(error, Unavailable | AccessEnded | ShuttingDown):
+            return
+        connection.retired = True
+        if isinstance(error, Distrusted) and connection.to not in self._servers:
+            self._own_names = not self._own_names
+        if not isinstance(error, AccessEnded):
+            self.servers.shun(connection.to, monotonic())
 
     def verdict(self, error: GemingaError) -> GemingaError:
         """On an error of a configured server: where the only one is not trusted, no retry helps."""
@@ -127,10 +232,16 @@ class Connections:
         self._streams_max = min(self._streams_max, max(connection.users - 1, _STREAMS_LEAST))
 
     def give_back(self, connection: Connection) -> None:
-        connection.users -= 1
-        for unused in [one for one in self._pool if one.users == 0 and (one.retired or one.is_owner)]:
-            self._pool.remove(unused)
-            runtime.spawn(unused.close())
+        del connection.tasks[_present_task()]
+        self._sweep()
+
+    def _sweep(self) -> None:
+        """Closes the unused connections, except those that later calls may take."""
+        known = [*self._servers, *self._verified_owners()]
+        for one in list(self._pool):
+            if not one.users and (one.retired or one.for_owner or one.to not in known):
+                self._pool.remove(one)
+                runtime.spawn(one.close())
 
     def is_busy(self) -> bool:
         # Closed amid a handshake, an older gRPC lives on until the time to connect is over.
@@ -169,12 +280,15 @@ class Connections:
                 answer = await call(request, timeout=timeout, metadata=metadata)
             except grpc.aio.AioRpcError as status:
                 failure = error_of(status, connection.to)
+                if not isinstance(failure, Unavailable):
+                    connection.on_heard()
                 self.blame(connection, failure)
                 return failure
             except asyncio.CancelledError:
-                return Interrupted("the process forked")  # not raised: its traceback would keep the call alive
+                return connection.why_cancelled()  # not raised: its traceback would keep the call alive
             finally:
                 self.give_back(connection)
+            connection.on_heard()
             return answer
 
         while not runtime.unpaused.is_set():
@@ -228,7 +342,7 @@ class Connections:
             await asyncio.sleep(turn * min(_DIALS_APART, timeout / 2 / len(self._servers)))
             backoff = Backoff()
             while (left := deadline - monotonic()) > 0:
-                answer = await self._attempt("/grpc.health.v1.Health/Check", b"", left, server=server)
+                answer = await self._attempt(_HEALTH_CHECK, b"", left, server=server)
                 if isinstance(answer, Closed):
                     raise answer
                 if not isinstance(answer, Unavailable):
@@ -243,7 +357,8 @@ class Connections:
         try:
             for next_done in asyncio.as_completed(knocks):
                 if (reached := await next_done) is not None:
-                    self._turn = reached
+                    for other in self._pool:
+                        other.retired |= not other.for_owner and other.to != self._servers[reached]
                     return
         finally:
             for task in knocks:

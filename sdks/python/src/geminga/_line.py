@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message as Proto
 
 from ._backoff import Backoff
-from ._connections import Connections, Interrupted
+from ._connections import Connections, Interrupted, Moved
 from ._errors import GemingaError, Unavailable
 from ._heartbeat import Heartbeat
 from ._layout import Layout
@@ -22,7 +22,7 @@ from ._runtime import runtime
 from ._status import owner_of, retry_after
 from ._stream import Owner, Stream
 from ._way import Way
-from .reasons import UnexpectedFrame
+from .reasons import MetadataUnavailable, UnexpectedFrame
 from .v1.common_pb2 import ROUTE_AUTO, ROUTE_RELAY, Route
 from .v1.publisher_pb2 import PublishReply
 from .v1.subscriber_pb2 import ConsumeReply
@@ -112,7 +112,7 @@ class Line(abc.ABC, Generic[R]):
         was_open = self.is_open
         self._drop_stream(error)
         self.layout.on_refused(error)
-        moved = self._way.on_broken(owner_of(error), isinstance(error, Unavailable))
+        moved = self._way.on_broken(owner_of(error), isinstance(error, Unavailable | MetadataUnavailable))
         self._retry_at = now if moved else now + self.backoff.pause(retry_after(error))
         runtime.log(logging.DEBUG, "the stream of segment %d broke: %s", self.segment, error)
         self.on_failed(error, was_open, self._retry_at)
@@ -182,7 +182,7 @@ class Line(abc.ABC, Generic[R]):
         if self.stream is None:
             return
         if now >= self._way.doubt_ends:
-            self.fail(Unavailable("the server is silent, and the segment has another owner"), now)
+            self.fail(Moved("the server is silent, and the segment has another owner"), now)
         elif not self.is_open:
             if now >= self._began_at + _OPEN_TIMEOUT:
                 self.fail(Unavailable("the stream was not opened in time"), now)

@@ -90,7 +90,9 @@ class Stream(Generic[R]):
             self._connections.users[self._task] = False
             await self._converse(owner, method)
         except asyncio.CancelledError:
-            error = Closed("the client is closed") if self._connections.closed else Interrupted("the process forked")
+            error = self._connection.why_cancelled() if self._connection else Interrupted("the process forked")
+            if self._connections.closed:
+                error = Closed("the client is closed")
         except grpc.aio.AioRpcError as status:
             error = error_of(status, self._connection.to if self._connection else None)
         except GemingaError as refusal:
@@ -122,8 +124,10 @@ class Stream(Generic[R]):
         try:
             if owner and owner.cluster:
                 await self._check_cluster(call, owner, self._connection.to)
+                self._connection.is_verified = True
             writer = runtime.spawn(self._write(call, not_taken))
             while isinstance(data := await call.read(), bytes) and not self._over:
+                self._connection.on_heard()
                 self._on_reply(self._reply.FromString(data))
         finally:
             not_taken.cancel()
