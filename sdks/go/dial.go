@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -19,6 +20,12 @@ const (
 	// connectTimeout is the time for a connection to stand; the dials of all servers share dialsTimeout of it.
 	connectTimeout = 4 * time.Second
 	dialsTimeout   = 3800 * time.Millisecond
+	// shunnedFor is the time for which a server that has failed is dialled last.
+	shunnedFor = 30 * time.Second
+	// leftEvery bounds how often a server is left for a refusal, since all servers refuse while the metadata store is down.
+	leftEvery = time.Second
+	// ownersMax are tried by one dial besides the configured servers.
+	ownersMax = 2
 )
 
 // dialer reaches servers, TLS included, and knows when waiting for them is of no use.
@@ -29,8 +36,8 @@ type dialer struct {
 	caFile, certFile, keyFile string
 
 	mu sync.Mutex
-	// first is the server that is dialled first: the one that worked last.
-	first int
+	// failedAt has the shunned servers; one counts as failed from its dial until it answers. leftAt has those left for a refusal.
+	failedAt, leftAt map[string]instant
 	// mistakes are servers that are none of ours, or with which TLS cannot be agreed on. Once any has answered, that may be a
 	// renewal under way.
 	mistakes map[string]*Error
@@ -43,6 +50,7 @@ func newDialer(servers string, o *Options) (*dialer, error) {
 		return nil, err
 	}
 	d := &dialer{servers: addresses, caFile: o.CAFile, certFile: o.CertFile, keyFile: o.KeyFile, mistakes: map[string]*Error{}}
+	d.failedAt, d.leftAt = map[string]instant{}, map[string]instant{}
 	if !https {
 		if o.TLS != nil || o.CAFile+o.CertFile+o.KeyFile+o.ServerName != "" {
 			return nil, refusal(ReasonUnauthenticated, "TLS is set up, but the server's address does not begin with https://")
@@ -93,24 +101,46 @@ func (d *dialer) keyPair() (tls.Certificate, error) {
 	return tls.X509KeyPair(chain, key)
 }
 
-// dial connects to an owner, or without one to the first of the configured servers that takes it.
-func (d *dialer) dial(ctx context.Context, owner string) (*wire, error) {
+// candidates are the servers in the order in which a new connection tries them: last those that have failed most recently.
+func (d *dialer) candidates(owners []string) []string {
+	servers := slices.Clone(d.servers)
+	for _, owner := range owners {
+		if !slices.Contains(servers, owner) {
+			servers = append(servers, owner)
+		}
+	}
 	d.mu.Lock()
-	candidates := slices.Concat(d.servers[d.first:], d.servers[:d.first])
-	d.mu.Unlock()
-	if owner != "" {
-		candidates = []string{owner}
+	defer d.mu.Unlock()
+	forget(d.failedAt, shunnedFor)
+	slices.SortStableFunc(servers, func(a, b string) int { return cmp.Compare(d.failedAt[a], d.failedAt[b]) })
+	return servers[:min(len(servers), len(d.servers)+ownersMax)]
+}
+
+func forget(events map[string]instant, age time.Duration) {
+	now := monotonic()
+	maps.DeleteFunc(events, func(_ string, at instant) bool { return now.since(at) >= age })
+}
+
+// dial connects to an owner, or without one to the first server that takes it. Others are further brokers of the same cluster.
+func (d *dialer) dial(ctx context.Context, owner string, others []string) (*wire, error) {
+	candidates := []string{owner}
+	if owner == "" {
+		candidates = d.candidates(others)
 	}
 	var failures []string
 	for _, server := range candidates {
+		if owner == "" {
+			d.shun(server)
+		}
 		limited, cancel := context.WithTimeout(ctx, dialsTimeout/time.Duration(len(candidates)))
-		conn, err := d.connect(limited, server, owner != "")
+		conn, err := d.connect(limited, server, owner != "" || !slices.Contains(d.servers, server))
 		cancel()
 		if err == nil {
-			return &wire{Conn: conn, dialer: d, server: server}, nil
+			return &wire{Conn: conn, dialer: d, server: server, isChosen: owner == ""}, nil
 		}
-		d.shun(server)
-		failures = append(failures, fmt.Sprintf("%s: %v", server, err))
+		if failures = append(failures, fmt.Sprintf("%s: %v", server, err)); ctx.Err() != nil {
+			break
+		}
 	}
 	return nil, errors.New(strings.Join(failures, "; "))
 }
@@ -145,13 +175,30 @@ func isDistrust(err error) bool {
 		(errors.As(err, &op) && op.Op == "remote error")
 }
 
-// shun makes the next connection begin with the server behind this one.
+// shun makes new connections try other servers first.
 func (d *dialer) shun(server string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.servers[d.first] == server {
-		d.first = (d.first + 1) % len(d.servers)
+	forget(d.failedAt, shunnedFor)
+	d.failedAt[server] = monotonic()
+}
+
+func (d *dialer) answers(server string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.failedAt, server)
+}
+
+// leaves decides whether to leave a server that cannot work.
+func (d *dialer) leaves(server string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	forget(d.leftAt, leftEvery)
+	_, wasLeft := d.leftAt[server]
+	if !wasLeft {
+		d.leftAt[server] = monotonic()
 	}
+	return !wasLeft
 }
 
 // judge notes what is wrong with a server; nil: it speaks HTTP/2.
@@ -182,7 +229,9 @@ type wire struct {
 	net.Conn
 	dialer *dialer
 	server string
-	heard  atomic.Bool
+	// isChosen: the dialer has chosen the server, which is not dialled as an owner.
+	isChosen bool
+	heard    atomic.Bool
 	// readAt is the instant at which something came last.
 	readAt atomic.Int64
 }
@@ -197,6 +246,9 @@ func (w *wire) Read(p []byte) (int, error) {
 	case n > 0 && p[0] == 0: // HTTP/2 begins with the length of a short frame
 		w.heard.Store(true)
 		w.dialer.judge(w.server, nil)
+		if w.isChosen {
+			w.dialer.answers(w.server)
+		}
 	case n > 0:
 		what := "does not speak gRPC; servers listen on port " + defaultPort + " by default"
 		if p[0] == 0x15 || p[0] == 0x16 {

@@ -247,3 +247,8 @@ func printable(text string) string {
 	}
 	return out.String()
 }
+
+// cannotWork reports whether another server may do better than the one of this error.
+func (e *Error) cannotWork() bool {
+	return e.Kind == ErrUnavailable || e.Reason == ReasonShuttingDown || e.Reason == ReasonMetadataUnavailable
+}

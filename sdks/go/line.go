@@ -64,6 +64,10 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 	attempt, cancel := context.WithCancel(authorized)
 	defer cancel()
 
+	if to.watch {
+		defer context.AfterFunc(c.watches, cancel)()
+	}
+
 	untaken := time.AfterFunc(takenWithin, cancel)
 	stream, err := c.NewStream(attempt, &grpc.StreamDesc{ServerStreams: true, ClientStreams: !to.watch}, method)
 	if !untaken.Stop() && ctx.Err() == nil {
@@ -77,12 +81,11 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 			}
 			return false, failed
 		}
+		c.isVerified.Store(true)
 	}
 	if err == nil {
 		_ = stream.SendMsg(first) // the reading side reports any error
-		if to.watch {             // it has no more to say
-			writer.Go(func() { c.probe(attempt) })
-		} else {
+		if !to.watch {            // a watch has no more to say
 			writer.Go(func() { n.write(attempt, stream) })
 		}
 		err = n.read(attempt, stream)
@@ -95,6 +98,8 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 		return false, failure(ErrUnavailable, "the stream was abandoned")
 	case err == io.EOF:
 		return false, nil
+	case to.watch && c.watches.Err() != nil:
+		return false, failure(ErrUnavailable, "the server is late, and another one answers")
 	}
 	return false, p.explain(c, err)
 }

@@ -122,6 +122,10 @@ func (k *link[Out, In]) silence(now instant) (err *Error) {
 		return nil
 	case now >= k.way.lostAt():
 		err = failure(ErrUnavailable, "the server is silent, and the segment has another owner")
+		if k.way.wentTo == "" { // a relay is silent because its owner is
+			k.line.cut(nil)
+			return err
+		}
 	case !k.isOpen && now >= k.since.add(streamOpenTimeout):
 		err = failure(ErrUnavailable, "the stream was not opened in time")
 	case k.isOpen && now >= k.heartbeat.giveUpAt():

@@ -12,11 +12,13 @@ import (
 
 	"google.golang.org/grpc"
 	grpcbackoff "google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -31,19 +33,21 @@ const (
 	frameBytesMax = 16 << 20
 )
 
-// target is where a connection leads: to an owner, or to any configured server. Watches have connections of their own, which are
-// given up sooner.
+// target is where a connection leads: to an owner, or to any configured server.
 type target struct {
 	owner string
 	// cluster must answer at the owner's address. Empty if the cluster is too old to say.
 	cluster string
-	watch   bool
+	// watch: the stream is one, and leaves a server as soon as that is replaced.
+	watch bool
 }
 
 // pool shares connections among streams and calls. One that has failed is replaced, so that the SDK's backoff counts and not gRPC's.
 type pool struct {
 	dialer *dialer
 	token  tokenSource
+	// monitors are the goroutines of failover.go, which end with their connections.
+	monitors sync.WaitGroup
 
 	mu         sync.Mutex
 	conns      []*conn
@@ -57,11 +61,23 @@ type conn struct {
 	// wire and dialErr are of the last dial.
 	wire    atomic.Pointer[wire]
 	dialErr atomic.Pointer[Error]
-	probing atomic.Bool
+	// isVerified: its owner has named the client's cluster. isLost: it was closed because its server is silent.
+	isVerified, isLost atomic.Bool
+	// ctx ends when it is closed, and watches also when another server has answered while this one was silent.
+	ctx, watches       context.Context
+	cancel, endWatches context.CancelFunc
+	// slack multiplies the time that its server has to answer.
+	slack  int
+	madeAt instant
 
 	// Under the pool's lock. A retired connection gets no more streams, and is closed behind its last.
-	streams int
-	retired bool
+	streams              int
+	retired, isMonitored bool
+}
+
+func (c *conn) close() {
+	c.cancel()
+	_ = c.Close() // fails only if it is closed already
 }
 
 func newPool(dialer *dialer, token tokenSource) *pool {
@@ -70,7 +86,7 @@ func newPool(dialer *dialer, token tokenSource) *pool {
 
 // acquire returns a connection with capacity for one more stream, which release gives back.
 func (p *pool) acquire(to target) (*conn, *Error) {
-	if to.owner != "" {
+	if to.watch = false; to.owner != "" {
 		to.owner, _, _ = parseAddress(to.owner) // what is no address leads to a configured server
 	}
 	p.mu.Lock()
@@ -79,25 +95,44 @@ func (p *pool) acquire(to target) (*conn, *Error) {
 		return nil, closedError("client")
 	}
 	most := p.streamsMax
-	if to.watch {
+	if to.owner == "" {
 		most-- // for the probe
 	}
 	at := slices.IndexFunc(p.conns, func(c *conn) bool { return c.to == to && !c.retired && c.streams < most })
 	if at < 0 {
-		c, err := p.connect(to)
+		c, err := p.connect(to, 1)
 		if err != nil {
 			return nil, failure(ErrUnavailable, "%v", err)
 		}
 		at, p.conns = len(p.conns), append(p.conns, c)
 	}
-	p.conns[at].streams++
-	return p.conns[at], nil
+	c := p.conns[at]
+	if c.streams++; to.owner == "" && !c.isMonitored {
+		c.isMonitored = true
+		p.monitors.Go(func() { p.monitor(c) })
+	}
+	return c, nil
 }
 
-func (p *pool) connect(to target) (c *conn, err error) {
-	c = &conn{to: to}
+// verifiedOwners have named the client's cluster and still have a stream, so their addresses lead to that cluster now.
+func (p *pool) verifiedOwners() (owners []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.conns {
+		if c.to.owner != "" && c.isVerified.Load() && c.streams > 0 && !c.retired {
+			owners = append(owners, c.to.owner)
+		}
+	}
+	return owners
+}
+
+func (p *pool) connect(to target, slack int) (c *conn, err error) {
+	c = &conn{to: to, slack: slack, madeAt: monotonic()}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.watches, c.endWatches = context.WithCancel(c.ctx)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
-		w, err := p.dialer.dial(ctx, to.owner)
+		c.isVerified.Store(false)
+		w, err := p.dialer.dial(ctx, to.owner, p.verifiedOwners())
 		c.wire.Store(w)
 		if err != nil {
 			c.dialErr.Store(failure(ErrUnavailable, "%v", err))
@@ -149,7 +184,7 @@ func (p *pool) release(c *conn) {
 	}
 	p.mu.Unlock()
 	if unused != nil {
-		_ = unused.Close() // fails only if it is closed already
+		unused.close()
 	}
 }
 
@@ -173,8 +208,16 @@ func (p *pool) unused(c *conn) *conn {
 // retire is for a connection, still acquired, that failed or is silent.
 func (p *pool) retire(c *conn) {
 	p.mu.Lock()
+	was := c.retired
 	c.retired = true
 	p.mu.Unlock()
+	if !was {
+		p.shun(c)
+	}
+}
+
+// shun makes new connections try other servers than that of c first.
+func (p *pool) shun(c *conn) {
 	if w := c.wire.Load(); w != nil {
 		p.dialer.shun(w.server)
 	}
@@ -190,12 +233,19 @@ func (p *pool) crowded(c *conn) {
 
 // explain reads the error of a call on c, and draws the conclusions for c.
 func (p *pool) explain(c *conn, failed error) *Error {
+	if c.isLost.Load() && status.Code(failed) == codes.Canceled {
+		return failure(ErrUnavailable, "the server is silent, and another one answers")
+	}
 	err := fromStatus(failed)
 	stranger := err.Details == nil && strings.Contains(err.Message, "unexpected HTTP status code")
 	if stranger {
 		err = failure(ErrUnavailable, "the peer speaks HTTP but not gRPC: %s", err.Message)
 	}
-	if err.Kind == ErrUnavailable || err.Reason == ReasonShuttingDown {
+	leaves := err.cannotWork()
+	if w := c.wire.Load(); w != nil && err.Reason == ReasonMetadataUnavailable {
+		leaves = c.to.owner == "" && p.dialer.leaves(w.server)
+	}
+	if leaves {
 		p.retire(c)
 	}
 	if err.Kind == ErrUnavailable {
@@ -223,6 +273,7 @@ func (p *pool) close() {
 	p.conns, p.closed = nil, true
 	p.mu.Unlock()
 	for _, c := range conns {
-		_ = c.Close() // fails only if it is closed already
+		c.close()
 	}
+	p.monitors.Wait()
 }

@@ -11,7 +11,7 @@ import (
 const doubtMax = 300 * time.Millisecond
 
 // way decides where a segment's next stream is opened: at the owner that a refusal or the layout names, else at a configured server.
-// That one is asked to relay where an owner cannot be dialled, or another cluster answers there.
+// That one is asked to relay where an owner cannot be dialled, has no metadata store, or another cluster answers there.
 type way struct {
 	// named is the owner by the last refusal or GoAway, known the one by the layout.
 	named, known string
@@ -21,12 +21,14 @@ type way struct {
 	relayNext, relaying bool
 	// Whether the owner, or a relay, has ever answered.
 	ownerAnswered, relayAnswered bool
+	// isHeard: the present attempt was answered.
+	isHeard bool
 	// doubtEnds is when the present attempt is given up unless its server is heard; 0: there is no doubt.
 	doubtEnds instant
 }
 
 func (w *way) next(known string) (owner string, route pb.Route) {
-	w.known, w.doubtEnds = known, 0
+	w.known, w.doubtEnds, w.isHeard = known, 0, false
 	w.relaying, w.relayNext = w.relayNext, false
 	if w.relaying {
 		w.wentTo = ""
@@ -44,7 +46,9 @@ func (w *way) broken(err *Error) (moved bool) {
 		w.named, w.relayNext, w.doubtEnds = "", w.onlyRelays(), 0
 		return true
 	}
-	w.named, w.relayNext = err.owner(), w.wentTo != "" && err.Kind == ErrUnavailable
+	// A client that has lost its relay needs another one.
+	needsRelay := w.wentTo != "" || (w.onlyRelays() && w.isHeard)
+	w.named, w.relayNext = err.owner(), needsRelay && (err.Kind == ErrUnavailable || err.Reason == ReasonMetadataUnavailable)
 	return false
 }
 
@@ -63,7 +67,7 @@ func (w *way) layoutChanged(known string, now instant) bool {
 }
 
 func (w *way) heard() {
-	w.doubtEnds = 0
+	w.doubtEnds, w.isHeard = 0, true
 	w.ownerAnswered = w.ownerAnswered || w.wentTo != ""
 	w.relayAnswered = w.relayAnswered || w.relaying
 }
