@@ -6,9 +6,11 @@
 mod connecting;
 mod consuming;
 mod credentials;
+mod failover;
 mod faults;
 mod growing;
 mod half;
+mod host;
 mod load;
 mod publishing;
 mod queues;
@@ -118,6 +120,18 @@ rows! {
         a_token_that_ends_is_replaced_without_a_gap,
         a_server_that_is_down_or_half_open_gives_a_typed_error,
         the_next_server_is_tried_when_one_is_down,
+    }
+    Script failover {
+        a_call_goes_past_servers_that_cannot_work,
+        an_admin_call_goes_past_servers_that_close_freeze_or_refuse,
+        a_refused_watch_moves_on_and_streams_that_work_stay,
+        an_owner_without_metadata_is_reached_by_relay,
+        refusals_cost_a_server_one_new_connection_a_second,
+        a_frozen_first_server_is_left_for_the_owner_that_the_second_names,
+        a_slow_owner_keeps_its_streams_while_a_second_server_is_followed,
+        a_frozen_relay_behind_a_load_balancer_is_closed_and_replaced,
+        an_owner_of_the_same_cluster_replaces_the_only_configured_server,
+        a_silent_server_is_kept_while_no_other_answers,
     }
     Script growing {
         keys_use_the_kafka_partitioner_if_the_layout_says_so,
