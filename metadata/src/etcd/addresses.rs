@@ -76,7 +76,7 @@ fn is_temporary(error: &io::Error) -> bool {
 
 /// Keeps a resolver's answers current, also for the hosts that are not in use.
 pub(super) struct Refresher {
-    pub(super) resolver: Resolver,
+    resolver: Resolver,
     hosts: Vec<String>,
     due: Mutex<Instant>,
     tasks: Tasks,

@@ -40,6 +40,11 @@ impl Client {
         Ok(Self(InterceptedService::new(channel, badge)))
     }
 
+    /// A client without a token.
+    pub(super) fn anonymous(channel: Channel) -> Self {
+        Self(InterceptedService::new(channel, Badge { token: None }))
+    }
+
     pub(super) fn cluster(&self) -> ClusterClient<Line> {
         ClusterClient::new(self.0.clone())
     }

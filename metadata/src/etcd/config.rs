@@ -18,7 +18,8 @@ use super::addresses::Resolver;
 pub const PREFIX_BYTES_MAX: usize = 128;
 /// etcd drops a connection that pings more often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
-/// A connection whose ping is not answered for so long is dead; its watches are cut.
+/// A connection whose ping is not answered for so long is dead; its watches are cut. This matters only if no other member
+/// answers (`link.rs`).
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The kernel's own probes of an idle connection, which etcd does not see.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
@@ -142,8 +143,7 @@ impl EtcdConfig {
     pub(super) fn endpoint(&self, index: usize) -> Result<Endpoint, EtcdConfigError> {
         let uri = &self.endpoints[index];
         let odd = |_| EtcdConfigError::Endpoint(uri.clone());
-        // No HTTP/2 pings while idle: etcd counts those without an open stream as abuse and drops the connection. A watch
-        // keeps a stream open; without one, a connection that died in silence costs the next call its deadline.
+        // No HTTP/2 pings while idle: etcd counts those without an open stream as abuse and drops the connection.
         let mut endpoint = Endpoint::from_shared(uri.clone())
             .map_err(odd)?
             .http2_keep_alive_interval(PING_INTERVAL)

@@ -1,15 +1,18 @@
 //! Endpoint failover: connects to one endpoint at a time, enforces call deadlines, and moves to the next endpoint when one fails.
 //!
 //! The first call that needs the current endpoint connects to it. A call that fails because of the endpoint (no connection, no
-//! answer, no leader) drops the connection for all callers, and the next call starts with the next endpoint. So a hung etcd member
-//! costs the calls in flight one deadline, and a dead one costs only a refused connection.
+//! answer) drops the connection for all further calls, which start with the next endpoint. So does the connection's monitor
+//! (`link.rs`), which also ends its calls and watches. An election is no failure of the endpoint: calls wait for the new leader.
 
 use std::{
     fmt,
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
-    time::Duration,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
+    },
 };
 
+use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -20,6 +23,7 @@ use super::{
     client::Client,
     config::EtcdConfig,
     fate::{Fate, fate},
+    link::{Link, LinkParts},
 };
 
 /// Whether a call may be sent again while its first try may still be carried out.
@@ -32,41 +36,43 @@ pub(super) enum Repeat {
 }
 
 pub(super) struct Endpoints {
-    config: EtcdConfig,
+    parts: Arc<LinkParts>,
     addresses: Refresher,
     current: Mutex<Current>,
-    /// Held while a connection is set up, so that one caller does it for all.
-    setup: tokio::sync::Mutex<()>,
     /// Whether the last call was answered. Only a change of that is logged.
     answering: AtomicBool,
     /// The etcd cluster that answered first; 0 before that.
     cluster: AtomicU64,
 }
 
-#[derive(Default)]
 struct Current {
     index: usize,
-    /// Counts the endpoints that were left, so that a late failure of one does not count against the next.
-    generation: u64,
-    client: Option<Client>,
+    link: Option<Arc<Link>>,
+}
+
+impl Current {
+    /// A late failure of an earlier link does not count against this one.
+    fn take_if_it_is(&mut self, link: &Arc<Link>) -> bool {
+        self.link.take_if(|current| Arc::ptr_eq(current, link)).is_some()
+    }
 }
 
 impl fmt::Debug for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Endpoints")
-            .field("endpoints", &self.config.endpoints)
+            .field("endpoints", &self.parts.config.endpoints)
             .finish_non_exhaustive()
     }
 }
 
 impl Endpoints {
     pub(super) fn new(config: EtcdConfig) -> Self {
-        let index = config.first % config.endpoints.len();
+        let (index, resolver) = (config.first % config.endpoints.len(), Resolver::default());
+        let (revision, tasks) = (AtomicI64::new(0), Tasks::new("etcd"));
         Self {
-            addresses: Refresher::new(Resolver::default(), config.host_names()),
-            config,
-            current: Mutex::new(Current { index, ..Current::default() }),
-            setup: tokio::sync::Mutex::new(()),
+            addresses: Refresher::new(resolver.clone(), config.host_names()),
+            parts: Arc::new(LinkParts { config, resolver, revision, tasks }),
+            current: Mutex::new(Current { index, link: None }),
             answering: AtomicBool::new(false),
             cluster: AtomicU64::new(0),
         }
@@ -75,71 +81,93 @@ impl Endpoints {
     /// Makes a call, within the request deadline. A call that surely was not carried out is tried on every endpoint; one
     /// that may have been, only if its repetition is harmless.
     ///
-    /// A call that is dropped may have been carried out, or may still be. An endpoint that kept it waiting is left all the same.
+    /// A call that is dropped may have been carried out, or may still be.
     pub(super) async fn call<T, F>(
         &self,
         repeat: Repeat,
-        mut send: impl FnMut(Client) -> F,
+        send: impl FnMut(Client) -> F,
     ) -> Result<T, Fate>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        self.call_with_link(repeat, send).await.map(|(answer, _)| answer)
+    }
+
+    /// As [`Self::call`], and also returns the link that answered.
+    pub(super) async fn call_with_link<T, F>(
+        &self,
+        repeat: Repeat,
+        mut send: impl FnMut(Client) -> F,
+    ) -> Result<(T, Arc<Link>), Fate>
     where
         F: Future<Output = Result<T, Status>>,
     {
         self.addresses.refresh();
         let start = Instant::now();
-        let deadline = start + self.config.request_deadline;
-        let mut tries_left = self.config.endpoints.len();
+        let deadline = start + self.parts.config.request_deadline;
+        let mut tries_left = self.parts.config.endpoints.len();
         let mut logged_in_again = false;
         loop {
-            tries_left -= 1;
             // A repeatable call does not spend all its time on an endpoint that may be hung.
             let until = match repeat {
-                Repeat::Harmless if tries_left > 0 => {
+                Repeat::Harmless if tries_left > 1 => {
                     let now = Instant::now();
                     now + deadline.saturating_duration_since(now) / 2
                 }
                 _ => deadline,
             };
-            let waiting = Waiting::new(self);
-            let sent = AtomicBool::new(false);
+            let (link, sent) = (self.link()?, AtomicBool::new(false));
             let attempt = async {
-                let client = self.client(waiting.generation).await?;
+                let client = link.client().await?;
                 sent.store(true, Ordering::Relaxed);
                 send(client).await.map_err(|error| fate(&error))
             };
-            let answer = timeout_at(until, attempt).await;
-            let generation = waiting.over();
+            let answer = tokio::select! {
+                biased;
+                answer = timeout_at(until, attempt) => answer.unwrap_or_else(|_| Err(no_answer(start))),
+                fate = link.interruption() => Err(fate),
+            };
+            let was_sent = sent.load(Ordering::Relaxed);
             let fate = match answer {
-                Ok(Ok(answer)) => {
+                Ok(answer) => {
                     if !self.answering.swap(true, Ordering::Relaxed) {
                         tracing::info!("etcd answers");
                     }
-                    return Ok(answer);
+                    return Ok((answer, link));
                 }
-                Ok(Err(fate)) => fate,
-                Err(_elapsed) => no_answer(sent.load(Ordering::Relaxed), start.elapsed()),
+                Err(Fate::Unsure(reason)) if !was_sent => Fate::NotDone(reason),
+                Err(fate) => fate,
             };
-            if matches!(fate, Fate::LoggedOut(_)) && !logged_in_again {
-                logged_in_again = true;
-                tries_left += 1;
-                self.forget(generation);
-                continue;
-            }
-            if fate.blames_endpoint() {
-                self.leave(generation, &fate);
-            }
-            let again = match fate {
-                Fate::NotDone(_) => true,
-                Fate::Unsure(_) => repeat == Repeat::Harmless,
+            let may_repeat = repeat == Repeat::Harmless || !was_sent;
+            let again = match &fate {
+                Fate::NoLeader => {
+                    if self.answering.swap(false, Ordering::Relaxed) {
+                        tracing::warn!("the etcd member has no leader");
+                    }
+                    link.await_election(deadline).await
+                }
+                Fate::LeaderChanged => may_repeat,
+                // The next link to the same endpoint logs in.
+                Fate::LoggedOut(_) if !logged_in_again => {
+                    logged_in_again = true;
+                    self.current.lock().take_if_it_is(&link);
+                    true
+                }
+                Fate::NotDone(_) | Fate::Unsure(_) | Fate::LoggedOut(_) => {
+                    self.leave(&link, &fate);
+                    tries_left -= 1;
+                    tries_left > 0 && (may_repeat || matches!(fate, Fate::NotDone(_)))
+                }
                 _ => false,
             };
-            if !again || tries_left == 0 || Instant::now() >= deadline {
+            if !again || Instant::now() >= deadline {
                 return Err(fate);
             }
         }
     }
 
     pub(super) fn prefix(&self) -> &str {
-        &self.config.prefix
+        &self.parts.config.prefix
     }
 
     /// The answer's header, if it came from the etcd cluster that answered first. Endpoints of two clusters in one list
@@ -162,101 +190,50 @@ impl Endpoints {
                     "an endpoint belongs to etcd cluster {:x}, the first to {known:x}",
                     header.cluster_id
                 ));
-                let generation = self.current.lock().generation;
-                self.leave(generation, &fate);
+                let link = self.current.lock().link.clone();
+                if let Some(link) = link {
+                    self.leave(&link, &fate);
+                }
                 Err(fate)
             }
-            _ => Ok(header),
+            _ => {
+                self.parts.revision.store(header.revision, Ordering::Relaxed);
+                Ok(header)
+            }
         }
     }
 
-    /// The client of the endpoint in use; sets it up if there is none.
-    async fn client(&self, generation: u64) -> Result<Client, Fate> {
-        if let Some(client) = self.ready() {
-            return Ok(client);
-        }
-        let _setup = self.setup.lock().await;
-        if let Some(client) = self.ready() {
-            return Ok(client);
-        }
-        let index = self.current.lock().index;
-        let channel = self.config.channel(index, &self.addresses.resolver);
-        let channel = channel.map_err(|error| Fate::NotDone(error.to_string()))?;
-        let client = Client::connect(channel, self.config.user.as_ref()).await;
-        let client = client.map_err(|error| match fate(&error) {
-            // the call itself was not sent yet
-            Fate::Unsure(reason) => Fate::NotDone(reason),
-            fate => fate,
-        })?;
+    /// The link for the next call; opens it if there is none.
+    fn link(&self) -> Result<Arc<Link>, Fate> {
         let mut current = self.current.lock();
-        if current.generation == generation {
-            current.client = Some(client.clone());
+        if let Some(link) = current.link.clone() {
+            match link.successor() {
+                None => return Ok(link),
+                Some(index) => *current = Current { index, link: None },
+            }
         }
-        Ok(client)
+        let link = Link::open(&self.parts, current.index);
+        let link = Arc::new(link.map_err(|error| Fate::NotDone(error.to_string()))?);
+        current.link = Some(Arc::clone(&link));
+        Ok(link)
     }
 
-    fn ready(&self) -> Option<Client> {
-        self.current.lock().client.clone()
-    }
-
-    /// The next call connects to the same endpoint once more.
-    fn forget(&self, generation: u64) {
-        let mut current = self.current.lock();
-        if current.generation == generation {
-            current.client = None;
-        }
-    }
-
-    /// Goes on to the next endpoint, unless another caller did so already.
-    fn leave(&self, generation: u64, fate: &Fate) {
-        let mut current = self.current.lock();
-        if current.generation != generation {
+    /// Goes on to the next endpoint, unless another caller did so already. Watches stay until the link's monitor ends them.
+    fn leave(&self, link: &Arc<Link>, fate: &Fate) {
+        let (endpoints, mut current) = (&self.parts.config.endpoints, self.current.lock());
+        if !current.take_if_it_is(link) {
             return;
         }
-        let endpoint = &self.config.endpoints[current.index];
+        let endpoint = &endpoints[current.index];
         if self.answering.swap(false, Ordering::Relaxed) {
             tracing::warn!(endpoint, ?fate, "etcd endpoint failed; trying the next one");
         } else {
             tracing::debug!(endpoint, ?fate, "etcd endpoint does not answer");
         }
-        current.index = (current.index + 1) % self.config.endpoints.len();
-        current.generation += 1;
-        current.client = None;
+        current.index = link.successor().unwrap_or((current.index + 1) % endpoints.len());
     }
 }
 
-/// One try under way. Its caller may drop it before the deadline (a lease is renewed with a shorter one): if it waited
-/// long by then, the endpoint is left, or a hung one would be asked for ever.
-struct Waiting<'a> {
-    endpoints: &'a Endpoints,
-    generation: u64,
-    since: Instant,
-    over: bool,
-}
-
-impl<'a> Waiting<'a> {
-    fn new(endpoints: &'a Endpoints) -> Self {
-        let generation = endpoints.current.lock().generation;
-        Self { endpoints, generation, since: Instant::now(), over: false }
-    }
-
-    /// Notes that the try was answered or ran into its deadline. Returns the generation that it began with.
-    fn over(mut self) -> u64 {
-        self.over = true;
-        self.generation
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let waited = self.since.elapsed();
-        if !self.over && waited >= self.endpoints.config.request_deadline / 4 {
-            self.endpoints.leave(self.generation, &no_answer(true, waited));
-        }
-    }
-}
-
-fn no_answer(sent: bool, after: Duration) -> Fate {
-    let reason = format!("no answer within {} ms", after.as_millis());
-    if sent { Fate::Unsure(reason) } else { Fate::NotDone(reason) }
+fn no_answer(since: Instant) -> Fate {
+    Fate::Unsure(format!("no answer within {} ms", since.elapsed().as_millis()))
 }

@@ -10,6 +10,9 @@ use tonic::{Code, ConnectError, Status};
 pub(super) use crate::store::NO_SPACE;
 use crate::{LeaseId, Revision, StoreError};
 
+const NO_LEADER: &str = "etcd has no leader: a majority of its members must reach each other";
+const LEADER_CHANGED: &str = "etcd has lost the leader that the call was sent to";
+
 /// Whether a request was carried out that has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
@@ -17,8 +20,12 @@ pub(super) enum Fate {
     NotDone(String),
     /// It did not happen either: the token is not valid any more, and a new one is needed.
     LoggedOut(String),
+    /// It did not happen, because the member has no leader.
+    NoLeader,
     /// It may have happened, or may still.
     Unsure(String),
+    /// The same, because the leader has changed since it was sent.
+    LeaderChanged,
     /// Nothing happened, and nothing will.
     Refused(String),
     /// Refused for lack of space, *after or before* it was carried out: see [`super::EtcdStore`].
@@ -32,16 +39,25 @@ pub(super) enum Fate {
 }
 
 impl Fate {
-    /// Whether the endpoint should not be asked next time.
-    pub(super) fn blames_endpoint(&self) -> bool {
-        matches!(self, Self::NotDone(_) | Self::LoggedOut(_) | Self::Unsure(_))
+    /// Whether any other request would have failed too.
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(
+            self,
+            Self::NotDone(_)
+                | Self::LoggedOut(_)
+                | Self::NoLeader
+                | Self::Unsure(_)
+                | Self::LeaderChanged
+        )
     }
 
     /// As an error of a call that changes something. `lease` is the one that the call was about.
     pub(super) fn of_write(self, lease: LeaseId) -> StoreError {
         match self {
             Self::NotDone(reason) | Self::LoggedOut(reason) => StoreError::Unavailable(reason),
+            Self::NoLeader => StoreError::Unavailable(NO_LEADER.to_owned()),
             Self::Unsure(reason) => StoreError::Unknown(reason),
+            Self::LeaderChanged => StoreError::Unknown(LEADER_CHANGED.to_owned()),
             Self::Refused(reason) => StoreError::Refused(reason),
             Self::NoSpace => StoreError::Refused(NO_SPACE.to_owned()),
             Self::LeaseGone => StoreError::LeaseGone(lease),
@@ -57,6 +73,8 @@ impl Fate {
             Self::NotDone(reason) | Self::LoggedOut(reason) | Self::Unsure(reason) => {
                 StoreError::Unavailable(reason)
             }
+            Self::NoLeader => StoreError::Unavailable(NO_LEADER.to_owned()),
+            Self::LeaderChanged => StoreError::Unavailable(LEADER_CHANGED.to_owned()),
             Self::Refused(reason) => StoreError::Refused(reason),
             Self::NoSpace => StoreError::Refused(NO_SPACE.to_owned()),
             Self::LeaseGone => StoreError::Unavailable("etcd spoke of a lease".to_owned()),
@@ -90,8 +108,8 @@ pub(super) fn fate(status: &Status) -> Fate {
         // etcd checks these before it proposes the request. It checks the auth store's revision again when it applies the
         // request, and does not carry it out then either.
         (Code::ResourceExhausted, "too many requests")
-        | (Code::Unavailable, "no leader")
         | (Code::FailedPrecondition, "rpc not supported for learner") => Fate::NotDone(reason()),
+        (Code::Unavailable, "no leader") => Fate::NoLeader,
         (Code::InvalidArgument, "revision of auth store is old") | (Code::Unauthenticated, _) => {
             Fate::LoggedOut(reason())
         }
@@ -104,7 +122,8 @@ pub(super) fn fate(status: &Status) -> Fate {
             | Code::DataLoss,
             _,
         ) => Fate::Refused(reason()),
-        // "request timed out", "leader changed", "server stopped", "unhealthy cluster", "context deadline exceeded", ...
+        (Code::Unavailable, "leader changed") => Fate::LeaderChanged,
+        // "request timed out", "server stopped", "unhealthy cluster", "context deadline exceeded", ...
         _ => Fate::Unsure(reason()),
     }
 }

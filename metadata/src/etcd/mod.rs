@@ -3,7 +3,8 @@
 //! ```text
 //! read --> gather.rs     batches concurrent reads into one call
 //! call --> endpoints.rs  chooses the etcd member, enforces deadlines, fails over
-//!            |- client.rs      a connection to it, with the user's token
+//!            |- link.rs        a connection to it, and the probes that give it up
+//!            |- client.rs      etcd's services, with the user's token
 //!            |- translate.rs   requests and answers to etcd's and back (pure)
 //!            |- fate.rs        classifies errors (pure)
 //!            `- watch.rs       answers to whole revisions (pure), one stream a watch
@@ -16,6 +17,7 @@ mod config;
 mod endpoints;
 mod fate;
 mod gather;
+mod link;
 mod members;
 mod translate;
 mod watch;
@@ -104,7 +106,7 @@ impl EtcdStore {
                     let answer = translate::answer_at(answer, place);
                     return answer.map_err(|odd| Fate::Unsure(odd.to_string()));
                 }
-                Err(fate) if fate.blames_endpoint() => return Err(fate.clone()),
+                Err(fate) if fate.is_outage() => return Err(fate.clone()),
                 Err(_) => {} // it may be another read's fault
             }
         }
@@ -257,7 +259,7 @@ impl MetadataStore for EtcdStore {
 
     async fn watch(&self, prefix: &Key, from: Revision) -> Result<Box<dyn Watch>, StoreError> {
         let from = from.max(Revision(1)); // 0 would mean "now" to etcd
-        let made = self.endpoints.call(Repeat::Harmless, |client| {
+        let made = self.endpoints.call_with_link(Repeat::Harmless, |client| {
             let key = translate::full(self.prefix(), prefix);
             let create = WatchCreateRequest {
                 range_end: translate::end_of(&key),
@@ -275,7 +277,7 @@ impl MetadataStore for EtcdStore {
                 Ok((answers, made))
             }
         });
-        let (answers, made) = made.await.map_err(|fate| fate.of_read(from))?;
+        let ((answers, made), link) = made.await.map_err(|fate| fate.of_read(from))?;
         let unavailable = |reason: &str| StoreError::Unavailable(reason.to_owned());
         let made = made.ok_or_else(|| unavailable("a watch ended at once"))?;
         self.endpoints.same_cluster(made.header).map_err(|fate| fate.of_read(from))?;
@@ -286,6 +288,6 @@ impl MetadataStore for EtcdStore {
             return Err(unavailable(&made.cancel_reason));
         }
         let assembler = Assembler::new(self.prefix().to_owned(), from);
-        Ok(Box::new(EtcdWatch::new(answers, assembler)))
+        Ok(Box::new(EtcdWatch::new(answers, link, assembler)))
     }
 }

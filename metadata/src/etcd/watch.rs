@@ -5,11 +5,14 @@
 //! HTTP/2's window stops etcd meanwhile. etcd in turn keeps the changes of a slow watch in its history; when they are
 //! compacted away, the watch ends with [`WatchError::Compacted`].
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use tonic::Streaming;
 
 use super::{
     api::{Event, WatchResponse, event::EventType},
+    link::Link,
     translate::{Odd, key_value, stripped},
 };
 use crate::{Change, Revision, Watch, WatchError};
@@ -82,18 +85,28 @@ fn revision(change: &Change) -> Revision {
 
 pub(super) struct EtcdWatch {
     stream: Streaming<WatchResponse>,
+    link: Arc<Link>,
     assembler: Assembler,
     ended: Option<WatchError>,
 }
 
 impl EtcdWatch {
-    pub(super) fn new(stream: Streaming<WatchResponse>, assembler: Assembler) -> Self {
-        Self { stream, assembler, ended: None }
+    pub(super) fn new(
+        stream: Streaming<WatchResponse>,
+        link: Arc<Link>,
+        assembler: Assembler,
+    ) -> Self {
+        Self { stream, link, assembler, ended: None }
     }
 
     async fn read(&mut self) -> Result<Vec<Change>, WatchError> {
         loop {
-            match self.stream.message().await {
+            let message = tokio::select! {
+                biased;
+                message = self.stream.message() => message,
+                () = self.link.given_up() => return Err(WatchError::Lost),
+            };
+            match message {
                 // A progress report and the report of the watch's making have no changes.
                 Ok(Some(answer)) => {
                     let changes = self.assembler.on_answer(answer)?;

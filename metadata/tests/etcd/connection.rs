@@ -13,7 +13,7 @@ use geminga_metadata::{
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{harness::Etcd, key, proxy::Proxy, put};
+use crate::{harness::Etcd, key, next_names, proxy::Proxy, put};
 
 const PREFIX: &str = "/geminga/a/";
 
@@ -76,7 +76,7 @@ async fn a_transaction_that_never_arrived_is_unknown_too() {
 }
 
 #[tokio::test]
-async fn a_hung_endpoint_costs_one_deadline_and_a_dead_one_nothing() {
+async fn a_hung_endpoint_costs_one_change_and_a_dead_one_nothing() {
     let etcd = Etcd::start(1, &[]).await;
     let hung = Proxy::start(&etcd.endpoints()[0]).await;
     hung.lose(true, true);
@@ -102,13 +102,37 @@ async fn a_caller_with_a_shorter_timeout_than_the_deadline_leaves_a_hung_endpoin
     let etcd = Etcd::start(1, &[]).await;
     let hung = Proxy::start(&etcd.endpoints()[0]).await;
     hung.lose(true, true);
-    let mut config = EtcdConfig::new([&hung.endpoint, &etcd.endpoints()[0]], PREFIX);
-    config.request_deadline = Duration::from_secs(4);
-    let store = connect(config).await;
-    let time_limit = Duration::from_millis(1_500);
-    assert!(timeout(time_limit, store.get(&key("a"))).await.is_err(), "the first is hung");
-    let second = timeout(time_limit, store.get(&key("a"))).await;
-    second.expect("the second endpoint is asked").expect("and answers");
+    let store = connect(EtcdConfig::new([&hung.endpoint, &etcd.endpoints()[0]], PREFIX)).await;
+    let impatient = async {
+        while !matches!(timeout(Duration::from_millis(300), store.get(&key("a"))).await, Ok(Ok(_)))
+        {
+        }
+    };
+    timeout(Duration::from_secs(60), impatient).await.expect("the second endpoint is asked");
+}
+
+#[tokio::test]
+async fn a_silent_member_loses_its_watches_and_gets_no_further_call_although_none_has_failed() {
+    let etcd = Etcd::start(1, &[]).await;
+    let proxy = Proxy::start(&etcd.endpoints()[0]).await;
+    let store = connect(EtcdConfig::new([&proxy.endpoint, &etcd.endpoints()[0]], PREFIX)).await;
+    let mut watch = store.watch(&key("w/"), Revision(1)).await.expect("watch");
+    proxy.lose(true, true);
+    assert_eq!(watch.next().await, Err(WatchError::Lost));
+    put(&*store, "w/1", "x").await;
+}
+
+#[tokio::test]
+async fn a_watch_outlasts_calls_that_time_out_while_no_member_is_faster() {
+    let etcd = Etcd::start(1, &[]).await;
+    let proxy = Proxy::start(&etcd.endpoints()[0]).await;
+    let store = connect(EtcdConfig::new([&proxy.endpoint, &proxy.endpoint], PREFIX)).await;
+    let mut watch = store.watch(&key("w/"), Revision(1)).await.expect("watch");
+    proxy.hold(true);
+    store.get(&key("a")).await.expect_err("no endpoint answers");
+    proxy.hold(false);
+    put(&etcd.store(PREFIX).await, "w/1", "x").await;
+    assert_eq!(next_names(&mut *watch).await, ["w/1"]);
 }
 
 #[tokio::test]

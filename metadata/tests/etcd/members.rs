@@ -10,7 +10,7 @@ use std::{
 
 use geminga_metadata::{
     Change, Committed, Compare, EtcdConfig, EtcdStore, LeaseKeeper, MetadataStore, Op, Revision,
-    SharedStore, Txn, Watch, WatchError, commit,
+    SharedStore, StoreError, Txn, Watch, WatchError, commit, etcd_api::StatusRequest,
 };
 use geminga_runtime::tasks::Tasks;
 use tokio::time::{sleep, timeout};
@@ -94,6 +94,40 @@ async fn the_death_of_the_leader_loses_and_repeats_no_transaction_and_no_lease()
         }
     }
     assert_eq!(counts[..], reached[..]);
+}
+
+#[tokio::test]
+async fn an_election_ends_a_change_that_went_to_the_dead_leader_and_fails_no_read() {
+    let mut etcd = Etcd::start(3, &[]).await;
+    let leader = etcd.leader().await;
+    let mut config = EtcdConfig::new([&etcd.endpoints()[(leader + 1) % 3]], PREFIX);
+    config.request_deadline = Duration::from_secs(60);
+    let store = EtcdStore::connect(config).await.expect("configured");
+    put(&store, "a", "x").await;
+    etcd.kill(leader);
+    let (read, change) = (key("a"), Txn::new().then(Op::put(key("b"), "x")));
+    let (found, changed) = tokio::join!(store.get(&read), store.txn(change));
+    assert!(found.expect("the read waits for the new leader").1.is_some());
+    match changed {
+        Err(StoreError::Unknown(why)) => assert!(why.contains("has lost the leader"), "{why}"),
+        // On a slow machine the election can come first.
+        changed => drop(changed.expect("the new leader takes it")),
+    }
+}
+
+#[tokio::test]
+async fn a_member_without_a_quorum_is_left_for_one_that_has_a_leader() {
+    // The harness cannot part members from each other, so a second cluster plays the majority.
+    let (mut minority, majority) = (Etcd::start(2, &[]).await, Etcd::start(1, &[]).await);
+    minority.kill(1);
+    let mut member = minority.admin(0).maintenance();
+    while member.status(StatusRequest {}).await.expect("answered").into_inner().leader != 0 {
+        sleep(Duration::from_millis(20)).await;
+    }
+    let endpoints = [minority.endpoints().remove(0), majority.endpoints().remove(0)];
+    let mut config = EtcdConfig::new(endpoints, PREFIX);
+    config.request_deadline = Duration::from_secs(60);
+    put(&EtcdStore::connect(config).await.expect("configured"), "a", "x").await;
 }
 
 #[tokio::test]

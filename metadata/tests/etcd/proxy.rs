@@ -22,6 +22,7 @@ struct Network {
     target: String,
     requests_lost: AtomicBool,
     answers_lost: AtomicBool,
+    is_held: watch::Sender<bool>,
     cuts: watch::Sender<u64>,
 }
 
@@ -40,6 +41,7 @@ impl Proxy {
             target: target.trim_start_matches("http://").to_owned(),
             requests_lost: AtomicBool::new(false),
             answers_lost: AtomicBool::new(false),
+            is_held: watch::Sender::new(false),
             cuts: watch::Sender::new(0),
         });
         let tasks = Tasks::new("proxy");
@@ -58,6 +60,11 @@ impl Proxy {
         self.network.answers_lost.store(answers, Ordering::SeqCst);
     }
 
+    /// Holds all bytes back, or lets them go on.
+    pub(crate) fn hold(&self, is_held: bool) {
+        self.network.is_held.send_replace(is_held);
+    }
+
     /// Closes all connections.
     pub(crate) fn cut(&self) {
         self.network.cuts.send_modify(|cuts| *cuts += 1);
@@ -72,8 +79,8 @@ impl Network {
         let (from_server, to_server) = server.into_split();
         tokio::select! {
             _ = cuts.changed() => {}
-            () = pump(from_client, to_server, &self.requests_lost) => {}
-            () = pump(from_server, to_client, &self.answers_lost) => {}
+            () = pump(from_client, to_server, &self.requests_lost, self.is_held.subscribe()) => {}
+            () = pump(from_server, to_client, &self.answers_lost, self.is_held.subscribe()) => {}
         }
     }
 }
@@ -82,9 +89,11 @@ async fn pump(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     lost: &AtomicBool,
+    mut is_held: watch::Receiver<bool>,
 ) {
     let mut buffer = vec![0; 16 << 10];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        drop(is_held.wait_for(|is_held| !is_held).await);
         if !lost.load(Ordering::SeqCst) && to.write_all(&buffer[..count]).await.is_err() {
             return;
         }
