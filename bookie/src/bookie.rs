@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use geminga_metadata::{LeaseKeeper, SharedStore};
+use geminga_metadata::{LeaseKeeper, SharedStore, keys};
 use geminga_proto::ids::Incarnation;
 use geminga_runtime::{boxed, clock::SharedClock, disk::SharedDisk, io::Io, random::Random};
 use tokio::sync::watch;
@@ -120,6 +120,7 @@ impl Bookie {
         };
         found.check(&shared.identity)?;
         let keeper = LeaseKeeper::start(store.clone(), shared.config.lease_ttl, &shared.tasks);
+        keeper.watch_registration(keys::available(&shared.config.id), &shared.tasks);
         let (registered, mut is_registered) = watch::channel(false);
         let run = registration::run(
             Arc::clone(shared),

@@ -4,10 +4,13 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
-use crate::{LeaseId, SharedStore, StoreError};
+use crate::{Change, Key, LeaseId, Revision, SharedStore, StoreError};
 
 /// Handle to a task that grants a lease and renews it every third of its length. Clones share it.
 ///
@@ -24,6 +27,8 @@ struct LeaseState {
     ttl: Duration,
     stop: CancellationToken,
     renewed_at: Mutex<Option<Instant>>,
+    /// The lease may have ended, so the next renewal is due now.
+    doubt: Notify,
 }
 
 impl fmt::Debug for LeaseKeeper {
@@ -39,10 +44,31 @@ impl LeaseKeeper {
     pub fn start(store: SharedStore, ttl: Duration, tasks: &Tasks) -> Self {
         let ttl = ttl.max(Duration::from_secs(1));
         let stop = tasks.token().child_token();
-        let shared = Arc::new(LeaseState { store, ttl, stop, renewed_at: Mutex::new(None) });
+        let shared = Arc::new(LeaseState {
+            store,
+            ttl,
+            stop,
+            renewed_at: Mutex::new(None),
+            doubt: Notify::new(),
+        });
         let (sender, current) = watch::channel(None);
         tasks.spawn("lease keeper", keep(Arc::clone(&shared), Current(sender)));
         Self { shared, current }
+    }
+
+    /// Watches the process's registration, a key under its lease, and renews the lease at once when that is deleted. So a revoked
+    /// lease is replaced before other nodes act on its loss (T26).
+    pub fn watch_registration(&self, key: Key, tasks: &Tasks) {
+        let shared = Arc::clone(&self.shared);
+        tasks.spawn("registration watch", async move {
+            let follow = async {
+                loop {
+                    doubt_on_deletion(&shared, &key).await;
+                    tokio::time::sleep(shared.ttl / 3).await;
+                }
+            };
+            shared.stop.run_until_cancelled(follow).await;
+        });
     }
 
     /// The lease held now; none before the first grant, after a loss, and after the end.
@@ -131,6 +157,7 @@ async fn keep(shared: Arc<LeaseState>, current: Current) {
             biased;
             () = shared.stop.cancelled() => break,
             () = tokio::time::sleep(pause) => {}
+            () = shared.doubt.notified() => {}
         }
         let sent = Instant::now();
         let call = tokio::time::timeout(shared.ttl / 3, renew(&shared.store, held, shared.ttl));
@@ -161,6 +188,18 @@ async fn keep(shared: Arc<LeaseState>, current: Current) {
             }
             Err(_late) => Duration::from_millis(10),
         };
+    }
+}
+
+/// Runs until the store fails. The next regular renewal finds a loss that is missed then.
+async fn doubt_on_deletion(shared: &LeaseState, key: &Key) {
+    let Ok((Revision(seen), _)) = shared.store.get(key).await else { return };
+    let Ok(mut watch) = shared.store.watch(key, Revision(seen + 1)).await else { return };
+    while let Ok(changes) = watch.next().await {
+        if changes.iter().any(|one| matches!(one, Change::Deleted { key: gone, .. } if gone == key))
+        {
+            shared.doubt.notify_one();
+        }
     }
 }
 

@@ -167,6 +167,7 @@ impl Core {
         };
         let authorizer = Authorizer::start(&config, authorizer, tasks)?;
         let lease = LeaseKeeper::start(store.clone(), config.lease_ttl, tasks);
+        lease.watch_registration(geminga_metadata::keys::broker(&config.id), tasks);
         if !matches!(timeout(LEASE_DEADLINE, lease.held()).await, Ok(Some(_))) {
             return Err(StartError::Lease);
         }
