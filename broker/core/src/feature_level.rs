@@ -90,15 +90,16 @@ impl FeatureLevel {
         store: &SharedStore,
     ) -> Result<(), Refusal> {
         if needed > self.get() {
-            self.level.fetch_max(look(store, self.max).await?, Ordering::Relaxed);
+            self.level.fetch_max(look(store, self.max, &mut Vec::new()).await?, Ordering::Relaxed);
         }
         self.check(needed, words, store).await
     }
 
     /// Keeps trying to raise the level until it is this version's.
     pub(crate) async fn keep_raised(self, store: SharedStore) {
+        let mut known = Vec::new();
         while self.get() < FEATURE_LEVEL {
-            match look(&store, self.max).await {
+            match look(&store, self.max, &mut known).await {
                 Ok(level) if level > self.get() => {
                     tracing::info!(level, "feature level raised");
                     self.level.store(level, Ordering::Relaxed);
@@ -134,14 +135,18 @@ pub(crate) fn hold_advice(level: u32, brokers: &[KeyValue]) -> Option<String> {
     })
 }
 
-/// The cluster's level, raised if it can be.
-async fn look(store: &SharedStore, max: u32) -> Result<u32, StoreError> {
+/// The cluster's level, raised if it can be. `known` has the brokers of the previous check. One that is missing since then counts once
+/// more, because it may only have lost its lease (T26).
+async fn look(store: &SharedStore, max: u32, known: &mut Vec<KeyValue>) -> Result<u32, StoreError> {
     let Some(stored) = store.get(&keys::cluster()).await?.1 else { return Ok(0) };
     let Ok(cluster) = Cluster::decode(&stored.value) else { return Ok(0) };
     if cluster.feature_level >= max {
         return Ok(cluster.feature_level);
     }
-    let (_, brokers) = read_all(store, &keys::brokers()).await?;
+    let (_, mut brokers) = read_all(store, &keys::brokers()).await?;
+    let mut missing = std::mem::replace(known, brokers.clone());
+    missing.retain(|before| brokers.iter().all(|now| now.key != before.key));
+    brokers.extend(missing);
     let (_, bookies) = read_all(store, &keys::availables()).await?;
     let (_, cookies) = read_all(store, &keys::cookies()).await?;
     let (_, lost) = read_all(store, &keys::losts()).await?;
@@ -203,7 +208,7 @@ mod tests {
     }
 
     async fn level(store: &SharedStore, max: u32) -> u32 {
-        look(store, max).await.expect("the store answers");
+        look(store, max, &mut Vec::new()).await.expect("the store answers");
         let (_, found) = store.get(&keys::cluster()).await.expect("the store answers");
         Cluster::decode(&found.expect("made").value).expect("sound").feature_level
     }
@@ -243,6 +248,23 @@ mod tests {
         assert_eq!(level(&store, 2).await, 2, "a hold needs no registration of its broker");
         assert_eq!(level(&store, FEATURE_LEVEL).await, FEATURE_LEVEL, "the other bookie is lost");
         assert_eq!(level(&store, 2).await, FEATURE_LEVEL, "a hold never lowers the level");
+    }
+
+    #[tokio::test]
+    async fn an_older_broker_that_has_just_lost_its_lease_still_holds_the_level() {
+        let store: SharedStore = Arc::new(MemoryStore::new());
+        let random = Random::from_seed(1);
+        let made = ensure_cluster(&store, &random, Timestamp(1), BUNDLES).await.expect("made");
+        let older = Cluster { feature_level: 1, ..made }.encode();
+        store.txn(Txn::new().then(Op::put(keys::cluster(), older))).await.expect("stored");
+        for (id, feature_level) in [("new", FEATURE_LEVEL), ("old", 1)] {
+            put(&store, keys::broker(id), Broker { feature_level, ..Broker::default() }).await;
+        }
+        let mut known = Vec::new();
+        for expected in [1, 1, FEATURE_LEVEL] {
+            assert_eq!(look(&store, FEATURE_LEVEL, &mut known).await.expect("read"), expected);
+            store.txn(Txn::new().then(Op::Delete(keys::broker("old")))).await.expect("deleted");
+        }
     }
 
     #[tokio::test]
