@@ -37,6 +37,7 @@ use tokio::{
 };
 
 use super::{
+    eviction::until_gone,
     record::{Copies, Message},
     replica::{Lease, Replica},
     topology::Destination,
@@ -476,7 +477,11 @@ async fn store(
         sequences_have_gaps: true,
     };
     let own = Connection::internal(&shared.config.limits);
-    publish_anywhere(shared, &own, request).await.map(drop)
+    tokio::select! {
+        biased;
+        stored = publish_anywhere(shared, &own, request) => stored.map(drop),
+        () = until_gone(shared, &queue.topic) => Err(Refusal::new(Reason::InboxGone, "the inbox's broker is gone")),
+    }
 }
 
 fn batch_of(

@@ -1,24 +1,22 @@
 //! Removes from the topology what has ended without a call: routers whose broker is gone, their exclusive queues, queues whose
 //! subscription has expired or was deleted by another protocol, and void bindings.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use geminga_metadata::{Revision, Txn, keys};
-use geminga_proto::{
-    names::NamespaceName,
-    storage::v1::{Broker, amqp_routers::Router},
-};
+use geminga_metadata::Revision;
+use geminga_proto::names::NamespaceName;
 use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
-    changes::{change, write},
+    changes::change,
+    eviction::evict,
     names::subscription,
     plans::Plan,
     queues::{find_stored, unregister_inboxes},
-    replica::{Replica, State, lease},
+    replica::{Replica, lease},
     topology::{Destination, Topology},
 };
-use crate::{catalog::Record, context::SharedContext, errors::Refusal};
+use crate::{context::SharedContext, errors::Refusal};
 
 /// The void bindings that one round deletes in a namespace, beside those that each transaction takes along.
 const VOID_AT_ONCE: usize = 50;
@@ -45,7 +43,7 @@ async fn round(
     swept: &mut Option<(Option<Revision>, u64, u64)>,
 ) -> Result<(), Refusal> {
     let replica = Replica::of(shared);
-    evict(shared).await?;
+    evict(shared, None).await?;
     loop {
         let first = replica.ended.lock().first().cloned();
         let Some(ended) = first else { break };
@@ -74,39 +72,6 @@ async fn round(
         *swept = versions;
     }
     Ok(())
-}
-
-/// Marks the routers whose broker is no longer registered, and removes them a lease later.
-pub(super) async fn evict(shared: &SharedContext) -> Result<(), Refusal> {
-    let replica = Replica::of(shared);
-    let (mut suspects, mut gone) = (replica.state.read().routers.clone(), Vec::new());
-    let has_evicted = suspects.iter().any(|router| router.evicted);
-    let members = shared.ownership.members();
-    suspects.retain(|router| {
-        !router.evicted
-            && router.instance != replica.instance
-            && !members.is_registered(&router.broker, &router.instance)
-    });
-    for router in suspects {
-        let (_, found) = shared.catalog.store().get(&keys::broker(&router.broker)).await?;
-        let registered = found.as_ref().map(Broker::decode_value).transpose()?;
-        if registered.is_none_or(|broker| broker.instance != router.instance) {
-            tracing::info!(broker = router.broker, "evicting an AMQP router whose broker is gone");
-            gone.push(router.instance);
-        }
-    }
-    if gone.is_empty() && !has_evicted {
-        return Ok(());
-    }
-    let plan = |state: &State, routers: &mut Vec<Router>| {
-        routers.retain_mut(|router| {
-            router.evicted |= gone.contains(&router.instance);
-            let evicted_at = state.evicted_at.get(&router.instance);
-            evicted_at.is_none_or(|at| at.elapsed() < Duration::from_millis(router.lease_ms))
-        });
-        Ok(Txn::new())
-    };
-    write(shared, plan).await.map(drop)
 }
 
 async fn sweep(shared: &SharedContext, namespace: &NamespaceName) -> Result<(), Refusal> {

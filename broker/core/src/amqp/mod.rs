@@ -13,6 +13,7 @@ mod changes;
 mod dead_letters;
 mod deaths;
 mod errors;
+mod eviction;
 mod exchange;
 mod json;
 mod lanes;

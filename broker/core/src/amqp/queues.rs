@@ -15,7 +15,7 @@ use geminga_runtime::boxed;
 use super::{
     arguments::Definition,
     changes::change,
-    maintain::evict,
+    eviction::evict,
     names::{subscription, topic_of},
     plans::Plan,
     replica::{Replica, read},
@@ -65,9 +65,9 @@ pub(crate) async fn find_stored(
 ) -> Result<Option<Stored>, Refusal> {
     // The entry is read first, so a queue that does not match it is newer than it.
     let entry = read(shared, namespace, |topology| Ok(topology.queues.get(name).cloned())).await?;
-    if entry.as_ref().is_some_and(|entry| entry.inbox.is_some()) {
+    if let Some(inbox) = entry.as_ref().and_then(|entry| entry.inbox.as_ref()) {
         // After a crash a client is back, and declares its exclusive queue again, before the next round of maintenance.
-        Box::pin(evict(shared)).await?;
+        evict(shared, Some(inbox.instance())).await?;
     }
     let catalog = &shared.catalog;
     let find = async {

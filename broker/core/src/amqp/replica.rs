@@ -56,6 +56,7 @@ pub(crate) enum Lease {
 pub(crate) struct Replica {
     /// This run of the broker.
     pub(super) instance: Bytes,
+    pub(super) created_at: Instant,
     pub(super) state: RwLock<State>,
     /// Changes with the state.
     changed: watch::Sender<()>,
@@ -160,6 +161,7 @@ impl Replica {
     pub(crate) fn new(instance: Bytes) -> Arc<Self> {
         Arc::new(Self {
             instance,
+            created_at: Instant::now(),
             state: RwLock::default(),
             changed: watch::Sender::new(()),
             evictions: watch::Sender::new(0),

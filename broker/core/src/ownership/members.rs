@@ -35,6 +35,8 @@ use crate::{
 
 /// The time for which an ended claim is remembered.
 const VACATED_KEPT: Duration = Duration::from_secs(2);
+/// The same for an ended registration. It is longer than any lease.
+const DEPARTED_KEPT: Duration = Duration::from_secs(3_600);
 
 /// A claim as last seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,8 @@ struct Cached {
     vacated: BTreeMap<Bundle, Vacated>,
     /// Brokers whose last registration said that they drain.
     left_draining: BTreeSet<String>,
+    /// The runs that are no longer registered, by instance: their address, and since when.
+    departed: BTreeMap<Bytes, (String, Instant)>,
     stable_since: Instant,
 }
 
@@ -76,6 +80,7 @@ impl Members {
             claims: BTreeMap::new(),
             vacated: BTreeMap::new(),
             left_draining: BTreeSet::new(),
+            departed: BTreeMap::new(),
             stable_since: Instant::now(),
         };
         let this = Self {
@@ -138,6 +143,19 @@ impl Members {
     pub(crate) fn is_registered(&self, broker: &str, instance: &Bytes) -> bool {
         let store_watch = self.store_watch.lock();
         store_watch.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
+    }
+
+    /// The time at which this run lost its registration; none if it has one, or was never seen with one.
+    pub(crate) fn departed_at(&self, instance: &[u8]) -> Option<Instant> {
+        self.store_watch.lock().departed.get(instance).map(|(_, at)| *at)
+    }
+
+    /// The address of a run that is registered, or was until less than `within` ago.
+    pub(crate) fn address_of(&self, instance: &[u8], within: Duration) -> Option<String> {
+        let Cached { view, departed, .. } = &*self.store_watch.lock();
+        let registered = view.brokers.values().find(|member| member.instance[..] == *instance);
+        let recent = departed.get(instance).filter(|(_, at)| at.elapsed() < within);
+        registered.map(|member| &member.address).or(recent.map(|(address, _)| address)).cloned()
     }
 
     /// Resolves when the broker at this address, the bundle's owner, has lost its registration and has not come back in time (O3).
@@ -243,6 +261,7 @@ impl Members {
         }
         if moved {
             store_watch.stable_since = Instant::now();
+            store_watch.note_departures(&before);
         }
         store_watch.vacated.retain(|_, vacated| vacated.at.elapsed() < VACATED_KEPT);
         drop(store_watch);
@@ -294,6 +313,16 @@ impl Cached {
             Some(ParsedKey::Owner(bundle)) => self.vacate(bundle),
             _ => {}
         }
+    }
+
+    fn note_departures(&mut self, before: &View) {
+        for member in before.brokers.values() {
+            self.departed.insert(member.instance.clone(), (member.address.clone(), Instant::now()));
+        }
+        for member in self.view.brokers.values() {
+            self.departed.remove(&member.instance);
+        }
+        self.departed.retain(|_, (_, at)| at.elapsed() < DEPARTED_KEPT);
     }
 
     fn vacate(&mut self, bundle: Bundle) {

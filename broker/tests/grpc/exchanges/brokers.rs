@@ -2,12 +2,21 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::FutureExt;
 use geminga_broker::{BrokerConfig, amqp::Outcome};
-use tokio::time::timeout;
+use geminga_metadata::{LeaseId, MetadataStore, Op, Txn, keys};
+use geminga_proto::{
+    inbox::InboxAddress,
+    names::NamespaceName,
+    storage::v1::{AmqpRouters, Broker, amqp_routers::Router},
+};
+use prost::Message;
+use tokio::{net::TcpListener, time::timeout};
 
 use super::{
-    binding, bodies, code, connect, direct, durable, exclusive, numbers, publish, publish_numbers,
-    receive,
+    NAMESPACE, binding, bodies, code, connect, direct, durable, exclusive, numbers, publish,
+    publish_numbers, receive,
 };
 use crate::harness::{Cluster, Pair, TIMEOUT, eventually};
 
@@ -91,4 +100,104 @@ async fn after_a_crash_a_client_can_declare_its_exclusive_queue_again_at_once() 
     let host = connect(cluster.broker()).await;
     host.declare_queue(exclusive("pidbox")).await.expect("its name is free");
     assert_eq!(publish(&host, "amq.fanout", "").await, Outcome::Unroutable);
+}
+
+/// No lease ends or is renewed by itself within a test.
+fn long(config: &mut BrokerConfig) {
+    config.lease_ttl = Duration::from_secs(600);
+}
+
+async fn lease_of(cluster: &Cluster, broker: &str) -> Option<LeaseId> {
+    cluster.store.get(&keys::broker(broker)).await.expect("read").1?.lease
+}
+
+/// Waits until `broker-0` sees `broker-1` as registered, or as not.
+async fn until_seen(cluster: &Cluster, is_registered: bool) {
+    let client = cluster.client().await;
+    eventually("its cache has the change", async || {
+        let placed = client.placed("public/default/both").await;
+        placed.iter().any(|id| id == "broker-1") == is_registered
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn when_all_leases_are_revoked_brokers_register_again_at_once_and_keep_exclusive_queues() {
+    let pair = Pair::start(long).await;
+    let cluster = &pair.cluster;
+    let hosts = [connect(cluster.broker()).await, connect(&pair.other).await];
+    for (host, queue) in hosts.iter().zip(["first", "second"]) {
+        host.declare_queue(exclusive(queue)).await.expect("declared");
+    }
+    for broker in ["broker-0", "broker-1"] {
+        let lease = lease_of(cluster, broker).await.expect("it is registered");
+        cluster.store.revoke_lease(lease).await.expect("revoked");
+    }
+    for (host, others) in hosts.iter().zip(["second", "first"]) {
+        assert_eq!(code(host.find_queue(others).await), 405);
+        assert_eq!(publish(host, "", others).await, Outcome::Stored);
+    }
+    for (host, broker) in hosts.iter().zip(["broker-0", "broker-1"]) {
+        eventually("it registers", async || lease_of(cluster, broker).await.is_some()).await;
+        assert!(host.lost().now_or_never().is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unregistered_broker_that_answers_keeps_its_exclusive_queues_and_gets_their_messages() {
+    let cluster = Cluster::start_with(long).await;
+    let store = cluster.own_store();
+    let (broker, _segments) =
+        cluster.broker_behind("broker-1", &store, |settings| long(&mut settings.broker)).await;
+    let (here, there) = (connect(cluster.broker()).await, connect(&broker).await);
+    here.declare_queue(exclusive("inside")).await.expect("declared");
+    there.declare_queue(exclusive("outside")).await.expect("declared");
+    cluster.client().await.topic("public/default/both", 16).await;
+    until_seen(&cluster, true).await;
+
+    store.set_partitioned(true);
+    let lease = lease_of(&cluster, "broker-1").await.expect("it is registered");
+    cluster.store.revoke_lease(lease).await.expect("revoked");
+    until_seen(&cluster, false).await;
+    assert_eq!(code(here.find_queue("outside").await), 405);
+    assert_eq!(publish(&here, "", "outside").await, Outcome::Stored);
+    assert_eq!(there.find_queue("outside").await.expect("its own").messages, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publisher_does_not_wait_a_lease_for_an_exclusive_queue_whose_broker_is_silent() {
+    let cluster = Cluster::start_with(long).await;
+    cluster.client().await.topic("public/default/both", 16).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = silent.local_addr().expect("bound").to_string();
+    let instance = Bytes::from_static(&[7; 16]);
+    let router = Router {
+        instance: instance.clone(),
+        broker: "broker-1".into(),
+        address: address.clone(),
+        lease_ms: 600_000,
+        evicted: false,
+    };
+    let routers = AmqpRouters { format: 1, routers: vec![router] };
+    let registration = Broker { format: 1, instance, address, ..Broker::default() };
+    let join = Txn::new()
+        .then(Op::put(keys::broker("broker-1"), registration.encode_to_vec()))
+        .then(Op::put(keys::amqp_routers(), routers.encode_to_vec()));
+    cluster.store.txn(join).await.expect("stored");
+    until_seen(&cluster, true).await;
+    let host = connect(cluster.broker()).await;
+    cluster
+        .store
+        .txn(Txn::new().then(Op::Delete(keys::broker("broker-1"))))
+        .await
+        .expect("deleted");
+    until_seen(&cluster, false).await;
+
+    let namespace = NamespaceName::parse(NAMESPACE).expect("a name");
+    let inbox = InboxAddress::new(&namespace, [7; 16], [8; 16]).to_string();
+    let queue = inbox.rsplit('/').next().expect("a name");
+    let outcome = timeout(TIMEOUT, publish(&host, "", queue)).await;
+    assert_eq!(outcome.expect("it is answered"), Outcome::Unroutable);
+    let stored = cluster.store.get(&keys::amqp_routers()).await.expect("read").1.expect("there");
+    assert!(AmqpRouters::decode(stored.value).expect("sound").routers[0].evicted);
 }

@@ -11,7 +11,7 @@ use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::v1::{Received, Record};
 
 use super::{
-    binding, bodies, code, connect, durable, exclusive, message, numbers, publish, publish_numbers,
+    binding, bodies, connect, durable, exclusive, message, numbers, publish, publish_numbers,
     receive,
 };
 use crate::harness::{Cluster, eventually};
@@ -196,28 +196,31 @@ async fn a_dead_letter_waits_while_the_broker_of_its_exclusive_queue_is_unregist
     let store = cluster.own_store();
     let (broker, _segments) =
         cluster.broker_behind("broker-1", &store, |settings| long(&mut settings.broker)).await;
-    let (here, there) = (connect(cluster.broker()).await, connect(&broker).await);
+    let there = connect(&broker).await;
     let target = there.declare_queue(exclusive("")).await.expect("declared").name;
+    store.set_partitioned(true);
+    let key = keys::broker("broker-1");
+    let registration = cluster.store.get(&key).await.expect("read").1.expect("it is there").value;
+    cluster.store.txn(Txn::new().then(Op::Delete(key.clone()))).await.expect("deleted");
+
+    // A broker that starts now has no address to send the letter to.
+    let (late, _late_segments) =
+        cluster.another_broker("broker-2", |settings| long(&mut settings.broker)).await;
+    let here = connect(&late).await;
     let expiring = [
         ("x-message-ttl", Value::U8(1)),
         ("x-dead-letter-exchange", Value::text("")),
         ("x-dead-letter-routing-key", Value::text(&target)),
     ];
-    let mut source = exclusive("source");
+    let mut source = exclusive("");
     source.arguments = durable("", &expiring).arguments;
-    here.declare_queue(source).await.expect("declared");
-
-    store.set_partitioned(true);
-    let key = keys::broker("broker-1");
-    let registration = cluster.store.get(&key).await.expect("read").1.expect("it is there").value;
-    cluster.store.txn(Txn::new().then(Op::Delete(key.clone()))).await.expect("deleted");
-    eventually("its broker is missed", async || code(here.find_queue(&target).await) == 404).await;
+    let source = here.declare_queue(source).await.expect("declared").name;
     let failures = || {
         let metrics = cluster.registry.encode();
         metrics.lines().filter(|line| line.contains("INBOX_GONE")).collect::<String>()
     };
     let before = failures();
-    assert_eq!(publish(&here, "", "source").await, Outcome::Stored);
+    assert_eq!(publish(&here, "", &source).await, Outcome::Stored);
     eventually("the letter has failed once", async || failures() != before).await;
     eventually("a get does not wait for it", async || {
         here.await_dead_letters().now_or_never().is_some()

@@ -1,4 +1,7 @@
-//! Takes a batch to its inbox, here or at the broker that its address names.
+//! Takes a batch to its inbox, here or at the broker that its address names. A broker that has lost its lease may still have its
+//! inboxes, so it is called for another lease length.
+
+use std::time::Duration;
 
 use geminga_metadata::keys;
 use geminga_proto::{
@@ -9,7 +12,7 @@ use geminga_proto::{
     v1::{PayloadFormat, PublishRequest, PublishResponse},
 };
 use geminga_runtime::boxed;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Inboxes, gone};
 use crate::{
@@ -22,6 +25,9 @@ use crate::{
     relay::relayed,
     store_watch::read_all,
 };
+
+/// The pause between two checks of an unregistered broker's time.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Publishes a batch that passed the permission check, to a topic or to an inbox. For an inbox, a request without a batch only
 /// asks whether it exists.
@@ -79,7 +85,7 @@ async fn relay(
         (&shared.config.limits, connection.tenant(), address.instance());
     let bytes = request.batch.as_ref().map_or(0, |batch| batch.payload.len() as u64);
     let members = shared.ownership.members();
-    let cached = || broker_of(shared, instance);
+    let cached = || members.address_of(&instance, shared.config.lease_ttl);
     let (mut changes, known) = (members.version(), cached());
     let was_cached = known.is_some();
     let ready = async {
@@ -102,7 +108,16 @@ async fn relay(
         answer.map_err(|status| shared.peers.failed(&to, &status))
     };
     // A lost host never answers.
-    let has_left = async { changes.wait_for(|_| was_cached && cached().is_none()).await.is_ok() };
+    let is_unregistered = || was_cached && broker_of(shared, instance).is_none();
+    let has_left = async {
+        while changes.wait_for(|_| is_unregistered()).await.is_ok() {
+            if cached().is_none() {
+                return true;
+            }
+            sleep(LOOK_AGAIN).await;
+        }
+        false
+    };
     let answer = tokio::select! {
         biased;
         answer = timeout(limits.unary_deadline, call) => answer,
@@ -114,6 +129,9 @@ async fn relay(
             Ok(answer.into_inner())
         }
         Ok(Err(refusal)) if refusal.reason == Reason::SegmentLoading => {
+            if is_unregistered() {
+                return Err(broker_gone());
+            }
             let message = format!("the inbox's broker at {to} cannot be reached");
             Err(Refusal { reason: Reason::Busy, message, ..refusal })
         }
@@ -125,12 +143,9 @@ async fn relay(
     }
 }
 
-/// The address of this run of a broker, if the cache has it.
+/// The address of this run of a broker, if the cache shows it as registered.
 pub(crate) fn broker_of(shared: &SharedContext, instance: [u8; 16]) -> Option<String> {
-    shared.ownership.members().with(|view| {
-        let found = view.brokers.values().find(|member| member.instance[..] == instance);
-        found.map(|member| member.address.clone())
-    })
+    shared.ownership.members().address_of(&instance, Duration::ZERO)
 }
 
 /// The address of a broker that the cache lacks. It has stopped, or has started a moment ago.
