@@ -10,7 +10,7 @@ use tokio::sync::watch;
 pub struct LeaseStatus {
     confirmed: watch::Receiver<bool>,
     /// Keeps the channel of [`LeaseStatus::always`] open.
-    _fixed: Option<Arc<watch::Sender<bool>>>,
+    fixed: Option<Arc<watch::Sender<bool>>>,
 }
 
 /// The write side, for the task that confirms the claims. When all clones are dropped, the last value remains.
@@ -22,20 +22,26 @@ impl LeaseStatus {
     #[must_use]
     pub fn always() -> Self {
         let (sender, confirmed) = watch::channel(true);
-        Self { confirmed, _fixed: Some(Arc::new(sender)) }
+        Self { confirmed, fixed: Some(Arc::new(sender)) }
     }
 
     /// Confirmed until the setter says otherwise.
     #[must_use]
     pub fn new() -> (LeaseStatusSetter, Self) {
         let (sender, confirmed) = watch::channel(true);
-        (LeaseStatusSetter(sender), Self { confirmed, _fixed: None })
+        (LeaseStatusSetter(sender), Self { confirmed, fixed: None })
     }
 
     /// False: the claims are provisional, and no roll, ensemble change, creation, load or takeover may be started (O3).
     #[must_use]
     pub fn confirmed(&self) -> bool {
         *self.confirmed.borrow()
+    }
+
+    /// False for [`Self::always`].
+    #[must_use]
+    pub fn may_lapse(&self) -> bool {
+        self.fixed.is_none()
     }
 
     /// Waits until it is confirmed (again). For ever if the setter was dropped while it was not. Cancel-safe.

@@ -39,8 +39,8 @@ pub struct ManagedLedgerConfig {
     pub aborts_kept: usize,
     /// The number of old ledgers that go into one index ledger (M6).
     pub chapter_rows: usize,
-    /// A segment without appends and settles for this long closes its ledgers (O4). The time grows for a segment that had to reopen
-    /// them too often.
+    /// A segment without appends and settles for this long closes its ledgers, or only rolls its data ledger if it has clients (O4).
+    /// The time grows for a segment that had to reopen them too often.
     pub idle_after: Duration,
     /// The limit on a cursor's acknowledged runs above mark-delete; beyond it new ones are refused (CURSOR_LIMIT). A run takes two
     /// to four bytes in memory and in a snapshot. Below feature level 10 the limit is 200,000 at most.

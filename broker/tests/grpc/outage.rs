@@ -1,16 +1,20 @@
 //! While the store does not answer, loaded segments serve old and new clients, and requests that need a change are refused soon.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use geminga_metadata::FaultPlan;
+use geminga_metadata::{FaultPlan, MetadataStore, RangeRequest, keys};
 use geminga_proto::{
     admin::v1::{CreateTopicRequest, DescribeSubscriptionRequest},
+    ids::TopicId,
     reason::Reason,
+    storage::v1::{LedgerMetadata, ledger_metadata::State},
+    txn::COORDINATORS,
     v1::{
         Accept, ExplainRequest, OpenConsume, OpenPublish, PublishRequest, PullRequest, Settle,
         SettleRequest, WatchRequest, WatchTopicsRequest, settle::Verb,
     },
 };
+use prost::Message;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -141,4 +145,59 @@ async fn and_while_it_answers_nothing_at_all() {
     provisional(&cluster).await;
     everything(&client, 3).await;
     what_needs_a_change_is_refused(&client).await;
+}
+
+/// The segments of a topic that have an open ledger, or else those that have a closed one.
+async fn segments_with(cluster: &Cluster, topic: TopicId, is_open: bool) -> usize {
+    let all = RangeRequest { prefix: keys::ledgers(), after: None, limit: 0, at: None };
+    let items = cluster.store.range(all).await.expect("read").items;
+    let ledgers = items.into_iter().filter_map(|item| LedgerMetadata::decode(item.value).ok());
+    let wanted = ledgers.filter(|ledger| matches!(ledger.state, Some(State::Open(_))) == is_open);
+    let owners = wanted.filter_map(|ledger| ledger.owner).filter(|owner| owner.topic == topic.0);
+    owners.map(|owner| owner.segment).collect::<BTreeSet<_>>().len()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quiet_topics_with_clients_and_transactions_work_without_the_store() {
+    let cluster = Cluster::start_as(|settings| {
+        settings.broker.lease_ttl = Duration::from_secs(3);
+        settings.broker.sample_interval = Duration::from_millis(50);
+        settings.managed.tick = Duration::from_millis(50);
+        settings.managed.idle_after = Duration::from_millis(200);
+    })
+    .await;
+    let client = cluster.client().await;
+    let [streamed, consumed, called] =
+        ["streamed", "consumed", "called"].map(|name| format!("public/default/{name}"));
+    let call = async |topic: &str| {
+        let batch = Some(batch(0, 1, "x"));
+        let request = PublishRequest { topic: topic.into(), batch, ..Default::default() };
+        client.publisher().publish(request).await.expect("stored");
+    };
+    for topic in [&streamed, &consumed, &called] {
+        client.topic(topic, 1).await;
+    }
+    let mut producer = client.producer(&streamed).await;
+    let mut consumer = client.consumer(&consumed, "s").await;
+    call(&called).await;
+    client.commit(&client.begin().await).await;
+    let mut wanted = vec![(TopicId::TRANSACTIONS, true, usize::from(COORDINATORS))];
+    for (topic, is_open) in
+        [(&called, false), (&called, true), (&streamed, true), (&consumed, true)]
+    {
+        wanted.push((cluster.topic_id(topic).await, is_open, 1));
+    }
+    for (topic, is_open, count) in wanted {
+        let holds = async || segments_with(&cluster, topic, is_open).await == count;
+        eventually("the ledgers are as an idle segment leaves them", holds).await;
+    }
+
+    cluster.store.set_partitioned(true);
+    provisional(&cluster).await;
+    call(&called).await;
+    call(&consumed).await;
+    assert_eq!(consumer.delivery().await, [0]);
+    let txn = client.begin().await;
+    producer.publish_in(&txn, 1, "x").await;
+    client.commit(&txn).await;
 }

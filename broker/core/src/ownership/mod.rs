@@ -8,6 +8,7 @@
 //! claims      this broker's claims: created, confirmed, created again, released
 //! lease_status confirms them in time, or marks them as provisional (O3)
 //! turns       limits concurrent segment loads; unload: removes idle segments from memory
+//! clients     tells a segment's log that it has clients, so that its ledgers stay open
 //! balance     chooses bundles for other brokers (pure); moves hands them over
 //! ```
 //! `segment` is a loaded segment, with `cursors` for its subscriptions and the `anonymous` producer of unary calls.
@@ -19,6 +20,7 @@ mod anonymous;
 mod backlog_gauges;
 mod balance;
 mod claims;
+mod clients;
 mod cursors;
 mod fetch_starts;
 mod key_state;
@@ -209,6 +211,7 @@ impl Ownership {
         let this = Self { inner: Arc::new(inner) };
         tasks.spawn("claims", this.clone().track_lease_status());
         tasks.spawn("unload", this.clone().unload_unused());
+        tasks.spawn("segment clients", this.clone().report_streams());
         tasks.spawn("balance", this.clone().keep_balance());
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
         tasks.spawn("backlog metric", this.clone().watch_backlog());

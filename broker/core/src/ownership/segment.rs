@@ -59,6 +59,8 @@ pub(crate) struct Segment {
     ended: watch::Sender<Option<Refusal>>,
     /// Number of publish streams on the segment.
     streams: watch::Sender<usize>,
+    /// Each stream of a reader holds a clone.
+    readers: Arc<()>,
     moving: watch::Sender<Option<Moving>>,
 }
 
@@ -122,6 +124,7 @@ impl Segment {
             participation: Participation::default(),
             ended: watch::Sender::new(None),
             streams: watch::Sender::new(0),
+            readers: Arc::default(),
             moving: watch::Sender::new(None),
         }
     }
@@ -314,6 +317,19 @@ impl Segment {
     pub(crate) fn attend(self: &Arc<Self>) -> Attending {
         self.streams.send_modify(|streams| *streams += 1);
         Attending(Arc::clone(self))
+    }
+
+    /// Counts a reader's stream until the result is dropped.
+    pub(crate) fn count_reader(&self) -> Arc<()> {
+        Arc::clone(&self.readers)
+    }
+
+    /// Whether a producer, a consumer or a reader has a stream on it.
+    pub(super) fn has_streams(&self) -> bool {
+        let is_publishing = *self.streams.borrow() > 0;
+        is_publishing
+            || Arc::strong_count(&self.readers) > 1
+            || self.dispatchers.all_seen().iter().any(|seen| seen.consumers > 0)
     }
 
     /// Resolves when the segment has no publish streams. Cancel-safe.

@@ -149,6 +149,7 @@ pub(super) async fn store(
         // All calls without a name count as one producer.
         false => Some(segment.producer_slot(Some(id.unwrap_or_default()))?),
     };
+    segment.note_producer_call();
     if !connection.is_internal() && batch.layout_epoch == 0 && batch::has_keys(&batch) {
         segment.unordered_clients().note(Callers::Pinned);
     }

@@ -266,6 +266,7 @@ impl Producer<'_> {
             WrappingSequence::new(producer, count, follows);
         let slot = segment.producer_slot(Some(producer.clone()))?;
         segment.unordered_clients().note(crate::ownership::Callers::Kafka);
+        segment.note_producer_call();
         let admission = Admission::of_request(count, payload.len() as u64, &session.connection);
         let reserved = admission.admit(shared, &segment, None, Overload::Throttle).await?;
         let throttle = reserved.throttle;

@@ -113,6 +113,7 @@ async fn open_stream(
         let reader_throttle =
             ReaderThrottle::new(&segment, shared.life(connection, open.heartbeat_ms));
         let (granted, used) = ((0, 0), (0, 0));
+        let _counted = segment.count_reader();
         let reader = Reader {
             shared,
             segment,

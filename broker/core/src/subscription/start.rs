@@ -24,6 +24,9 @@ pub(super) async fn send(
     subscription: &Subscription,
     mut command: Command,
 ) -> Result<(), Refusal> {
+    if command.is_use() {
+        segment.note_consumer_call();
+    }
     let may_be_deleted = subscription.flags.is_temporary || subscription.queue.expires_ms > 0;
     let _in_use = match may_be_deleted && command.is_use() {
         false => None,

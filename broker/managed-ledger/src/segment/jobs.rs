@@ -85,10 +85,10 @@ impl Owner {
                 return job;
             }
         }
-        self.next_old_ledgers_job().or_else(|| self.next_view_job())
+        self.open_ahead().or_else(|| self.next_old_ledgers_job()).or_else(|| self.next_view_job())
     }
 
-    fn open_ledger(&mut self, log: Log) -> Job {
+    pub(super) fn open_ledger(&mut self, log: Log) -> Job {
         match log {
             Log::Data => self.publishing.lane.begin_opening(),
             Log::Cursor => self.settling.lane.begin_opening(),

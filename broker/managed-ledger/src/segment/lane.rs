@@ -29,6 +29,8 @@ pub(super) struct Lane<T> {
     sent: usize,
     /// The open ledger is to be closed, and the next one to take its place.
     roll: bool,
+    /// A ledger is to be opened although no entry waits.
+    opens_ahead: bool,
     /// The entries that the writer owes an outcome, a header entry included.
     in_flight: usize,
     birth: Birth,
@@ -96,6 +98,7 @@ impl<T> Lane<T> {
             pending: VecDeque::new(),
             sent: 0,
             roll: false,
+            opens_ahead: false,
             in_flight: 0,
             birth: Birth::Done,
             blocked: None,
@@ -132,6 +135,16 @@ impl<T> Lane<T> {
     pub(super) fn open(&mut self, writer: LedgerWriter) {
         (self.phase, self.has_reported_poison) = (Phase::Open(writer.appender()), false);
         (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
+    }
+
+    /// Requests a ledger ahead of the first entry, or withdraws the request.
+    pub(super) fn want_open(&mut self, is_wanted: bool) {
+        self.opens_ahead = is_wanted;
+    }
+
+    /// Whether such a ledger is to be opened, for the caller that opens it now.
+    pub(super) fn take_open(&mut self) -> bool {
+        std::mem::take(&mut self.opens_ahead) && self.is_idle()
     }
 
     /// Requests a roll of the open ledger, if there is one.

@@ -73,7 +73,7 @@ impl Life {
         self.to_rest
     }
 
-    /// Records that everything that could be closed is closed.
+    /// Records that everything that should be closed is closed.
     pub(super) fn rested(&mut self) {
         (self.to_rest, self.rests) = (false, true);
     }

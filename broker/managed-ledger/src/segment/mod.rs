@@ -15,6 +15,7 @@ mod end;
 mod expiry;
 mod external;
 mod handle;
+mod idle;
 mod jobs;
 mod lane;
 mod lengths;
@@ -140,6 +141,8 @@ pub(crate) struct Shared {
     share_groups: Mutex<BTreeSet<SubscriptionId>>,
     /// The time until which a reader without a cursor is assumed to follow the tail.
     followed_until: Mutex<Option<tokio::time::Instant>>,
+    /// See [`ManagedLedger::note_clients`].
+    clients_until: Mutex<Option<tokio::time::Instant>>,
     /// Streams of producers that ended, until the owner takes note: no more than there were streams.
     ended_streams: Mutex<Vec<(ProducerId, u64)>>,
     lineage: Mutex<Lineage>,
@@ -275,6 +278,7 @@ pub(crate) fn start(
         external: Mutex::default(),
         share_groups: Mutex::default(),
         followed_until: Mutex::default(),
+        clients_until: Mutex::default(),
         ended_streams: Mutex::default(),
         split: lineage.split(),
         // A restored list may be older than the split.

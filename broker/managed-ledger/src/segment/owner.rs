@@ -365,7 +365,6 @@ impl Owner {
     }
 
     fn on_tick(&mut self) {
-        let config = self.shared.config();
         // A ledger for markers is rolled to find out whether the disks take messages again.
         if self.publishing.is_open_for(self.roll_age())
             || self.publishing.is_full()
@@ -374,14 +373,7 @@ impl Owner {
         {
             self.publishing.lane.want_roll();
         }
-        let some_open = self.publishing.lane.is_open() || self.settling.lane.is_open();
-        // An unresolved transaction keeps the ledgers open, since none opens without the metadata store.
-        if some_open
-            && self.life.is_idle_for(config.idle_after)
-            && self.shared.unresolved_transactions().is_empty()
-        {
-            self.life.go_to_rest();
-        }
+        self.check_idleness();
         self.look_again();
         self.shared.view.expire_caches();
         self.watch_backlog();

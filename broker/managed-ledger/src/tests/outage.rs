@@ -117,3 +117,36 @@ async fn a_segment_outlasts_bookies_that_stall_for_seconds() {
     pass(60.0).await;
     assert_eq!(*log.status().borrow(), Status::Serving);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_with_clients_opens_its_ledgers_before_they_write() {
+    let (world, setter) = world().await;
+    let log = world.node().load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    pass(700.0).await;
+    assert!(world.list().await.cursor_log.is_empty(), "it has no clients yet");
+    log.note_clients(Duration::from_secs(100_000));
+    pass(50_000.0).await;
+    assert_eq!(world.list().await.data.len(), 1, "an empty ledger is not rolled");
+    setter.set(false);
+    pass(5.0).await;
+    Producer::open(&log, ProducerIdentity::Session, 1).await.store(&log, 1).await;
+    log.settle(SUB, Settlement::UpTo(offset(0))).await.expect("the cursor log is open");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_segment_closes_its_messages_in_time_and_its_other_ledgers_after_its_clients() {
+    let (world, _setter) = world().await;
+    let log = world.node().load().await;
+    let rows = async || {
+        let list = world.list().await;
+        Vec::from_iter(list.data.iter().map(|row| (row.is_open(), row.counts.records)))
+    };
+    log.note_clients(Duration::from_secs(2_000));
+    Producer::named(&log, "p", 1).await.store(&log, 3).await;
+    pass(700.0).await;
+    assert_eq!(rows().await, [(false, 6), (true, 0)]);
+    pass(1_400.0).await;
+    assert!(rows().await.iter().all(|(is_open, _)| !is_open));
+    world.check_metadata().await;
+}
