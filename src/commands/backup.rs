@@ -15,7 +15,7 @@ use clap::Subcommand;
 use geminga_broker::{
     ColdStorage,
     backup_files::{BackupFileError, BackupStorage, Packed, unpack},
-    restore::{self, Away, Report, RestoreError},
+    restore::{self, AbortedTransaction, Away, Report, RestoreError},
     salvage::{SalvageError, SalvageParts},
 };
 use geminga_cli::{
@@ -47,6 +47,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const SPARE_AWAITED: Duration = Duration::from_secs(15);
 /// The least time that new bookies get to start, once the names of lost ones are free for them.
 const REPLACEMENTS_AWAITED: Duration = Duration::from_secs(30);
+
+const ACCESS_WARNING: &str = "tokens and grants that were revoked since the backup are valid again, principals that were disabled, voided or removed since then have their access again, and newer tokens and grants are gone: repeat those changes now";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
@@ -393,6 +395,15 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
         .collect();
     let unmarked: Vec<String> =
         report.unmarked_transactions.iter().map(ToString::to_string).collect();
+    let described = |one: &AbortedTransaction| {
+        json!({
+            "txn": one.txn.to_string(),
+            "namespace": one.namespace,
+            "transactional_id": one.transactional_id,
+            "cause": one.cause,
+        })
+    };
+    let aborted: Vec<_> = report.transactions_aborted.iter().map(described).collect();
     let page = json!({
         "segments": report.segments,
         "ledgers_after_backup": report.salvaged.ledgers,
@@ -406,10 +417,18 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
         "topics_after_backup": report.topics_made,
         "subscriptions_lost": subscriptions_lost,
         "subscriptions_rewound": report.subscriptions_rewound,
+        "transactions_kept": report.transactions_kept,
+        "transactions_aborted": aborted,
         "transactions_unfinished": unmarked,
+        "warnings": [ACCESS_WARNING],
         "problems": report.problems,
     });
     output::object(global.output, &page)?;
+    if !aborted.is_empty() {
+        output::note(
+            "the listed transactions are aborted, because a commit could be partial: their applications must repeat that work, and a Flink job must restart from the checkpoint before",
+        );
+    }
     if !unmarked.is_empty() {
         output::note(
             "an unfinished transaction is aborted where it has no marker, unless its coordinator still knows it: if it had committed, it now applies only in part; check each with: geminga txn describe",

@@ -74,6 +74,8 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     assert_eq!(report["messages_lost"], 0, "{report}");
     assert_eq!(report["problems"], Value::Array(Vec::new()), "{report}");
     assert!(report["messages_in_them"].as_u64() > Some(0), "{report}");
+    assert_eq!(report["transactions_aborted"], json!([]), "{report}");
+    assert!(report["warnings"][0].as_str().is_some_and(|it| it.contains("revoked")), "{report}");
     load.goes_on("the cluster is restored").await;
     assert_eq!((schema_id(&cluster, "long").await, schema_id(&cluster, "int").await), (2, 1));
     // The change must not wait for ever for the routers that the backup lists.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use geminga_broker::{Broker, BrokerConfig, BrokerParts};
+use geminga_broker::{Broker, BrokerConfig, BrokerParts, restore, salvage::SalvageParts};
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts,
     bookie_rpc::{
@@ -25,14 +25,15 @@ use geminga_managed_ledger::{
     ManagedLedgersParts, Origin,
 };
 use geminga_metadata::{
-    FaultPlan, FaultyStore, LeaseStatus, MemoryStore, MetadataStore, Op, SharedStore, Txn, keys,
+    Backup, BackupReader, FaultPlan, FaultyStore, LeaseStatus, MemoryStore, MetadataStore, Op,
+    SharedStore, Txn, keys,
 };
 use geminga_proto::{
     admin::v1::{
-        CreateTopicRequest, DescribeSubscriptionRequest, DescribeTopicRequest, LocateTopicRequest,
-        SegmentPlace, Subscription, admin_client::AdminClient,
+        CreateTopicRequest, DescribeSubscriptionRequest, DescribeTopicRequest, ListLedgersRequest,
+        LocateTopicRequest, SegmentPlace, Subscription, admin_client::AdminClient,
     },
-    ids::{Incarnation, SegmentId, TopicId},
+    ids::{Incarnation, LedgerId, SegmentId, TopicId},
     key_hash::key_hash,
     payload,
     reason::{Reason, Retry},
@@ -88,6 +89,8 @@ pub(crate) struct Cluster {
     pub(crate) reads_by_key: ReadsByKey,
     /// The store in memory below every faulty one.
     memory: SharedStore,
+    /// The number of restores so far.
+    generation: u8,
     loopback: Loopback,
     random: Random,
     tasks: Tasks,
@@ -148,6 +151,7 @@ impl Cluster {
             read,
             reads_by_key,
             memory,
+            generation: 0,
             loopback,
             random,
             segments: tasks.child("none yet"),
@@ -188,7 +192,8 @@ impl Cluster {
         change: impl FnOnce(&mut Settings),
     ) -> (Broker, Tasks) {
         let broker = BrokerConfig::new(name, SocketAddr::from(([127, 0, 0, 1], 0)));
-        let managed = ManagedLedgerConfig::default();
+        let managed =
+            ManagedLedgerConfig { generation: self.generation, ..ManagedLedgerConfig::default() };
         let (ledgers, clock) = (ledger_config(), Arc::new(SystemClock));
         let mut settings = Settings { broker, managed, ledgers, cold: None, clock };
         change(&mut settings);
@@ -256,6 +261,39 @@ impl Cluster {
         eventually("nobody listens", async || TcpListener::bind(address).await.is_ok()).await;
     }
 
+    /// A backup of the store as it is now.
+    pub(crate) async fn backup(&self) -> Backup {
+        let mut reader = BackupReader::new(self.shared_store(), 0).await.expect("a cluster");
+        let mut bytes = Vec::new();
+        while let Some(next) = reader.next().await.expect("the store answers") {
+            bytes.extend(next);
+        }
+        Backup::decode(&bytes.into()).expect("whole")
+    }
+
+    /// Kills the broker, and replaces the store by an empty one into which a restore of the backup is begun. Returns the parts that
+    /// finish it.
+    pub(crate) async fn begin_restore(&mut self, backup: &Backup) -> SalvageParts {
+        self.kill().await;
+        self.memory = Arc::new(MemoryStore::new());
+        self.store = self.own_store();
+        let (store, random) = (self.shared_store(), self.random.fork());
+        let begun = restore::begin(&store, &random, Some(backup)).await.expect("begun");
+        self.generation = begun.generation;
+        self.bookies.iter().for_each(|bookie| bookie.join(begun.generation));
+        self.register_bookies(true).await;
+        SalvageParts {
+            store,
+            bookies: Arc::new(self.loopback.clone()),
+            away: 0,
+            generation: begun.generation,
+            accept_loss: false,
+            quorum: ManagedLedgerConfig::default().quorum,
+            cold: None,
+            random,
+        }
+    }
+
     /// Registers all bookies for new ledgers, or removes their registrations.
     pub(crate) async fn register_bookies(&self, there: bool) {
         for bookie in &self.bookies {
@@ -264,6 +302,7 @@ impl Cluster {
             let value = Available {
                 format: 1,
                 incarnation,
+                generation: self.generation.into(),
                 writable: true,
                 disk_free_bytes: 1_000,
                 disk_total_bytes: 1_000,
@@ -325,6 +364,17 @@ impl Cluster {
         let request = DescribeSubscriptionRequest { topic: topic.into(), name: name.into() };
         let described = self.client().await.admin().describe_subscription(request).await;
         described.expect("described").into_inner()
+    }
+
+    /// Makes all bookies drop the ledgers of a topic, as if those were deleted.
+    pub(crate) async fn drop_ledgers_of(&self, topic: &str) {
+        let id = self.topic_id(topic).await;
+        let listed = self.client().await.admin().list_ledgers(ListLedgersRequest::default()).await;
+        for ledger in listed.expect("listed").into_inner().ledgers {
+            if ledger.topic_id == id.0 {
+                self.bookies.iter().for_each(|bookie| bookie.drop_deleted(LedgerId(ledger.id)));
+            }
+        }
     }
 
     /// Replaces every bookie by an empty one that does not know of its loss, so that no copy of anything is left.

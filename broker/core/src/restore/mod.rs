@@ -4,12 +4,14 @@
 //! ```text
 //! begin    cluster's record first: the next generation, restoring; then the other keys
 //! missing  bookies that are not part of the generation yet: an old owner could still be acknowledged there
-//! finish   each segment's ledgers from the bookies; topics that are newer than the backup; then all nodes serve
+//! finish   each segment's ledgers from the bookies; topics that are newer than the backup; the fate of open transactions;
+//!          then all nodes serve
 //! confirm  an operator has reviewed the report: deletions resume (G3)
 //! ```
 //! Each step may be repeated, also by another process.
 
 mod topics;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +31,11 @@ use geminga_runtime::{boxed, random::Random};
 use prost::Message;
 use tokio::time::timeout;
 
-use self::topics::{make_topics, unmark_open_topics};
+pub use self::transactions::AbortedTransaction;
+use self::{
+    topics::{make_topics, unmark_open_topics},
+    transactions::Losses,
+};
 use crate::{
     catalog::{Catalog, READ_DEADLINE},
     store_watch::read_all,
@@ -95,6 +101,10 @@ pub struct Report {
     pub subscriptions_rewound: BTreeSet<String>,
     /// If losses are accepted: transactions that were open in some segment, or whose marker is lost there.
     pub unmarked_transactions: BTreeSet<TxnId>,
+    /// The number of open transactions that stay open.
+    pub transactions_kept: u64,
+    /// The other open transactions.
+    pub transactions_aborted: Vec<AbortedTransaction>,
     /// An earlier run of this restore lost messages, which this report omits.
     pub lost_earlier: bool,
     /// Descriptions of the data that could not be restored.
@@ -273,13 +283,14 @@ pub async fn give_up(
 /// # Errors
 /// [`RestoreError`].
 pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
-    let store = parts.store.clone();
+    let (store, generation) = (parts.store.clone(), parts.generation);
     if !state(&store).await?.restoring {
         return Err(RestoreError::NotRestoring);
     }
     let salvage = Salvage::begin(parts).await?;
     let (unlisted, nameless) = salvage.unlisted().await?;
     let mut report = Report { nameless, lost_earlier: salvage.lost_earlier(), ..Report::default() };
+    let mut losses = Losses { anywhere: !report.is_loss_known(), ..Losses::default() };
     report.topics_made =
         make_topics(&store, |topic| salvage.is_new_topic(topic), &unlisted).await?;
     unmark_open_topics(&store).await?;
@@ -304,6 +315,9 @@ pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
         report.segments += 1;
         match done {
             Ok((done, audit)) => {
+                if done.lost_messages + done.open_ends + audit.unplaced_ledgers > 0 {
+                    losses.segments.insert(segment);
+                }
                 report.salvaged.add(&done);
                 report.nameless += audit.unplaced_ledgers;
                 report.unmarked_transactions.extend(audit.unmarked_transactions);
@@ -317,6 +331,7 @@ pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
     }
     compare_subscriptions(&store, &cursors, &mut report).await?;
     if report.problems.is_empty() {
+        Box::pin(transactions::decide(&store, &salvage, generation, &losses, &mut report)).await?;
         forget_lost(&store, &salvage.named().await?).await?;
         salvage.retire_ids().await?;
         end(&store).await?;
@@ -362,15 +377,20 @@ async fn compare_subscriptions(
         if orphans.is_empty() && rewound.is_empty() {
             continue;
         }
-        let found = store.get(&keys::topic(*topic)).await?.1;
-        let value = found.and_then(|found| storage::TopicValue::decode(&found.value[..]).ok());
-        let topic = value.map_or_else(|| topic.to_string(), |value| value.name);
+        let topic = topic_name(store, *topic).await?;
         report.subscriptions_rewound.extend(rewound.iter().map(|name| format!("{topic} {name}")));
         if !orphans.is_empty() {
             report.subscriptions_lost.insert(topic, orphans.len() as u64);
         }
     }
     Ok(())
+}
+
+/// A topic's name for the report, or its id if the topic does not exist.
+async fn topic_name(store: &SharedStore, topic: TopicId) -> Result<String, StoreError> {
+    let found = store.get(&keys::topic(topic)).await?.1;
+    let value = found.and_then(|found| storage::TopicValue::decode(&found.value[..]).ok());
+    Ok(value.map_or_else(|| topic.to_string(), |value| value.name))
 }
 
 /// Forgets lost incarnations that no ledger names any more, so that the next restore ignores them.

@@ -28,7 +28,7 @@ use geminga_runtime::boxed;
 
 pub use self::coordinator::TRANSACTIONAL_ID_KEPT_MS;
 pub(crate) use self::{
-    coordinator::unknown,
+    coordinator::{restored, unknown},
     hosting::{Hosting, create, exist, forget_namespace, keep_loaded, serve},
     limits::{LimitCache, TransactionLimits},
 };

@@ -8,7 +8,7 @@
 //! ends.rs          where a segment continues if its last ledgers were trimmed after the backup
 //! views.rs         the compacted view that has the keys which the log has lost
 //! cursors.rs       the state in a segment's cursor log
-//! transactions.rs  the transactions that are left without a marker
+//! transactions.rs  the parts of open transactions; the logs of their coordinators
 //! uploads.rs       ledgers in cold storage, as their objects describe them
 //! written.rs       ledgers that the restore itself writes
 //! ```
@@ -49,11 +49,8 @@ use prost::Message;
 use tokio::time::Instant;
 
 use self::holdings::Holdings;
-pub use self::holdings::Unlisted;
-use crate::{
-    cold::{ColdStorage, format::topic},
-    list::List,
-};
+pub use self::{holdings::Unlisted, transactions::OpenParts};
+use crate::cold::{ColdStorage, format::topic};
 
 /// Time for one request to a bookie.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -341,10 +338,7 @@ impl Salvage {
         segment: SegmentId,
         unlisted: &[Unlisted],
     ) -> Result<Audit, SalvageError> {
-        let Some(found) = self.parts.store.get(&keys::segment_list(segment)).await?.1 else {
-            return Ok(Audit::default());
-        };
-        let list = List::decode(&found.value).map_err(segment::damaged)?;
+        let Some(list) = self.list(segment).await? else { return Ok(Audit::default()) };
         let listed: BTreeSet<LedgerId> = list.data.iter().map(|row| row.id).collect();
         let unplaced = unlisted.iter().filter(|ledger| {
             ledger.birth.log() == Log::Messages

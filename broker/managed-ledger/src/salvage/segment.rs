@@ -137,7 +137,10 @@ pub(super) async fn ids_under(
 }
 
 /// The rows in an index ledger; none if it is gone.
-async fn rows_of(salvage: &Salvage, chapter: LedgerId) -> Result<Vec<Listed>, SalvageError> {
+pub(super) async fn rows_of(
+    salvage: &Salvage,
+    chapter: LedgerId,
+) -> Result<Vec<Listed>, SalvageError> {
     let (copies, mut rows) = (Copies::ask(salvage, chapter).await?, Vec::new());
     for id in (0..).map(EntryId) {
         let Some(entry) = copies.entry(salvage, id).await? else { break };

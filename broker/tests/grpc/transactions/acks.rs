@@ -45,7 +45,7 @@ async fn settle_in(
     }
 }
 
-async fn ack(consumer: &mut Consumer, txn: &str, of: &Delivery) -> Result<u64, String> {
+pub(super) async fn ack(consumer: &mut Consumer, txn: &str, of: &Delivery) -> Result<u64, String> {
     settle_in(consumer, txn, accept(of)).await.0
 }
 

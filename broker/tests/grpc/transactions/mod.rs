@@ -6,6 +6,7 @@ mod coordinator;
 mod publish;
 mod readers;
 mod rest;
+mod restored;
 
 use geminga_proto::v1::{
     Batch, BeginTransactionRequest, EndTransactionRequest, PeekRequest, ReadFrom, Receipt,

@@ -52,6 +52,8 @@ pub(super) struct Replayed {
     pub bytes: u64,
     /// The number of entries that could not be read. A gap that a restore left counts as one.
     pub lost: u64,
+    /// The open transactions of earlier generations that the restore has found whole (TX16).
+    pub kept: BTreeSet<TxnId>,
 }
 
 impl Replayed {
@@ -120,10 +122,10 @@ impl Machine {
         }
         let live = this.state.live.iter().map(|(txn, one)| (*txn, one.decision));
         for (txn, decision) in live.collect::<Vec<_>>() {
+            let is_whole = txn.generation >= first.generation || log.kept.contains(&txn);
             match decision {
                 Some((decision, _)) => this.announce(txn, decision, now_ms),
-                // After a restore its participants may lack some of its batches.
-                None if log.lost > 0 || txn.generation < first.generation => {
+                None if log.lost > 0 || !is_whole => {
                     this.decide(txn, Decision::Abort(AbortReason::Recovery), now_ms);
                 }
                 None if this.state.live[&txn].decides_half_message() => {

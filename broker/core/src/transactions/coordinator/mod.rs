@@ -5,6 +5,7 @@
 //! machine               decisions and snapshots     │ pure
 //! state, ids, outcomes  the contents of the log     ┘
 //! log                   replays and appends
+//! restored              the transactions that a restore keeps open
 //! task                  the loop: one write serves all calls that wait
 //! ```
 
@@ -14,6 +15,7 @@ mod ids;
 mod log;
 mod machine;
 mod outcomes;
+pub(crate) mod restored;
 mod state;
 mod task;
 #[cfg(test)]

@@ -133,6 +133,7 @@ impl Task {
         let (number, mut recovering, mut was_damaged) = (self.number, None, false);
         loop {
             let replayed = replay(&self.ledger, recovering.is_some()).await;
+            let replayed = super::restored::with_note(&self.context, number, replayed).await;
             let is_damaged = replayed.as_ref().is_err_and(|why| why.reason == Reason::ReadDamaged);
             self.context.metrics.transactions.set_damaged(number, is_damaged);
             let mut refusal = match replayed {

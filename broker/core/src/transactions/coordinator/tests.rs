@@ -397,7 +397,7 @@ fn a_stale_coordinator_cannot_answer_about_a_holders_previous_transaction() {
 }
 
 #[test]
-fn a_restore_or_an_accepted_loss_aborts_what_is_open_and_fences_its_producer() {
+fn a_restore_in_doubt_or_an_accepted_loss_aborts_what_is_open_and_fences_its_producer() {
     for (lost, generation) in [(1, 0), (0, 1)] {
         let mut world = World::new(u64::MAX / 4);
         let (producer, open) = (world.take(None, 7), world.machine.next);

@@ -232,8 +232,8 @@ impl Cluster {
         read_backup(&self.store()).await
     }
 
-    /// Replaces the metadata store, as `geminga restore` does. No broker may run. Returns whether a subscription is lost.
-    pub(super) async fn restore(&self, backup: &Backup) -> Result<bool, String> {
+    /// Replaces the metadata store, as `geminga restore` does. No broker may run.
+    pub(super) async fn restore(&self, backup: &Backup) -> Result<restore::Report, String> {
         let (store, random): (SharedStore, _) =
             (Arc::new(MemoryStore::new()), self.world.random.fork());
         let begun = restore::begin(&store, &random, Some(backup)).await;
@@ -256,7 +256,7 @@ impl Cluster {
             return Err(format!("the restore is not clean: {report:?}"));
         }
         restore::confirm(&store).await.map_err(|error| error.to_string())?;
-        Ok(!report.subscriptions_lost.is_empty())
+        Ok(report)
     }
 }
 

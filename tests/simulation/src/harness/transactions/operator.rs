@@ -293,18 +293,27 @@ async fn stay_quiet(operator: &mut Client, backup: &Backup) {
     let Scene { plan, cluster, history, .. } = &*scene;
     if plan.after_churn != AfterChurn::Nothing {
         cluster.kill_all();
+        let mut aborted = Vec::new();
         if history.saw_if(plan.after_churn == AfterChurn::Restore, Seen::TxnRestored) {
             history.note("the metadata store is restored");
-            match cluster.restore(backup).await {
+            let report = match cluster.restore(backup).await {
                 Err(what) => return history.fail("G5", what),
-                // Only the Kafka group's subscription is created after the first backup.
-                Ok(true) => {
-                    scene.record(TxnEvent::Lost { group: Group::Kafka });
-                }
-                Ok(false) => {}
+                Ok(report) => report,
+            };
+            // Only the Kafka group's subscription is created after the first backup.
+            if !report.subscriptions_lost.is_empty() {
+                scene.record(TxnEvent::Lost { group: Group::Kafka });
             }
+            let (kept, doomed) = (report.transactions_kept, report.transactions_aborted);
+            history.note(format!("the restore keeps {kept} transactions, and aborts {doomed:?}"));
+            aborted.extend(doomed.iter().map(|one| one.txn.to_string()));
         }
         cluster.start_all(plan).await;
+        // A transaction that the report lists can no longer commit (TX16).
+        for txn in aborted {
+            scene.record(TxnEvent::Ended { txn: txn.clone(), is_committed: false });
+            operator.ask_end(&txn, true).await;
+        }
     }
     if plan.has_quota {
         set_quota(operator, true).await;
