@@ -80,6 +80,10 @@ pub enum ParsedKey {
     SettledLimbo(Incarnation),
     /// `backup`
     Backup,
+    /// `object-stores/<purpose>`
+    ObjectStore(String),
+    /// `object-stores/<purpose>/<broker id>`
+    ObjectStoreVote(String, String),
     /// `access/principals/<name>`
     Principal(Principal),
     /// `access/grants/<principal>/<role>/<scope>`
@@ -474,6 +478,24 @@ pub fn backup() -> Key {
     key("backup".to_owned())
 }
 
+/// The cluster's object stores, and the votes for other ones.
+#[must_use]
+pub fn object_stores() -> Key {
+    key("object-stores/".to_owned())
+}
+
+/// The marker of the cluster's object store for a purpose (X6).
+#[must_use]
+pub fn object_store(purpose: &str) -> Key {
+    key(format!("object-stores/{}", escape(purpose)))
+}
+
+/// The marker that a broker sees in place of the cluster's, under its lease (X7).
+#[must_use]
+pub fn object_store_vote(purpose: &str, broker: &str) -> Key {
+    key(format!("object-stores/{}/{}", escape(purpose), escape(broker)))
+}
+
 /// Parses a key. None for bytes that no builder in this module produces.
 #[must_use]
 pub fn parse(key: &Key) -> Option<ParsedKey> {
@@ -549,6 +571,10 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
             let (generation, note) = rest.split_once('/')?;
             ParsedKey::RestoreNote(u8::try_from(hex(generation, 2)?).ok()?, unescape(note)?)
         }
+        "object-stores" => match rest.split_once('/') {
+            Some((purpose, id)) => ParsedKey::ObjectStoreVote(unescape(purpose)?, unescape(id)?),
+            None => ParsedKey::ObjectStore(unescape(rest)?),
+        },
         "settled" => ParsedKey::SettledLimbo(Incarnation(hex_32(rest)?)),
         _ => return None,
     })

@@ -131,7 +131,9 @@ const SHOW: &str = "geminga config show broker";
 
 fn failed(error: &BackupFileError) -> Failure {
     let (code, next) = match error {
-        BackupFileError::Store(_) | BackupFileError::Storage(_) => (Code::Unavailable, SHOW),
+        BackupFileError::Store(_) | BackupFileError::Storage(_) | BackupFileError::Marker(_) => {
+            (Code::Unavailable, SHOW)
+        }
         BackupFileError::Url(_) => (Code::Usage, SHOW),
         BackupFileError::Refused { .. } => (Code::Refused, SHOW),
         BackupFileError::NotFound { .. } => (Code::NotFound, LS),
@@ -536,6 +538,7 @@ fn not_restored(error: &RestoreError) -> Failure {
         RestoreError::Store(_) => (Code::Unavailable, SHOW),
         RestoreError::InUse { .. } => (Code::Refused, "geminga cluster status"),
         RestoreError::Empty => (Code::NotFound, LS),
+        RestoreError::Salvage(SalvageError::WrongTier(_)) => (Code::Refused, SHOW),
         RestoreError::Changed | RestoreError::Salvage(SalvageError::Silent(..)) => {
             (Code::NotReady, "the same command again")
         }

@@ -91,8 +91,11 @@ async fn tiering_and_backups_use_their_own_accounts_and_a_private_ca() {
         exec(&["produce", "orders"]).stdin(fs::File::open(lines).expect("there")).output();
     assert!(produced.as_ref().is_ok_and(|output| output.status.success()), "{produced:?}");
     ran(exec(&["tier", "offload", "orders", "--roll"])).await.exits(0);
-    eventually("a backup is stored", async || backup.bucket.join("saved").exists().then_some(()))
-        .await;
+    eventually("a backup is stored", async || {
+        let mut clusters = fs::read_dir(backup.bucket.join("saved")).ok()?.flatten();
+        clusters.any(|cluster| cluster.path().join("backups").exists()).then_some(())
+    })
+    .await;
     assert!(tier.bucket.join("cold").exists());
     assert!(!backup.bucket.join("cold").exists() && !tier.bucket.join("saved").exists());
     ran(exec(&["backup", "ls"])).await.exits(0);

@@ -859,6 +859,32 @@ tests:
         eval_time: 120m
         exp_samples: []
 
+  - name: one broker lacks the shared directory
+    interval: 1m
+    input_series:
+      - series: geminga_broker_object_stores_wrong{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 2x10
+      - series: geminga_broker_object_stores_wrong{geminga_cluster="a", geminga_role="broker", instance="broker-1"}
+        values: 0x10
+    alert_rule_test:
+      - alertname: GemingaWrongObjectStore
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a, instance: broker-0}
+            exp_annotations:
+              summary: "a: broker-0 does not see the cluster's object store"
+              runbook: docs/operate/alerts.md#gemingawrongobjectstore
+
+  - name: a broker's object store lacks a majority while the cluster starts
+    interval: 1m
+    input_series:
+      - series: geminga_broker_object_stores_wrong{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 2 2 0x8
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaWrongObjectStore", alertstate="firing"}[1d])
+        eval_time: 10m
+        exp_samples: []
+
   - name: no backup ever succeeds
     interval: 1m
     input_series:

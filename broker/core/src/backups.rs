@@ -9,12 +9,12 @@ use geminga_managed_ledger::{
     backups::{BackupFile, BackupFileError, BackupStorage},
 };
 use geminga_metadata::{
-    BackupReader, Cluster, Compare, Election, Key, LeaseKeeper, Op, Revision, SharedStore, Txn,
-    TxnOutcome,
+    BackupReader, Cluster, Compare, Election, Key, LeaseKeeper, Op, Revision, SharedStore,
+    StoreError, Txn, TxnOutcome,
     keys::{self, ParsedKey},
     newest_backup,
 };
-use geminga_proto::storage::v1::Backup;
+use geminga_proto::storage::v1::{self as stored, Backup};
 use geminga_runtime::tasks::Tasks;
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -54,10 +54,46 @@ pub(crate) fn start(
         tasks.spawn("backups off", forget_newest(store.clone()));
         return;
     };
-    let (id, instance) = (&shared.config.id, shared.random.uuid());
-    let election = Election::start(store.clone(), ROLE, id, instance, lease.clone(), tasks);
     tasks.spawn("cursor copies", copy_cursors(shared.clone(), config.interval));
-    tasks.spawn("backups", keep(shared.clone(), store.clone(), config, election));
+    tasks.spawn("backups", stand(shared.clone(), store.clone(), config, lease.clone()));
+}
+
+/// Runs for the role while this broker's object store is the cluster's (X6), so that a broker with a wrong one blocks no backups.
+async fn stand(
+    shared: SharedContext,
+    store: SharedStore,
+    config: BackupConfig,
+    lease: LeaseKeeper,
+) {
+    let (id, instance) = (&shared.config.id, shared.random.uuid());
+    loop {
+        let candidacy = shared.tasks.child("backups");
+        let election =
+            Election::start(store.clone(), ROLE, id, instance, lease.clone(), &candidacy);
+        Box::pin(keep(&shared, &store, &config, election)).await;
+        candidacy.abort();
+        loop {
+            // Repeated, because the last transaction of the candidacy may commit late.
+            if let Err(error) = resign(&store, instance).await {
+                tracing::debug!(%error, "failed to leave the backups to another broker; will retry");
+            }
+            sleep(LOOK_EVERY).await;
+            if config.storage.check(&store).await.is_ok() {
+                break;
+            }
+        }
+    }
+}
+
+async fn resign(store: &SharedStore, instance: [u8; 16]) -> Result<(), StoreError> {
+    let key = keys::election(ROLE);
+    if let Some(found) = store.get(&key).await?.1
+        && stored::Election::decode(&found.value[..]).is_ok_and(|it| it.instance[..] == instance)
+    {
+        let unchanged = Compare::ModRevision(key.clone(), found.mod_revision);
+        store.txn(Txn::new().when(unchanged).then(Op::Delete(key))).await?;
+    }
+    Ok(())
 }
 
 /// Removes the key `backup` once no broker writes backups: bookies would keep every deleted ledger for a day, waiting for the next one.
@@ -91,8 +127,16 @@ async fn forget_newest(store: SharedStore) {
 async fn copy_cursors(shared: SharedContext, interval: Duration) {
     loop {
         sleep(interval).await;
+        let managed = shared.ownership.managed();
+        if managed.cold_storage().is_none() {
+            return;
+        }
+        if let Err(error) = managed.check_tier().await {
+            tracing::info!(%error, "no cursors are copied to cold storage");
+            continue;
+        }
         let copy = async |segment: Arc<Segment>| {
-            // Without cold storage there is nothing to do, and a broker that lost the segment leaves the copy to the next owner.
+            // A broker that lost the segment leaves the copy to the next owner.
             if let Err(error @ TierError::Unavailable(_)) = segment.ledger().copy_cursors().await {
                 shared.metrics.backup_failures.inc();
                 tracing::warn!(topic = %segment.topic(), %error, "failed to copy cursors to cold storage");
@@ -167,7 +211,13 @@ impl Schedule {
     }
 }
 
-async fn keep(shared: SharedContext, store: SharedStore, config: BackupConfig, election: Election) {
+/// Writes the backups while this broker is elected. Returns if its object store is not the cluster's.
+async fn keep(
+    shared: &SharedContext,
+    store: &SharedStore,
+    config: &BackupConfig,
+    election: Election,
+) {
     let mut schedule = Schedule::new(config.interval, Instant::now());
     let (mut paced_for, mut backed_up) = (PACED_FOR, None);
     loop {
@@ -182,7 +232,7 @@ async fn keep(shared: SharedContext, store: SharedStore, config: BackupConfig, e
         }
         if Instant::now() < schedule.due {
             if let Some(revision) = backed_up
-                && timeout_at(schedule.due, change_after(&store, revision, is_urgent)).await.is_ok()
+                && timeout_at(schedule.due, change_after(store, revision, is_urgent)).await.is_ok()
             {
                 schedule.changed(Instant::now());
             }
@@ -191,7 +241,7 @@ async fn keep(shared: SharedContext, store: SharedStore, config: BackupConfig, e
         }
         let begun = Instant::now();
         let mut throttle = Throttle::until(begun + paced_for);
-        let written = write(&shared, &store, &config.storage, &mut throttle).await;
+        let written = write(shared, store, &config.storage, &mut throttle).await;
         // The store may keep less history than the pauses need, so the backup after a failure has none.
         paced_for = if written.is_ok() { PACED_FOR } else { Duration::ZERO };
         match written {
@@ -202,6 +252,9 @@ async fn keep(shared: SharedContext, store: SharedStore, config: BackupConfig, e
             Err(error) => {
                 shared.metrics.backup_failures.inc();
                 tracing::warn!(%error, "failed to back up the metadata store");
+                if matches!(error, BackupFileError::Marker(TierError::WrongStore(_))) {
+                    return;
+                }
                 schedule.failed(begun + throttle.paused, Instant::now());
             }
         }
@@ -220,6 +273,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::DrainingBroker(_)
         | K::AutoRecoveryPause
         | K::ClusterPolicies
+        | K::ObjectStore(_)
         | K::Tenant(_)
         | K::Namespace(_)
         | K::TopicName(_)
@@ -241,6 +295,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::Broker(_)
         | K::Owner(_)
         | K::Pins
+        | K::ObjectStoreVote(..)
         | K::KafkaGroup(..)
         | K::AmqpRouters
         | K::Election(_)
@@ -260,6 +315,7 @@ async fn write(
     storage: &BackupStorage,
     throttle: &mut Throttle,
 ) -> Result<Revision, BackupFileError> {
+    storage.check(store).await?;
     let at_ms = shared.catalog.now_ms();
     let reader = BackupReader::new(store.clone(), at_ms).await?;
     let cluster = Cluster::decode(&reader.head.cluster);
@@ -268,6 +324,8 @@ async fn write(
     let name = BackupStorage::name(generation, Revision(revision));
     let written =
         storage.write_paced(&name, reader, || throttle.after_page(Instant::now())).await?;
+    // Bookies drop ledgers for a backup that is recorded, and a mount may have gone meanwhile.
+    storage.check(store).await?;
     let (bytes, keys) = (written.bytes, written.keys);
     let value = Backup { format: 1, revision, at_ms, name, bytes, keys };
     let put = Op::put(keys::backup(), value.encode_to_vec());

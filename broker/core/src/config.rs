@@ -68,6 +68,8 @@ pub struct BrokerConfig {
     /// Mean time between two rounds of the janitor over cold storage (X4). No object is deleted within a day of its upload, and
     /// each round lists everything there, so rounds are rare. The brokers share them.
     pub sweep_interval: Duration,
+    /// Interval of the check that this broker sees the cluster's object stores (X7).
+    pub marker_interval: Duration,
     /// Interval of the check for segments that have a policy but that no client has loaded.
     pub unasked_interval: Duration,
     /// The interval between samples of each loaded segment's rates and backlog, for the console and the metrics. It grows with
@@ -240,6 +242,7 @@ impl BrokerConfig {
             move_drain: Duration::from_secs(2),
             successor_wait: Duration::ZERO,
             sweep_interval: Duration::from_secs(6 * 3600),
+            marker_interval: Duration::from_secs(30),
             unasked_interval: Duration::from_secs(60),
             sample_interval: Duration::from_secs(5),
             unload_after: Duration::from_secs(24 * 3600),

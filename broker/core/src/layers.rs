@@ -28,6 +28,7 @@ const ORDER: &[&str] = &[
     "presence",
     "ownership",
     "context",
+    "object_stores",
     "ciphertext",
     "spans",
     "rights",

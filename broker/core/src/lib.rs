@@ -70,6 +70,7 @@ mod limits;
 mod listener;
 pub mod messages;
 mod metrics;
+mod object_stores;
 mod ownership;
 mod peers;
 mod presence;

@@ -132,6 +132,9 @@ pub(crate) const SWEEPS: &str = "broker.tier.sweeps";
 /// Topics, or whole rounds, that were not swept; the next round retries.
 pub(crate) const SWEEP_FAILURES: &str = "broker.tier.sweep.failures";
 
+/// This broker's object stores, for tiering and for backups, that are not the cluster's (X6).
+pub(crate) const WRONG_OBJECT_STORES: &str = "broker.object_stores.wrong";
+
 /// The start time of the newest backup of the metadata store, in Unix seconds.
 pub(crate) const BACKUP_TIME: &str = "broker.backup.time";
 /// Backups of the metadata store that were not written.
@@ -242,6 +245,7 @@ pub struct Metrics {
     pub provisional: Gauge,
     pub sweeps: Counter,
     pub sweep_failures: Counter,
+    pub wrong_object_stores: Gauge,
     pub backup_time: Gauge,
     pub backup_failures: Counter,
 }
@@ -311,6 +315,7 @@ impl Default for Metrics {
             provisional: Gauge::default(),
             sweeps: Counter::default(),
             sweep_failures: Counter::default(),
+            wrong_object_stores: Gauge::default(),
             backup_time: Gauge::default(),
             backup_failures: Counter::default(),
         }
@@ -515,6 +520,9 @@ impl Metrics {
         registry.register(name(SWEEPS), sweeps, self.sweeps.clone());
         let failures = "Failed sweeps of cold storage, for one topic or for all";
         registry.register(name(SWEEP_FAILURES), failures, self.sweep_failures.clone());
+        let wrong =
+            "This broker's object stores, for tiering and for backups, that are not the cluster's";
+        registry.register(name(WRONG_OBJECT_STORES), wrong, self.wrong_object_stores.clone());
         let newest =
             "Start time of the newest metadata backup, in Unix seconds; 0 if there is none";
         registry.register(name(BACKUP_TIME), newest, self.backup_time.clone());

@@ -274,6 +274,7 @@ impl Core {
         tasks.spawn("loaded transactions", resolver);
         tasks.spawn("transaction coordinators", transactions::keep_loaded(Arc::clone(&shared)));
         tasks.spawn("schema registries", schemas::maintain(Arc::clone(&shared)));
+        crate::object_stores::start(&shared, &lease, tasks);
         tier::start(&shared, &store, tasks);
         backups::start(&shared, &store, &lease, tasks);
         tasks.spawn("feature level", shared.feature_level.clone().keep_raised(store.clone()));

@@ -152,7 +152,7 @@ pub(crate) fn of_tier(error: &TierError) -> Refusal {
     let refuse = |reason| Refusal::new(reason, error.to_string());
     match error {
         TierError::Unavailable(_) => loading(error),
-        TierError::NoColdStorage => refuse(Reason::NoColdStorage),
+        TierError::NoColdStorage | TierError::WrongStore(_) => refuse(Reason::NoColdStorage),
         TierError::Busy => refuse(Reason::Busy),
         TierError::Fenced => refuse(Reason::SegmentFenced),
     }

@@ -11,13 +11,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use geminga_metadata::{Backup, BackupError, BackupReader, Revision, StoreError};
+use geminga_metadata::{
+    Backup, BackupError, BackupReader, Revision, SharedStore, StoreError, keys, newest_backup,
+};
 use geminga_proto::ids::TopicId;
 use geminga_runtime::boxed;
 
-use crate::cold::{
-    ColdStorage, ColdStorageConfig, ColdStorageError,
-    store::{ColdError, ObjectWrite},
+use crate::{
+    cold::{
+        ColdStorage, ColdStorageConfig, ColdStorageError,
+        marker::{self, Contents, Purpose},
+        store::{ColdError, ObjectWrite},
+    },
+    error::TierError,
 };
 
 const FOLDER: &str = "backups";
@@ -45,6 +51,9 @@ pub enum BackupFileError {
     /// Object storage temporarily failed to store or return the backup.
     #[error("{0}")]
     Storage(String),
+    /// The object store is not the cluster's, or its marker cannot be checked now.
+    #[error(transparent)]
+    Marker(#[from] TierError),
     /// The backup can be read, but is unusable.
     #[error(transparent)]
     Unusable(#[from] BackupError),
@@ -147,7 +156,36 @@ impl BackupStorage {
         Self { cold: ColdStorage::in_memory(), url: "memory".to_owned() }
     }
 
-    /// Clusters that have something below this URL.
+    /// The object store.
+    #[must_use]
+    pub fn cold_storage(&self) -> &ColdStorage {
+        &self.cold
+    }
+
+    /// Checks that this is the cluster's store for backups (X6).
+    ///
+    /// # Errors
+    /// [`BackupFileError::Marker`].
+    pub async fn check(&self, store: &SharedStore) -> Result<(), BackupFileError> {
+        Ok(marker::check(store, Purpose::Backup, Some(&self.cold)).await?)
+    }
+
+    /// Looks for the newest backup that the metadata store names (X7).
+    ///
+    /// # Errors
+    /// [`TierError::Unavailable`].
+    #[boxed]
+    pub async fn contents(&self, store: &SharedStore) -> Result<Contents, TierError> {
+        let found = store.get(&keys::backup()).await?.1;
+        let name = found.as_ref().and_then(newest_backup).unwrap_or_default().name;
+        if name.is_empty() {
+            return Ok(Contents::Unused);
+        }
+        let is_there = self.cold.has(&format!("{FOLDER}/{name}")).await?;
+        Ok(if is_there { Contents::Found } else { Contents::LacksCopies })
+    }
+
+    /// Clusters that have more than a marker below this URL.
     ///
     /// # Errors
     /// [`BackupFileError`].
@@ -161,7 +199,13 @@ impl BackupStorage {
             cold => cold?,
         };
         let root = Self { cold, url: url.trim_end_matches('/').to_owned() };
-        root.cold.folders("").await.map_err(|error| root.failed(error))
+        let mut clusters = Vec::new();
+        for cluster in root.cold.folders("").await.map_err(|error| root.failed(error))? {
+            if !root.cold.folders(&cluster).await.map_err(|error| root.failed(error))?.is_empty() {
+                clusters.push(cluster);
+            }
+        }
+        Ok(clusters)
     }
 
     fn failed(&self, error: ColdError) -> BackupFileError {

@@ -298,6 +298,9 @@ pub enum TierError {
     /// This broker has no cold storage: configure one first.
     #[error("no cold storage is configured")]
     NoColdStorage,
+    /// The object store lacks the cluster's marker (X6).
+    #[error("{0}")]
+    WrongStore(String),
     /// Cold storage does not answer, or refuses the request.
     #[error("{0}")]
     Unavailable(String),

@@ -8,8 +8,12 @@ use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
+    cold::{
+        ColdStorage,
+        marker::{self, Contents, Purpose},
+    },
     delete,
-    error::{DeleteError, LoadError},
+    error::{DeleteError, LoadError, TierError},
     list::{List, ListedState},
     load,
     offload::{SweepError, inventory, janitor},
@@ -117,6 +121,29 @@ impl ManagedLedgers {
     #[boxed]
     pub async fn sweep_objects(&self, segment: SegmentId) -> Result<usize, SweepError> {
         janitor::sweep(&self.0, segment, janitor::DELETES_MAX).await
+    }
+
+    /// The storage for old ledgers.
+    #[must_use]
+    pub fn cold_storage(&self) -> Option<&ColdStorage> {
+        self.0.cold_storage()
+    }
+
+    /// Checks that this broker's cold storage is the cluster's (X6). Cancel-safe.
+    ///
+    /// # Errors
+    /// As [`marker::check`].
+    pub async fn check_tier(&self) -> Result<(), TierError> {
+        marker::check(&self.0.store, Purpose::Tier, self.cold_storage()).await
+    }
+
+    /// Looks in cold storage for a sample of the objects that the ledger lists name (X7). Cancel-safe.
+    ///
+    /// # Errors
+    /// [`TierError`].
+    #[boxed]
+    pub async fn tier_contents(&self) -> Result<Contents, TierError> {
+        inventory::contents(&self.0).await
     }
 
     /// Topics with objects, deleted ones too; none without cold storage. Odd names are left out. Cancel-safe.

@@ -84,6 +84,7 @@ mod factory;
 mod tests;
 
 pub use backlog::Backlog;
+pub use cold::marker;
 pub use config::ManagedLedgerConfig;
 pub use cursor::{CONSUMER_BYTES_MAX, REASON_BYTES_MAX};
 pub use dedup::Access;

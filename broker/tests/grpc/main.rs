@@ -26,6 +26,7 @@ mod many;
 mod messages;
 mod moves;
 mod newer;
+mod object_stores;
 mod outage;
 mod positions;
 mod protocols;

@@ -78,7 +78,7 @@ async fn status(client: &Client, topic: &str) -> Result<Vec<SegmentTier>, Status
     client.admin().tier_status(request).await.map(|status| status.into_inner().segments)
 }
 
-async fn one(client: &Client, topic: &str) -> SegmentTier {
+pub(crate) async fn one(client: &Client, topic: &str) -> SegmentTier {
     status(client, topic).await.expect("reported").pop().expect("it has a segment")
 }
 
@@ -100,14 +100,14 @@ pub(crate) async fn verify(client: &Client, topic: &str) -> Result<Vec<TierProgr
     all(client.admin().verify_tier(request).await?.into_inner()).await
 }
 
-async fn set(client: &Client, scope: &str, policies: Policies, unset: &[&str]) {
+pub(crate) async fn set(client: &Client, scope: &str, policies: Policies, unset: &[&str]) {
     let unset = unset.iter().map(|name| (*name).into()).collect();
     let request = SetPoliciesRequest { scope: scope.into(), policies: Some(policies), unset };
     client.admin().set_policies(request).await.expect("set");
 }
 
 /// Policies that offload at once, and trim nothing.
-fn eager() -> Policies {
+pub(crate) fn eager() -> Policies {
     Policies {
         offload_after_ms: Some(0),
         delete_lag_ms: Some(0),

@@ -27,6 +27,8 @@ async fn objects_of_a_deleted_topic_go_after_a_day_and_those_of_others_stay() {
     let mut found = cluster.topics_with_objects(&cold).await;
     found.sort_unstable();
     assert_eq!(found, [kept, gone_id], "no younger than a day");
+    eventually("it is marked", async || matches!(cold.marker().await, Ok(Some(_)))).await;
+    let marker = cold.marker().await;
     // The broker that deleted the topic dies; another one starts two days later.
     cluster.kill().await;
     let two_days = Duration::from_secs(2 * 24 * 3600);
@@ -40,6 +42,7 @@ async fn objects_of_a_deleted_topic_go_after_a_day_and_those_of_others_stay() {
         .await;
     eventually("the janitor comes by", async || cluster.topics_with_objects(&cold).await == [kept])
         .await;
+    assert_eq!(cold.marker().await, marker);
     let steps = verify(&cluster.client().await, TOPIC).await.expect("verified");
     assert!(!steps.is_empty() && steps.iter().all(|step| step.problem.is_empty()), "{steps:?}");
 }

@@ -285,6 +285,15 @@ groups:
             refuses to drop much of what it stores
           runbook: docs/operate/alerts.md#gemingagarbagecollectionstopped
 
+      - alert: GemingaWrongObjectStore
+        expr: max by (geminga_cluster, instance) (geminga_broker_object_stores_wrong{geminga_cluster=~".*"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} does not see the cluster's object store
+          runbook: docs/operate/alerts.md#gemingawrongobjectstore
+
       - alert: GemingaUploadsFailing
         expr: sum by (geminga_cluster) (increase(geminga_managed_ledger_upload_failures_total{geminga_cluster=~".*"}[15m])) > 0
         for: 30m

@@ -60,6 +60,7 @@ pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     advice.extend((writable < availables.len()).then(|| FULL.to_owned()));
     let brokers = all(keys::brokers()).await?.1;
     advice.extend(crate::feature_level::hold_advice(record.feature_level, &brokers));
+    advice.extend(crate::object_stores::advice(&all(keys::object_stores()).await?.1));
     let backups = context.config.backups.as_ref();
     advice.extend(
         backups.filter(|backups| age > backups.interval * LATE).map(|_| NO_BACKUP.to_owned()),

@@ -132,6 +132,9 @@ async fn walk_begun(
     begun: &AtomicBool,
 ) -> Result<(), Refusal> {
     let segment = context.ownership.segment(id).await?;
+    if matches!(verb, Verb::OffloadTier(_) | Verb::VerifyTier(_)) {
+        crate::object_stores::refuse_wrong_tier(context).await?;
+    }
     let steps = match verb {
         Verb::OffloadTier(asked) => segment.ledger().offload_now(asked.roll),
         Verb::VerifyTier(_) => segment.ledger().verify_tier(),

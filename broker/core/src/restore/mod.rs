@@ -16,7 +16,10 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
-use geminga_managed_ledger::salvage::{Salvage, SalvageError, SalvageParts, Salvaged};
+use geminga_managed_ledger::{
+    marker::Purpose,
+    salvage::{Salvage, SalvageError, SalvageParts, Salvaged},
+};
 use geminga_metadata::{
     Backup, Cluster, ClusterError, Compare, Key, Op, SharedStore, StoreError, TXN_BYTES_MAX, Txn,
     TxnOutcome, keys, keys::ParsedKey, newest_backup,
@@ -105,8 +108,8 @@ pub struct Report {
     pub transactions_kept: u64,
     /// The other open transactions.
     pub transactions_aborted: Vec<AbortedTransaction>,
-    /// An earlier run of this restore lost messages, which this report omits.
-    pub lost_earlier: bool,
+    /// Messages may be lost that this report omits: an earlier run lost them, or they are in a tier that the restore does not see.
+    pub has_uncounted_loss: bool,
     /// Descriptions of the data that could not be restored.
     pub problems: Vec<String>,
 }
@@ -116,7 +119,7 @@ impl Report {
     #[must_use]
     pub fn is_loss_known(&self) -> bool {
         let unknown = self.salvaged.uncounted_losses + self.nameless;
-        unknown == 0 && !self.lost_earlier && self.problems.is_empty()
+        unknown == 0 && !self.has_uncounted_loss && self.problems.is_empty()
     }
 }
 
@@ -158,6 +161,8 @@ pub async fn begin(
             let mut txn = next.replace(found.as_ref());
             if let Some(backup) = backup {
                 txn = txn.then(Op::put(keys::backup(), restored(backup, 0)));
+                // A cluster that was made in the empty store has other markers.
+                txn.changes.extend(Purpose::ALL.map(|purpose| Op::Delete(purpose.key())));
             }
             match store.txn(txn).await? {
                 TxnOutcome::Done(_) => next,
@@ -289,7 +294,8 @@ pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
     }
     let salvage = Salvage::begin(parts).await?;
     let (unlisted, nameless) = salvage.unlisted().await?;
-    let mut report = Report { nameless, lost_earlier: salvage.lost_earlier(), ..Report::default() };
+    let mut report =
+        Report { nameless, has_uncounted_loss: salvage.has_uncounted_loss(), ..Report::default() };
     let mut losses = Losses { anywhere: !report.is_loss_known(), ..Losses::default() };
     report.topics_made =
         make_topics(&store, |topic| salvage.is_new_topic(topic), &unlisted).await?;

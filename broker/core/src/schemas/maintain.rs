@@ -4,7 +4,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream};
-use geminga_managed_ledger::{TierPolicy, backups::BackupFileError};
+use geminga_managed_ledger::{
+    TierPolicy,
+    backups::{BackupFileError, BackupStorage},
+};
 use geminga_proto::{
     ids::{Offset, TopicId},
     names::NamespaceName,
@@ -127,9 +130,9 @@ async fn trim_and_copy(
     if replay.needs_snapshot() {
         log::append_snapshot(context, log, replay.next, &replay.state).await?;
     }
-    if let Some(backups) = &context.config.backups {
+    if let Some(storage) = backup_storage(context).await? {
         let encode = || SchemasCopy { snapshot: replay.state.snapshot(PART_BYTES) }.encode_to_vec();
-        backups.storage.write_schemas(log, replay.next, encode).await.map_err(|error| {
+        storage.write_schemas(log, replay.next, encode).await.map_err(|error| {
             context.metrics.backup_failures.inc();
             of_storage(&error)
         })?;
@@ -139,8 +142,8 @@ async fn trim_and_copy(
 
 /// The registry as its newest copy in backup storage has it.
 async fn read_copy(context: &SharedContext, log: TopicId) -> Result<Option<Replay>, Refusal> {
-    let Some(backups) = &context.config.backups else { return Ok(None) };
-    let copy = backups.storage.read_schemas(log).await.map_err(|error| of_storage(&error))?;
+    let Some(storage) = backup_storage(context).await? else { return Ok(None) };
+    let copy = storage.read_schemas(log).await.map_err(|error| of_storage(&error))?;
     let Some((copied_to, bytes)) = copy else { return Ok(None) };
     let copy = SchemasCopy::decode(&bytes[..]).map_err(Refusal::internal)?;
     if let Some(part) = copy.snapshot.iter().find(|part| part.format > FORMAT) {
@@ -206,18 +209,27 @@ pub(crate) async fn delete_log(context: &SharedContext, log: TopicId, namespace:
         // The store decides: the namespace may have been created again.
         let topic: Option<Topic> = context.catalog.topic_to_load(log).await?;
         let Some(topic) = topic.filter(|topic| topic.deleting) else { return Ok(()) };
-        if let Some(backups) = &context.config.backups {
-            backups
-                .storage
-                .remove_schemas(log, u64::MAX)
-                .await
-                .map_err(|error| of_storage(&error))?;
+        if let Some(storage) = backup_storage(context).await? {
+            storage.remove_schemas(log, u64::MAX).await.map_err(|error| of_storage(&error))?;
         }
         lifecycle::finish_delete(context, &topic).await
     };
     if !matches!(timeout(DELETE_MAX, Box::pin(delete)).await, Ok(Ok(()))) {
         tracing::warn!(%namespace, "failed to delete the schema registry of a deleted namespace; will retry");
     }
+}
+
+/// The storage of the copies, if there is one.
+///
+/// # Errors
+/// BUSY unless it is the cluster's (X6).
+async fn backup_storage(context: &SharedContext) -> Result<Option<&BackupStorage>, Refusal> {
+    let Some(backups) = &context.config.backups else { return Ok(None) };
+    backups.storage.check(context.catalog.store()).await.map_err(|error| {
+        context.metrics.backup_failures.inc();
+        of_storage(&error)
+    })?;
+    Ok(Some(&backups.storage))
 }
 
 fn of_storage(error: &BackupFileError) -> Refusal {

@@ -32,6 +32,9 @@ pub(super) async fn keep_sweeping(shared: SharedContext) {
 
 async fn round(context: &Context) -> Result<(), SweepError> {
     let managed = context.ownership.managed();
+    if managed.cold_storage().is_some() {
+        managed.check_tier().await.map_err(|error| SweepError(error.to_string()))?;
+    }
     for topic in managed.topics_with_objects().await? {
         if !context.ownership.is_placed_here(SegmentId { topic, segment: 0 }) {
             continue;

@@ -79,6 +79,8 @@ impl Default for ColdStorageConfig {
 #[derive(Clone, Debug)]
 pub struct ColdStorage {
     source: Source,
+    /// As configured, without a final slash.
+    url: Arc<str>,
     /// The directory, if the store is in one.
     directory: Option<PathBuf>,
     /// `<prefix of the URL>/<cluster id>`: two clusters in one bucket never see each other's objects.
@@ -159,7 +161,7 @@ impl ColdStorage {
     fn new(source: Source, prefix: &str, cluster_id: &str, config: ColdStorageConfig) -> Self {
         let root =
             Path::from_iter(prefix.split('/').chain([cluster_id]).filter(|part| !part.is_empty()));
-        Self { source, directory: None, root, config: Arc::new(config) }
+        Self { source, url: "memory".into(), directory: None, root, config: Arc::new(config) }
     }
 
     /// Cold storage over a store with multipart uploads: each part may be resent, and any node that finds an upload may abort it.
@@ -178,6 +180,26 @@ impl ColdStorage {
     pub fn in_memory() -> Self {
         let store = Arc::new(object_store::memory::InMemory::new());
         Self::over_parts(store, "", "test", ColdStorageConfig::default())
+    }
+
+    /// The URL that it was created from.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// An object's name as an operator finds it.
+    pub(super) fn location(&self, name: &str) -> String {
+        let cluster = self.root.filename().unwrap_or_default();
+        format!("{}/{cluster}/{name}", self.url)
+    }
+
+    /// Whether the object exists.
+    pub(crate) async fn has(&self, name: &str) -> Result<bool, ColdError> {
+        match self.size(name).await {
+            Err(ColdError::NotFound { .. }) => Ok(false),
+            size => size.map(|_| true),
+        }
     }
 
     pub(crate) fn config(&self) -> &ColdStorageConfig {

@@ -27,16 +27,17 @@ pub(crate) enum Verdict {
     Damaged(String),
     /// An object is damaged or missing, and bookies cannot give every entry. Each copy may have what the other lacks, so both stay.
     BothIncomplete(String),
-    /// The object store did not answer.
+    /// The object store did not answer, or is not the cluster's.
     Unavailable(String),
 }
 
 /// Checks a ledger in the stage `Uploaded`.
 pub(crate) async fn check(view: &View, cold: &ColdStorage, listed: Listed) -> Verdict {
-    let damage = match read_objects(view, cold, &listed).await {
+    let damage = match read_in_own_store(view, cold, &listed).await {
         Ok(()) => return Verdict::Intact,
         Err(
-            error @ UploadError::Store(ColdError::Refused { .. } | ColdError::Unavailable { .. }),
+            error @ (UploadError::Store(ColdError::Refused { .. } | ColdError::Unavailable { .. })
+            | UploadError::Marker(_)),
         ) => {
             return Verdict::Unavailable(error.to_string());
         }
@@ -46,6 +47,18 @@ pub(crate) async fn check(view: &View, cold: &ColdStorage, listed: Listed) -> Ve
         Ok(()) => Verdict::Damaged(damage.to_string()),
         Err(error) => Verdict::BothIncomplete(format!("{damage}; {error}")),
     }
+}
+
+/// A mount can come or go during the read, so the marker is checked before and after it (X6).
+async fn read_in_own_store(
+    view: &View,
+    cold: &ColdStorage,
+    listed: &Listed,
+) -> Result<(), UploadError> {
+    view.check_tier().await?;
+    let read = read_objects(view, cold, listed).await;
+    view.check_tier().await?;
+    read
 }
 
 async fn read_objects(view: &View, cold: &ColdStorage, listed: &Listed) -> Result<(), UploadError> {

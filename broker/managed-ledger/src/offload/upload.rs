@@ -13,7 +13,7 @@ use crate::{
         store::{ColdError, ColdStorage, ObjectWrite},
     },
     entry_header::{self, HeaderError},
-    error::ReadError,
+    error::{ReadError, TierError},
     list::{Listed, Object},
     read::{Place, View},
     resources::UPLOAD_READ_BYTES,
@@ -36,6 +36,8 @@ pub(crate) enum UploadError {
     Entry(geminga_proto::ids::LedgerId, String),
     #[error(transparent)]
     Store(#[from] ColdError),
+    #[error(transparent)]
+    Marker(#[from] TierError),
     #[error("object {object} was read back with {got} instead of {expected} (X2)")]
     NotWhole { object: String, got: String, expected: String },
 }
@@ -58,6 +60,7 @@ pub(crate) struct Upload {
 impl Upload {
     /// Writes and reads back all objects of the ledger.
     pub(crate) async fn run(self) -> Result<Vec<Object>, UploadError> {
+        self.view.check_tier().await?;
         let place = self.view.place_of(&self.listed).await?;
         let Some(last) = place.last() else { return Ok(Vec::new()) };
         let (mut objects, mut next, mut done) = (Vec::new(), EntryId(0), 0);

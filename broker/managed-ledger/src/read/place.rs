@@ -12,8 +12,11 @@ use geminga_runtime::boxed;
 
 use super::{View, damaged};
 use crate::{
-    cold::{ColdReader, ObjectLedger},
-    error::ReadError,
+    cold::{
+        ColdReader, ObjectLedger,
+        marker::{self, Purpose},
+    },
+    error::{ReadError, TierError},
     list::{List, Listed, ListedState, Stage},
 };
 
@@ -202,13 +205,20 @@ impl View {
         Some(self.judge_damage(objects, answer).await)
     }
 
-    /// Objects that the list does not name any more are not damaged: the segment's present owner has trimmed them.
+    /// Checks that this broker's cold storage is the cluster's (X6).
+    pub(crate) async fn check_tier(&self) -> Result<(), TierError> {
+        marker::check(&self.resources.store, Purpose::Tier, self.resources.cold_storage()).await
+    }
+
+    /// Objects that the list does not name any more are not damaged: the segment's present owner has trimmed them. Nor are those that
+    /// are missing in another store than the cluster's.
     async fn judge_damage<T>(
         &self,
         objects: &ObjectLedger,
         answer: Result<T, ReadError>,
     ) -> Result<T, ReadError> {
         let Err(ReadError::Damaged(why)) = answer else { return answer };
+        self.check_tier().await.map_err(|error| ReadError::Unavailable(error.to_string()))?;
         let key = keys::segment_list(self.segment);
         let named = match self.resources.store.get(&key).await {
             Ok((_, Some(found))) => match List::decode(&found.value) {

@@ -50,7 +50,14 @@ use tokio::time::Instant;
 
 use self::holdings::Holdings;
 pub use self::{holdings::Unlisted, transactions::OpenParts};
-use crate::cold::{ColdStorage, format::topic};
+use crate::{
+    cold::{
+        ColdStorage,
+        format::topic,
+        marker::{self, Purpose},
+    },
+    error::TierError,
+};
 
 /// Time for one request to a bookie.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,6 +102,11 @@ pub enum SalvageError {
     /// Cold storage does not answer, or refuses.
     #[error("{0}")]
     ColdStorage(String),
+    /// Ledgers that were offloaded after the backup would be taken for trimmed ones (X6).
+    #[error(
+        "bookies have dropped ledgers since the backup, which may be in the cluster's tier, but {0}; give its --tier-url, or --accept-loss if it is gone"
+    )]
+    WrongTier(TierError),
     /// A bookie does not answer.
     #[error("bookie {0} does not say what it holds: {1}")]
     Silent(Incarnation, String),
@@ -175,8 +187,7 @@ pub struct Salvage {
     handles: BTreeMap<Incarnation, Arc<dyn BookieRpc>>,
     /// Bookies have dropped ledgers that were deleted after the backup, so a segment may have had more than they show.
     dropped_since_backup: bool,
-    /// An earlier run of this restore has lost messages.
-    lost_earlier: bool,
+    has_uncounted_loss: bool,
 }
 
 /// Bookies that take no plain add to ledgers of earlier generations any more.
@@ -233,6 +244,19 @@ impl Salvage {
         if dropped_since_backup && !was_dropped {
             parts.store.txn(Txn::new().then(parts.note(DROPPED_NOTE))).await?;
         }
+        let tier = match dropped_since_backup {
+            true => marker::check(&parts.store, Purpose::Tier, parts.cold.as_ref()).await,
+            false => Ok(()),
+        };
+        let lacks_tier = match tier {
+            Ok(()) => false,
+            Err(TierError::Unavailable(why)) => return Err(SalvageError::ColdStorage(why)),
+            Err(_) if parts.accept_loss => true,
+            Err(wrong) => return Err(SalvageError::WrongTier(wrong)),
+        };
+        if lacks_tier {
+            parts.store.txn(Txn::new().then(parts.note(LOSS_NOTE))).await?;
+        }
         let counter = parts.store.get(&keys::counter("topics")).await?.1;
         let next_topic = counter.and_then(|found| <[u8; 8]>::try_from(&found.value[..]).ok());
         let next_topic = next_topic.map_or(1, u64::from_be_bytes);
@@ -249,14 +273,14 @@ impl Salvage {
             offloaded,
             handles,
             dropped_since_backup,
-            lost_earlier,
+            has_uncounted_loss: lost_earlier || lacks_tier,
         })
     }
 
-    /// Whether an earlier run of this restore lost messages, which this run leaves out of its counts.
+    /// Whether messages may be lost that this run does not count: an earlier run lost them, or they are in a tier that it does not see.
     #[must_use]
-    pub fn lost_earlier(&self) -> bool {
-        self.lost_earlier
+    pub fn has_uncounted_loss(&self) -> bool {
+        self.has_uncounted_loss
     }
 
     /// Whether the topic was created after the backup. A topic that is older and unknown was deleted.

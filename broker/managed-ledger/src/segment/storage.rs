@@ -122,7 +122,7 @@ impl ManagedLedger {
         // A position in a ledger is meaningless once the bookies are gone.
         (state.dedup.ledger, state.dedup.entries) = (0, 0);
         let written = copies.write(cold, *segment, *epoch, &state).await;
-        written.map_err(|error| TierError::Unavailable(error.to_string()))
+        Ok(written?)
     }
 
     /// Reads every object of the segment and checks every byte of it; a step with a `problem` is a damaged one. Changes

@@ -299,7 +299,7 @@ async fn where_loss_is_accepted_only_what_nobody_has_is_lost() {
     assert!((3..12).contains(&done.lost_messages) && done.open_ends == 1, "{done:?}");
     assert_eq!(done.uncounted_losses, 1);
     let again = salvage_with(&restored, &[1, 2], 2, true).await.expect("the others answer");
-    assert!(again.lost_earlier(), "a second run does not report that nothing was lost");
+    assert!(again.has_uncounted_loss(), "a second run does not report that nothing was lost");
     let log = node(&restored, 1).load().await;
     let kept = present(&log).await;
     assert_eq!(kept.iter().map(|batch| batch.1).sum::<u64>(), end.0 - done.lost_messages);

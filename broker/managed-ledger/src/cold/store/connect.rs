@@ -83,8 +83,12 @@ impl ColdStorage {
             }
             // An object must be able to survive a power cut before anything relies on it.
             let store = LocalFileSystem::new_with_prefix(rest).map_err(setup)?.with_fsync(true);
-            let directory = Some(rest.into());
-            return Ok(Self { directory, ..Self::over(Arc::new(store), "", cluster_id, config) });
+            let (url, directory) = (url.trim_end_matches('/').into(), Some(rest.into()));
+            return Ok(Self {
+                url,
+                directory,
+                ..Self::over(Arc::new(store), "", cluster_id, config)
+            });
         }
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
@@ -109,7 +113,8 @@ impl ColdStorage {
             url: url.to_owned(),
             why: error.to_string(),
         })?;
-        Ok(Self::new(Source::Files(Arc::new(client)), prefix, cluster_id, config))
+        let cold = Self::new(Source::Files(Arc::new(client)), prefix, cluster_id, config);
+        Ok(Self { url: url.trim_end_matches('/').into(), ..cold })
     }
 }
 
