@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::{StreamExt, future::BoxFuture};
 use geminga_amqp::{Amqp, AmqpMetrics};
 use geminga_core::{
     BrokerParts, Core, Credentials, Held, Metrics, Protocol, RelayService, StartError,
@@ -90,6 +90,13 @@ impl Broker {
             refuse_binary: geminga_rocketmq::refuse_remoting,
         };
         health.set_serving(true).await;
+        let (reporter, mut steps_aside) = (health.clone(), core.steps_aside());
+        let report = async move {
+            while let Some(is_aside) = steps_aside.next().await {
+                reporter.set_serving(!is_aside).await;
+            }
+        };
+        handle.spawn("health", Box::pin(report));
         let paths = geminga_gateway::router(&handle, services.clone().into_axum_router());
         core.serve_grpc(|connections, closing| {
             geminga_grpc::serve(&handle, paths.into(), PLAIN_HTTP, foreign, connections, closing)
@@ -131,16 +138,28 @@ impl Broker {
     /// Like [`Self::services`], but authenticates the request by its headers. It serves the calls of a
     /// [`PeerTransport`](geminga_core::config::PeerTransport).
     #[must_use]
-    pub fn serve(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let (accepted, mut services) = (self.core.accept_in_process(), self.services());
+    pub fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        self.serve_on(self.accept(), request)
+    }
+
+    /// Like [`Self::serve`], on a connection that this broker has accepted before.
+    #[must_use]
+    pub fn serve_on(
+        &self,
+        accepted: geminga_core::Accepted,
+        mut request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let mut services = self.services();
         Box::pin(async move {
-            let headers = MetadataMap::from_headers(request.headers().clone());
-            match accepted.authenticate(Credentials::Headers(&headers)).await {
-                Ok(session) => session.attach_to(request.extensions_mut()),
-                Err(refusal) => return Status::from(refusal).into_http(),
-            }
-            let Ok(response) = services.call(request).await;
-            response
+            let served = Box::pin(async {
+                let headers = MetadataMap::from_headers(request.headers().clone());
+                let session = accepted.authenticate(Credentials::Headers(&headers)).await?;
+                session.attach_to(request.extensions_mut());
+                let Ok(response) = services.call(request).await;
+                Ok(response)
+            });
+            let served = accepted.while_open(served).await.and_then(|served| served);
+            served.unwrap_or_else(|refusal| Status::from(refusal).into_http())
         })
     }
 

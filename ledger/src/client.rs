@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -15,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    bookie_rpc::SharedBookies,
+    bookie_rpc::{LacAnswer, SharedBookies, Unknown},
     config::LedgerClientConfig,
     ensemble::{self, Available, EnsembleError, LedgerAge},
     metadata::{
@@ -52,6 +55,7 @@ pub struct LedgerClient {
     pub(crate) memory: Arc<ClientMemory>,
     pub(crate) silent: SharedSilent,
     pub(crate) read_times: Arc<ReadTimes>,
+    pub(crate) fenced: Arc<AtomicU64>,
     hint: Arc<Mutex<Option<Hint>>>,
     /// The bookies in the client's own zone, as of the last read of the registrations.
     pub(crate) near: Arc<Mutex<Vec<Incarnation>>>,
@@ -96,6 +100,7 @@ impl LedgerClient {
             parts: Arc::new(parts),
             silent: Arc::default(),
             read_times: Arc::default(),
+            fenced: Arc::default(),
             hint: Arc::default(),
             near: Arc::default(),
             free: Arc::default(),
@@ -232,6 +237,27 @@ impl LedgerClient {
         let Ok(available) = self.available_hint().await else { return };
         let ask = |to| self.parts.bookies.bookie(to).read_lac(to, ledger, deadline);
         futures::future::join_all(available.iter().map(|one| ask(one.incarnation))).await;
+    }
+
+    /// The number of registered bookies that answer within this time, and the number of all. Any answer counts, so that a busy
+    /// connection is not taken for a dead one.
+    pub async fn probe_bookies(&self, within: Duration) -> (usize, usize) {
+        let (all, deadline) = (self.parts.bookies.registered(), Instant::now() + within);
+        let probe = |to: Incarnation| async move {
+            let bookie = self.parts.bookies.bookie(to);
+            let before = bookie.answers();
+            let answer = bookie.read_lac(to, LedgerId(0), deadline).await;
+            !matches!(answer, LacAnswer::Unknown(Unknown::Timeout | Unknown::Disconnected))
+                || bookie.answers() > before
+        };
+        let answered = futures::future::join_all(all.iter().copied().map(probe)).await;
+        (answered.into_iter().filter(|answered| *answered).count(), all.len())
+    }
+
+    /// The number of this client's writers that another client has fenced so far.
+    #[must_use]
+    pub fn fenced_writers(&self) -> u64 {
+        self.fenced.load(Ordering::Relaxed)
     }
 
     /// The free space of the fullest bookie that the ledger is written to, in bytes, as last read. A hint; 0 if it is not known.

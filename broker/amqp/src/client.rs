@@ -5,13 +5,14 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use geminga_core::{Share, VirtualHost};
+use geminga_core::{Accepted, Share, VirtualHost};
 use geminga_runtime::budget::Permit;
 
 use crate::{Amqp, outgoing::Outgoing};
 
 pub(crate) struct Client {
     pub amqp: Arc<Amqp>,
+    pub accepted: Accepted,
     pub host: VirtualHost,
     pub out: Outgoing,
     pub library: Library,

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::BytesMut;
 use futures::{FutureExt, future::join_all};
-use geminga_core::{Accepted, Socket};
+use geminga_core::{Accepted, Counted, Socket};
 use geminga_runtime::waits::{Alarm, Seldom, without_self_wakes};
 use tokio::{
     io::AsyncWriteExt,
@@ -27,7 +27,6 @@ use crate::{
     failure::{CONNECTION_FORCED, Failure, RESOURCE_ERROR},
     incoming::Incoming,
     login::{FIRST_FRAME_MAX, Handshake},
-    metrics::Counted,
     router::Router,
 };
 
@@ -157,7 +156,7 @@ async fn run(
     let ticks_per_beat = beat.div_duration_f32(TICK_MAX).ceil().max(1.0) as u32;
     let tick = beat / ticks_per_beat;
     let mut connection = Connection {
-        router: Router::new(Arc::clone(&client), accepted, tuning.channel_max),
+        router: Router::new(Arc::clone(&client), tuning.channel_max),
         client,
         socket,
         incoming,

@@ -96,6 +96,7 @@ impl Handshake<'_> {
         self.accepted.allow_streams(STREAMS_MAX);
         let client = Client {
             amqp: Arc::clone(self.amqp),
+            accepted: self.accepted.clone(),
             host,
             out: Outgoing::new(frame_max),
             library,
@@ -256,18 +257,14 @@ fn tuned(asked: &ConnectionTuneOk) -> Result<(usize, Tuning), Failure> {
 }
 
 /// Replaces the connection's token. Its streams get the new one when the core asks them to reopen, before the old one expires.
-pub(crate) async fn renew(
-    client: &Client,
-    accepted: &Accepted,
-    secret: &[u8],
-) -> Result<(), Failure> {
+pub(crate) async fn renew(client: &Client, secret: &[u8]) -> Result<(), Failure> {
     let not_allowed = |refusal| Failure::of(NOT_ALLOWED, &refusal).at(ConnectionUpdateSecret::ID);
     let token = String::from_utf8_lossy(secret);
-    let session = accepted.log_in(credentials(Some(&*token)), client.host.namespace()).await;
+    let session = client.accepted.log_in(credentials(Some(&*token)), client.host.namespace()).await;
     let session = session.map_err(not_allowed)?;
     if session.principal() != client.host.session().principal() {
         let why = "a renewed token cannot change the principal";
-        return Err(not_allowed(accepted.failed(why.to_owned())));
+        return Err(not_allowed(client.accepted.failed(why.to_owned())));
     }
     client.host.set_session(session);
     client.out.reply(0, &ConnectionUpdateSecretOk {});

@@ -39,19 +39,3 @@ impl AmqpMetrics {
         self.errors.get_or_create(&OfCode { code: code.into() }).inc();
     }
 }
-
-/// Counts one in a gauge until it is dropped.
-pub(crate) struct Counted(Gauge);
-
-impl Counted {
-    pub(crate) fn new(gauge: &Gauge) -> Self {
-        gauge.inc();
-        Self(gauge.clone())
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.dec();
-    }
-}

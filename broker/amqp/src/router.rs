@@ -16,7 +16,6 @@ use futures::{
     future::{BoxFuture, Shared},
     stream::FuturesUnordered,
 };
-use geminga_core::Accepted;
 use tokio::{sync::mpsc, task::coop, time::Instant};
 
 use crate::{
@@ -57,7 +56,6 @@ struct Route {
 
 pub(crate) struct Router {
     client: Arc<Client>,
-    accepted: Accepted,
     channel_max: u16,
     routes: BTreeMap<u16, Route>,
     /// The channels, and renewals of the token. An error closes the connection.
@@ -76,10 +74,9 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    pub(crate) fn new(client: Arc<Client>, accepted: Accepted, channel_max: u16) -> Self {
+    pub(crate) fn new(client: Arc<Client>, channel_max: u16) -> Self {
         Self {
             client,
-            accepted,
             channel_max,
             routes: BTreeMap::new(),
             running: FuturesUnordered::new(),
@@ -155,12 +152,12 @@ impl Router {
             _ if self.is_closing => Ok(()),
             Method::ConnectionBlocked(_) | Method::ConnectionUnblocked(_) => Ok(()),
             Method::ConnectionUpdateSecret(update) => {
-                let (client, accepted) = (Arc::clone(&self.client), self.accepted.clone());
+                let client = Arc::clone(&self.client);
                 // One waits at a time, and later frames wait for it.
                 let part = client.queued_bytes.add(QUEUED_BYTES_MAX);
                 self.running.push(Box::pin(async move {
                     let _part = part;
-                    login::renew(&client, &accepted, &update.new_secret).await
+                    login::renew(&client, &update.new_secret).await
                 }));
                 Ok(())
             }
@@ -231,7 +228,7 @@ impl Router {
             }
             _ => {}
         }
-        self.send(id, Command::Method(method), bytes * DECODED_BYTES);
+        self.send(id, Command::Method(method, Instant::now()), bytes * DECODED_BYTES);
         if closes && let Some(route) = self.routes.get_mut(&id) {
             route.commands = None;
         }

@@ -59,6 +59,8 @@ pub struct BrokerConfig {
     pub http_hosts: Vec<String>,
     /// Length of the ownership lease (O1).
     pub lease_ttl: Duration,
+    /// The shortest time between two heartbeats to the other brokers (O5).
+    pub heartbeat_min: Duration,
     /// The time that producers have to leave a segment that moves to another broker, and that any client has to leave an old
     /// stream.
     pub move_drain: Duration,
@@ -209,6 +211,8 @@ pub struct Limits {
     pub busy_after: Duration,
     /// Time that a unary publish or settle may wait for its record.
     pub unary_deadline: Duration,
+    /// A client may have given up a request that has waited this long, and repeated it elsewhere (O9).
+    pub stale_after: Duration,
     /// Time for which a complete transaction's outcome is kept (TX7).
     pub transaction_outcomes_kept: Duration,
     /// A transaction coordinator writes a snapshot after this many bytes of records, plus twice the size of its last one.
@@ -230,6 +234,11 @@ pub struct Limits {
 }
 
 impl BrokerConfig {
+    /// The time between two heartbeats. A longer lease also tolerates a longer silence.
+    pub(crate) fn heartbeat(&self) -> Duration {
+        self.heartbeat_min.max(self.lease_ttl / 25)
+    }
+
     /// The defaults, listening on a port of this machine only.
     #[must_use]
     pub fn new(id: impl Into<String>, listen: SocketAddr) -> Self {
@@ -239,6 +248,7 @@ impl BrokerConfig {
             feature_level_max: geminga_proto::FEATURE_LEVEL,
             http_hosts: Vec::new(),
             lease_ttl: Duration::from_secs(5),
+            heartbeat_min: Duration::from_millis(200),
             move_drain: Duration::from_secs(2),
             successor_wait: Duration::ZERO,
             sweep_interval: Duration::from_secs(6 * 3600),
@@ -339,6 +349,7 @@ impl Default for Limits {
             load_deadline: Duration::from_secs(15),
             busy_after: Duration::from_secs(2),
             unary_deadline: Duration::from_secs(30),
+            stale_after: Duration::from_secs(4),
             transaction_outcomes_kept: Duration::from_secs(15 * 60),
             coordinator_snapshot_bytes: MIB,
             keepalive_interval: Duration::from_secs(20),

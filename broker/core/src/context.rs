@@ -28,7 +28,9 @@ use crate::{
     errors::Refusal,
     feature_level::FeatureLevel,
     limits::{LargeReads, Shares, Tenant},
-    listener::{Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite},
+    listener::{
+        Absences, Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite,
+    },
     metrics::Metrics,
     ownership::{Ownership, Segment},
     peers::{Peers, RelayBytes},
@@ -69,6 +71,7 @@ pub(crate) struct Context {
     /// Owner of the streams' tasks.
     pub streams: Tasks,
     pub draining: Draining,
+    pub absences: Arc<Absences>,
     /// One permit for each allowed stream, across all connections.
     pub stream_slots: Arc<Semaphore>,
     /// Bytes of batches taken from producers, all connections together.
@@ -103,6 +106,7 @@ impl Context {
         if self.draining.begun() {
             return Err(shutting_down());
         }
+        self.ownership.check_present()?;
         // A request that needs no grant does not mark its connection as admitted.
         let Some(about) = self.authorizer.admit(connection.pass(), request)? else { return Ok(()) };
         connection.count_for(self.tenant(connection.pass(), Some(&about)))
@@ -278,14 +282,15 @@ impl Context {
         }
     }
 
-    /// Runs a stream, but ends it at the broker's drain deadline, whether it has opened or not.
+    /// Runs a stream, but ends it at the broker's drain deadline or with its connection (O9), whether it has opened or not.
     pub(crate) async fn until_over(
         &self,
+        connection: &Connection,
         stream: BoxFuture<'_, Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
         tokio::select! {
             biased;
-            ended = stream => ended,
+            ended = connection.until_over(stream) => ended?,
             () = Seldom::new(self.draining.over()) => Err(shutting_down()),
         }
     }

@@ -121,7 +121,11 @@ pub(crate) const BUNDLES: &str = "broker.bundles";
 pub(crate) const BUNDLES_MOVED: &str = "broker.bundles.moved";
 /// Bundles whose claim expired and which this broker claimed again before another one did.
 pub(crate) const BUNDLES_RECLAIMED: &str = "broker.bundles.reclaimed";
-/// Leases of crashed brokers that this one revoked (O5).
+/// Times that the broker closed all connections, because it was paused or cut off (O9).
+pub(crate) const ABSENCES: &str = "broker.absences";
+/// 1 while the broker has stepped aside (O8).
+pub(crate) const STEPPED_ASIDE: &str = "broker.stepped_aside";
+/// Leases of crashed or silent brokers that this one revoked (O5).
 pub(crate) const LEASES_REVOKED: &str = "broker.leases.revoked";
 /// Other brokers whose crash this one would notice at once.
 pub(crate) const PEERS_WATCHED: &str = "broker.peers.watched";
@@ -240,6 +244,8 @@ pub struct Metrics {
     pub bundles: Gauge,
     pub bundles_moved: Counter,
     pub bundles_reclaimed: Counter,
+    pub absences: Counter,
+    pub stepped_aside: Gauge,
     pub leases_revoked: Counter,
     pub peers_watched: Gauge,
     pub provisional: Gauge,
@@ -310,6 +316,8 @@ impl Default for Metrics {
             bundles: Gauge::default(),
             bundles_moved: Counter::default(),
             bundles_reclaimed: Counter::default(),
+            absences: Counter::default(),
+            stepped_aside: Gauge::default(),
             leases_revoked: Counter::default(),
             peers_watched: Gauge::default(),
             provisional: Gauge::default(),
@@ -509,7 +517,12 @@ impl Metrics {
         registry.register(name(BUNDLES_MOVED), moved, self.bundles_moved.clone());
         let reclaimed = "Bundles that this broker claimed again after its claim expired";
         registry.register(name(BUNDLES_RECLAIMED), reclaimed, self.bundles_reclaimed.clone());
-        let revoked = "Leases of crashed brokers that this one revoked";
+        let absences =
+            "Times that this broker closed all its connections, because it was paused or cut off";
+        registry.register(name(ABSENCES), absences, self.absences.clone());
+        let aside = "1 while this broker has stepped aside, because it is cut off";
+        registry.register(name(STEPPED_ASIDE), aside, self.stepped_aside.clone());
+        let revoked = "Leases of crashed or silent brokers that this one revoked";
         registry.register(name(LEASES_REVOKED), revoked, self.leases_revoked.clone());
         let watched = "Other brokers whose crash this one would notice at once";
         registry.register(name(PEERS_WATCHED), watched, self.peers_watched.clone());
@@ -532,10 +545,8 @@ impl Metrics {
 
     /// Counts a stream of this kind as open until the guard is dropped.
     #[must_use]
-    pub fn stream(&self, kind: &'static str) -> OpenStream {
-        let gauge = self.streams.get_or_create(&StreamKind { kind }).clone();
-        gauge.inc();
-        OpenStream(gauge)
+    pub fn stream(&self, kind: &'static str) -> Counted {
+        Counted::new(&self.streams.get_or_create(&StreamKind { kind }))
     }
 
     /// Counts a refusal.
@@ -544,11 +555,19 @@ impl Metrics {
     }
 }
 
-/// A stream that is counted as open.
+/// Counts one in a gauge until it is dropped.
 #[derive(Debug)]
-pub struct OpenStream(Gauge);
+pub struct Counted(Gauge);
 
-impl Drop for OpenStream {
+impl Counted {
+    #[must_use]
+    pub fn new(gauge: &Gauge) -> Self {
+        gauge.inc();
+        Self(gauge.clone())
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.dec();
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{
     FutureExt, StreamExt, TryStreamExt,
     future::BoxFuture,
-    stream::{self, BoxStream, MapErr},
+    stream::{BoxStream, MapErr},
 };
 use geminga_proto::{
     admin::v1::SegmentState,
@@ -303,14 +303,13 @@ impl Segments for SegmentsService {
         &self,
         request: Request<PresenceRequest>,
     ) -> Result<Response<Self::PresenceStream>, Status> {
-        let context = self.0.clone();
-        let connection = Connection::of(&request, &context.config.limits);
-        context
-            .admit(&connection, request.get_ref())
-            .map_err(|refusal| context.refused(refusal))?;
-        let greeting = PresenceReply { instance: context.ownership.instance() };
-        let line = stream::iter([Ok(greeting)]).chain(stream::pending());
-        Ok(Response::new(line.take_until(async move { context.draining.started().await }).boxed()))
+        let shared = &self.0;
+        let connection = Connection::of(&request, &shared.config.limits);
+        // A broker that drains or has stepped aside still lives.
+        let allowed = shared.authorizer.check(connection.pass(), request.get_ref());
+        let admitted = allowed.and_then(|()| connection.count_for(Tenant::default()));
+        admitted.map_err(|refusal| shared.refused(refusal))?;
+        Ok(Response::new(shared.ownership.failure_detector().heartbeats().map(Ok).boxed()))
     }
 
     async fn report(

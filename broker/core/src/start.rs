@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, io, net::SocketAddr, pin::pin, sync::Arc, 
 use futures::{
     Stream, StreamExt,
     future::{BoxFuture, join, join_all},
-    stream::BoxStream,
+    stream::{self, BoxStream},
 };
 use geminga_managed_ledger::ManagedLedgers;
 use geminga_metadata::{
@@ -14,6 +14,7 @@ use geminga_metadata::{
 use geminga_proto::internal::v1::segments_server::SegmentsServer;
 use geminga_runtime::{
     boxed, budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
+    tls::Handshake, waits::Seldom,
 };
 use tokio::{
     io::DuplexStream,
@@ -36,7 +37,7 @@ use crate::{
     feature_level::FeatureLevel,
     lifecycle,
     limits::Shares,
-    listener::{Connection, ListenerParts, OpenConnections, Port, incoming},
+    listener::{Absences, Connection, ListenerParts, NOWHERE, OpenConnections, Port, incoming},
     metrics::Metrics,
     ownership::{Ownership, OwnershipParts},
     peers::{Peers, RelayBytes},
@@ -156,8 +157,9 @@ impl Core {
             ports.insert(listener.protocol, bind(listener, Some(&main.configured)).await?);
         }
         let own_address = own_address(address, &main.configured).await;
-        let relay_key =
-            RelayKey::load(&store, &cluster, clock.clone()).await.map_err(ClusterError::Store)?;
+        let relay_key = RelayKey::load(&store, &cluster, &config.id, clock.clone())
+            .await
+            .map_err(ClusterError::Store)?;
         let authorizer = AuthorizerParts {
             store: store.clone(),
             relay_key: relay_key.clone(),
@@ -187,6 +189,10 @@ impl Core {
         let metadata_cache = MetadataCache::start(&store, tasks);
         let catalog = catalog.under(lease_status.clone()).beside(metadata_cache.clone());
         let peers = Peers::new(&config, relay_key);
+        // With an embedded store, clients have no other broker at which to repeat a request.
+        let pause_min = updates.is_some().then_some(config.limits.stale_after);
+        let absences = Absences::new(pause_min, metrics.absences.clone());
+        tasks.spawn("pause detector", Arc::clone(&absences).stay_awake());
         let ownership = Ownership::start(OwnershipParts {
             config: config.clone(),
             instance: random.uuid(),
@@ -201,6 +207,7 @@ impl Core {
             setter,
             lease_status: lease_status.clone(),
             peers: peers.clone(),
+            absences: Arc::clone(&absences),
             store: store.clone(),
             catalog: catalog.clone(),
             managed,
@@ -251,6 +258,7 @@ impl Core {
             relay_bytes: RelayBytes::new(limits.relay_bytes_max),
             peers,
             dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),
+            absences: Arc::clone(&absences),
             large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
             feature_level,
             retention_raises: Default::default(),
@@ -281,6 +289,7 @@ impl Core {
         let server = tasks.child("server");
         let listeners = ListenerParts {
             open: OpenConnections::new(&limits),
+            absences,
             limits,
             tls: shared.config.links.tls.clone(),
             authorizer,
@@ -345,7 +354,10 @@ impl Core {
     #[must_use]
     pub fn accept_in_process(&self) -> Accepted {
         let shared = Arc::clone(&self.handle.shared);
-        Accepted { connection: Connection::in_process(&shared.config.limits), shared }
+        let (absences, limits) = (&self.listeners.absences, &shared.config.limits);
+        let lifetime = Some(absences.lifetime(&absences.period()));
+        let connection = Connection::new(NOWHERE, Handshake::default(), lifetime, limits);
+        Accepted { connection, shared }
     }
 
     /// The gRPC services that other brokers call.
@@ -396,10 +408,21 @@ impl Core {
         }
     }
 
-    /// The readiness of the broker: it is registered under its current lease, and accepts bundles. False as soon as it drains.
+    /// The readiness of the broker: it is registered under its current lease, and accepts bundles. False as soon as it drains or steps aside.
     #[must_use]
     pub fn ready(&self) -> watch::Receiver<bool> {
         self.handle.shared.ownership.ready()
+    }
+
+    /// Yields true when the broker steps aside, and false when it returns.
+    #[must_use]
+    pub fn steps_aside(&self) -> BoxStream<'static, bool> {
+        let changes = stream::unfold(self.handle.shared.ownership.cut_off(), |mut cut_off| async {
+            cut_off.changed().await.ok()?;
+            let is_aside = cut_off.borrow_and_update().is_some();
+            Some((is_aside, cut_off))
+        });
+        changes.boxed()
     }
 
     /// Resolves with the failure of a task the broker cannot do without.
@@ -486,8 +509,18 @@ fn sockets(
     })
 }
 
-/// A connection is drained like a stream.
+/// A connection is drained like a stream. A broker that has stepped aside closes it at once, so that its client tries another.
 fn spawn_connection(protocol: Arc<dyn Protocol>, socket: Socket) {
     let (accepted, streams) = (socket.accepted.clone(), socket.accepted.shared.streams.clone());
-    streams.spawn("connection", protocol.serve(socket, accepted));
+    if accepted.shared.ownership.check_present().is_err() {
+        return;
+    }
+    let serve = protocol.serve(socket, accepted.clone());
+    streams.spawn("connection", async move {
+        tokio::select! {
+            biased;
+            _ = accepted.connection.until_over(serve) => {}
+            () = Seldom::new(accepted.connection.over()) => {}
+        }
+    });
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, future::BoxFuture, stream};
+use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use geminga_core::{Accepted, Credentials, Refusal, Session, Socket, config::Limits, unreadable};
 use geminga_proto::CLUSTER_HEADER;
 use geminga_runtime::pieces::Pieces;
@@ -105,7 +105,9 @@ impl Calls {
         request: Request<Incoming>,
     ) -> Response<Answer> {
         let deadline = timeout_of(request.headers());
-        let answer = Box::pin(self.admit_and_route(accepted, call, request));
+        let routed = Box::pin(self.admit_and_route(&accepted, call, request));
+        let answer = accepted.while_open(routed);
+        let answer = answer.map(|answer| answer.unwrap_or_else(|refusal| refused(refusal.into())));
         let Some(deadline) = deadline else { return answer.await };
         let late = |_| refused(Status::cancelled(tonic::TimeoutExpired(()).to_string()));
         tokio::time::timeout(deadline, answer).await.unwrap_or_else(late)
@@ -113,7 +115,7 @@ impl Calls {
 
     async fn admit_and_route(
         &self,
-        accepted: Accepted,
+        accepted: &Accepted,
         call: Option<BatchCall>,
         mut request: Request<Incoming>,
     ) -> Response<Answer> {

@@ -45,7 +45,7 @@ const HEALTH_OF: [&str; 9] = [
 ];
 
 /// Sets the answers of the standard health service.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Health(HealthReporter);
 
 impl Health {

@@ -10,14 +10,13 @@ use futures::{
 };
 use geminga_kafka_protocol::{
     Code, Kind, RequestHeader,
-    messages::{ApiVersion, ApiVersionsResponse},
+    messages::{ApiVersion, ApiVersionsResponse, ProduceRequest},
     wire::Encoded,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader},
-    sync::{mpsc, watch},
-    task::yield_now,
-    time::{sleep, timeout},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
 };
 use tracing::Instrument;
 
@@ -28,7 +27,7 @@ use super::{
     produce::Producing,
     requests::{self, Answer},
 };
-use geminga_core::Accepted;
+use geminga_core::{Accepted, Counted};
 
 /// Requests of a connection that wait for their answer.
 const IN_FLIGHT_MAX: usize = 128;
@@ -36,10 +35,13 @@ const IN_FLIGHT_MAX: usize = 128;
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The time to finish a client's requests after it has disconnected: a last commit, or batches that need no answer.
 const LINGER_MAX: Duration = Duration::from_secs(5);
+/// The pause between two checks for a client that has hung up, while none of its requests is read.
+const PROBE_EVERY: Duration = Duration::from_millis(100);
 
 /// A queued request. Without a response nothing is written; an error ends the connection.
 struct Waiting {
     header: RequestHeader,
+    arrived: Instant,
     answer: BoxFuture<'static, io::Result<Option<Answer>>>,
     _reservation: Option<Reservation>,
 }
@@ -53,15 +55,14 @@ pub(super) async fn serve(
     let span = tracing::info_span!("kafka", peer = %accepted.peer());
     let (from, to) = tokio::io::split(stream);
     let (queue, waiting) = mpsc::channel(IN_FLIGHT_MAX);
-    let (departure, has_left) = watch::channel(false);
     let reading = Reading {
-        has_left,
-        login: Login::new(Arc::clone(&kafka), accepted),
+        accepted: accepted.clone(),
+        login: Login::new(Arc::clone(&kafka), accepted.clone()),
         producing: Producing::default(),
         kafka: Arc::clone(&kafka),
     };
     let both = async {
-        let mut writing = pin!(write(to, waiting));
+        let mut writing = pin!(write(to, waiting, &accepted));
         let ended = tokio::select! {
             biased;
             ended = &mut writing => return log(ended),
@@ -69,7 +70,6 @@ pub(super) async fn serve(
             () = core.drain_started() => Ok(()),
         };
         let has_left = ended.is_err();
-        departure.send_replace(has_left);
         log(ended);
         tokio::select! {
             ended = writing => log(ended),
@@ -77,9 +77,8 @@ pub(super) async fn serve(
             () = core.drain_deadline() => {}
         }
     };
-    metrics.connections.inc();
+    let _counted = Counted::new(&metrics.connections);
     both.instrument(span).await;
-    metrics.connections.dec();
 }
 
 /// Kafka clients report only "disconnected", so the reason is logged here.
@@ -101,9 +100,15 @@ fn log(ended: io::Result<()>) {
 async fn write(
     mut to: impl AsyncWrite + Unpin,
     mut waiting: mpsc::Receiver<Waiting>,
+    accepted: &Accepted,
 ) -> io::Result<()> {
-    while let Some(Waiting { header, answer, _reservation }) = waiting.recv().await {
-        let Some(Answer { body, held }) = answer.await? else { continue };
+    while let Some(Waiting { header, arrived, answer, _reservation }) = waiting.recv().await {
+        let answer = tokio::select! {
+            biased;
+            () = accepted.given_up(arrived) => return Err(given_up()),
+            answer = answer => answer?,
+        };
+        let Some(Answer { body, held }) = answer else { continue };
         to.write_all_buf(&mut header.answer(body)).await?;
         to.flush().await?;
         drop(held);
@@ -111,24 +116,47 @@ async fn write(
     to.shutdown().await
 }
 
+/// For a batch that waits in the reader, where no read shows that its client has hung up.
+async fn until_given_up(
+    accepted: &Accepted,
+    arrived: Instant,
+    from: &mut (impl AsyncRead + Unpin),
+) {
+    let probe = async {
+        loop {
+            sleep(PROBE_EVERY).await;
+            let _only_probes = from.read(&mut []).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = accepted.given_up(arrived) => {}
+        () = probe => {}
+    }
+}
+
+fn given_up() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the client has given up a request")
+}
+
 struct Reading {
     kafka: Arc<Kafka>,
     login: Login,
     producing: Producing,
-    has_left: watch::Receiver<bool>,
+    accepted: Accepted,
 }
 
 impl Reading {
     async fn run(
         mut self,
-        mut from: impl AsyncRead + Unpin,
+        mut from: BufReader<impl AsyncRead + Unpin>,
         queue: mpsc::Sender<Waiting>,
     ) -> io::Result<()> {
         loop {
             let Ok(beginning) = timeout(IDLE_MAX, Beginning::read(&mut from)).await else {
                 return Ok(());
             };
-            let beginning = beginning?;
+            let (beginning, arrived) = (beginning?, Instant::now());
             self.login.check_tls()?;
             let reservation = match beginning.is_greeting() {
                 true => None,
@@ -141,10 +169,10 @@ impl Reading {
             let frame = beginning.rest(&mut from).await?;
             let (header, body) = RequestHeader::split(frame)
                 .map_err(|why| unreadable(format!("a request has no header: {why}")))?;
-            let (answer, goes_on) = self.begin(&header, body).await?;
-            if queue.send(Waiting { header, answer, _reservation: reservation }).await.is_err()
-                || !goes_on
-            {
+            let (answer, goes_on) = self.begin(&header, body, (arrived, from.get_mut())).await?;
+            let waiting =
+                Waiting { header, arrived: Instant::now(), answer, _reservation: reservation };
+            if queue.send(waiting).await.is_err() || !goes_on {
                 return Ok(());
             }
         }
@@ -155,6 +183,7 @@ impl Reading {
         &mut self,
         header: &RequestHeader,
         body: Bytes,
+        (arrived, from): (Instant, &mut (impl AsyncRead + Unpin)),
     ) -> io::Result<(BoxFuture<'static, io::Result<Option<Answer>>>, bool)> {
         let now = |body: Encoded, code: Code| {
             Ok((ready(Ok(Some(body.into()))).boxed(), code == Code::NONE))
@@ -196,8 +225,13 @@ impl Reading {
             }
             Kind::Produce => {
                 let (bytes, client) = (body.len(), self.login.client().await?);
-                let request = kind.decode(body, version).map_err(malformed)?;
-                let produced = self.producing.begin(client, request, (version, bytes)).await;
+                let request: ProduceRequest = kind.decode(body, version).map_err(malformed)?;
+                let has_answer = request.acks != 0;
+                let produced = tokio::select! {
+                    biased;
+                    () = until_given_up(&self.accepted, arrived, from), if has_answer => return Err(given_up()),
+                    produced = self.producing.begin(client, request, (version, bytes)) => produced,
+                };
                 produced
                     .map(move |ended| {
                         Ok(ended?.map(|response| kind.encode(&response, version).into()))
@@ -211,31 +245,10 @@ impl Reading {
                 let answer = async move {
                     requests::answer(&client, &header, body).await.map(Some).map_err(malformed)
                 };
-                match kind {
-                    Kind::InitProducerId => {
-                        unless_left(self.has_left.clone(), answer.boxed()).boxed()
-                    }
-                    _ => answer.boxed(),
-                }
+                answer.boxed()
             }
         };
         Ok((answer, true))
-    }
-}
-
-/// Drops a request when its client disconnects. A client that got no answer to InitProducerId has asked another broker, and the late
-/// request would fence that client and abort its transaction.
-async fn unless_left(
-    mut has_left: watch::Receiver<bool>,
-    answer: BoxFuture<'static, io::Result<Option<Answer>>>,
-) -> io::Result<Option<Answer>> {
-    // The connection may have ended already. The runtime polls its sockets before a timer fires, and the reader then gets a turn.
-    sleep(Duration::from_millis(1)).await;
-    yield_now().await;
-    tokio::select! {
-        biased;
-        _ = has_left.wait_for(|has_left| *has_left) => Ok(None),
-        answer = answer => answer,
     }
 }
 

@@ -1,6 +1,9 @@
 //! A broker's operations on segments: load, delete, and sweep unreferenced objects.
 
-use std::sync::{Arc, atomic::AtomicU32};
+use std::{
+    sync::{Arc, atomic::AtomicU32},
+    time::Duration,
+};
 
 use geminga_metadata::{Compare, KeyValue, Op, StoreError, keys};
 use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
@@ -64,6 +67,18 @@ impl ManagedLedgers {
             }
         };
         let _or_late = timeout_at(deadline, prepare).await;
+    }
+
+    /// The number of registered bookies that answer within this time, and the number of all.
+    #[boxed]
+    pub async fn probe_bookies(&self, within: Duration) -> (usize, usize) {
+        self.0.client.probe_bookies(within).await
+    }
+
+    /// The number of ledgers so far that were fenced while this broker wrote to them.
+    #[must_use]
+    pub fn fenced_writers(&self) -> u64 {
+        self.0.client.fenced_writers()
     }
 
     /// Whether each segment may have messages, judging only by its ledger list. False if the list is gone or cannot be read here.

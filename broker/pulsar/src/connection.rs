@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::FutureExt;
-use geminga_core::{Accepted, Socket};
+use geminga_core::{Accepted, Counted, Socket};
 use geminga_runtime::waits::{Alarm, Seldom, without_self_wakes};
 use tokio::{
     io::AsyncWriteExt,
@@ -39,7 +39,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) async fn serve(pulsar: Arc<Pulsar>, socket: Socket, accepted: Accepted) {
     let span = tracing::info_span!("pulsar", peer = %accepted.peer());
-    pulsar.metrics.connections.inc();
+    let _counted = Counted::new(&pulsar.metrics.connections);
     tokio::select! {
         biased;
         ended = Box::pin(run(&pulsar, socket, accepted).instrument(span.clone())) => {
@@ -47,7 +47,6 @@ pub(crate) async fn serve(pulsar: Arc<Pulsar>, socket: Socket, accepted: Accepte
         }
         () = Seldom::new(pulsar.core.drain_deadline()) => {}
     }
-    pulsar.metrics.connections.dec();
 }
 
 /// Clients report only "disconnected", so the reason is logged here.

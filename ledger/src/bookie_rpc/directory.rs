@@ -29,6 +29,8 @@ pub trait Resolve: Send + Sync + fmt::Debug + 'static {
     fn address(&self, incarnation: Incarnation) -> Option<Arc<str>>;
     /// Whether it is registered now, as far as is known.
     fn is_registered(&self, incarnation: Incarnation) -> bool;
+    /// All that are registered now, as far as is known.
+    fn registered(&self) -> Vec<Incarnation>;
     /// Reports that an address seems stale, so that the registrations are reread soon. Calls may be frequent; the reads are
     /// rate-limited.
     fn look_again(&self);
@@ -131,6 +133,10 @@ impl Resolve for Directory {
 
     fn is_registered(&self, incarnation: Incarnation) -> bool {
         self.known.read().addresses.contains_key(&incarnation)
+    }
+
+    fn registered(&self) -> Vec<Incarnation> {
+        self.known.read().addresses.keys().copied().collect()
     }
 
     fn look_again(&self) {

@@ -103,6 +103,10 @@ impl FaultyBookies {
 }
 
 impl Bookies for FaultyBookies {
+    fn registered(&self) -> Vec<Incarnation> {
+        self.inner.registered()
+    }
+
     fn bookie(&self, incarnation: Incarnation) -> Arc<dyn BookieRpc> {
         let (queue, mut jobs) = mpsc::channel::<Job>(STREAM_REQUESTS_MAX);
         self.tasks.spawn("faulty stream", async move {

@@ -67,6 +67,10 @@ impl Bookies for Loopback {
     fn bookie(&self, incarnation: Incarnation) -> Arc<dyn BookieRpc> {
         Arc::new(Handle { loopback: self.clone(), to: incarnation })
     }
+
+    fn registered(&self) -> Vec<Incarnation> {
+        self.attached.lock().keys().copied().collect()
+    }
 }
 
 impl Handle {

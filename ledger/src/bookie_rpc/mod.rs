@@ -297,6 +297,10 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer>;
     /// READ_LAC: the highest LAC received so far.
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer>;
+    /// The number of answers so far, to any request; 0 if they are not counted.
+    fn answers(&self) -> u64 {
+        0
+    }
     /// LIST: which entries of the range are held and synced.
     fn list(
         &self,
@@ -323,6 +327,10 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
 pub trait Bookies: Send + Sync + fmt::Debug + 'static {
     /// The handle to send to this incarnation.
     fn bookie(&self, incarnation: Incarnation) -> Arc<dyn BookieRpc>;
+    /// The bookies that are registered, as far as is known without a call.
+    fn registered(&self) -> Vec<Incarnation> {
+        Vec::new()
+    }
 }
 
 /// Shared handle to the bookies.

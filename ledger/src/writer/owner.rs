@@ -386,6 +386,9 @@ impl Owner {
     }
 
     fn poisoned(&mut self, poison: Poison) {
+        if poison == Poison::Fenced {
+            self.client.fenced.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        }
         if poison != Poison::Stopped {
             self.client.parts.metrics.writers_poisoned.inc();
             tracing::warn!(ledger = self.shared.id.0, %poison, "ledger writer poisoned");

@@ -4,15 +4,15 @@ use std::{
     fmt,
     future::poll_fn,
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, OnceLock},
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, copy, sink},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf, copy, sink},
     net::TcpStream,
     time::{Instant, timeout},
 };
@@ -27,8 +27,27 @@ const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {
+    fn tcp(&self) -> &TcpStream;
+}
+
+impl Io for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Io for TlsStream<TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
+impl Io for tokio_rustls::server::TlsStream<TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
 
 /// A connection with or without TLS. Written bytes are sent only after a flush.
 pub struct Stream(State);
@@ -134,6 +153,15 @@ impl Stream {
         let Some(tls) = tls else { return (Self::plain(stream), handshake) };
         let shaking = timeout(HANDSHAKE_MAX, shake(stream, tls.clone(), handshake.clone()));
         (Self(State::Accepting(Box::pin(async { shaking.await? }))), handshake)
+    }
+
+    /// Whether the runtime has seen the other side close its end, also behind bytes that are not read yet.
+    #[must_use]
+    pub fn is_read_closed(&self) -> bool {
+        let State::Open(stream, _) = &self.0 else { return false };
+        let ready = pin!(stream.tcp().ready(Interest::READABLE));
+        let ready = ready.poll(&mut Context::from_waker(Waker::noop()));
+        matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
     /// Waits for the handshake.

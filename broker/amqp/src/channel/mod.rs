@@ -18,7 +18,11 @@ use futures::{
     channel::oneshot,
     future::{Shared, join_all},
 };
-use tokio::{sync::mpsc, time::timeout};
+use geminga_core::Counted;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 
 pub(crate) use self::tags::{Place, Tags};
 use self::{
@@ -34,7 +38,6 @@ use crate::{
     consumer::Consumer,
     content::Publish,
     failure::{COMMAND_INVALID, Failure, NOT_IMPLEMENTED},
-    metrics::Counted,
 };
 
 /// Dropped when its command is carried out.
@@ -44,7 +47,8 @@ pub(crate) type Barrier = Vec<Shared<oneshot::Receiver<()>>>;
 pub(crate) type Queued = (Command, Part);
 
 pub(crate) enum Command {
-    Method(Method),
+    /// With the time of its arrival.
+    Method(Method, Instant),
     /// `is_late`: the server has closed the connection, and can send no confirm.
     Publish {
         publish: Publish,
@@ -139,7 +143,7 @@ pub(crate) async fn serve(
     client.out.reply(id, &failure.channel_close());
     // Frames that have crossed the close are dropped. The router ends the queue after the client's close or close-ok.
     while let Some((command, _)) = commands.recv().await {
-        if matches!(command, Command::Method(Method::ChannelClose(_))) {
+        if matches!(command, Command::Method(Method::ChannelClose(_), _)) {
             client.out.reply(id, &ChannelCloseOk {});
         }
     }
@@ -161,12 +165,16 @@ impl Channel {
                     let published = self.on_publish(&client, publish, part, is_late).await;
                     published.map_err(|failure| failure.at(BasicPublish::ID))?;
                 }
-                Command::Method(Method::ChannelClose(_)) => return Ok(Some(part)),
-                Command::Method(method) => {
-                    let id = method.id();
+                Command::Method(Method::ChannelClose(_), _) => return Ok(Some(part)),
+                Command::Method(method, arrived) => {
+                    let (id, has_answer) = (method.id(), !is_nowait(&method));
                     let done = match self.settle_method(&method) {
                         Some(done) => done,
-                        None => Box::pin(self.on_method(method)).await,
+                        None => tokio::select! {
+                            biased;
+                            () = client.accepted.given_up(arrived), if has_answer => Ok(()),
+                            done = Box::pin(self.on_method(method)) => done,
+                        },
                     };
                     done.map_err(|failure| failure.at(id))?;
                 }
@@ -278,6 +286,21 @@ impl Channel {
         for queue in &left {
             self.client.host.consumer_left(queue).await;
         }
+    }
+}
+
+/// No client gives up such a method, and its later publishes may depend on it.
+fn is_nowait(method: &Method) -> bool {
+    match method {
+        Method::ExchangeDeclare(it) => it.nowait,
+        Method::ExchangeDelete(it) => it.nowait,
+        Method::ExchangeBind(it) => it.nowait,
+        Method::ExchangeUnbind(it) => it.nowait,
+        Method::QueueDeclare(it) => it.nowait,
+        Method::QueueBind(it) => it.nowait,
+        Method::QueuePurge(it) => it.nowait,
+        Method::QueueDelete(it) => it.nowait,
+        _ => false,
     }
 }
 

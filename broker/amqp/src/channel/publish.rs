@@ -86,7 +86,8 @@ impl Channel {
     ) -> Result<(), Failure> {
         let keeps = publish.method.mandatory;
         let message = self.message(&mut publish, keeps)?;
-        let mut publishing = pin!(client.host.publish(&message));
+        let is_answered = !matches!(self.mode, Mode::Plain);
+        let mut publishing = pin!(client.host.publish_as(&message, is_answered));
         let confirm = match poll_immediate(&mut publishing).await {
             Some(confirm) => confirm?,
             None => {

@@ -58,6 +58,9 @@ pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     let mut advice: Vec<String> = space.advice().into_iter().map(str::to_owned).collect();
     advice.extend((record.generation != record.confirmed).then(|| UNCONFIRMED.to_owned()));
     advice.extend((writable < availables.len()).then(|| FULL.to_owned()));
+    advice.extend(context.ownership.failure_detector().stepped_aside().iter().map(|(broker, from)| {
+        format!("broker {broker} has stepped aside, because it is cut off from {from}: check its network; it returns by itself")
+    }));
     let brokers = all(keys::brokers()).await?.1;
     advice.extend(crate::feature_level::hold_advice(record.feature_level, &brokers));
     advice.extend(crate::object_stores::advice(&all(keys::object_stores()).await?.1));

@@ -253,6 +253,17 @@ pub(crate) async fn leave(shared: &SharedContext) {
     }
 }
 
+/// A broker that has stepped aside routes nothing, and the others may not reach it for their changes (O8).
+pub(super) async fn leave_while_aside(shared: SharedContext) {
+    let mut cut_off = shared.ownership.cut_off();
+    while cut_off.wait_for(Option::is_some).await.is_ok() {
+        leave(&shared).await;
+        if cut_off.wait_for(Option::is_none).await.is_ok() && !shared.draining.begun() {
+            Replica::of(&shared).come_back();
+        }
+    }
+}
+
 /// Deletes the topology of a namespace that has no topics.
 ///
 /// # Errors

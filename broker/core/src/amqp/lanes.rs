@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -130,6 +130,8 @@ struct Pending {
     /// Its trace, if that is recorded.
     trace: Option<String>,
     since: Instant,
+    /// Its client repeats it if it gets no answer.
+    is_answered: bool,
     /// The number of its queues, of those that have stored it, and of those that are gone.
     queues: usize,
     stored: AtomicUsize,
@@ -199,7 +201,7 @@ pub(crate) struct Sender<'a>(pub &'a Connection, pub &'a Tenant);
 pub(crate) async fn enqueue(
     shared: &SharedContext,
     Sender(connection, tenant): Sender<'_>,
-    (message, copies): (&Message, &Copies),
+    (message, copies, is_answered): (&Message, &Copies, bool),
     (queues, lease): (Vec<Arc<Destination>>, Lease),
 ) -> Result<Confirm, Refusal> {
     let (ttl_ms, record) = (message.ttl_ms()?, message.record(copies));
@@ -240,6 +242,7 @@ pub(crate) async fn enqueue(
         ttl_ms,
         trace,
         since: Instant::now(),
+        is_answered,
         queues: queues.len(),
         stored: AtomicUsize::new(0),
         gone: AtomicUsize::new(0),
@@ -367,8 +370,19 @@ async fn store_all(
     let (mut done, mut count, mut pause) = (0, messages.len(), PAUSE_MIN);
     while done < messages.len() {
         let rest = &messages[done..];
-        count = count.min(rest.len());
-        let refusal = match store(shared, to, &rest[..count], first + done as u64).await {
+        // The others keep their sequences, so an earlier attempt that was stored is still recognized (O9).
+        let period = shared.absences.period();
+        let is_stale = |message: &Arc<Pending>| message.is_answered && message.since < period.began;
+        let fresh = rest.iter().position(is_stale).unwrap_or(rest.len());
+        if fresh == 0 {
+            metrics.count_routed("refused", 1);
+            done += 1;
+            continue;
+        }
+        count = count.min(fresh);
+        let attempt = pin!(store(shared, to, &rest[..count], first + done as u64));
+        let Some(stored) = shared.absences.within(&period, attempt).await else { continue };
+        let refusal = match stored {
             Err(refusal) if !is_overtaken(&refusal) => refusal,
             _ => {
                 for message in &rest[..count] {

@@ -188,6 +188,7 @@ impl Replica {
         });
         shared.tasks.spawn("AMQP topology watch", follow);
         shared.tasks.spawn("AMQP routing lease", keep_lease(Arc::clone(shared)));
+        shared.tasks.spawn("AMQP routing pause", changes::leave_while_aside(Arc::clone(shared)));
         shared.tasks.spawn("AMQP topology maintenance", maintain::run(Arc::clone(shared)));
     }
 
@@ -229,6 +230,12 @@ impl Replica {
                 return;
             }
         }
+    }
+
+    /// Lets it join the routers again after it has left them.
+    pub(super) fn come_back(&self) {
+        self.state.write().has_left = false;
+        self.changed.send_replace(());
     }
 
     pub(super) fn is_started(&self) -> bool {

@@ -42,7 +42,7 @@ pub(crate) use self::{
     caller::{Caller, Pass},
     decide::{Allowed, Change},
     login::scram_keys,
-    relayed::{BROKER_SIGNATURES_SINCE, RelayKey},
+    relayed::{BROKER_SIGNATURES_SINCE, RelayKey, calling_broker},
     rights::{FORMAT, Rights},
     table::{
         Authorized, ChangeSchemas, DeleteRecords, EndForeignTransaction, Needs, ReadMetrics,

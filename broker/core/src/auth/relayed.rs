@@ -9,7 +9,7 @@ use geminga_runtime::{clock::SharedClock, secret::unguessable};
 use hmac::{Hmac, KeyInit, Mac};
 use prost::Message;
 use sha2::Sha256;
-use tonic::metadata::{AsciiMetadataValue, MetadataMap, MetadataValue};
+use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue, MetadataMap, MetadataValue};
 
 use super::{Authorizer, Pass};
 
@@ -20,7 +20,9 @@ pub(crate) const BROKER_SIGNATURES_SINCE: u32 = 7;
 const RELAYED_FOR: &str = "geminga-relayed-for";
 const RELAYED_INTERNAL: &str = "geminga-relayed-internal";
 const ON_BEHALF: &str = "geminga-on-behalf-bin";
-/// The time in 8 bytes, and the HMAC of that and the headers above.
+/// The name of the broker that calls.
+const CALLING_BROKER: &str = "geminga-broker-bin";
+/// The time in 8 bytes, and the HMAC of that and the headers about the caller.
 const SIGNATURE: &str = "geminga-broker-proof-bin";
 /// Nothing else requires synchronized clocks, so this is generous.
 const SIGNATURE_AGE_MS_MAX: u64 = 3_600_000;
@@ -30,6 +32,7 @@ pub(crate) struct RelayKey {
     key: Bytes,
     /// The value of [`CLUSTER_HEADER`].
     cluster: AsciiMetadataValue,
+    broker: BinaryMetadataValue,
     clock: SharedClock,
 }
 
@@ -44,14 +47,16 @@ impl RelayKey {
     pub(crate) async fn load(
         store: &SharedStore,
         cluster: &Cluster,
+        broker: &str,
         clock: SharedClock,
     ) -> Result<Self, StoreError> {
         // A cluster that was restored from a backup has the id and the key of the original, which may still be running.
         let name =
             format!("{}.{:x}", cluster.id.escape_default(), u128::from_be_bytes(cluster.restore));
         let cluster = name.parse().expect("the text is printable ASCII");
+        let broker = MetadataValue::from_bytes(broker.as_bytes());
         if let (_, Some(found)) = store.get(&keys::relay_key()).await? {
-            return Ok(Self { key: found.value, cluster, clock });
+            return Ok(Self { key: found.value, cluster, broker, clock });
         }
         let made = Bytes::copy_from_slice(&unguessable());
         let txn = Txn::new()
@@ -68,7 +73,7 @@ impl RelayKey {
                 found.into_iter().next().flatten().ok_or_else(unseen)?.value
             }
         };
-        Ok(Self { key, cluster, clock })
+        Ok(Self { key, cluster, broker, clock })
     }
 
     fn mac(&self, time: [u8; 8], headers: &MetadataMap) -> Hmac<Sha256> {
@@ -88,6 +93,7 @@ impl RelayKey {
         );
         signature.set_sensitive(true);
         headers.insert_bin(SIGNATURE, signature);
+        headers.insert_bin(CALLING_BROKER, self.broker.clone());
         headers.insert(CLUSTER_HEADER, self.cluster.clone());
     }
 
@@ -132,6 +138,11 @@ pub(super) fn write(headers: &mut MetadataMap, on_behalf: &OnBehalf, is_internal
     if is_internal {
         headers.insert(RELAYED_INTERNAL, MetadataValue::from_static("true"));
     }
+}
+
+/// The name that the calling broker gives; brokers before 0.4.0 give none.
+pub(crate) fn calling_broker(headers: &MetadataMap) -> Option<String> {
+    String::from_utf8(headers.get_bin(CALLING_BROKER)?.to_bytes().ok()?.into()).ok()
 }
 
 pub(super) fn is_relayed(headers: &MetadataMap) -> bool {

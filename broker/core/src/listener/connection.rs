@@ -2,17 +2,21 @@
 //! flight (S6).
 
 use std::{
+    future::poll_fn,
     net::SocketAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
+    task::Poll,
 };
 
+use futures::FutureExt;
 use geminga_proto::{access::Principal, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
 
+use super::Lifetime;
 use crate::{
     auth::{Caller, Pass},
     config::Limits,
@@ -35,6 +39,10 @@ pub(crate) struct Connection {
 struct Inner {
     peer: SocketAddr,
     handshake: Handshake,
+    /// None for the broker's own requests.
+    lifetime: Option<Lifetime>,
+    /// Whether the lifetime depends on the broker at the other end.
+    is_of_broker: AtomicBool,
     /// The connection's share, charged to the tenant of the first admitted request.
     share: OnceLock<Share>,
     /// Whether a request on it got past the auth layer.
@@ -63,10 +71,17 @@ impl OfRequest {
 }
 
 impl Connection {
-    pub(super) fn new(peer: SocketAddr, handshake: Handshake, limits: &Limits) -> Self {
+    pub(crate) fn new(
+        peer: SocketAddr,
+        handshake: Handshake,
+        lifetime: Option<Lifetime>,
+        limits: &Limits,
+    ) -> Self {
         let inner = Inner {
             peer,
             handshake,
+            lifetime,
+            is_of_broker: AtomicBool::new(false),
             share: OnceLock::new(),
             has_entered: AtomicBool::new(false),
             expects_no_history: AtomicBool::new(false),
@@ -84,7 +99,7 @@ impl Connection {
     pub(crate) fn internal(limits: &Limits) -> Self {
         let mut pass = Pass::new(Caller::named(Principal::broker()), NOWHERE);
         pass.is_internal = true;
-        Self::new(NOWHERE, Handshake::default(), limits).with(pass, Tenant::default())
+        Self::in_process(limits).with(pass, Tenant::default())
     }
 
     /// Another request on the same connection.
@@ -122,7 +137,7 @@ impl Connection {
 
     /// For an anonymous caller in the same process, without a socket.
     pub(crate) fn in_process(limits: &Limits) -> Self {
-        Self::new(NOWHERE, Handshake::default(), limits)
+        Self::new(NOWHERE, Handshake::default(), None, limits)
     }
 
     /// Whether both requests are of one principal on one connection.
@@ -133,6 +148,55 @@ impl Connection {
 
     pub(crate) fn peer(&self) -> SocketAddr {
         self.inner.peer
+    }
+
+    pub(crate) fn lifetime(&self) -> Option<&Lifetime> {
+        self.inner.lifetime.as_ref()
+    }
+
+    /// Whether its requests may be stale, so that none may take effect any more (O9).
+    pub(crate) fn is_over(&self) -> bool {
+        self.lifetime().is_some_and(Lifetime::is_over)
+    }
+
+    pub(crate) fn note_hang_up(&self) {
+        if let Some(lifetime) = self.lifetime() {
+            lifetime.hung_up.cancel();
+        }
+    }
+
+    /// Runs `work` until [`Self::is_over`] holds.
+    ///
+    /// # Errors
+    /// SHUTTING_DOWN.
+    pub(crate) async fn until_over<F: Future + Unpin>(
+        &self,
+        mut work: F,
+    ) -> Result<F::Output, Refusal> {
+        poll_fn(|context| match self.is_over() {
+            true => Poll::Ready(Err(stale())),
+            false => work.poll_unpin(context).map(Ok),
+        })
+        .await
+    }
+
+    /// Resolves when [`Self::is_over`] holds. Cancel-safe.
+    pub(crate) async fn over(&self) {
+        match self.lifetime() {
+            Some(lifetime) => lifetime.closed.cancelled().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Records that the connection comes from another broker. `name` is called for the first of its requests.
+    pub(crate) fn depend_on_broker(&self, name: impl FnOnce() -> Option<String>) {
+        if let Some(lifetime) = self.lifetime()
+            && !self.inner.is_of_broker.load(Ordering::Acquire)
+            && let Some(name) = name()
+        {
+            lifetime.depend_on(&name);
+            self.inner.is_of_broker.store(true, Ordering::Release);
+        }
     }
 
     /// Names a producer, consumer or reader of this caller for an operator.
@@ -227,6 +291,11 @@ impl Connection {
         *self.request.stream.lock() = Some(share);
         Ok(slot)
     }
+}
+
+pub(crate) fn stale() -> Refusal {
+    let message = "the request may be stale, since its connection has ended or has outlived a pause or a partition: connect again";
+    Refusal::new(Reason::ShuttingDown, message)
 }
 
 /// A stream counted against its connection until dropped.

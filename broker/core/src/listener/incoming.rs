@@ -5,13 +5,18 @@ use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
+    os::fd::AsFd,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
-use futures::{Stream, stream};
+use futures::{
+    FutureExt, Stream,
+    future::{Fuse, FusedFuture},
+    stream,
+};
 use geminga_runtime::{
     tls::{self, ServerTls},
     waits::Seldom,
@@ -25,7 +30,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::Connection;
+use super::{Absences, Connection, Lifetime};
 use crate::{
     auth::{Authorizer, unauthenticated},
     config::{Limits, Mode},
@@ -45,6 +50,7 @@ pub(crate) struct ListenerParts {
     /// Bounds.
     pub limits: Limits,
     pub open: OpenConnections,
+    pub absences: Arc<Absences>,
     pub tls: Option<ServerTls>,
     pub authorizer: Arc<Authorizer>,
     /// Counts connections.
@@ -108,12 +114,18 @@ pub(crate) fn incoming(
     listener: TcpListener,
     parts: ListenerParts,
 ) -> impl Stream<Item = Incoming> + Send {
-    stream::unfold((listener, parts), move |(listener, parts)| {
+    let period = parts.absences.period();
+    stream::unfold((listener, parts, period), move |(listener, parts, mut period)| {
         async move {
             loop {
                 let accepted = tokio::select! {
                     biased;
                     () = parts.closing.cancelled() => return None,
+                    () = period.ended.cancelled() => {
+                        period = parts.absences.period();
+                        close_backlog(&listener);
+                        continue;
+                    }
                     accepted = listener.accept() => accepted,
                 };
                 let (stream, peer) = match accepted {
@@ -132,11 +144,24 @@ pub(crate) fn incoming(
                     continue; // dropped: the peer sees it closed
                 };
                 let _ = stream.set_nodelay(true); // without it small frames are only slower
-                let incoming = Incoming::new(stream, peer, &parts, (of_address, of_all));
-                return Some((incoming, (listener, parts)));
+                let lifetime = parts.absences.lifetime(&period);
+                if !lifetime.is_over() {
+                    let places = (of_address, of_all);
+                    let incoming = Incoming::new(stream, peer, lifetime, &parts, places);
+                    return Some((incoming, (listener, parts, period)));
+                }
             }
         }
     })
+}
+
+/// Closes the connections that the kernel has accepted during an absence. The runtime may not know of them yet, so it is bypassed.
+fn close_backlog(listener: &TcpListener) {
+    /// Above the kernel's limit, in case new connections keep arriving.
+    const BACKLOG_MAX: usize = 1 << 13;
+    let Ok(same) = listener.as_fd().try_clone_to_owned() else { return };
+    let same = std::net::TcpListener::from(same);
+    same.incoming().take(BACKLOG_MAX).take_while(Result::is_ok).for_each(drop);
 }
 
 /// A connection's bytes, with deadlines for its first bytes and for stalled writes (S6).
@@ -145,7 +170,7 @@ pub(crate) struct Incoming {
     authorizer: Arc<Authorizer>,
     connection: Connection,
     metrics: Metrics,
-    killed: Seldom<'static, ()>,
+    killed: Fuse<Seldom<'static, ()>>,
     /// The bytes that the peer must still send at the start, and the deadline for them; none afterwards.
     hello: Option<(usize, Pin<Box<Sleep>>)>,
     write_stall_max: Duration,
@@ -159,15 +184,23 @@ pub(crate) struct Incoming {
 type Places = (AddressSlot, OwnedSemaphorePermit);
 
 impl Incoming {
-    fn new(stream: TcpStream, peer: SocketAddr, parts: &ListenerParts, places: Places) -> Self {
+    fn new(
+        stream: TcpStream,
+        peer: SocketAddr,
+        lifetime: Lifetime,
+        parts: &ListenerParts,
+        places: Places,
+    ) -> Self {
         parts.metrics.connections.inc();
         let (stream, handshake) = tls::Stream::accept(stream, parts.tls.as_ref());
+        let (closed, killed) = (lifetime.closed.clone(), parts.killed.clone());
+        let killed = async move { closed.run_until_cancelled(killed.cancelled()).await };
         Self {
             stream,
             authorizer: Arc::clone(&parts.authorizer),
-            connection: Connection::new(peer, handshake, &parts.limits),
+            connection: Connection::new(peer, handshake, Some(lifetime), &parts.limits),
             metrics: parts.metrics.clone(),
-            killed: Seldom::new(parts.killed.clone().cancelled_owned()),
+            killed: Seldom::new(killed.map(drop)).fuse(),
             hello: Some((0, Box::pin(sleep(parts.limits.open_deadline)))),
             write_stall_max: parts.limits.write_stall_max,
             stalled: None,
@@ -182,10 +215,10 @@ impl Incoming {
     }
 
     fn check_killed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match Pin::new(&mut self.killed).poll(cx) {
-            Poll::Ready(()) => Err(io::ErrorKind::ConnectionReset.into()),
-            Poll::Pending => Ok(()),
+        if self.killed.poll_unpin(cx).is_ready() || self.killed.is_terminated() {
+            return Err(io::ErrorKind::ConnectionReset.into());
         }
+        Ok(())
     }
 
     /// Starts or checks the stall timer of a blocked write.
@@ -221,8 +254,14 @@ impl AsyncRead for Incoming {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         this.check_killed(cx)?;
-        let before = buf.filled().len();
-        let polled = Pin::new(&mut this.stream).poll_read(cx, buf);
+        let (before, is_probe) = (buf.filled().len(), buf.remaining() == 0);
+        let polled = match is_probe {
+            true => Poll::Ready(Ok(())),
+            false => Pin::new(&mut this.stream).poll_read(cx, buf),
+        };
+        if polled.is_ready() && this.stream.is_read_closed() {
+            this.connection.note_hang_up();
+        }
         if let Some((seen, deadline)) = &mut this.hello {
             *seen += buf.filled().len() - before;
             // With authentication on, a connection is closed if none of its requests was ever admitted.

@@ -1,5 +1,6 @@
 //! Ports, connections and their limits for every protocol, and the incoming frames and outgoing buffers of streams.
 
+mod absences;
 mod connection;
 mod first_frame;
 mod incoming;
@@ -8,8 +9,9 @@ mod life;
 mod outbox;
 mod port;
 
+pub(crate) use absences::{Absences, Lifetime};
 pub(crate) use connection::NOWHERE;
-pub(crate) use connection::{Connection, StreamSlot};
+pub(crate) use connection::{Connection, StreamSlot, stale};
 pub use first_frame::Inbound;
 pub(crate) use first_frame::{first_frame, known_frames, not_opened, unknown_frame};
 pub(crate) use incoming::{Incoming, ListenerParts, OpenConnections, incoming};

@@ -138,7 +138,9 @@ impl Ownership {
 
     /// Whether this broker takes no bundle and gives its own away.
     pub(super) fn drains(&self) -> bool {
-        *self.inner.stopping.borrow() || self.inner.members.wished_away()
+        *self.inner.stopping.borrow()
+            || self.inner.cut_off.borrow().is_some()
+            || self.inner.members.wished_away()
     }
 
     /// Whether `brokers/<id>` must be written again; also updates the readiness.
@@ -234,7 +236,7 @@ impl Ownership {
         }
     }
 
-    fn drop_foreign(&self, id: geminga_proto::ids::SegmentId, why: &'static str) {
+    pub(super) fn drop_foreign(&self, id: geminga_proto::ids::SegmentId, why: &'static str) {
         tracing::warn!(topic = %id.topic, segment = id.segment, why, "segment dropped");
         let (this, refusal) = (self.clone(), Refusal::new(Reason::SegmentFenced, why));
         let drop = async move {

@@ -162,15 +162,17 @@ impl Members {
     pub(crate) async fn gone(&self, bundle: Bundle, address: &str) {
         let news = Arc::new(Notify::new());
         let _following = self.follow([bundle], &news);
-        let is_there =
-            || self.store_watch.lock().view.brokers.values().any(|one| one.address == address);
+        let name = || {
+            let brokers = &self.store_watch.lock().view.brokers;
+            brokers.iter().find(|(_, one)| one.address == address).map(|(id, _)| id.clone())
+        };
         // The store may have named a broker that is not cached yet.
-        while !is_there() {
+        while name().is_none() {
             news.notified().await;
         }
-        while is_there() {
+        while let Some(id) = name() {
             news.notified().await;
-            if !is_there() {
+            if name().is_none() && !self.store_watch.lock().left_draining.contains(&id) {
                 sleep(LEFT_TO_LAST_OWNER).await;
             }
         }

@@ -9,6 +9,7 @@
 //! lease_status confirms them in time, or marks them as provisional (O3)
 //! turns       limits concurrent segment loads; unload: removes idle segments from memory
 //! clients     tells a segment's log that it has clients, so that its ledgers stay open
+//! cut_off     decides when a broker that is cut off steps aside (pure); step_aside carries that out (O8)
 //! balance     chooses bundles for other brokers (pure); moves hands them over
 //! ```
 //! `segment` is a loaded segment, with `cursors` for its subscriptions and the `anonymous` producer of unary calls.
@@ -22,6 +23,7 @@ mod balance;
 mod claims;
 mod clients;
 mod cursors;
+mod cut_off;
 mod fetch_starts;
 mod key_state;
 mod lease_status;
@@ -33,6 +35,7 @@ mod placement;
 mod registry;
 mod repair;
 mod segment;
+mod step_aside;
 mod turns;
 mod unload;
 mod unordered;
@@ -65,6 +68,7 @@ use crate::{
     config::BrokerConfig,
     errors::{Refusal, loading, not_owner, provisional},
     followers::Following,
+    listener::Absences,
     metrics::{BlockedBy, Metrics},
     peers::Peers,
     presence::{
@@ -82,6 +86,7 @@ use registry::{Registry, Turn};
 use turns::Turns;
 
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
+pub(crate) use cut_off::CutOff;
 pub use fetch_starts::ExternalRead;
 pub(crate) use key_state::KeySearch;
 pub(crate) use pins::{Pin, Pins};
@@ -127,6 +132,7 @@ pub(crate) struct OwnershipParts {
     pub setter: LeaseStatusSetter,
     pub lease_status: LeaseStatus,
     pub peers: Peers,
+    pub absences: Arc<Absences>,
     pub metrics: Metrics,
     pub tasks: Tasks,
 }
@@ -152,6 +158,8 @@ struct Inner {
     with_transactions: watch::Sender<Vec<Arc<Segment>>>,
     /// The broker is stopping: it takes no bundle and gives its own away.
     stopping: watch::Sender<bool>,
+    /// Set while the broker has stepped aside.
+    cut_off: watch::Sender<Option<CutOff>>,
 }
 
 /// The location of a segment.
@@ -173,6 +181,7 @@ impl Ownership {
             addresses: parts.addresses.clone(),
             started_at_ms: parts.started_at_ms,
             feature_level: parts.config.feature_level_max,
+            heartbeat: parts.config.heartbeat(),
         };
         let member = Member {
             instance: instance.clone(),
@@ -182,8 +191,13 @@ impl Ownership {
         };
         let members = Members::start(&parts.store, (me.broker.clone(), member), &parts.tasks);
         let registration = Registration::new(parts.store.clone(), me.clone(), parts.lease.ttl());
+        let absences = Arc::clone(&parts.absences);
         let failure_detector = FailureDetector::start(FailureDetectorParts {
             broker: me.broker.clone(),
+            instance: instance.clone(),
+            heartbeat: me.heartbeat,
+            broken_after: parts.config.limits.stale_after,
+            on_broken: Box::new(move |broker| absences.close_those_of(broker)),
             store: parts.store.clone(),
             lease: parts.lease.clone(),
             dial: Arc::new(GrpcDial(parts.peers.clone())),
@@ -207,9 +221,11 @@ impl Ownership {
             loads: watch::Sender::new(0),
             with_transactions: watch::Sender::default(),
             stopping: watch::Sender::new(false),
+            cut_off: watch::Sender::new(None),
         };
         let this = Self { inner: Arc::new(inner) };
         tasks.spawn("claims", this.clone().track_lease_status());
+        tasks.spawn("reach", this.clone().watch_reach());
         tasks.spawn("unload", this.clone().unload_unused());
         tasks.spawn("segment clients", this.clone().report_streams());
         tasks.spawn("balance", this.clone().keep_balance());
@@ -231,6 +247,15 @@ impl Ownership {
     /// The registered brokers and all claims, as last seen.
     pub(crate) fn members(&self) -> &Members {
         &self.inner.members
+    }
+
+    pub(crate) fn failure_detector(&self) -> &FailureDetector {
+        &self.inner.failure_detector
+    }
+
+    /// Set while this broker has stepped aside.
+    pub(crate) fn cut_off(&self) -> watch::Receiver<Option<CutOff>> {
+        self.inner.cut_off.subscribe()
     }
 
     /// Whether this broker is registered under the lease that it holds, and takes bundles.
@@ -484,6 +509,7 @@ impl Ownership {
     /// The claim on the segment's bundle: a held one, or a new one if this broker should claim the bundle.
     async fn claim(&self, id: SegmentId) -> Result<LedgerClaim, Refusal> {
         let (inner, bundle) = (&self.inner, self.bundle(id));
+        self.check_present()?;
         if !inner.parts.lease_status.confirmed() {
             return Err(provisional());
         }

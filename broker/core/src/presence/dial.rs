@@ -1,17 +1,19 @@
-//! A dedicated connection to another broker, which stays idle after the greeting.
+//! A dedicated connection to another broker, which carries its greeting and its heartbeats.
 
-use std::{error::Error, fmt, io, net::SocketAddr};
+use std::{error::Error, fmt, future::ready, io};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use geminga_proto::internal::v1::{PresenceRequest, segments_client::SegmentsClient};
+use futures::{StreamExt, stream::BoxStream};
+use geminga_proto::internal::v1::{
+    PresenceReply, PresenceRequest, segments_client::SegmentsClient,
+};
 
 use crate::peers::Peers;
 
 /// The result of a dial.
 pub enum Dialed {
-    /// This instance answered; `broken` resolves when the connection to it ends.
-    Answered { instance: Bytes, broken: BoxFuture<'static, ()> },
+    /// This instance answered; `heartbeats` ends with the connection to it.
+    Answered { instance: Bytes, heartbeats: BoxStream<'static, PresenceReply> },
     /// The host refused the connection.
     Refused,
     /// Any other result, which proves nothing (T48).
@@ -22,7 +24,7 @@ pub enum Dialed {
 #[tonic::async_trait]
 pub trait Dial: fmt::Debug + Send + Sync {
     /// Opens a new connection, and asks for the instance's identity. The caller sets the deadline.
-    async fn dial(&self, address: SocketAddr) -> Dialed;
+    async fn dial(&self, address: &str) -> Dialed;
 }
 
 /// Dials over the network.
@@ -31,8 +33,8 @@ pub(crate) struct GrpcDial(pub Peers);
 
 #[tonic::async_trait]
 impl Dial for GrpcDial {
-    async fn dial(&self, address: SocketAddr) -> Dialed {
-        let mut client = match self.0.connect(&address.to_string()).await {
+    async fn dial(&self, address: &str) -> Dialed {
+        let mut client = match self.0.connect(address).await {
             Ok(channel) => SegmentsClient::new(channel),
             Err(error) if is_refusal(&error) => return Dialed::Refused,
             Err(_) => return Dialed::Unknown,
@@ -40,11 +42,8 @@ impl Dial for GrpcDial {
         let Ok(replies) = client.presence(PresenceRequest {}).await else { return Dialed::Unknown };
         let mut replies = replies.into_inner();
         let Ok(Some(greeting)) = replies.message().await else { return Dialed::Unknown };
-        let broken = Box::pin(async move {
-            let _connection = client;
-            while let Ok(Some(_)) = replies.message().await {}
-        });
-        Dialed::Answered { instance: greeting.instance, broken }
+        let heartbeats = replies.scan(client, |_connection, reply| ready(reply.ok())).boxed();
+        Dialed::Answered { instance: greeting.instance, heartbeats }
     }
 }
 

@@ -1,25 +1,37 @@
-//! The failure detector: keeps a connection to every other broker, and revokes the lease of one that has crashed (O5).
+//! The failure detector: keeps a connection to every other broker, exchanges heartbeats with it, and revokes the lease of one that
+//! has crashed or is silent (O5).
 //!
 //! ```text
 //! connection breaks ─► dial: refused ─► 50 ms, plus 200 for each detector before this one ─► dial: refused ─► mark, revoke
+//! six heartbeats missed ─► half of the brokers say the same ─► 200 ms for each detector before this one ────► mark, revoke
 //! ```
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_metadata::{
-    Change, Compare, Key, KeyValue, LeaseId, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome, keys,
+use futures::{
+    StreamExt,
+    future::join,
+    stream::{self, BoxStream},
 };
-use geminga_proto::{reason::Reason, storage::v1::Broker};
+use geminga_metadata::{
+    Change, Compare, Key, KeyValue, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome,
+    keys::{self, ParsedKey},
+};
+use geminga_proto::{internal::v1::PresenceReply, reason::Reason, storage::v1::Broker};
 use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::DropGuard;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
     dial::{Dial, Dialed},
     evidence::{Case, Evidence, WARY_LEASES},
+    hearing::Hearing,
+    others::{Line, Neighbors, Other, Others, Run},
     registration::revoke,
 };
 use crate::{
@@ -40,10 +52,16 @@ const AGAIN_MIN: Duration = Duration::from_millis(5);
 const AGAIN_MAX: Duration = Duration::from_secs(2);
 
 /// The dependencies of a failure detector.
-#[derive(Debug)]
 pub struct FailureDetectorParts {
     /// This broker's name.
     pub broker: String,
+    pub instance: Bytes,
+    /// The time between two of this broker's heartbeats.
+    pub heartbeat: Duration,
+    /// A link that has failed for this long is broken.
+    pub broken_after: Duration,
+    /// Called with the other broker's name when a link breaks.
+    pub on_broken: Box<dyn Fn(&str) + Send + Sync>,
     pub store: SharedStore,
     pub lease: LeaseKeeper,
     pub dial: Arc<dyn Dial>,
@@ -52,142 +70,189 @@ pub struct FailureDetectorParts {
     pub tasks: Tasks,
 }
 
+impl std::fmt::Debug for FailureDetectorParts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FailureDetectorParts").field("broker", &self.broker).finish_non_exhaustive()
+    }
+}
+
 /// The failure detector. Clones share it.
 #[derive(Clone, Debug)]
 pub struct FailureDetector {
     parts: Arc<FailureDetectorParts>,
     others: Arc<Mutex<Others>>,
-}
-
-#[derive(Debug, Default)]
-struct Others {
-    registered: BTreeMap<Key, Other>,
-    /// When brokers were seen to be revoked.
-    revoked: BTreeMap<Key, Instant>,
-}
-
-impl Others {
-    /// The number of brokers with an open connection.
-    fn lines(&self) -> usize {
-        self.registered.values().filter(|other| other.line == Line::Stands).count()
-    }
-}
-
-#[derive(Debug)]
-struct Other {
-    run: Run,
-    line: Line,
-    _watched: DropGuard,
-}
-
-/// An instance under one lease.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Run {
-    key: Key,
-    instance: Bytes,
-    lease: LeaseId,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Line {
-    Never,
-    Stands,
-    Broke(Instant),
+    /// This broker's heartbeat. Each change is sent.
+    heartbeat: watch::Sender<PresenceReply>,
+    /// Changes when a broker may have been outvoted.
+    votes: watch::Sender<()>,
 }
 
 impl FailureDetector {
-    /// Starts to follow the registrations.
+    /// Starts to follow the registrations, and to beat.
     #[must_use]
     pub fn start(parts: FailureDetectorParts) -> Self {
-        let this = Self { parts: Arc::new(parts), others: Arc::default() };
+        let greeting = PresenceReply { instance: parts.instance.clone(), ..Default::default() };
+        let this = Self {
+            parts: Arc::new(parts),
+            others: Arc::default(),
+            heartbeat: watch::Sender::new(greeting),
+            votes: watch::Sender::new(()),
+        };
         let that = this.clone();
         let follow = store_watch::follow(this.parts.store.clone(), keys::brokers(), move |seen| {
             that.apply(seen)
         });
         this.parts.tasks.spawn("failure detector", follow);
+        this.parts.tasks.spawn("heartbeat", this.clone().beat());
         this
+    }
+
+    /// This broker's greeting, and then its heartbeats until it gives up its lease.
+    #[must_use]
+    pub fn heartbeats(&self) -> BoxStream<'static, PresenceReply> {
+        let (mut heartbeats, mut lease) = (self.heartbeat.subscribe(), self.parts.lease.watch());
+        heartbeats.mark_changed();
+        let beats = stream::unfold(heartbeats, |mut heartbeats| async {
+            heartbeats.changed().await.ok()?;
+            let heartbeat = heartbeats.borrow_and_update().clone();
+            Some((heartbeat, heartbeats))
+        });
+        beats.take_until(async move { while lease.changed().await.is_ok() {} }).boxed()
+    }
+
+    /// Sets this broker's own state, for its next heartbeats.
+    pub(crate) fn report(&self, works: bool, cut_off_from: &str) {
+        self.heartbeat.send_if_modified(|heartbeat| {
+            (heartbeat.works, heartbeat.cut_off_from) = (works, cut_off_from.to_owned());
+            false
+        });
+    }
+
+    pub(crate) fn neighbors(&self, lacks_bookies: bool) -> Neighbors {
+        self.others.lock().neighbors(&self.parts.broker, self.parts.broken_after, lacks_bookies)
+    }
+
+    /// The other brokers that have stepped aside, each with what it is cut off from.
+    pub(crate) fn stepped_aside(&self) -> Vec<(String, String)> {
+        self.others.lock().stepped_aside()
     }
 
     /// The time at which the connection to this broker broke, unless there was none or there is a new one.
     pub fn broke_at(&self, broker: &str) -> Option<Instant> {
-        match self.others.lock().registered.get(&keys::broker(broker))?.line {
+        match self.others.lock().known.get(broker)?.line {
             Line::Broke(at) => Some(at),
-            Line::Never | Line::Stands => None,
+            Line::None | Line::Direct | Line::Indirect => None,
         }
     }
 
-    fn own_key(&self) -> Key {
-        keys::broker(&self.parts.broker)
+    async fn beat(self) {
+        let FailureDetectorParts { broker: me, heartbeat, broken_after, on_broken, .. } =
+            &*self.parts;
+        loop {
+            sleep(*heartbeat).await;
+            let mut others = self.others.lock();
+            others.revoked.retain(|_, at| at.elapsed() < self.parts.lease.ttl() * WARY_LEASES);
+            others.known.retain(|broker, other| {
+                let was_broken = other.hearing.is_broken_for(*broken_after);
+                other.hearing.pass(*heartbeat, me);
+                let is_broken = other.hearing.is_broken_for(*broken_after);
+                if is_broken && !was_broken {
+                    tracing::info!(broker, "no heartbeats pass between this broker and another: closing its connections");
+                    on_broken(broker);
+                }
+                let is_heard = other.hearing.silence_max().is_some() && !is_broken;
+                other.registration.is_some() || is_heard
+            });
+            let silent = others.known.iter().filter(|(_, other)| other.hearing.is_silent());
+            let silent: Vec<String> = silent.map(|(broker, _)| broker.clone()).collect();
+            drop(others);
+            self.votes.send_if_modified(|()| !silent.is_empty());
+            self.heartbeat.send_modify(|heartbeat| heartbeat.silent = silent);
+        }
     }
 
     fn apply(&self, seen: Seen<'_>) {
         let mut others = self.others.lock();
         match seen {
             Seen::All(all, _) => {
-                others.registered.retain(|key, _| all.iter().any(|item| item.key == *key));
+                others.known.values_mut().for_each(|other| other.registration = None);
                 all.iter().for_each(|item| self.put(&mut others, item));
             }
             Seen::Changes(changes) => changes.iter().for_each(|change| match change {
                 Change::Put(item) => self.put(&mut others, item),
-                Change::Deleted { key, .. } => drop(others.registered.remove(key)),
+                Change::Deleted { key, .. } => {
+                    if let Some(other) = name_in(key).and_then(|name| others.known.get_mut(&name)) {
+                        other.registration = None;
+                    }
+                }
             }),
         }
-        others.revoked.retain(|_, at| self.is_recent(*at));
-        self.parts.metrics.peers_watched.set(others.lines() as i64);
+        self.count_lines(&others);
     }
 
-    fn is_recent(&self, revoked_at: Instant) -> bool {
-        revoked_at.elapsed() < self.parts.lease.ttl() * WARY_LEASES
+    fn count_lines(&self, others: &Others) {
+        let direct = others.registered().filter(|other| other.line == Line::Direct);
+        self.parts.metrics.peers_watched.set(direct.count() as i64);
     }
 
     fn put(&self, others: &mut Others, item: &KeyValue) {
-        let (Ok(broker), Some(lease)) = (Broker::decode_value(item), item.lease) else { return };
-        if item.key == self.own_key() {
+        let name = name_in(&item.key).filter(|name| *name != self.parts.broker);
+        let (Some(name), Ok(broker), Some(lease)) = (name, Broker::decode_value(item), item.lease)
+        else {
             return;
-        }
+        };
         if broker.revoked {
-            others.revoked.insert(item.key.clone(), Instant::now());
+            others.revoked.insert(name.clone(), Instant::now());
         }
-        let run = Run { key: item.key.clone(), instance: broker.instance, lease };
-        if others.registered.get(&run.key).is_some_and(|known| known.run == run) {
+        let run = Run { broker: name.clone(), instance: broker.instance.clone(), lease };
+        if let Some(other) = others.of(&run) {
+            other.registration = Some(broker);
             return;
         }
-        let watched = self.parts.tasks.token().child_token();
-        if let Ok(address) = broker.own_address.parse() {
-            let watch =
-                watched.clone().run_until_cancelled_owned(self.clone().watch(run.clone(), address));
-            self.parts.tasks.spawn("line", async { watch.await.unwrap_or_default() });
-        }
-        let other = Other { run, line: Line::Never, _watched: watched.drop_guard() };
-        others.registered.insert(item.key.clone(), other);
+        // A new lease does not mend a link.
+        let hearing = match others.known.remove(&name) {
+            Some(before) if before.run.instance == run.instance => before.hearing,
+            _ => Hearing::new(Duration::from_millis(broker.heartbeat_ms.into())),
+        };
+        let (this, watched) = (self.clone(), self.parts.tasks.token().child_token());
+        let (of, addresses) = (run.clone(), [broker.own_address.clone(), broker.address.clone()]);
+        let watch = async move { join(this.watch(&of, &addresses), this.await_votes(&of)).await };
+        let watch = watched.clone().run_until_cancelled_owned(watch);
+        self.parts.tasks.spawn("line", async { watch.await.map(drop).unwrap_or_default() });
+        let (registration, _watched) = (Some(broker), watched.drop_guard());
+        others.known.insert(name, Other { run, registration, line: Line::None, hearing, _watched });
     }
 
     fn set_line(&self, run: &Run, line: Line) {
         let mut others = self.others.lock();
-        if let Some(other) = others.registered.get_mut(&run.key).filter(|other| other.run == *run) {
+        if let Some(other) = others.of(run) {
             other.line = line;
         }
-        self.parts.metrics.peers_watched.set(others.lines() as i64);
+        self.count_lines(&others);
     }
 
-    /// Keeps a connection to one run of a broker, until it is dropped.
-    async fn watch(self, run: Run, address: SocketAddr) {
+    /// Keeps a connection to one run of a broker, until it is dropped: at its own address, or else at its advertised one.
+    async fn watch(&self, run: &Run, [own, advertised]: &[String; 2]) {
         let (mut broke_at, mut first, mut pause) = (None::<Instant>, None, AGAIN_MIN);
+        let (mut is_direct, mut has_answered) = (!own.is_empty(), false);
         loop {
-            let found = match timeout(DIAL_MAX, self.parts.dial.dial(address)).await {
-                Ok(Dialed::Answered { instance, broken }) if instance == run.instance => {
-                    self.set_line(&run, Line::Stands);
-                    broken.await;
-                    self.set_line(&run, Line::Broke(*broke_at.insert(Instant::now())));
-                    pause = AGAIN_MIN;
+            let dial = self.parts.dial.dial(if is_direct { own } else { advertised });
+            let found = match timeout(DIAL_MAX, dial).await {
+                Ok(Dialed::Answered { instance, heartbeats }) if instance == run.instance => {
+                    self.set_line(run, if is_direct { Line::Direct } else { Line::Indirect });
+                    self.listen(run, heartbeats).await;
+                    broke_at = is_direct.then(Instant::now);
+                    self.set_line(run, broke_at.map_or(Line::None, Line::Broke));
+                    (pause, has_answered) = (AGAIN_MIN, has_answered || is_direct);
                     None
                 }
                 Ok(Dialed::Answered { .. }) => Some(Evidence::Replaced),
                 Ok(Dialed::Refused) => Some(Evidence::Refused),
                 Ok(Dialed::Unknown) | Err(_) => None,
             };
-            // An address at which the run never answered may not be reachable from here. And a run that is still registered one
-            // lease length after the break has renewed its lease.
+            // An address at which the run never answered may not be reachable from here.
+            is_direct = !own.is_empty() && (has_answered || !is_direct || own == advertised);
+            // A run that is still registered one lease length after the break has renewed its lease.
             let is_fresh = broke_at.is_some_and(|at| at.elapsed() < self.parts.lease.ttl());
             match (first.take(), found.filter(|_| is_fresh)) {
                 (None, Some(evidence)) => {
@@ -195,58 +260,90 @@ impl FailureDetector {
                     sleep(APART + TURN * self.rank()).await;
                     continue;
                 }
-                (Some(_), Some(evidence)) => match self.accuse(&run, evidence).await {
-                    Ok(()) => broke_at = None,
-                    Err(refusal) => {
-                        tracing::debug!(%refusal, "failed to revoke the lease of a crashed broker")
-                    }
-                },
-                (_, None) => {}
+                (Some(_), Some(evidence)) if self.accuse(run, evidence).await => broke_at = None,
+                _ => {}
             }
             sleep(pause).await;
             pause = (pause * 2).min(AGAIN_MAX);
         }
     }
 
+    /// Takes heartbeats until the connection ends. A silent one is given up, since TCP retransmits late after a long fault.
+    async fn listen(&self, run: &Run, mut heartbeats: BoxStream<'static, PresenceReply>) {
+        let silence = self.others.lock().of(run).and_then(|other| other.hearing.silence_max());
+        let wait = silence.map_or(Duration::MAX, |silence| silence * 3);
+        while let Ok(Some(heartbeat)) = timeout(wait, heartbeats.next()).await {
+            let is_new = self.others.lock().of(run).is_some_and(|it| it.hearing.hear(heartbeat));
+            self.votes.send_if_modified(|()| is_new);
+        }
+    }
+
+    /// Accuses the run whenever it is outvoted.
+    async fn await_votes(&self, run: &Run) {
+        let mut votes = self.votes.subscribe();
+        let is_outvoted = || self.others.lock().is_outvoted(run);
+        while votes.changed().await.is_ok() {
+            if is_outvoted() {
+                sleep(TURN * self.rank()).await;
+                if is_outvoted() && self.accuse(run, Evidence::Silent).await {
+                    sleep(self.parts.lease.ttl()).await;
+                }
+            }
+        }
+    }
+
     /// The number of failure detectors that act before this one.
     fn rank(&self) -> u32 {
         let others = self.others.lock();
-        let before = others.registered.range(..self.own_key());
-        before.map(|(_, other)| u32::from(other.line == Line::Stands)).sum()
+        others.in_touch().map(|other| u32::from(other.run.broker < self.parts.broker)).sum()
     }
 
-    /// Brokers that are registered or were revoked lately, with this one.
-    fn brokers(&self) -> usize {
-        let Others { registered, revoked } = &*self.others.lock();
-        let gone = revoked
-            .iter()
-            .filter(|(key, at)| !registered.contains_key(key) && self.is_recent(**at));
-        1 + registered.len() + gone.count()
+    /// False if nothing was decided: the caller tries again, with new evidence.
+    async fn accuse(&self, run: &Run, evidence: Evidence) -> bool {
+        let is_registered = self.others.lock().of(run).is_some_and(|it| it.registration.is_some());
+        if is_registered && let Err(refusal) = self.try_accuse(run, evidence).await {
+            tracing::debug!(%refusal, "failed to revoke the lease of a failed broker");
+            return false;
+        }
+        true
     }
 
     /// Decides from both registrations as they are stored (MD2), and makes the write conditional on both. So if two brokers accuse
-    /// each other, only one succeeds. After an error the caller decides again, with new evidence.
-    async fn accuse(&self, run: &Run, evidence: Evidence) -> Result<(), Refusal> {
-        let FailureDetectorParts { store, lease, .. } = &*self.parts;
-        let (_, found) = store.get_many(&[run.key.clone(), self.own_key()]).await?;
+    /// each other, only one succeeds.
+    async fn try_accuse(&self, run: &Run, evidence: Evidence) -> Result<(), Refusal> {
+        let FailureDetectorParts { broker: me, store, lease, .. } = &*self.parts;
+        let (_, found) = store.get_many(&[keys::broker(&run.broker), keys::broker(me)]).await?;
         let [Some(theirs), Some(ours)] = &found[..] else { return Ok(()) };
         if theirs.lease != Some(run.lease) {
             return Ok(());
         }
         let (accused, failure_detector) =
             (Broker::decode_value(theirs)?, Broker::decode_value(ours)?);
-        let in_touch = 1 + self.others.lock().lines();
+        let (in_touch, brokers) = {
+            let others = self.others.lock();
+            // The store may have been slow, and the broker may be back.
+            if evidence == Evidence::Silent && !others.is_outvoted(run) {
+                return Err(Refusal::new(Reason::Busy, "the broker is no longer outvoted"));
+            }
+            (1 + others.in_touch().count(), others.brokers())
+        };
         let case = Case {
             evidence,
             accused: &accused,
             failure_detector: &failure_detector,
             punctual: ours.lease == lease.current() && lease.confirmed_within(lease.ttl() / 2),
             in_touch,
-            brokers: self.brokers(),
+            brokers,
         };
-        let (broker, address) = (&run.key, accused.own_address.clone());
+        let (broker, address) = (&run.broker, accused.address.clone());
         if let Some(why) = case.objection() {
-            tracing::warn!(%broker, address, why, "broker seems to have crashed: waiting for its lease to expire");
+            tracing::warn!(
+                broker,
+                address,
+                ?evidence,
+                why,
+                "broker seems to have failed: waiting for its lease to expire"
+            );
             return Ok(());
         }
         // Brokers of every version do not reserve a draining broker's ended claims for it (O3).
@@ -254,21 +351,31 @@ impl FailureDetector {
         let mark = Txn::new()
             .when(Compare::ModRevision(theirs.key.clone(), theirs.mod_revision))
             .when(Compare::ModRevision(ours.key.clone(), ours.mod_revision))
-            .then(Op::Put { key: run.key.clone(), value, lease: Some(run.lease) });
+            .then(Op::Put { key: theirs.key.clone(), value, lease: Some(run.lease) });
         // This broker's own registration changes too, for example when its drain begins or is cancelled.
         let TxnOutcome::Done(_) = store.txn(mark).await? else {
             return Err(Refusal::new(Reason::Busy, "one of the registrations has just changed"));
         };
-        // Logged first, because the end of the registration ends this task.
-        tracing::warn!(%broker, address, ?evidence, "broker has crashed: its lease is revoked");
+        // Logged first, because a new registration ends this task.
+        tracing::warn!(broker, address, ?evidence, "broker has failed: its lease is revoked");
         self.parts.metrics.leases_revoked.inc();
         Ok(revoke(store, run.lease).await?)
     }
 }
 
+fn name_in(key: &Key) -> Option<String> {
+    match keys::parse(key)? {
+        ParsedKey::Broker(name) => Some(name),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+    use std::{
+        net::SocketAddr,
+        sync::atomic::{AtomicBool, Ordering::Relaxed},
+    };
 
     use geminga_metadata::{Fault, FaultPlan, FaultyStore, MemoryStore};
     use geminga_runtime::random::Random;
@@ -284,12 +391,12 @@ mod tests {
 
     #[tonic::async_trait]
     impl Dial for Crashing {
-        async fn dial(&self, _: SocketAddr) -> Dialed {
+        async fn dial(&self, _: &str) -> Dialed {
             if self.0.swap(true, Relaxed) {
                 return Dialed::Refused;
             }
-            let broken = Box::pin(sleep(Duration::from_secs(1)));
-            Dialed::Answered { instance: "crashing".into(), broken }
+            let heartbeats = stream::pending().take_until(sleep(Duration::from_secs(1))).boxed();
+            Dialed::Answered { instance: "crashing".into(), heartbeats }
         }
     }
 
@@ -306,6 +413,7 @@ mod tests {
                 addresses: Addresses::new(),
                 started_at_ms: 1,
                 feature_level: 1,
+                heartbeat: Duration::ZERO,
             };
             Registration::new(store.clone(), me, TTL)
         };
@@ -320,6 +428,10 @@ mod tests {
         slow.inject(Fault::Slow(Duration::from_secs(1)));
         let _runs_by_itself = FailureDetector::start(FailureDetectorParts {
             broker: "detector".into(),
+            instance: "detector".into(),
+            heartbeat: TTL,
+            broken_after: TTL,
+            on_broken: Box::new(|_| {}),
             store: Arc::new(slow),
             lease,
             dial: Arc::new(Crashing::default()),

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::evidence::WARY_LEASES;
+use super::{evidence::WARY_LEASES, hearing::Links};
 use crate::{catalog::Record, config::KAFKA, errors::Refusal};
 
 /// The advertised `host:port` of a broker's listeners other than gRPC, by protocol.
@@ -46,6 +46,8 @@ pub struct Identity {
     pub started_at_ms: u64,
     /// The highest feature level that this broker allows the cluster.
     pub feature_level: u32,
+    /// The time between two of its heartbeats.
+    pub heartbeat: Duration,
 }
 
 /// The listener's own address. For a wildcard listener, the address that the advertised name resolves to, if it belongs to this
@@ -69,6 +71,8 @@ pub struct Registration {
     me: Identity,
     ttl: Duration,
     past: Mutex<Past>,
+    /// Its broken links, and what it is cut off from if it has stepped aside (O8).
+    reach: Mutex<(Links, &'static str)>,
 }
 
 #[derive(Debug, Default)]
@@ -82,7 +86,18 @@ impl Registration {
     /// Creates the registration of a broker whose leases last `ttl`.
     #[must_use]
     pub fn new(store: SharedStore, me: Identity, ttl: Duration) -> Self {
-        Self { store, me, ttl, past: Mutex::default() }
+        Self { store, me, ttl, past: Mutex::default(), reach: Mutex::default() }
+    }
+
+    /// The next write has this reach.
+    pub(crate) fn set_reach(&self, links: Links, cut_off_from: &'static str) {
+        *self.reach.lock() = (links, cut_off_from);
+    }
+
+    /// Ends this lease with all its claims, which other brokers may take at once.
+    pub(crate) async fn resign(&self, lease: LeaseId) -> Result<(), Refusal> {
+        self.register(lease, true, false).await?;
+        Ok(revoke(&self.store, lease).await?)
     }
 
     /// Writes `brokers/<id>` under this lease. A registration of another instance at this broker's address proves that the earlier
@@ -116,7 +131,11 @@ impl Registration {
                 revoke(&self.store, dead).await?;
             }
         }
+        let (Links { unreached, unheard_by, lacks_bookies }, cut_off_from) =
+            self.reach.lock().clone();
+        // No client is sent to a broker that has stepped aside.
         let mut addresses = self.me.addresses.clone();
+        addresses.retain(|_, _| cut_off_from.is_empty());
         let value = Broker {
             format: 1,
             instance: self.me.instance.clone(),
@@ -130,6 +149,11 @@ impl Registration {
             revoked: false,
             kafka_address: addresses.remove(KAFKA).unwrap_or_default(),
             addresses,
+            heartbeat_ms: u32::try_from(self.me.heartbeat.as_millis()).unwrap_or(u32::MAX),
+            unreached,
+            cut_off_from: cut_off_from.to_owned(),
+            lacks_bookies,
+            unheard_by,
         };
         let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
         if found.is_some_and(|found| found.value == value && found.lease == lease) {
@@ -188,6 +212,7 @@ mod tests {
                 addresses: Addresses::new(),
                 started_at_ms: 1,
                 feature_level: 1,
+                heartbeat: Duration::ZERO,
             };
             Registration::new(Arc::new(store.clone()), me, Duration::from_secs(5))
         };

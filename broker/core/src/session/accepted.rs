@@ -1,6 +1,6 @@
 //! Authentication for every protocol: HTTP headers, client certificates, tokens and SASL.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{future::pending, net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -11,18 +11,19 @@ use geminga_runtime::{
     secret::{Secret, unguessable},
     tls::Peer,
 };
+use tokio::time::{Instant, sleep_until};
 use tonic::metadata::MetadataMap;
 
 use super::Session;
 use crate::{
     auth::{
-        Pass,
+        Pass, calling_broker,
         sasl::{Exchange, MECHANISMS, SaslCredentials, Step},
         unauthenticated,
     },
     context::SharedContext,
     errors::Refusal,
-    listener::Connection,
+    listener::{Connection, stale},
 };
 
 /// The credentials that a client presents.
@@ -50,6 +51,25 @@ impl Accepted {
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
         self.connection.peer()
+    }
+
+    /// Runs a call that always has an answer, unless it may be stale (O9): its client has hung up, or the core has closed the connection.
+    ///
+    /// # Errors
+    /// SHUTTING_DOWN; the call may have taken effect before.
+    pub async fn while_open<F: Future + Unpin>(&self, work: F) -> Result<F::Output, Refusal> {
+        if self.connection.lifetime().is_some_and(|lifetime| lifetime.hung_up.is_cancelled()) {
+            return Err(stale());
+        }
+        self.connection.until_over(work).await
+    }
+
+    /// Resolves when the client has given up a request that arrived at this time: it has hung up, and the request is old enough to
+    /// have been repeated elsewhere (O9). A protocol then drops the request, if it has an answer. Cancel-safe.
+    pub async fn given_up(&self, arrived: Instant) {
+        let Some(lifetime) = self.connection.lifetime() else { return pending().await };
+        lifetime.hung_up.cancelled().await;
+        sleep_until(arrived + self.shared.config.limits.stale_after).await;
     }
 
     /// For a protocol that deletes acknowledged messages by default: its clients do not raise a topic's default retention.
@@ -85,8 +105,18 @@ impl Accepted {
     /// # Errors
     /// UNAUTHENTICATED; PERMISSION_DENIED for a relayed request that is not from a broker; BUSY while an issuer is unreachable.
     pub async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Session, Refusal> {
+        let headers =
+            if let Credentials::Headers(headers) = credentials { Some(headers) } else { None };
         let pass = self.identify(credentials).await;
         let pass = pass.inspect_err(|refusal| self.shared.count_refusal(refusal))?;
+        if let Some(headers) = headers
+            && (pass.is_relayed || pass.caller.principal.is_broker())
+        {
+            self.connection.depend_on_broker(|| calling_broker(headers));
+            if self.connection.is_over() {
+                return Err(stale());
+            }
+        }
         let tenant = self.shared.tenant(&pass, None);
         let connection = self.connection.with(pass, tenant);
         Ok(Session { shared: Arc::clone(&self.shared), connection })

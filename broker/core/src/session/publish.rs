@@ -32,8 +32,8 @@ impl Session {
         let replies =
             self.shared.serve_stream("publish", connection, |shared, connection, outbox| {
                 let serving = async move {
-                    let serve = publish::serve_stream(&shared, connection, frames, &outbox);
-                    let served = shared.until_over(Box::pin(serve)).await;
+                    let serve = publish::serve_stream(&shared, connection.clone(), frames, &outbox);
+                    let served = shared.until_over(&connection, Box::pin(serve)).await;
                     outbox.finish(served.clone());
                     served
                 };

@@ -3,7 +3,7 @@
 use std::{
     fmt, io,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, ReadBuf};
@@ -12,6 +12,8 @@ use super::Accepted;
 use crate::listener::Incoming;
 
 /// A connection's byte stream, behind TLS and the listener's timeouts. Dropping it frees the connection's slot in the limits.
+///
+/// A read into an empty buffer only checks whether the client has hung up behind its unread bytes, for [`Accepted::given_up`].
 pub struct Socket {
     transport: Transport,
     pub(crate) accepted: Accepted,
@@ -69,7 +71,18 @@ impl AsyncRead for Socket {
             buf.put_slice(&[byte]);
             return Poll::Ready(Ok(()));
         }
-        delegate!(self.poll_read(cx, buf))
+        let (space, this) = (buf.remaining(), self.get_mut());
+        let stream = Pin::new(&mut *this);
+        let read = ready!(delegate!(stream.poll_read(cx, buf)));
+        let connection = &this.accepted.connection;
+        // After the read, since the broker may have been paused just before it.
+        if connection.is_over() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        if space > 0 && buf.remaining() == space {
+            connection.note_hang_up();
+        }
+        Poll::Ready(read)
     }
 }
 

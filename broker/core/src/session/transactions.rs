@@ -469,7 +469,11 @@ impl Session {
         kind: Kind,
         limit: Option<(Option<&NamespaceName>, Limit)>,
     ) -> Result<CoordinatorAnswer, Refusal> {
+        let lifetime = transactions::holder_of(&kind).and(self.connection.lifetime());
+        let name =
+            |number: u64| [&self.shared.ownership.instance()[..], &number.to_be_bytes()].concat();
         let mut request = CoordinatorRequest {
+            connection: lifetime.map(|it| name(it.number).into()).unwrap_or_default(),
             principal: transactions::principal_of(&self.connection).to_owned(),
             open_max: limit.map_or(0, |(_, limit)| limit.most / u64::from(COORDINATORS)),
             kind: Some(kind),
@@ -477,7 +481,14 @@ impl Session {
         };
         let mut change = None;
         loop {
+            request.connection_age_ms =
+                lifetime.map_or(0, |it| it.began.elapsed().as_millis() as u64);
             let answer = transactions::request(&self.shared, coordinator, request.clone()).await;
+            if let Some(lifetime) = lifetime
+                && answer.as_ref().is_err_and(transactions::is_of_left_connection)
+            {
+                lifetime.closed.cancel();
+            }
             match (answer, limit) {
                 (Ok(answer), _) if answer.foreign => {
                     let approved = Box::pin(self.approve(only(answer)?, &request)).await?;

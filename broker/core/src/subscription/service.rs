@@ -48,23 +48,26 @@ pub(crate) async fn serve(
     outbox: Outbox<ConsumeReply>,
 ) -> Result<(), Refusal> {
     let mut outbox = Some(outbox);
-    let served = shared.until_over(Box::pin(async {
-        let deadline = shared.config.limits.open_deadline;
-        let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
-        let ConsumeFrame { frame: Some(Frame::Open(open)) } = first else {
-            return Err(not_opened());
-        };
-        let span = tracing::info_span!(
-            "consume",
-            topic = open.topic,
-            segment = open.segment,
-            subscription = open.subscription
-        );
-        // Boxed, so that the stream's future does not keep space for this one-time step.
-        let opening = Box::pin(open_stream(shared, connection, open, inbound, &mut outbox));
-        let Some((end, _unordered)) = opening.instrument(span).await? else { return Ok(()) };
-        end.await.map_err(|_| Refusal::new(Reason::Internal, "the dispatcher ended early"))?
-    }));
+    let served = shared.until_over(
+        connection,
+        Box::pin(async {
+            let deadline = shared.config.limits.open_deadline;
+            let Some(first) = first_frame(&mut inbound, deadline).await? else { return Ok(()) };
+            let ConsumeFrame { frame: Some(Frame::Open(open)) } = first else {
+                return Err(not_opened());
+            };
+            let span = tracing::info_span!(
+                "consume",
+                topic = open.topic,
+                segment = open.segment,
+                subscription = open.subscription
+            );
+            // Boxed, so that the stream's future does not keep space for this one-time step.
+            let opening = Box::pin(open_stream(shared, connection, open, inbound, &mut outbox));
+            let Some((end, _unordered)) = opening.instrument(span).await? else { return Ok(()) };
+            end.await.map_err(|_| Refusal::new(Reason::Internal, "the dispatcher ended early"))?
+        }),
+    );
     let result = served.await;
     if let Some(outbox) = outbox {
         outbox.finish(result.clone());

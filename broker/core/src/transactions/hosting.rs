@@ -15,10 +15,11 @@ use geminga_proto::{
     txn::COORDINATORS,
 };
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    LimitCache, check_level, coordinator::Coordinator, coordinator_segment, participant, request,
+    LimitCache, check_level, connections::Connections, coordinator::Coordinator,
+    coordinator_segment, participant, request,
 };
 use crate::{
     context::{Context, SharedContext},
@@ -32,12 +33,15 @@ const FORGET_MAX: Duration = Duration::from_secs(5);
 
 /// The coordinators that were started here, each with the epoch of its segment. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hosting(Arc<Mutex<BTreeMap<u8, (Epoch, Coordinator)>>>);
+pub(crate) struct Hosting {
+    started: Arc<Mutex<BTreeMap<u8, (Epoch, Coordinator)>>>,
+    connections: Arc<Mutex<Connections>>,
+}
 
 impl Hosting {
     /// A coordinator for a transaction without a transactional id. One that runs here saves a hop.
     pub(crate) fn pick(&self, context: &Context) -> u8 {
-        let started = self.0.lock();
+        let started = self.started.lock();
         let serving = started.iter().filter(|(_, (_, coordinator))| coordinator.is_serving());
         let here: Vec<u8> = serving.map(|(number, _)| *number).collect();
         match here.len() as u64 {
@@ -49,7 +53,7 @@ impl Hosting {
     /// Loads a coordinator's segment, and starts the coordinator once for each epoch: a second start would repeat ids (TX1).
     async fn get(&self, context: &SharedContext, number: u8) -> Result<Coordinator, Refusal> {
         let segment = context.ownership.segment(coordinator_segment(number)).await?;
-        let mut started = self.0.lock();
+        let mut started = self.started.lock();
         if started.get(&number).is_none_or(|(epoch, _)| *epoch < segment.epoch()) {
             let coordinator = Coordinator::start(context, number, segment.ledger().clone());
             started.insert(number, (segment.epoch(), coordinator));
@@ -95,7 +99,13 @@ pub(crate) async fn serve(
             Ok(TransactionReply::default())
         }
         (Some(call), Some(number)) if exist(context).await? => {
-            context.attached::<Hosting>().get(context, number).await?.call(call.clone()).await
+            let hosting = context.attached::<Hosting>();
+            let coordinator = hosting.get(context, number).await?;
+            if let Call::Request(request) = call {
+                let stale_after = context.config.limits.stale_after;
+                hosting.connections.lock().admit(request, Instant::now(), stale_after)?;
+            }
+            coordinator.call(call.clone()).await
         }
         (Some(_), Some(_)) => {
             Err(Refusal::new(Reason::TxnUnknown, "no transaction was begun in this cluster"))

@@ -6,8 +6,9 @@
 //!                           logs each decision ◄── Join, Resolve ──┘
 //! ```
 //! Each coordinator is a segment of the system topic [`TopicId::TRANSACTIONS`], so it is placed, moved and fenced like any other.
-//! `hosting` runs those that this broker owns, and `limits` caches the policies that a new transaction must obey.
+//! `hosting` runs those that this broker owns, `connections` refuses stale requests, and `limits` caches the policies that a new transaction must obey.
 
+mod connections;
 mod coordinator;
 mod hosting;
 mod limits;
@@ -28,6 +29,7 @@ use geminga_runtime::boxed;
 
 pub use self::coordinator::TRANSACTIONAL_ID_KEPT_MS;
 pub(crate) use self::{
+    connections::{holder_of, is_of_left_connection},
     coordinator::{restored, unknown},
     hosting::{Hosting, create, exist, forget_namespace, keep_loaded, serve},
     limits::{LimitCache, TransactionLimits},

@@ -728,11 +728,10 @@ async fn during_an_upgrade_transactions_are_refused_at_once_and_stable_offsets_a
 async fn a_late_init_of_a_client_that_has_disconnected_fences_nobody() {
     let cluster = Cluster::start_with(listens).await;
     let mut late = Wire::to(cluster.broker()).await;
-    assert_eq!(late.create("t", 1, &[]).await, Code::NONE);
-    let mut producer = Transactional::init(cluster.broker(), "id").await;
-    producer.send(&["kept"]).await;
-    // The broker shares this thread, so it finds the request and the end of the connection together, as after a freeze.
-    late.send(&taking("id", TIMEOUT_MS)).await;
+    // The second one is larger than any buffer of the broker, and hides the end of the connection.
+    for value in ["late", &"later".repeat(4_000)] {
+        late.send(&produce("t", 0, plain(&[value]))).await;
+    }
     late.0.shutdown().await.expect("closed");
     assert_eq!(late.answer().await, None);
     assert_eq!(producer.end(true).await, Code::NONE);

@@ -216,6 +216,7 @@ fn hear(peer: &Peer, frame: Frame, outbox: &mut Outbox) -> Result<(), End> {
             let (id, reply) = Reply::decode(frame)?;
             let moved = is_wrong_incarnation(&reply);
             let mut state = peer.state.lock();
+            state.answers += 1;
             let addressed_here = state.calls.is_for(id, peer.incarnation);
             if !state.calls.answer(id, reply) {
                 return Err(FrameError::Malformed("an answer of another kind").into());

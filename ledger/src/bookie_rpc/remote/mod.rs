@@ -101,6 +101,7 @@ struct State {
     /// No connection is attempted before this time.
     retry_at: Option<Instant>,
     failures: u32,
+    answers: u64,
 }
 
 /// Peers without a connection and without a handle are forgotten when there are more than this.
@@ -133,6 +134,10 @@ impl Bookies for RemoteBookies {
             .or_insert_with(|| Arc::new(Peer::new(incarnation, Arc::clone(&self.shared))));
         Arc::new(Handle(Arc::clone(peer)))
     }
+
+    fn registered(&self) -> Vec<Incarnation> {
+        self.shared.resolver.registered()
+    }
 }
 
 /// The handle that [`RemoteBookies`] returns.
@@ -142,7 +147,7 @@ struct Handle(Arc<Peer>);
 impl Peer {
     fn new(incarnation: Incarnation, shared: Arc<RemoteParts>) -> Self {
         let calls = Calls::new(shared.config.bytes_max);
-        let state = State { calls, connected: false, retry_at: None, failures: 0 };
+        let state = State { calls, connected: false, retry_at: None, failures: 0, answers: 0 };
         Self { incarnation, shared, state: Mutex::new(state), wake: Notify::new() }
     }
 
@@ -211,6 +216,10 @@ impl BookieRpc for Handle {
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer> {
         let request = Request::ReadLac { to, ledger, deadline };
         self.call(request, Waiter::ReadLac, LacAnswer::Unknown)
+    }
+
+    fn answers(&self) -> u64 {
+        self.0.state.lock().answers
     }
 
     fn list(

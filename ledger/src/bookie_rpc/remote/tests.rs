@@ -41,6 +41,10 @@ impl Resolve for Addresses {
         self.known.lock().get(&incarnation).map(|address| Arc::from(address.as_str()))
     }
 
+    fn registered(&self) -> Vec<Incarnation> {
+        self.known.lock().keys().copied().collect()
+    }
+
     fn is_registered(&self, incarnation: Incarnation) -> bool {
         self.known.lock().contains_key(&incarnation)
     }

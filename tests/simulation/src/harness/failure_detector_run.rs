@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use geminga_broker::{
     metrics::Metrics,
     presence::{Dial, Dialed, FailureDetector, FailureDetectorParts, Identity, Registration},
@@ -77,7 +78,8 @@ struct Dialer {
 
 #[async_trait::async_trait]
 impl Dial for Dialer {
-    async fn dial(&self, address: SocketAddr) -> Dialed {
+    async fn dial(&self, address: &str) -> Dialed {
+        let address: SocketAddr = address.parse().expect("brokers advertise their own");
         sleep(Duration::from_millis(self.random.below(10))).await;
         let way = (self.from, address.port());
         let wall = self.net.hosts().walls.get(&way).copied();
@@ -91,7 +93,10 @@ impl Dial for Dialer {
         };
         let line = tasks.token().child_token();
         hosts.lines.insert(way, line.clone());
-        Dialed::Answered { instance, broken: Box::pin(line.cancelled_owned()) }
+        Dialed::Answered {
+            instance,
+            heartbeats: stream::pending().take_until(line.cancelled_owned()).boxed(),
+        }
     }
 }
 
@@ -141,6 +146,10 @@ impl Brokers<'_> {
         let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
         let _runs_by_itself = FailureDetector::start(FailureDetectorParts {
             broker: port.to_string(),
+            instance: instance.clone(),
+            heartbeat: TTL,
+            broken_after: TTL,
+            on_broken: Box::new(|_| {}),
             store: store.clone(),
             lease: lease.clone(),
             dial: Arc::new(Dialer { net: self.net.clone(), from: port, random }),
@@ -155,6 +164,7 @@ impl Brokers<'_> {
             addresses: Default::default(),
             started_at_ms: 1,
             feature_level: geminga_proto::FEATURE_LEVEL,
+            heartbeat: Duration::ZERO,
         };
         let registration = Registration::new(store, me, TTL);
         tasks.spawn("registration", async move {

@@ -16,11 +16,26 @@ impl VirtualHost {
     /// PERMISSION_DENIED, EXCHANGE_NOT_FOUND, MESSAGE_TOO_LARGE; INVALID_REQUEST for an internal exchange, or for the message's
     /// `expiration`, `CC` or `BCC`; METADATA_UNAVAILABLE.
     pub async fn publish(&self, message: &Message) -> Result<Confirm, Refusal> {
+        self.publish_as(message, true).await
+    }
+
+    /// As [`Self::publish`]. Unless it `is_answered`, by a confirm or a commit, its client will not repeat the message, which is then
+    /// stored even after an absence of this broker (O9).
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn publish_as(
+        &self,
+        message: &Message,
+        is_answered: bool,
+    ) -> Result<Confirm, Refusal> {
         let session = self.session();
         let (copies, routed) = session.counted(self.route(&session, message).await)?;
         self.take_redeclared(&message.exchange);
         let sender = Sender(&session.connection, &self.0.tenant);
-        session.counted(amqp::enqueue(&self.0.shared, sender, (message, &copies), routed).await)
+        session.counted(
+            amqp::enqueue(&self.0.shared, sender, (message, &copies, is_answered), routed).await,
+        )
     }
 
     /// The checks of [`Self::publish`], for a message that waits for its transaction's commit.

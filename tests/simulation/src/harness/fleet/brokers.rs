@@ -118,6 +118,7 @@ impl Brokers {
         config.listeners[0].advertise = Some(address_of(number));
         config.peer_transport = Some(Arc::<Self>::clone(self));
         config.sample_interval = SEGMENT_INTERVAL;
+        config.heartbeat_min = SEGMENT_INTERVAL;
         config.balance.min_cores = 0.0; // the load has shrunk with the bytes
         config
     }

@@ -37,8 +37,8 @@ use tonic::{
 use super::LATE_MS_MAX;
 use crate::harness::{coverage::Seen, history::History, network::TimedRandom, world::World};
 
-/// The methods whose requests are streams.
-const STREAMS: [&str; 3] = ["/Consume", "/PublishStream", "/Append"];
+/// The methods that are streams.
+const STREAMS: [&str; 4] = ["/Consume", "/PublishStream", "/Append", "/Presence"];
 /// The flag and the length before a gRPC message.
 const PREFIX_BYTES: usize = 5;
 /// The probability that a call goes to a replaced owner, while there is one.
