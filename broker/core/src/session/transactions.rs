@@ -8,12 +8,13 @@ use std::{collections::BTreeMap, time::Duration};
 use futures::future::{join_all, try_join_all};
 pub use geminga_proto::internal::v1::Holder;
 use geminga_proto::{
+    EPOCH_PER_TRANSACTION_SINCE,
     access::{Action, Scope},
     ids::{SegmentId, TopicId},
     internal::v1::{
         CoordinatorAnswer, CoordinatorRequest, Participant, TransactionRef,
         coordinator_answer::Found,
-        coordinator_request::{Begin, End, Extend, Kind, List, ListIds, Take},
+        coordinator_request::{Begin, End, EndEpoch, Extend, Kind, List, ListIds, Take},
         transaction_ref::By,
     },
     names::{NamespaceName, SubscriptionName, TopicName},
@@ -192,24 +193,33 @@ impl Session {
             let coordinator = self.admit_holder(&holder.namespace, transactional_id)?;
             let timeout_ms = self.transaction_limits(namespace).await?.timeout_ms(timeout_ms)?;
             transactions::create(&self.shared).await?;
-            let mut take = Take {
-                holder: Some(holder),
-                resumes: current.is_some(),
-                timeout_ms,
-                unused_producer_id: 0,
-            };
-            // A new producer id may need the metadata store, so it is drawn only if the coordinator has none to continue with.
-            let answer = match self.coordinate(coordinator, Kind::Take(take.clone()), None).await {
-                Err(refusal) if refusal.reason == Reason::TxnUnknown => {
-                    let unused = self.new_producer_id(ids).await?;
-                    take.unused_producer_id = unused.cast_signed() & i64::MAX;
-                    self.coordinate(coordinator, Kind::Take(take), None).await?
-                }
-                answer => answer?,
-            };
-            let taken = only(answer)?.transaction.unwrap_or_default();
-            Ok((taken.producer_id, i16::try_from(taken.epoch).map_err(Refusal::internal)?))
+            let (holder, resumes) = (Some(holder), current.is_some());
+            let take = Take { holder, resumes, timeout_ms, unused_producer_id: 0 };
+            self.next_producer(coordinator, Kind::Take(take), ids).await
         })
+    }
+
+    /// Sends a request that is answered with a producer id and an epoch. A new producer id may need the metadata store, so it is
+    /// drawn only if the coordinator has none to continue with.
+    async fn next_producer(
+        &self,
+        coordinator: u8,
+        mut kind: Kind,
+        ids: &ProducerIds,
+    ) -> Result<(i64, i16), Refusal> {
+        let answer = match self.coordinate(coordinator, kind.clone(), None).await {
+            Err(refusal) if refusal.reason == Reason::TxnUnknown => {
+                if let Kind::Take(Take { unused_producer_id, .. })
+                | Kind::EndEpoch(EndEpoch { unused_producer_id, .. }) = &mut kind
+                {
+                    *unused_producer_id = self.new_producer_id(ids).await?.cast_signed() & i64::MAX;
+                }
+                self.coordinate(coordinator, kind, None).await?
+            }
+            answer => answer?,
+        };
+        let next = only(answer)?.transaction.unwrap_or_default();
+        Ok((next.producer_id, i16::try_from(next.epoch).map_err(Refusal::internal)?))
     }
 
     /// Durably adds segments to the holder's transaction, and begins one if none is open.
@@ -251,6 +261,28 @@ impl Session {
         self.in_time(async move {
             let coordinator = self.admit_holder(&holder.namespace, &holder.transactional_id)?;
             self.end(coordinator, By::Holder(holder), commit).await
+        })
+    }
+
+    /// Ends the holder's transaction together with its epoch, and returns its next producer id and epoch (TX17). May be repeated.
+    ///
+    /// # Errors
+    /// As [`Self::end_held_transaction`]; INVALID_REQUEST with the fact `feature_level` during an upgrade.
+    pub fn end_held_epoch<'a>(
+        &'a self,
+        holder: Holder,
+        commit: bool,
+        ids: &'a ProducerIds,
+    ) -> Call<'a, (i64, i16)> {
+        self.in_time(async move {
+            let coordinator = self.admit_holder(&holder.namespace, &holder.transactional_id)?;
+            let (arrived, store) = (Instant::now(), self.shared.catalog.store());
+            let words = "a transaction cannot end its epoch until every node is upgraded";
+            self.shared.feature_level.check(EPOCH_PER_TRANSACTION_SINCE, words, store).await?;
+            let end = EndEpoch { holder: Some(holder), commit, unused_producer_id: 0 };
+            let next = self.next_producer(coordinator, Kind::EndEpoch(end), ids).await?;
+            self.time_end(commit, arrived);
+            Ok(next)
         })
     }
 
@@ -456,10 +488,14 @@ impl Session {
     pub(super) async fn end(&self, coordinator: u8, by: By, commit: bool) -> Result<(), Refusal> {
         let (arrived, transaction) = (Instant::now(), Some(TransactionRef { by: Some(by) }));
         self.coordinate(coordinator, Kind::End(End { transaction, commit }), None).await?;
+        self.time_end(commit, arrived);
+        Ok(())
+    }
+
+    fn time_end(&self, commit: bool, arrived: Instant) {
         if commit {
             self.metrics().transactions.commit_duration.observe(arrived.elapsed().as_secs_f64());
         }
-        Ok(())
     }
 
     /// Sends a request that may begin or end a transaction. `limit` is for those that may begin one.
@@ -571,7 +607,12 @@ impl Session {
                 None => vec![idle.clone()],
             };
         }
-        let commit = matches!(&request.kind, Some(Kind::End(End { commit: true, .. })));
+        let commit = matches!(
+            &request.kind,
+            Some(
+                Kind::End(End { commit: true, .. }) | Kind::EndEpoch(EndEpoch { commit: true, .. })
+            )
+        );
         let owner = transaction.principal;
         let ending = EndForeignTransaction { txn: transaction.txn, owner, commit, needs };
         let (authorizer, pass) = (&self.shared.authorizer, self.connection.pass());

@@ -45,7 +45,7 @@ pub(super) enum Step {
     Wait(TxnId),
 }
 
-type Handled = Result<Step, Refusal>;
+pub(super) type Handled = Result<Step, Refusal>;
 
 /// The transaction is not known, or the caller may not learn that it is.
 pub(crate) fn unknown(txn: TxnId) -> Refusal {
@@ -58,7 +58,7 @@ pub(super) fn unknown_id(name: &str) -> Refusal {
     Refusal::new(Reason::TxnUnknown, message)
 }
 
-fn fenced(id: &TransactionalId) -> Refusal {
+pub(super) fn fenced(id: &TransactionalId) -> Refusal {
     let message = format!(
         "the transactional id {:?} has a newer holder, or its transaction was aborted; its epoch is {} by now",
         id.name, id.epoch
@@ -68,6 +68,10 @@ fn fenced(id: &TransactionalId) -> Refusal {
 
 fn not_open(message: String) -> Refusal {
     Refusal::new(Reason::TxnNotOpen, message)
+}
+
+pub(super) fn nothing_to_commit(id: &TransactionalId) -> Refusal {
+    not_open(format!("the transactional id {:?} has no transaction", id.name))
 }
 
 /// An abort's reason as a label and a fact.
@@ -102,7 +106,7 @@ pub(super) fn answer(answer: CoordinatorAnswer, after: u64) -> Step {
     Step::Answer(Ok(TransactionReply { answer: Some(answer), ..Default::default() }), after)
 }
 
-fn found(found: Found, after: u64) -> Step {
+pub(super) fn found(found: Found, after: u64) -> Step {
     answer(CoordinatorAnswer { found: vec![found], ..Default::default() }, after)
 }
 
@@ -114,7 +118,7 @@ fn by(transaction: Option<&TransactionRef>) -> Result<&By, InvalidTxnId> {
     transaction.and_then(|transaction| transaction.by.as_ref()).ok_or(InvalidTxnId)
 }
 
-fn required<T>(field: Option<&T>) -> Result<&T, Refusal> {
+pub(super) fn required<T>(field: Option<&T>) -> Result<&T, Refusal> {
     field.ok_or_else(|| Refusal::request("a field of the transaction call is missing"))
 }
 
@@ -143,6 +147,7 @@ impl Machine {
                 By::Txn(txn) => self.end(caller, TxnId::from_bytes(txn)?, end.commit, now_ms),
                 By::Holder(holder) => self.end_held(caller, holder, end.commit, now_ms),
             },
+            Kind::EndEpoch(end) => self.end_epoch(caller, end, now_ms),
             Kind::Describe(transaction) => {
                 Ok(found(self.describe(by(Some(transaction))?)?, self.queued))
             }
@@ -191,7 +196,7 @@ impl Machine {
     }
 
     /// The answer for a caller that is not yet allowed to end this transaction.
-    fn foreign(&self, caller: &CoordinatorRequest, txn: TxnId) -> Option<Step> {
+    pub(super) fn foreign(&self, caller: &CoordinatorRequest, txn: TxnId) -> Option<Step> {
         let is_allowed = self.principal_of(txn)? == caller.principal
             || TxnId::from_bytes(&caller.approved) == Ok(txn);
         if is_allowed {
@@ -308,7 +313,7 @@ impl Machine {
     }
 
     /// The transactional id, if this producer holds it.
-    fn held(&self, holder: &Holder) -> Result<TransactionalId, Refusal> {
+    pub(super) fn held(&self, holder: &Holder) -> Result<TransactionalId, Refusal> {
         let name = &holder.transactional_id;
         let id = self.state.ids.get(&holder.namespace, name).ok_or_else(|| unknown_id(name))?;
         let is_present = id.producer_id == Some(holder.producer_id);
@@ -447,6 +452,10 @@ impl Machine {
         commit: bool,
         now_ms: u64,
     ) -> Handled {
+        // Flink repeats a commit from another process, whose client does not know that the first one raised the epoch.
+        if commit && self.after(holder).is_some_and(|id| id.previous_committed) {
+            return Ok(done(self.barrier()));
+        }
         let id = self.held(holder)?;
         match (TxnId::from_bytes(&id.txn), Decision::of_stored(id.decision)) {
             (Ok(txn), _) if self.is_open(txn) => {
@@ -458,12 +467,7 @@ impl Machine {
                 return Ok(done(self.queued));
             }
             (Ok(txn), Some(decision)) => check_outcome(txn, decision, commit)?,
-            _ if commit => {
-                return Err(not_open(format!(
-                    "the transactional id {:?} has no transaction",
-                    id.name
-                )));
-            }
+            _ if commit => return Err(nothing_to_commit(&id)),
             _ => {}
         }
         // The caller may mean a later transaction, which only a successor knows.

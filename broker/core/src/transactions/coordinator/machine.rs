@@ -114,6 +114,7 @@ impl Machine {
             snapshot_after_bytes,
         };
         if log.lost > 0 {
+            this.retire_producer_ids();
             // The lost entries may have had any outcome, and any holder's transaction.
             this.state.outcomes.note_forgotten(TxnId { counter: 0, ..first });
             let ids: Vec<TransactionalId> = this.state.ids.all().collect();
@@ -288,7 +289,8 @@ impl Machine {
 }
 
 /// An id in its next epoch. With `may_resume` its producer can get that epoch by presenting the old one (KIP-360).
-fn fenced(id: TransactionalId, may_resume: bool) -> TransactionalId {
+pub(super) fn fenced(id: TransactionalId, may_resume: bool) -> TransactionalId {
     let previous = id.producer_id.map(|producer| Producer { id: producer, epoch: id.epoch });
-    TransactionalId { epoch: id.epoch + 1, previous: previous.filter(|_| may_resume), ..id }
+    let previous = previous.filter(|_| may_resume);
+    TransactionalId { epoch: id.epoch + 1, previous, previous_committed: false, ..id }
 }

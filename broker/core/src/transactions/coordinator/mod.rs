@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! calls, describe       the answer to each call     ┐
+//! epochs                one epoch per transaction   │
 //! machine               decisions and snapshots     │ pure
 //! state, ids, outcomes  the contents of the log     ┘
 //! log                   replays and appends
@@ -11,6 +12,7 @@
 
 mod calls;
 mod describe;
+mod epochs;
 mod ids;
 mod log;
 mod machine;

@@ -6,7 +6,7 @@ use geminga_proto::{
     ids::{Epoch, SegmentId, TopicId},
     internal::v1::{
         CoordinatorRequest, Holder, Participant, TransactionRef, TransactionReply,
-        coordinator_request::{Begin, End, Extend, Kind, Take},
+        coordinator_request::{Begin, End, EndEpoch, Extend, Kind, Take},
         transaction_call::{Call, Join, Resolve},
         transaction_ref::By,
         transaction_reply::Resolution,
@@ -67,6 +67,10 @@ fn held(producer: (i64, u64)) -> By {
 
 fn end(by: By, commit: bool) -> Call {
     request(Kind::End(End { transaction: Some(TransactionRef { by: Some(by) }), commit }))
+}
+
+fn end_epoch(producer: (i64, u64), commit: bool, unused_producer_id: i64) -> Call {
+    request(Kind::EndEpoch(EndEpoch { holder: Some(holder(producer)), commit, unused_producer_id }))
 }
 
 fn join(by: By, segment: u32, term: u64) -> Call {
@@ -166,6 +170,11 @@ impl World {
     fn take(&mut self, had: Option<(i64, u64)>, unused_producer_id: i64) -> (i64, u64) {
         let taken = self.found(take(had, unused_producer_id));
         (taken.producer_id, taken.epoch)
+    }
+
+    fn end_epoch(&mut self, producer: (i64, u64), commit: bool) -> (i64, u64) {
+        let next = self.found(end_epoch(producer, commit, 0));
+        (next.producer_id, next.epoch)
     }
 
     fn resolve(&mut self, txn: TxnId) -> Option<Resolution> {
@@ -414,6 +423,109 @@ fn a_restore_in_doubt_or_an_accepted_loss_aborts_what_is_open_and_fences_its_pro
 }
 
 #[test]
+fn no_call_of_an_ended_epoch_touches_the_next_transaction_also_after_a_takeover() {
+    for commit in [true, false] {
+        let mut world = World::new(1);
+        let first = world.take(None, 7);
+        world.call(extend(first, 0..1)).expect("begun");
+        let (second, open) = (world.end_epoch(first, commit), world.machine.next);
+        assert_eq!(second, (7, 1));
+        world.call(extend(second, 0..1)).expect("begun");
+        for _ in 0..2 {
+            assert_eq!(world.end_epoch(first, commit), second, "a repeat");
+            assert_eq!(world.take(Some(first), 8), second, "its answer may have been lost");
+            assert!(world.refused(end_epoch(first, !commit, 0)).is_some());
+            assert_eq!(world.refused(end(held(first), true)).is_none(), commit);
+            for late in [extend(first, 1..2), join(held(first), 0, 0), end(held(first), false)] {
+                assert_eq!(world.refused(late), Some(Reason::TxnFenced));
+            }
+            assert!(world.machine.is_open(open));
+            world.take_over();
+        }
+        assert_eq!(world.end_epoch(second, true), (7, 2));
+        assert_eq!(world.refused(end_epoch(first, commit, 0)), Some(Reason::TxnFenced));
+    }
+}
+
+#[test]
+fn an_empty_transaction_ends_its_epoch_by_an_abort_and_cannot_commit() {
+    let mut world = World::new(1);
+    let first = world.take(None, 7);
+    world.call(extend(first, 0..1)).expect("begun");
+    let second = world.end_epoch(first, true);
+    assert_eq!(world.refused(end_epoch(second, true, 0)), Some(Reason::TxnNotOpen));
+    assert_eq!([world.end_epoch(second, false), world.end_epoch(second, false)], [(7, 2); 2]);
+    assert_eq!(world.refused(extend(second, 0..1)), Some(Reason::TxnFenced));
+}
+
+#[test]
+fn after_a_timeout_an_abort_gives_the_next_epoch_and_after_a_new_holder_it_does_not() {
+    let mut world = World::new(1);
+    let first = world.take(None, 7);
+    world.call(extend(first, 0..1)).expect("begun");
+    let second = world.end_epoch(first, true);
+    world.call(extend(second, 0..1)).expect("begun");
+    world.now_ms += TIMEOUT_MS;
+    for commit in [end_epoch(second, true, 0), end(held(second), true)] {
+        assert_eq!(world.refused(commit), Some(Reason::TxnFenced));
+    }
+    let third = world.end_epoch(second, false);
+    assert_eq!((third, world.take(None, 8)), ((7, 2), (7, 3)));
+    for zombie in [second, third] {
+        assert_eq!(world.refused(end_epoch(zombie, false, 0)), Some(Reason::TxnFenced));
+    }
+}
+
+#[test]
+fn a_commit_that_kept_its_epoch_can_be_repeated_by_one_that_ends_it() {
+    let mut world = World::new(1);
+    let producer = world.take(None, 7);
+    world.call(extend(producer, 0..1)).expect("begun");
+    world.call(end(held(producer), true)).expect("committed");
+    assert_eq!([world.end_epoch(producer, true), world.end_epoch(producer, true)], [(7, 1); 2]);
+}
+
+#[test]
+fn the_last_epoch_commits_without_an_unused_producer_id_and_its_repeats_get_one_new_id() {
+    let mut world = World::new(1);
+    world.take(None, 7);
+    let id = world.machine.state.ids.get(NAMESPACE, "k").expect("taken");
+    world.machine.log(Record::Id(TransactionalId { epoch: PRODUCER_EPOCH_MAX, ..id }));
+    let (last, txn) = ((7, PRODUCER_EPOCH_MAX), world.machine.next);
+    world.call(extend(last, 0..1)).expect("begun");
+    assert_eq!(world.refused(end_epoch(last, true, 0)), Some(Reason::TxnUnknown));
+    assert_eq!(world.resolve(txn), Some(Resolution::Committed));
+    for unused in [8, 9, 0] {
+        let next = world.found(end_epoch(last, true, unused));
+        assert_eq!((next.producer_id, next.epoch), (8, 1));
+        world.take_over();
+    }
+    assert_eq!(world.refused(extend(last, 0..1)), Some(Reason::TxnFenced));
+    assert_eq!(world.refused(extend((8, 1), 0..1)), None);
+}
+
+#[test]
+fn no_epoch_that_lost_entries_gave_out_is_valid_again() {
+    let mut world = World::new(u64::MAX / 4);
+    let mut given = vec![world.take(None, 7)];
+    let kept = world.log.len();
+    for n in 0..4 {
+        world.call(extend(given[n], 0..1)).expect("begun");
+        given.push(world.end_epoch(given[n], true));
+    }
+    world.log.truncate(kept);
+    world.take_over_with(Replayed { lost: 1, ..world.replayed() }, 1);
+    world.settle();
+    world.take_over_with(world.replayed(), 1);
+    for producer in given {
+        for late in [extend(producer, 0..1), end_epoch(producer, false, 8)] {
+            assert_eq!(world.refused(late), Some(Reason::TxnFenced), "{producer:?}");
+        }
+    }
+    assert_eq!(world.take(None, 8), (8, 1));
+}
+
+#[test]
 fn a_transaction_has_a_bounded_number_of_participants() {
     let mut world = World::new(u64::MAX / 4);
     let (producer, most) = (world.take(None, 7), PARTICIPANTS_MAX as u32);
@@ -572,6 +684,60 @@ impl Observers {
 }
 
 proptest! {
+    /// A producer with an epoch for each transaction repeats its call until it is answered, and any earlier call may arrive again.
+    #[test]
+    fn a_producer_is_told_the_truth_whichever_of_its_calls_arrive_late(
+        first_epoch in prop_oneof![Just(0), Just(PRODUCER_EPOCH_MAX - 2)],
+        steps in prop::collection::vec((0u8..10, any::<u8>()), 1..120),
+    ) {
+        let mut world = World::new(500);
+        world.take(None, 7);
+        let id = world.machine.state.ids.get(NAMESPACE, "k").expect("taken");
+        world.machine.log(Record::Id(TransactionalId { epoch: first_epoch, ..id }));
+        world.settle();
+        let (mut producer, mut sent, mut used) = ((7, first_epoch), Vec::<Call>::new(), BTreeMap::new());
+        for (unused, (kind, a)) in (8..).zip(steps) {
+            let segment = u32::from(a % 3);
+            match kind {
+                0..=2 => {
+                    let calls = [extend(producer, segment..segment + 1), join(held(producer), segment, 0)];
+                    sent.extend(calls.clone());
+                    if kind > 0 {
+                        let [added, joined] = calls.map(|call| world.call(call));
+                        prop_assert_eq!(added.err(), None);
+                        let txn = joined.expect("joined").joined.expect("named").txn;
+                        let txn = TxnId::from_bytes(&txn).expect("an id");
+                        prop_assert_eq!(*used.entry(producer).or_insert(txn), txn);
+                    }
+                }
+                3 | 4 => {
+                    let txn = used.get(&producer).copied();
+                    let commit = txn.is_some() && kind == 3;
+                    let call = end_epoch(producer, commit, unused);
+                    // The first copy may be lost with its coordinator, before or after the write.
+                    if a % 2 == 0 {
+                        world.machine.handle(&call, world.now_ms);
+                        if a % 4 == 0 {
+                            world.settle();
+                        }
+                        world.take_over();
+                    }
+                    let next = world.found(call.clone());
+                    sent.extend([call, take(Some(producer), unused + 1_000)]);
+                    prop_assert!((next.producer_id, next.epoch) > producer);
+                    producer = (next.producer_id, next.epoch);
+                    if let Some(txn) = txn {
+                        prop_assert_eq!(world.resolve(txn) == Some(Resolution::Committed), commit);
+                    }
+                }
+                5 => drop(world.take_over()),
+                _ if sent.is_empty() => {}
+                _ => drop(world.call(sent[sent.len() - 1 - usize::from(a) % sent.len().min(8)].clone())),
+            }
+        }
+        prop_assert_eq!(used.values().collect::<BTreeSet<_>>().len(), used.len());
+    }
+
     #[test]
     fn outcomes_hold_and_reach_every_participant_through_any_crash(
         snapshot_after_bytes in prop_oneof![Just(1), Just(500), Just(1 << 40)],
