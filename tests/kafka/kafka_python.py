@@ -9,7 +9,7 @@ from outcomes import Outcome, State, of_pytest
 from standalone import standalone
 
 # The release that kafka-python infers from the versions that are announced; one of its tests compares the two.
-RELEASE = "3.3.0"
+RELEASE = "3.8.0"
 # Its source archive lacks this module, with which the tests start brokers of their own.
 SERVICE = """
 def ExternalService(host, port):

@@ -28,7 +28,7 @@ SUITES: dict[str, Suite] = {
     "streams": ours("applications etcd", "test_streams.py"),
     "streams-exactly-once": ours("applications etcd", "test_streams_exactly_once.py"),
     "connect-exactly-once": ours("applications etcd", "test_connect_exactly_once.py"),
-    "flink": ours("flink etcd", "test_flink.py"),
+    "flink": ours("flink java etcd", "test_flink.py"),
 }
 SETS = {
     "quick": ["java", "franz-go", "kafka-go", "transactions", "kafka-python", "differential", "kcat", "confluent-kafka", "schemas"],

@@ -9,6 +9,7 @@
 Each client prints the error of step 4, and the values that it then reads at each isolation level.
 """
 
+import json
 from collections.abc import Callable
 from contextlib import closing
 
@@ -97,6 +98,8 @@ CLIENTS: dict[str, tuple[Steps, str]] = {
     "sarama": (with_go("sarama"), "newer producer with the same transactionalId"),
     "kafkajs": (with_kafkajs, "INVALID_PRODUCER_EPOCH"),
 }
+# The others keep their epoch until the id has a new holder.
+EPOCH_PER_TRANSACTION = {"java-classic", "java-consumer", "franz-go"}
 
 
 @pytest.mark.parametrize("client", CLIENTS)
@@ -109,6 +112,9 @@ def test_a_client_commits_aborts_and_is_fenced(server: Standalone, topic: str, s
     assert server.read(topic, len(COMMITTED)) == COMMITTED
     with consumer(server.kafka, topic) as group:
         assert group.committed([TopicPartition(topic, 0)], TIMEOUT)[0].offset == 1
+    named = ("--transactional-id", topic, "--namespace", "public/default")
+    described = geminga("--server", server.url, "txn", "describe", *named, "-o", "json")
+    assert (json.loads("".join(described))["epoch"] > len(STORED)) == (client in EPOCH_PER_TRANSACTION)
 
 
 def test_kafkas_tool_shows_and_ends_an_open_transaction(server: Standalone, topic: str, shows: Callable[[str, str], None]) -> None:

@@ -26,6 +26,7 @@ use super::{
     login::Login,
     produce::Producing,
     requests::{self, Answer},
+    transactions,
 };
 use geminga_core::{Accepted, Counted};
 
@@ -208,7 +209,8 @@ impl Reading {
         };
         let answer = match kind {
             Kind::ApiVersions => {
-                return now(kind.encode(&versions(Code::NONE), version), Code::NONE);
+                let response = transactions::announce(&self.kafka, versions(Code::NONE));
+                return now(kind.encode(&response, version), Code::NONE);
             }
             Kind::SaslHandshake => {
                 let response =
@@ -261,6 +263,6 @@ fn versions(error_code: Code) -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code,
         api_keys: Kind::ALL.iter().map(of).collect(),
-        throttle_time_ms: 0,
+        ..ApiVersionsResponse::default()
     }
 }

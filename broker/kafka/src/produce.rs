@@ -24,11 +24,15 @@ use super::{
     configs::Kept,
     failure::Failure,
     in_turns, records, relay,
+    transactions::Added,
 };
 use geminga_core::{BatchRelay, Holder, Publisher, RelayedBatch, Routed, config::KAFKA};
 
 /// Older versions carry older formats of batches.
 const VERSION_MIN: i16 = 3;
+/// The first version whose clients know TRANSACTION_ABORTABLE, and the first that adds its partitions to their transaction.
+const ABORTABLE_SINCE: i16 = 11;
+const ADDS_SINCE: i16 = 12;
 /// Partitions of which a connection remembers a batch without a receipt.
 const UNANSWERED_MAX: usize = 10_000;
 /// The time for which such a batch is remembered: its producer may have stored it through another connection, and the segment may
@@ -53,6 +57,7 @@ pub(super) struct Producing {
     /// The end of the latest throttle.
     throttled_until: Arc<Mutex<Option<Instant>>>,
     relay: BatchRelay,
+    added: Added,
 }
 
 impl Producing {
@@ -66,14 +71,21 @@ impl Producing {
         let (refused, wants_answer) = (check(&request, version), request.acks != 0);
         let mut topics = Vec::with_capacity(request.topic_data.len());
         let transactional_id = request.transactional_id.as_deref();
+        let adds_to = transactional_id.filter(|_| version >= ADDS_SINCE && refused.is_ok());
+        let not_added = match adds_to {
+            Some(id) => Box::pin(self.added.add(client, id, &request.topic_data)).await.err(),
+            None => None,
+        };
+        let added = adds_to.map(|_| self.added.clone());
         for data in request.topic_data {
             let highest = data.partition_data.iter().map(|data| data.index).max().unwrap_or(0);
             let topic = match &refused {
                 Ok(()) => publisher(client, &data.name, highest).await,
                 Err(failure) => Err(failure.clone()),
             };
-            let mut joins = match (&topic, transactional_id) {
-                (Ok(topic), Some(id)) if data.partition_data.len() > 1 => {
+            let mut joins = match (&topic, transactional_id, &not_added) {
+                (_, _, Some(failure)) => vec![Err(failure.clone()); data.partition_data.len()],
+                (Ok(topic), Some(id), None) if data.partition_data.len() > 1 => {
                     Box::pin(join_all(client, topic, id, &data.partition_data)).await
                 }
                 _ => Vec::new(),
@@ -124,7 +136,10 @@ impl Producing {
                                 response.throttle_time_ms.max(stored.throttle_ms.cast_signed());
                             unanswered.lock().remove(&(produced.name.clone(), index));
                         }
-                        Err(failure) => {
+                        Err(mut failure) => {
+                            if failure.code == Code::INVALID_TXN_STATE {
+                                failure.code = outside_transaction(version, added.as_ref());
+                            }
                             let named = |&batch_index| RecordError {
                                 batch_index,
                                 batch_index_error_message: None,
@@ -239,6 +254,19 @@ async fn join_all(
         Ok(())
     });
     in_turns(joins.collect()).await
+}
+
+/// The code for a batch whose partition is in no open transaction. A request that adds its partitions is worth repeating: the last
+/// transaction may have ended without raising the epoch.
+fn outside_transaction(version: i16, added: Option<&Added>) -> Code {
+    match added {
+        Some(added) => {
+            added.forget();
+            Code::NOT_ENOUGH_REPLICAS
+        }
+        None if version >= ABORTABLE_SINCE => Code::TRANSACTION_ABORTABLE,
+        None => Code::INVALID_TXN_STATE,
+    }
 }
 
 fn throttle(until: &Mutex<Option<Instant>>, pause: Duration) {

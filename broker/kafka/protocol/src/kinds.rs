@@ -60,7 +60,7 @@ const NEVER: i16 = i16::MAX;
 // Key, versions, and the first flexible version. librdkafka compresses only if Produce is announced from version 0, and does SASL
 // only if SaslHandshake is: those versions are announced, but refused.
 kinds! {
-    Produce                  0, 0..=9,  9,     ProduceRequest, ProduceResponse;
+    Produce                  0, 0..=12, 9,     ProduceRequest, ProduceResponse;
     Fetch                    1, 4..=12, 12,    FetchRequest, FetchResponse;
     ListOffsets              2, 1..=7,  6,     ListOffsetsRequest, ListOffsetsResponse;
     Metadata                 3, 0..=12, 9,     MetadataRequest, MetadataResponse;
@@ -81,8 +81,8 @@ kinds! {
     InitProducerId          22, 0..=4,  2,     InitProducerIdRequest, InitProducerIdResponse;
     AddPartitionsToTxn      24, 0..=3,  3,     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse;
     AddOffsetsToTxn         25, 0..=3,  3,     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse;
-    EndTxn                  26, 0..=3,  3,     EndTxnRequest, EndTxnResponse;
-    TxnOffsetCommit         28, 0..=3,  3,     TxnOffsetCommitRequest, TxnOffsetCommitResponse;
+    EndTxn                  26, 0..=5,  3,     EndTxnRequest, EndTxnResponse;
+    TxnOffsetCommit         28, 0..=5,  3,     TxnOffsetCommitRequest, TxnOffsetCommitResponse;
     DescribeAcls            29, 1..=3,  2,     DescribeAclsRequest, DescribeAclsResponse;
     CreateAcls              30, 1..=3,  2,     CreateAclsRequest, CreateAclsResponse;
     DeleteAcls              31, 1..=3,  2,     DeleteAclsRequest, DeleteAclsResponse;

@@ -1,7 +1,7 @@
 //! Kafka's encoding of numbers, strings and arrays, and messages described as tables of their fields by version.
 //!
 //! In a message's *flexible* versions lengths are varints, one too high so that 0 is null, and every structure ends with tagged fields.
-//! None of those is needed here: they are skipped and never written.
+//! Those that a table does not name are skipped.
 
 use std::{collections::VecDeque, io::IoSlice};
 
@@ -91,9 +91,20 @@ impl Reader {
     }
 
     pub(crate) fn skip_tags(&mut self) -> Result<(), Malformed> {
+        self.tags(|_, _| Ok(()))
+    }
+
+    /// Calls `read` with the tag and the bytes of each tagged field.
+    pub(crate) fn tags(
+        &mut self,
+        mut read: impl FnMut(usize, &mut Self) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
         for _ in 0..if self.is_flexible { self.varint()? } else { 0 } {
-            let (_tag, length) = (self.varint()?, self.varint()?);
-            self.take(length)?;
+            let (tag, length) = (self.varint()?, self.varint()?);
+            let rest = self.take(length)?;
+            let mut field = Self { rest, ..*self };
+            read(tag, &mut field)?;
+            self.items_left = field.items_left;
         }
         Ok(())
     }
@@ -122,7 +133,10 @@ impl Writer {
         if !self.is_flexible {
             return self.open.put_int(length.map_or(-1, |length| length as i64), plain_bytes);
         }
-        let mut rest = length.map_or(0, |length| length + 1);
+        self.varint(length.map_or(0, |length| length + 1));
+    }
+
+    fn varint(&mut self, mut rest: usize) {
         while rest >= 0x80 {
             self.open.put_u8(rest as u8 | 0x80);
             rest >>= 7;
@@ -130,9 +144,26 @@ impl Writer {
         self.open.put_u8(rest as u8);
     }
 
-    pub(crate) fn no_tags(&mut self) {
-        if self.is_flexible {
-            self.open.put_u8(0);
+    /// Encodes a field for [`Self::tags`]. One with its default is left out.
+    pub(crate) fn tagged<T: Wire + PartialEq>(&self, field: &T, default: &T) -> Option<Bytes> {
+        let mut to = Self::new(self.version, true);
+        (field != default).then(|| {
+            field.write(&mut to);
+            to.finish().into_bytes()
+        })
+    }
+
+    /// Ends a structure with these fields, by ascending tags.
+    pub(crate) fn tags(&mut self, fields: &[(usize, Option<Bytes>)]) {
+        if !self.is_flexible {
+            return;
+        }
+        let present = || fields.iter().filter_map(|(tag, field)| Some((*tag, field.as_ref()?)));
+        self.varint(present().count());
+        for (tag, field) in present() {
+            self.varint(tag);
+            self.varint(field.len());
+            self.open.put_slice(field);
         }
     }
 
@@ -346,17 +377,23 @@ impl<T: Wire> Wire for Nullable<T> {
 }
 
 /// Structures as `Name { field: Type [versions] = default, }`. In other versions a field has its default, and is not written.
+/// Tagged fields follow as `+ { tag field: Type [versions] = default, }`.
 macro_rules! structures {
-    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* }
+        $(+ { $($tag:literal $tagged:ident: $tagged_type:ty [$tagged_versions:expr] $(= $absent:expr)?,)* })?)*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name {
             $(pub $field: $type,)*
+            $($(pub $tagged: $tagged_type,)*)?
         }
 
         impl Default for $name {
             fn default() -> Self {
-                Self { $($field: structures!(@default $($default)?),)* }
+                Self {
+                    $($field: structures!(@default $($default)?),)*
+                    $($($tagged: structures!(@default $($absent)?),)*)?
+                }
             }
         }
 
@@ -366,7 +403,7 @@ macro_rules! structures {
                 $(if structures!(@has from $($versions)?) {
                     read.$field = $crate::wire::Wire::read(from)?;
                 })*
-                from.skip_tags()?;
+                structures!(@tags from read $($($tag $tagged $tagged_versions;)*)?)?;
                 Ok(read)
             }
 
@@ -374,12 +411,22 @@ macro_rules! structures {
                 $(if structures!(@has to $($versions)?) {
                     $crate::wire::Wire::write(&self.$field, to);
                 })*
-                to.no_tags();
+                let tagged = [$($(
+                    ($tag, to.tagged(&self.$tagged, &structures!(@default $($absent)?)).filter(|_| structures!(@has to $tagged_versions))),
+                )*)?];
+                to.tags(&tagged);
             }
         }
     )*};
     (@default) => { Default::default() };
     (@default $default:expr) => { $default };
+    (@tags $from:ident $read:ident) => { $from.skip_tags() };
+    (@tags $from:ident $read:ident $($tag:literal $field:ident $versions:expr;)+) => {
+        $from.tags(|tag, from| match tag {
+            $($tag if structures!(@has from $versions) => $crate::wire::Wire::read(from).map(|value| $read.$field = value),)+
+            _ => Ok(()),
+        })
+    };
     (@has $wire:ident) => { true };
     (@has $wire:ident $versions:expr) => { ($versions).contains(&$wire.version) };
 }

@@ -26,6 +26,9 @@ use geminga_core::{GroupStart, Holder, PendingCommit, Refusal, State, Subscripti
 
 /// As Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4_096;
+/// The first version of TxnOffsetCommit whose clients know TRANSACTION_ABORTABLE, and the first that begins its transaction.
+const ABORTABLE_SINCE: i16 = 4;
+const ADDS_SINCE: i16 = 5;
 
 fn codes(name: String, indexes: impl Iterator<Item = i32>, error_code: Code) -> TopicCodes {
     TopicCodes {
@@ -76,20 +79,32 @@ pub(crate) async fn commit_in_transaction(
     header: &RequestHeader,
 ) -> TxnOffsetCommitResponse {
     let producer = (request.producer_id, request.producer_epoch);
-    let holder = Some(transactions::holder(&client.namespace, &request.transactional_id, producer));
-    let committing = Committing { request: as_plain(&request), holder };
+    let holder = transactions::holder(&client.namespace, &request.transactional_id, producer);
+    let committing = Committing { request: as_plain(&request), holder: Some(holder.clone()) };
+    // The later versions have the same fields, and the group's coordinator may be an older broker.
+    let relayed =
+        RequestHeader { version: header.version.min(ABORTABLE_SINCE - 1), ..header.clone() };
     let committed = async {
         transactions::check_level(client).await?;
-        let group = here!(client, request, header);
+        if header.version >= ADDS_SINCE {
+            transactions::add_implicitly(client, holder, &[]).await?;
+        }
+        let group = here!(client, request, &relayed);
         Ok(TxnOffsetCommitResponse {
             topics: group.commit(&committing).await?,
             throttle_time_ms: 0,
         })
     };
-    committed.await.unwrap_or_else(|failure: Failure| TxnOffsetCommitResponse {
+    let mut response = committed.await.unwrap_or_else(|failure: Failure| TxnOffsetCommitResponse {
         topics: committing.refused(client, failure),
         throttle_time_ms: 0,
-    })
+    });
+    for one in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if one.error_code == Code::INVALID_TXN_STATE && header.version >= ABORTABLE_SINCE {
+            one.error_code = Code::TRANSACTION_ABORTABLE;
+        }
+    }
+    response
 }
 
 /// The member and the offsets of a transaction's request.

@@ -5,8 +5,10 @@
 //! InitProducerId ─► AddPartitionsToTxn ─► Produce (produce.rs) ─────────────► EndTxn
 //!                   AddOffsetsToTxn ────► TxnOffsetCommit (groups/offsets.rs)
 //! ```
-//! Only the two Add requests begin a transaction. `admin` has the requests of tools.
+//! With `transaction.version` 2 (KIP-890) a client sends no Add request, and EndTxn gives it a new epoch. The version of each request
+//! shows which protocol its client follows. `added` adds the partitions of such a Produce, and `admin` has the requests of tools.
 
+mod added;
 mod admin;
 
 use geminga_core::{Holder, Refusal, transaction_coordinator};
@@ -15,26 +17,47 @@ use geminga_kafka_protocol::{
     messages::{
         AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
         AddPartitionsToTxnResponse, AddedPartitionResult, AddedTopic, AddedTopicResult,
-        EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, Node,
+        ApiVersionsResponse, EndTxnRequest, EndTxnResponse, FinalizedFeature,
+        InitProducerIdRequest, InitProducerIdResponse, Node, SupportedFeature,
     },
 };
 use geminga_proto::{
-    TRANSACTIONS_SINCE,
+    EPOCH_PER_TRANSACTION_SINCE, TRANSACTIONS_SINCE,
     ids::SegmentId,
     names::{NamespaceName, TopicName},
     reason::Reason,
 };
 
-pub(super) use self::admin::{describe, describe_producers, list};
+pub(super) use self::{
+    added::Added,
+    admin::{describe, describe_producers, list},
+};
 use super::{
+    Kafka,
     client::{Client, partition},
     distinct,
-    failure::Failure,
+    failure::{Failure, has_fact},
 };
 
 /// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn whose clients know PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 2;
 const INIT_FENCED_SINCE: i16 = 4;
+/// The first version of EndTxn that ends the producer's epoch.
+const NEXT_EPOCH_SINCE: i16 = 5;
+
+/// Turns on `transaction.version` 2 once every broker can serve it. The versions of its requests are announced before that: a client
+/// learns of the feature on one connection, and then uses it on its older ones too.
+pub(super) fn announce(kafka: &Kafka, mut response: ApiVersionsResponse) -> ApiVersionsResponse {
+    let (level, name) = (kafka.core.feature_level(), "transaction.version".to_owned());
+    if level >= EPOCH_PER_TRANSACTION_SINCE {
+        let supported = SupportedFeature { name: name.clone(), min_version: 1, max_version: 2 };
+        let finalized = FinalizedFeature { name, max_version_level: 2, min_version_level: 2 };
+        response.supported_features.push(supported);
+        response.finalized_features.push(finalized);
+        response.finalized_features_epoch = level.into();
+    }
+    response
+}
 
 /// The producer that a request names. A negative epoch becomes one that no holder has.
 pub(super) fn holder(
@@ -214,10 +237,43 @@ pub(super) async fn add_offsets(
     AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code }
 }
 
+/// Does the work of an Add request for a Produce or TxnOffsetCommit, with the codes that clients expect from those.
+pub(super) async fn add_implicitly(
+    client: &Client,
+    holder: Holder,
+    partitions: &[(TopicName, SegmentId)],
+) -> Result<(), Failure> {
+    let added = client.session.extend_transaction(holder, partitions).await;
+    added.map_err(|refusal| match Failure::of_transaction(refusal, false) {
+        Failure {
+            code:
+                Code::CONCURRENT_TRANSACTIONS
+                | Code::NOT_COORDINATOR
+                | Code::COORDINATOR_LOAD_IN_PROGRESS,
+            message,
+            ..
+        } => Failure::new(Code::NOT_ENOUGH_REPLICAS, message),
+        failure => failure,
+    })
+}
+
 pub(super) async fn end(client: &Client, request: EndTxnRequest, version: i16) -> EndTxnResponse {
     let producer = (request.producer_id, request.producer_epoch);
     let holder = holder(&client.namespace, &request.transactional_id, producer);
-    let ended = client.session.end_held_transaction(holder, request.committed).await;
-    let error_code = code_of(client, ended, version >= FENCED_SINCE);
-    EndTxnResponse { throttle_time_ms: 0, error_code }
+    let (session, mut response) = (&client.session, EndTxnResponse::default());
+    let ended = async {
+        if version >= NEXT_EPOCH_SINCE {
+            let ids = &client.kafka.producer_ids;
+            match session.end_held_epoch(holder.clone(), request.committed, ids).await {
+                // Without a producer id in the answer, a client keeps its epoch.
+                Err(refusal) if has_fact(&refusal, "feature_level") => {}
+                next => {
+                    return next.map(|next| (response.producer_id, response.producer_epoch) = next);
+                }
+            }
+        }
+        session.end_held_transaction(holder, request.committed).await
+    };
+    let error_code = code_of(client, ended.await, version >= FENCED_SINCE);
+    EndTxnResponse { error_code, ..response }
 }

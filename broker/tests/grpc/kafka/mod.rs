@@ -9,6 +9,7 @@ mod chunks;
 mod compaction;
 pub(crate) mod configs;
 mod data;
+mod epochs;
 mod front;
 mod groups;
 mod keys;
@@ -86,19 +87,32 @@ impl Wire {
     }
 
     async fn send<R: Request>(&mut self, request: &R) {
-        let version = *R::KIND.versions().end();
+        self.send_in(*R::KIND.versions().end(), request).await;
+    }
+
+    async fn send_in<R: Request>(&mut self, version: i16, request: &R) {
         let body = R::KIND.encode(request, version).into_bytes();
         self.frame(R::KIND as i16, version, &[&[0][..Self::has_tags::<R>()], &body].concat()).await;
     }
 
     async fn receive<R: Request>(&mut self) -> Option<R::Response> {
+        self.receive_in::<R>(*R::KIND.versions().end()).await
+    }
+
+    async fn receive_in<R: Request>(&mut self, version: i16) -> Option<R::Response> {
         let body = self.answer().await?.slice(Self::has_tags::<R>()..);
-        Some(R::KIND.decode(body, *R::KIND.versions().end()).expect("an answer of its kind"))
+        Some(R::KIND.decode(body, version).expect("an answer of its kind"))
     }
 
     async fn ask<R: Request>(&mut self, request: R) -> R::Response {
         self.send(&request).await;
         self.receive::<R>().await.expect("it is answered")
+    }
+
+    /// Asks in an earlier version that has the headers of the latest.
+    async fn ask_in<R: Request>(&mut self, version: i16, request: R) -> R::Response {
+        self.send_in(version, &request).await;
+        self.receive_in::<R>(version).await.expect("it is answered")
     }
 
     async fn create(&mut self, name: &str, num_partitions: i32, configs: &[(&str, &str)]) -> Code {

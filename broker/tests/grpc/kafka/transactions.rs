@@ -1,4 +1,4 @@
-//! Transactions on the topic `t`. Those with group members are in `groups`, and share groups in `share`.
+//! Transactions on the topic `t`. Those with an epoch each are in `epochs`, with group members in `groups`, and share groups in `share`.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,23 @@ const LATEST: i64 = -1;
 /// Outlasts any test.
 const TIMEOUT_MS: i32 = 600_000;
 /// The value of an abort marker, as [`values`] shows it.
-const MARKER: &str = "\0\0\0\0\0\0";
+pub(super) const MARKER: &str = "\0\0\0\0\0\0";
+
+/// The versions of Produce, TxnOffsetCommit and EndTxn that a client sends.
+#[derive(Clone, Copy)]
+pub(super) struct Versions(i16, i16, i16);
+
+pub(super) const KAFKA_3_0: Versions = Versions(9, 3, 3);
+pub(super) const KAFKA_3_9: Versions = Versions(11, 4, 4);
+pub(super) const KAFKA_4: Versions = Versions(12, 5, 5);
 
 /// A transactional producer with a connection of its own.
 pub(super) struct Transactional {
-    wire: Wire,
+    pub(super) wire: Wire,
+    pub(super) versions: Versions,
     id: String,
-    producer_id: i64,
-    epoch: i16,
+    pub(super) producer_id: i64,
+    pub(super) epoch: i16,
     sequences: BTreeMap<i32, i32>,
 }
 
@@ -44,11 +53,18 @@ impl Transactional {
         let InitProducerIdResponse { error_code, producer_id, producer_epoch: epoch, .. } =
             wire.ask(taking(id, timeout_ms)).await;
         assert_eq!(error_code, Code::NONE);
-        Self { wire, id: id.into(), producer_id, epoch, sequences: BTreeMap::new() }
+        let (versions, sequences) = (KAFKA_3_0, BTreeMap::new());
+        Self { wire, versions, id: id.into(), producer_id, epoch, sequences }
+    }
+
+    /// The producer as it is now, on another connection.
+    pub(super) async fn copy(&self, broker: &Broker) -> Self {
+        let (id, sequences) = (self.id.clone(), self.sequences.clone());
+        Self { wire: Wire::to(broker).await, id, sequences, ..*self }
     }
 
     /// Asks for the epoch after its own (KIP-360), and does not use it.
-    async fn next_epoch(&mut self) -> (Code, i64, i16) {
+    pub(super) async fn next_epoch(&mut self) -> (Code, i64, i16) {
         let (producer_id, producer_epoch) = (self.producer_id, self.epoch);
         let request = taking(&self.id, TIMEOUT_MS);
         let answer =
@@ -96,7 +112,7 @@ impl Transactional {
     }
 
     /// Sends the values to each of the partitions, in one request.
-    async fn produce(&mut self, indexes: &[i32], values: &[&str]) -> Vec<Code> {
+    pub(super) async fn produce(&mut self, indexes: &[i32], values: &[&str]) -> Vec<Code> {
         let data = |&index: &i32| ProducePartition {
             index,
             records: Records(vec![self.batch(index, values)]),
@@ -108,7 +124,8 @@ impl Transactional {
             timeout_ms: 0,
             topic_data: vec![ProduceTopic { name: "t".into(), partition_data }],
         };
-        let answers = self.wire.ask(request).await.responses.remove(0).partition_responses;
+        let mut answer = self.wire.ask_in(self.versions.0, request).await;
+        let answers = answer.responses.remove(0).partition_responses;
         for stored in answers.iter().filter(|answer| answer.error_code == Code::NONE) {
             *self.sequences.entry(stored.index).or_default() += values.len() as i32;
         }
@@ -128,7 +145,12 @@ impl Transactional {
 
     pub(super) async fn end(&mut self, committed: bool) -> Code {
         let request = self.ending(committed);
-        self.wire.ask(request).await.error_code
+        let answer = self.wire.ask_in(self.versions.2, request).await;
+        if answer.producer_id != -1 {
+            (self.producer_id, self.epoch) = (answer.producer_id, answer.producer_epoch);
+            self.sequences.clear();
+        }
+        answer.error_code
     }
 
     pub(super) async fn transact(&mut self, values: &[&str], committed: bool) {
@@ -167,7 +189,7 @@ impl Transactional {
 
     pub(super) async fn commit_offset(&mut self, member: (&str, i32), offset: i64) -> Code {
         let request = self.committing(member, offset);
-        self.wire.ask(request).await.topics[0].partitions[0].error_code
+        self.wire.ask_in(self.versions.1, request).await.topics[0].partitions[0].error_code
     }
 }
 
@@ -244,21 +266,21 @@ impl Wire {
     }
 }
 
-async fn started(configs: &[(&str, &str)]) -> (Cluster, Wire) {
+pub(super) async fn started(configs: &[(&str, &str)]) -> (Cluster, Wire) {
     let cluster = Cluster::start_with(listens).await;
     let mut wire = Wire::to(cluster.broker()).await;
     assert_eq!(wire.create("t", 2, configs).await, Code::NONE);
     (cluster, wire)
 }
 
-async fn restart(cluster: &mut Cluster) -> Wire {
+pub(super) async fn restart(cluster: &mut Cluster) -> Wire {
     cluster.kill().await;
     cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     Wire::to(cluster.broker()).await
 }
 
 /// Waits for the partition's last stable offset to be `end`, and returns all that a `read_committed` client gets.
-async fn stable_at(broker: &Broker, index: i32, end: i64) -> Vec<(i64, String)> {
+pub(super) async fn stable_at(broker: &Broker, index: i32, end: i64) -> Vec<(i64, String)> {
     let is_stable = async || Wire::to(broker).await.offset(COMMITTED, index, LATEST).await == end;
     eventually("the markers are stored", is_stable).await;
     Wire::to(broker).await.read_all(COMMITTED, "t", index).await
@@ -272,7 +294,7 @@ pub(super) async fn settled_offset(broker: &Broker) -> CommittedPartition {
     offset().await
 }
 
-fn records(all: &[(i64, &str)]) -> Vec<(i64, String)> {
+pub(super) fn records(all: &[(i64, &str)]) -> Vec<(i64, String)> {
     all.iter().map(|(offset, value)| (*offset, (*value).to_owned())).collect()
 }
 
@@ -698,6 +720,7 @@ async fn a_transaction_needs_its_grants_and_belongs_to_its_principal() {
     assert_eq!(producer.commit_offset(("", -1), 1).await, Code::GROUP_AUTHORIZATION_FAILED);
     let mut other = as_user("other", "publish public/default/u").await;
     assert_eq!(other.ask(producer.ending(false)).await.error_code, denied);
+    assert_eq!(other.ask_in(3, producer.ending(false)).await.error_code, denied);
     assert_eq!(other.ask(taking("a", TIMEOUT_MS)).await.error_code, denied);
     assert_eq!(producer.end(true).await, Code::NONE);
 }

@@ -1,4 +1,4 @@
-//! Transactions, without the versions of KIP-890.
+//! Transactions.
 
 use super::*;
 use crate::Code;
@@ -19,7 +19,7 @@ structures! {
     AddOffsetsToTxnResponse { throttle_time_ms: i32, error_code: Code, }
 
     EndTxnRequest { transactional_id: String, producer_id: i64, producer_epoch: i16, committed: bool, }
-    EndTxnResponse { throttle_time_ms: i32, error_code: Code, }
+    EndTxnResponse { throttle_time_ms: i32, error_code: Code, producer_id: i64 [5..] = -1, producer_epoch: i16 [5..] = -1, }
 
     TxnOffsetCommitRequest {
         transactional_id: String,

@@ -87,13 +87,17 @@ impl<T: Made> Made for Nullable<T> {
 }
 
 macro_rules! structures {
-    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* }
+        $(+ { $($tag:literal $tagged:ident: $tagged_type:ty [$tagged_versions:expr] $(= $absent:expr)?,)* })?)*) => {$(
         impl $crate::made::Made for geminga_kafka_protocol::messages::$name {
             fn made(rng: &mut $crate::made::Rng, version: i16) -> Self {
                 let mut made = Self::default();
                 $(if structures!(@has version $($versions)?) {
                     made.$field = $crate::made::Made::made(rng, version);
                 })*
+                $($(if structures!(@has version $tagged_versions) {
+                    made.$tagged = $crate::made::Made::made(rng, version);
+                })*)?
                 made
             }
         }
