@@ -234,6 +234,7 @@ kinds! {
     TxnOffloaded: "transactions offloaded",
     TxnKafkaCommitted: "Kafka transaction committed",
     TxnKafkaAborted: "Kafka transaction aborted",
+    TxnKafkaEpochEnded: "Kafka transaction ended together with its epoch",
     TxnKafkaFenced: "transactional Kafka producer fenced",
     TxnOffsetCommitted: "offset committed in a Kafka transaction",
     TxnOffsetUnstable: "stable offset fetch met a pending commit",

@@ -195,7 +195,15 @@ impl Link {
 
 /// Sends a request in its latest version. None if the connection broke.
 pub(crate) async fn send<R: Request>(stream: &mut DuplexStream, request: &R) -> Option<()> {
-    let version = *R::KIND.versions().end();
+    send_in(stream, request, *R::KIND.versions().end()).await
+}
+
+/// Sends a request in a version that has tagged fields.
+pub(crate) async fn send_in<R: Request>(
+    stream: &mut DuplexStream,
+    request: &R,
+    version: i16,
+) -> Option<()> {
     let body = R::KIND.encode(request, version).into_bytes();
     let mut frame = (11 + body.len() as u32).to_be_bytes().to_vec();
     // Key, version, correlation id, no client id, no tagged fields.
@@ -207,9 +215,16 @@ pub(crate) async fn send<R: Request>(stream: &mut DuplexStream, request: &R) -> 
 
 /// The answer to the oldest request of [`send`] that has none yet.
 pub(crate) async fn receive<R: Request>(stream: &mut DuplexStream) -> Option<R::Response> {
+    receive_in::<R>(stream, *R::KIND.versions().end()).await
+}
+
+pub(crate) async fn receive_in<R: Request>(
+    stream: &mut DuplexStream,
+    version: i16,
+) -> Option<R::Response> {
     let mut frame = vec![0; stream.read_u32().await.ok()? as usize];
     stream.read_exact(&mut frame).await.ok()?;
-    let answer = R::KIND.decode(Bytes::from(frame).slice(5..), *R::KIND.versions().end());
+    let answer = R::KIND.decode(Bytes::from(frame).slice(5..), version);
     Some(answer.expect("an answer of its kind"))
 }
 

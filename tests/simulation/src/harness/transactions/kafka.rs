@@ -1,7 +1,7 @@
 //! Kafka clients: transactional producers, a group that copies the input with offsets in its transactions, and committed reads.
 //!
-//! Without KIP-890 a delayed request can fall into its producer's next transaction, as in Kafka. A producer therefore takes a new epoch
-//! after any transaction in which a request other than Produce was repeated.
+//! Without KIP-890 a delayed request can fall into its producer's next transaction, as in Kafka. Such a producer therefore takes a new epoch
+//! after any transaction in which a request other than Produce was repeated. One with KIP-890 just goes on (TX17).
 
 pub(super) mod races;
 
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use geminga_broker::Broker;
-use geminga_kafka_protocol::{Code, Request, messages::*, wire::Records};
+use geminga_kafka_protocol::{Code, Kind, Request, messages::*, wire::Records};
 use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
@@ -24,7 +24,7 @@ use super::{
 use crate::harness::{
     coverage::Seen,
     kafka::{
-        link::{LATEST, RETRIABLE, receive, send},
+        link::{LATEST, RETRIABLE, receive_in, send_in},
         member::embedded_with,
     },
 };
@@ -41,20 +41,32 @@ pub(super) struct Link {
     stream: Option<DuplexStream>,
     /// A request may still be on its way.
     has_failed: bool,
+    /// Its producer has an epoch for each transaction, and sends no Add requests.
+    has_kip_890: bool,
 }
 
 impl Link {
     pub(super) fn new(client: Client) -> Self {
-        Self { client, stream: None, has_failed: false }
+        Self { client, stream: None, has_failed: false, has_kip_890: false }
+    }
+
+    /// Clients with an even number use KIP-890.
+    pub(super) fn of_either_protocol(client: Client) -> Self {
+        Self { has_kip_890: client.slot.is_multiple_of(2), ..Self::new(client) }
     }
 
     async fn ask<R: Request>(&mut self, request: &R) -> Option<R::Response> {
         let Client { scene, broker, call_timeout, .. } = &self.client;
         let connect = || scene.cluster.calls.with_broker(*broker, Broker::connect_kafka);
         let mut stream = self.stream.take().or_else(connect);
+        let version = match R::KIND {
+            Kind::Produce if !self.has_kip_890 => 9,
+            Kind::EndTxn | Kind::TxnOffsetCommit if !self.has_kip_890 => 3,
+            kind => *kind.versions().end(),
+        };
         let exchange = async {
-            send(stream.as_mut()?, request).await?;
-            receive::<R>(stream.as_mut()?).await
+            send_in(stream.as_mut()?, request, version).await?;
+            receive_in::<R>(stream.as_mut()?, version).await
         };
         let answer = timeout(*call_timeout, exchange).await.ok().flatten();
         self.client.pause(0).await;
@@ -206,7 +218,7 @@ pub(super) async fn browse(mut link: Link) {
     }
 }
 
-/// The holder of a transactional id, for one epoch.
+/// The holder of a transactional id, from one InitProducerId to the next.
 struct Holder<'a> {
     link: &'a mut Link,
     id: String,
@@ -239,7 +251,7 @@ impl<'a> Holder<'a> {
         txn
     }
 
-    async fn produce(&mut self, txn: &Txn, topic: Topic) -> Option<()> {
+    async fn add_partition(&mut self, topic: Topic) -> Option<()> {
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.id.clone(),
             v3_and_below_producer_id: self.producer_id,
@@ -249,7 +261,13 @@ impl<'a> Holder<'a> {
         let added = self.link.succeed(request, |it| {
             it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         });
-        added.await?;
+        added.await.map(drop)
+    }
+
+    async fn produce(&mut self, txn: &Txn, topic: Topic) -> Option<()> {
+        if !self.link.has_kip_890 {
+            self.add_partition(topic).await?;
+        }
         let (message, key) = self.link.client.message(Some(txn), topic);
         let records = Records(vec![self.encode(topic, message, key)]);
         let partition_data = vec![ProducePartition { index: 0, records }];
@@ -298,7 +316,9 @@ impl<'a> Holder<'a> {
             producer_epoch: self.epoch,
             group_id: member.group.clone(),
         };
-        self.link.succeed(request, |it| it.error_code).await?;
+        if !self.link.has_kip_890 {
+            self.link.succeed(request, |it| it.error_code).await?;
+        }
         let partition =
             TxnCommitPartition { committed_offset: offset as i64, ..Default::default() };
         let request = TxnOffsetCommitRequest {
@@ -320,7 +340,7 @@ impl<'a> Holder<'a> {
         (!client.misbehaves(0.05)).then_some(())?;
         let is_committed = !client.misbehaves(0.25);
         self.end(txn, is_committed).await?;
-        (!self.link.has_failed).then_some(is_committed)
+        (self.link.has_kip_890 || !self.link.has_failed).then_some(is_committed)
     }
 
     async fn end(&mut self, txn: Txn, is_committed: bool) -> Option<()> {
@@ -333,8 +353,12 @@ impl<'a> Holder<'a> {
             producer_epoch: self.epoch,
             committed: is_committed,
         };
-        self.link.succeed(request, |it| it.error_code).await?;
+        let next = self.link.succeed(request, |it| it.error_code).await?;
         let scene = &self.link.client.scene;
+        if scene.history.saw_if(next.producer_id != -1, Seen::TxnKafkaEpochEnded) {
+            (self.producer_id, self.epoch) = (next.producer_id, next.producer_epoch);
+            self.sequences.clear();
+        }
         scene.history.saw(if is_committed {
             Seen::TxnKafkaCommitted
         } else {

@@ -143,7 +143,7 @@ fn start_consumers(scene: &Arc<Scene>, clients: &Tasks) {
     }
     for slot in [5, 6].into_iter().filter(|_| scene.plan.has_kafka) {
         let copier = with_one_of(client(slot), &[format!("copier-{slot}")]);
-        clients.spawn("copier", kafka::copy(Link::new(copier)));
+        clients.spawn("copier", kafka::copy(Link::of_either_protocol(copier)));
     }
 }
 
@@ -160,7 +160,7 @@ fn start_producers(scene: &Arc<Scene>, clients: &Tasks) {
     }
     for slot in [11, 12].into_iter().filter(|_| scene.plan.has_kafka) {
         let writer = with_one_of(client(slot), &[format!("writer-{slot}"), "rivals".to_owned()]);
-        clients.spawn("Kafka writer", kafka::write(Link::new(writer)));
+        clients.spawn("Kafka writer", kafka::write(Link::of_either_protocol(writer)));
     }
 }
 
