@@ -81,7 +81,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "metadata.lease_ttl_ms",
         Both,
         "5000",
-        "TTL of this process's lease in etcd: the longest time that a failure goes undetected",
+        "TTL of this process's lease in etcd: the longest time that a failure goes undetected. Other brokers replace one that is silent for a quarter of it, or 1.2 s",
     ),
     setting(
         "cluster.feature_level_max",

@@ -291,6 +291,22 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: one broker stays cut off, and another returns
+    interval: 1m
+    input_series:
+      - series: geminga_broker_stepped_aside{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0 1x10
+      - series: geminga_broker_stepped_aside{geminga_cluster="a", geminga_role="broker", instance="broker-1"}
+        values: 0x3 1 1 0x5
+    alert_rule_test:
+      - alertname: GemingaBrokerCutOff
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
+            exp_annotations:
+              summary: "a: broker-0 is cut off, and has stepped aside"
+              runbook: docs/operate/alerts.md#gemingabrokercutoff
+
   - name: a bookie stays away
     interval: 1m
     input_series:

@@ -137,6 +137,15 @@ groups:
             {{ $labels.geminga_cluster }}: etcd does not confirm what {{ $labels.instance }} owns
           runbook: docs/operate/alerts.md#gemingaclaimsprovisional
 
+      - alert: GemingaBrokerCutOff
+        expr: geminga_broker_stepped_aside{geminga_cluster=~".*"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} is cut off, and has stepped aside
+          runbook: docs/operate/alerts.md#gemingabrokercutoff
+
       # Only the broker that balances reports them: the window covers a change of that broker.
       - alert: GemingaSegmentTooHot
         expr: max by (geminga_cluster) (max_over_time(geminga_broker_balance_hot_segments{geminga_cluster=~".*"}[5m])) > 0

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use geminga_kafka_protocol::Kind;
+use geminga_metadata::{MetadataStore, keys};
 use geminga_proto::{admin::v1::SetPoliciesRequest, v1::Policies};
 
 use super::{access::logged_in, compaction::compact, front::front, *};
 use crate::{
     access::on,
-    harness::{Cluster, Pair, eventually},
+    harness::{Cluster, Pair, SHORT_DEADLINE, eventually},
     newer::{kill_and_hold_level, remove_older_broker},
 };
 
@@ -748,8 +749,39 @@ async fn during_an_upgrade_transactions_are_refused_at_once_and_stable_offsets_a
 }
 
 #[tokio::test]
-async fn a_late_init_of_a_client_that_has_disconnected_fences_nobody() {
-    let cluster = Cluster::start_with(listens).await;
+async fn a_late_end_or_init_on_a_connection_that_the_producer_has_left_changes_nothing() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.stale_after = SHORT_DEADLINE;
+    })
+    .await;
+    let mut late_init = Wire::to(cluster.broker()).await;
+    assert_eq!(late_init.create("t", 1, &[]).await, Code::NONE);
+    let mut producer = Transactional::init(cluster.broker(), "id").await;
+    producer.send(&["no"]).await;
+    // The client's timeout.
+    tokio::time::sleep(SHORT_DEADLINE + SHORT_DEADLINE / 10).await;
+    let mut late_end = std::mem::replace(&mut producer.wire, Wire::to(cluster.broker()).await);
+    assert_eq!(producer.end(false).await, Code::NONE);
+    producer.send(&["debit"]).await;
+    late_end.send_in(KAFKA_3_0.2, &producer.ending(false)).await;
+    late_init.send(&taking("id", TIMEOUT_MS)).await;
+    assert_eq!((late_end.answer().await, late_init.answer().await), (None, None));
+    producer.transact(&["credit"], true).await;
+    let read = producer.wire.read_all(COMMITTED, "t", 0).await;
+    assert_eq!(read, records(&[(0, MARKER), (1, "debit"), (2, "credit")]));
+}
+
+#[tokio::test]
+async fn a_batch_that_waits_for_its_partition_is_dropped_when_its_client_has_given_up() {
+    let (mut cluster, mut wire) = started(&[]).await;
+    assert_eq!(wire.produce("t", 0, plain(&["before"])).await, (Code::NONE, 0));
+    cluster.kill().await;
+    let registration = cluster.store.get(&keys::broker("broker-0")).await.expect("read").1;
+    let lease = registration.and_then(|found| found.lease).expect("it has not expired yet");
+    cluster.store.revoke_lease(lease).await.expect("revoked");
+    cluster.cut_bookies_off(true);
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
     let mut late = Wire::to(cluster.broker()).await;
     // The second one is larger than any buffer of the broker, and hides the end of the connection.
     for value in ["late", &"later".repeat(4_000)] {
@@ -757,5 +789,4 @@ async fn a_late_init_of_a_client_that_has_disconnected_fences_nobody() {
     }
     late.0.shutdown().await.expect("closed");
     assert_eq!(late.answer().await, None);
-    assert_eq!(producer.end(true).await, Code::NONE);
 }

@@ -1,9 +1,10 @@
-//! The behaviour that every protocol must have: grants, limits, drain, relay and tracing, and the same messages and retention
+//! The behaviour that every protocol must have: grants, limits, drain, absences, relay and tracing, and the same messages and retention
 //! as every other protocol on a topic.
 //!
 //! A protocol joins with one type that implements [`Adapter`] and [`Application`], and one line in `protocols!` below. The tests
 //! of its own features, and of its exact error codes, stay in its own module.
 
+mod absence;
 pub(crate) mod application;
 mod collector;
 mod drain;
@@ -54,6 +55,8 @@ macro_rules! suite {
             limits::an_oversized_message_is_refused_and_the_connection_goes_on,
             drain::a_stopping_owner_finishes_an_accepted_publish_and_sends_its_client_on,
             drain::a_stopping_broker_finishes_a_publish_that_it_relays,
+            absence::a_request_that_waited_while_its_broker_was_paused_changes_nothing,
+            absence::a_broker_without_the_store_steps_aside_for_another_and_returns,
             relay::every_broker_serves_every_segment,
             relay::the_owner_checks_the_grants_of_the_caller,
             spans::a_sampled_publish_has_one_span_and_is_counted_once_also_when_relayed,
