@@ -48,11 +48,9 @@ use geminga_runtime::{
     random::Random,
     tasks::Tasks,
     telemetry::{MetricsAccess, MetricsRegistry, serve_health},
+    watch,
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::roles::Memory;
 

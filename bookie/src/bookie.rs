@@ -4,8 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use geminga_metadata::{LeaseKeeper, SharedStore, keys};
 use geminga_proto::ids::Incarnation;
-use geminga_runtime::{boxed, clock::SharedClock, disk::SharedDisk, io::Io, random::Random};
-use tokio::sync::watch;
+use geminga_runtime::{boxed, clock::SharedClock, disk::SharedDisk, io::Io, random::Random, watch};
 
 use crate::{
     config::BookieConfig,

@@ -8,8 +8,8 @@ use std::{
 
 use geminga_metadata::{Cluster, Committed, Compare, LeaseKeeper, Op, Revision, Txn, commit, keys};
 use geminga_proto::storage::v1 as wire;
+use geminga_runtime::watch;
 use prost::Message;
-use tokio::sync::watch;
 
 use crate::{
     auto_recovery::is_draining,

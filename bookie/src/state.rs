@@ -20,10 +20,11 @@ use geminga_runtime::{
     disk::{Buffers, DiskLock, SharedDisk},
     io::Io,
     tasks::Tasks,
+    watch,
 };
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::{
-    sync::{Notify, Semaphore, oneshot, watch},
+    sync::{Notify, Semaphore, oneshot},
     time::Instant,
 };
 

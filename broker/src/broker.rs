@@ -12,8 +12,8 @@ use geminga_grpc::{Foreign, Health, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
 use geminga_rocketmq::RocketMqMetrics;
-use geminga_runtime::{boxed, tasks::Failure, telemetry::MetricsGuard};
-use tokio::{io::DuplexStream, sync::watch};
+use geminga_runtime::{boxed, tasks::Failure, telemetry::MetricsGuard, watch};
+use tokio::io::DuplexStream;
 use tonic::{
     Status,
     body::Body,

@@ -7,12 +7,9 @@ use geminga_proto::{
     reason::Reason,
     v1::{WatchReply, WatchRequest, discovery_client::DiscoveryClient},
 };
-use geminga_runtime::{random::Random, tasks::Tasks, waits::Changed};
+use geminga_runtime::{random::Random, tasks::Tasks, waits::Changed, watch};
 use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout, timeout_at},
-};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     backoff::Backoff,

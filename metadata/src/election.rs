@@ -4,9 +4,8 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use geminga_proto::storage::v1 as storage;
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use prost::Message;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{

@@ -12,9 +12,8 @@ use std::{
 };
 
 use async_trait::async_trait;
-use geminga_runtime::{random::Random, tasks::Tasks};
+use geminga_runtime::{random::Random, tasks::Tasks, watch};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::{
     Change, Key, KeyValue, LeaseId, MetadataStore, Page, RangeRequest, Revision, SharedStore,

@@ -2,12 +2,9 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Change, Key, LeaseId, Revision, SharedStore, StoreError};

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use geminga_runtime::waits::Seldom;
-use tokio::sync::watch;
+use geminga_runtime::{waits::Seldom, watch};
 
 /// Read side: asked before a metadata change is *started*. Clones share it.
 #[derive(Clone, Debug)]

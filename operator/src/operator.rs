@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use geminga_runtime::{boxed, clock::SharedClock, random::Random, tasks::Tasks};
+use geminga_runtime::{boxed, clock::SharedClock, random::Random, tasks::Tasks, watch};
 use kube::{
     Client,
     runtime::events::{Recorder, Reporter},
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{

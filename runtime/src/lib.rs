@@ -6,6 +6,7 @@
 //! - [`limits`]: how many files the process may open.
 //! - [`tasks`]: every task has an owner that cancels it, waits for it and learns of its failure.
 //! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
+//! - [`watch`]: a value whose changes wake tasks in a fixed order.
 //! - [`budget`]: a byte budget, taken when work is accepted and released when it completes.
 //! - [`pieces`]: encodes messages for a vectored write, without a copy of their payloads.
 //! - [`counts`]: task polls and allocations of the process.
@@ -31,6 +32,7 @@ pub mod telemetry;
 pub mod tls;
 pub mod units;
 pub mod waits;
+pub mod watch;
 
 /// Makes an `async fn` return a `BoxFuture`, so that it is compiled once, for one allocation per call.
 ///

@@ -25,11 +25,13 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     task::{AbortHandle, JoinHandle},
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
+
+use crate::watch;
 
 /// Owner of tasks; clones are handles to the same owner. Dropping handles stops nothing: end with [`Self::shutdown`] or
 /// [`Self::abort`].

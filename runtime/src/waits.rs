@@ -14,12 +14,11 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-use tokio::{
-    sync::watch,
-    time::{Instant, Sleep, sleep_until},
-};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 pub use self::queue::{SourceWaker, WakeQueue};
+
+use crate::watch;
 
 /// Skips the polls of a future or stream that is pending and has not woken its task since.
 #[derive(Debug, Default)]

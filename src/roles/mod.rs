@@ -47,12 +47,12 @@ use geminga_runtime::{
         serve_health,
     },
     tls::{self, Links},
+    watch,
 };
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use serde_json::json;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
-    sync::watch,
     time::{Instant, sleep},
 };
 

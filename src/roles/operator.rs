@@ -19,12 +19,10 @@ use geminga_runtime::{
     random::Random,
     tasks::Tasks,
     telemetry::{MetricsAccess, MetricsRegistry, serve_health},
+    watch,
 };
 use serde_json::json;
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::watch,
-};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{STOP_GRACE, cannot_listen, links, member_id};

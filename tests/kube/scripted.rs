@@ -15,8 +15,7 @@ use geminga_operator::{
     server_resource::{Found, ServerResource},
     server_schema::{SchemaSeen, SchemaState, SchemaWish},
 };
-use geminga_runtime::{clock::SystemClock, random::Random, tasks::Tasks};
-use tokio::sync::watch;
+use geminga_runtime::{clock::SystemClock, random::Random, tasks::Tasks, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::apiserver::{Kubernetes, NAMESPACE};

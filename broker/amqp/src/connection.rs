@@ -11,10 +11,12 @@ use std::{
 use bytes::BytesMut;
 use futures::{FutureExt, future::join_all};
 use geminga_core::{Accepted, Counted, Socket};
-use geminga_runtime::waits::{Alarm, Seldom, without_self_wakes};
+use geminga_runtime::{
+    waits::{Alarm, Seldom, without_self_wakes},
+    watch,
+};
 use tokio::{
     io::AsyncWriteExt,
-    sync::watch,
     time::{Instant, timeout, timeout_at},
 };
 use tracing::Instrument;

@@ -26,8 +26,8 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::AMQP};
-use geminga_runtime::budget::ByteBudget;
-use tokio::{sync::watch, time::Instant};
+use geminga_runtime::{budget::ByteBudget, watch};
+use tokio::time::Instant;
 
 pub use self::metrics::AmqpMetrics;
 

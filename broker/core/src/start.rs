@@ -14,12 +14,12 @@ use geminga_metadata::{
 use geminga_proto::internal::v1::segments_server::SegmentsServer;
 use geminga_runtime::{
     boxed, budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
-    tls::Handshake, waits::Seldom,
+    tls::Handshake, waits::Seldom, watch,
 };
 use tokio::{
     io::DuplexStream,
     net::TcpListener,
-    sync::{Semaphore, watch},
+    sync::Semaphore,
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use geminga_core::{CoreHandle, Session};
 use geminga_proto::names::TopicName;
+use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 
 use crate::{

@@ -5,8 +5,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
 
 use crate::clients::ClientId;
 

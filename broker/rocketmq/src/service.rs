@@ -8,8 +8,9 @@ use futures::{
     stream::{self, BoxStream},
 };
 use geminga_core::{CoreHandle, Refusal, config::FRAME_OVERHEAD_BYTES};
+use geminga_runtime::watch;
 use prost::Message;
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
 use tonic::{
     Request, Response, Status, Streaming,
     body::Body,

@@ -13,7 +13,8 @@ use geminga_proto::{
     reason::Reason,
     v1::{CheckHalfRequest, HalfMessage},
 };
-use tokio::{sync::watch, time::sleep};
+use geminga_runtime::watch;
+use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
 use crate::{

@@ -2,8 +2,7 @@
 //! consumes the other segments too.
 
 use geminga_proto::{key_hash::key_hash, names::ConsumerName, v1::Home};
-use geminga_runtime::waits::Changed;
-use tokio::sync::watch;
+use geminga_runtime::{waits::Changed, watch};
 
 /// The last instruction that the home segment's stream received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,10 +7,8 @@ use geminga_proto::{
     reason::Reason,
     v1::{self, CheckHalfRequest},
 };
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use geminga_runtime::watch;
+use tokio::time::{sleep, timeout};
 
 use super::{Decision, HalfMessage, calls::Calls};
 use crate::{backoff::Backoff, request::received};

@@ -7,11 +7,11 @@ use geminga_metadata::{
     Change, Key, KeyValue, RangeRequest, Revision, SharedStore, StoreError, Watch, keys,
 };
 use geminga_proto::{ids::Incarnation, storage::v1 as wire};
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::RwLock;
 use prost::Message;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, sleep_until},
 };
 

@@ -25,9 +25,10 @@ use std::{
 
 use geminga_metadata::LeaseStatus;
 use geminga_proto::ids::{EntryId, LedgerId};
+use geminga_runtime::watch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
-    sync::{Notify, oneshot, watch},
+    sync::{Notify, oneshot},
     time::Instant,
 };
 

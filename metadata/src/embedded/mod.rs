@@ -17,10 +17,10 @@ mod tests;
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use geminga_runtime::{boxed, io::Io, tasks::Tasks};
+use geminga_runtime::{boxed, io::Io, tasks::Tasks, watch};
 use parking_lot::RwLock;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     time::Instant,
 };
 

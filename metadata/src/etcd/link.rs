@@ -18,9 +18,9 @@ use std::{
 };
 
 use futures::{FutureExt, future::select_all};
-use geminga_runtime::{boxed, tasks::Tasks};
+use geminga_runtime::{boxed, tasks::Tasks, watch};
 use tokio::{
-    sync::{OnceCell, watch},
+    sync::OnceCell,
     time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::DropGuard;

@@ -5,11 +5,10 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    sync::watch,
 };
 
 pub(crate) struct Proxy {

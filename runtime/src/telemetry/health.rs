@@ -25,7 +25,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpListener,
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{Sleep, sleep},
 };
 
@@ -33,6 +33,7 @@ use super::MetricsRegistry;
 use crate::{
     tasks::Tasks,
     tls::{Handshake, Links, Peer, ServerTls, Stream},
+    watch,
 };
 
 const CONNECTIONS_MAX: usize = 64;

@@ -7,10 +7,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use geminga_runtime::watch;
 use tokio::{
     io::copy,
     net::{TcpListener, TcpStream},
-    sync::watch,
     task::JoinHandle,
 };
 

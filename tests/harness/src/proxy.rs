@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use geminga_runtime::watch;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
-    sync::watch,
     task::JoinHandle,
 };
 

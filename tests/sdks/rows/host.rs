@@ -1,10 +1,10 @@
 //! The network in front of a scripted server: a TCP proxy that can freeze, refuse, or lead somewhere else.
 
+use geminga_runtime::watch;
 use geminga_scripted::soon;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    sync::watch,
 };
 
 /// It runs until the row ends.

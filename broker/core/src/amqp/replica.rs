@@ -24,10 +24,11 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::{AmqpRouters, amqp_routers::Router},
 };
+use geminga_runtime::watch;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, sleep, timeout},
 };
 

@@ -4,10 +4,8 @@
 use std::time::Duration;
 
 use geminga_metadata::{Change, SharedStore, keys};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
-};
+use geminga_runtime::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::rights::{Rights, version_of};
 use crate::{

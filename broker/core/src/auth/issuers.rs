@@ -9,12 +9,13 @@ use geminga_runtime::{
     reread::{FileError, read_text},
     tasks::Tasks,
     tls::{ClientFiles, ClientTls, Trust},
+    watch,
 };
 use jsonwebtoken::dangerous::insecure_decode;
 use quick_cache::sync::Cache;
 use serde_json::Value;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, sleep, timeout},
 };
 

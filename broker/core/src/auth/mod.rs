@@ -33,8 +33,9 @@ use geminga_runtime::{
     secret::{Secret, unguessable},
     tasks::Tasks,
     tls::Links,
+    watch,
 };
-use tokio::{sync::watch, time::sleep};
+use tokio::time::sleep;
 
 pub use self::basic::basic_credentials;
 use self::{audit::Audit, issuers::Issuers};

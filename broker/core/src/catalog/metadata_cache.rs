@@ -18,12 +18,9 @@ use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TopicName},
     storage::v1::{SubscriptionValue, TopicValue},
 };
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{
     Record, State, Subscription, Topic,

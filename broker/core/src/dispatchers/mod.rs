@@ -24,9 +24,10 @@ use geminga_proto::{
         SubscriptionSettings,
     },
 };
+use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::{
-    sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, mpsc, oneshot, watch},
+    sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, mpsc, oneshot},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Mutex as Turn, watch},
+    sync::Mutex as Turn,
     time::{Instant, sleep},
 };
 

@@ -6,12 +6,10 @@ use std::{collections::BTreeSet, pin::Pin, time::Duration};
 use futures::FutureExt;
 use geminga_metadata::{LeaseId, TXN_OPS_MAX, keys};
 use geminga_proto::{ids::Bundle, reason::Reason, storage::v1::ListValue};
+use geminga_runtime::watch;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Ownership;
 use crate::errors::Refusal;

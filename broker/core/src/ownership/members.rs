@@ -16,10 +16,10 @@ use geminga_proto::{
     ids::Bundle,
     storage::v1::{Broker, Claim},
 };
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, sleep},
 };
 

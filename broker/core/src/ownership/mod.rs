@@ -56,10 +56,10 @@ use geminga_proto::{
     reason::Reason,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{boxed, tasks::Tasks, waits::Seldom};
+use geminga_runtime::{boxed, tasks::Tasks, waits::Seldom, watch};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, sleep, timeout},
 };
 

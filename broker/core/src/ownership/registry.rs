@@ -6,8 +6,9 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     reason::Reason,
 };
+use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use super::{Segment, loading};
 use crate::errors::Refusal;

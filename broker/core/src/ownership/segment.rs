@@ -18,8 +18,9 @@ use geminga_proto::{
     reason::Reason,
     v1::{ExpiredAction, GoAway, OwnerHint, SchemaValidation, SubscriptionType},
 };
+use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     anonymous::Anonymous, fetch_starts::FetchStarts, key_state::KeyState,

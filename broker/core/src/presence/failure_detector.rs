@@ -19,13 +19,10 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{internal::v1::PresenceReply, reason::Reason, storage::v1::Broker};
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     dial::{Dial, Dialed},

@@ -18,8 +18,7 @@ use geminga_proto::{
     v1::{Batch, PayloadFormat},
 };
 use geminga_records::{Payload, Record, pulsar::Frame};
-use geminga_runtime::boxed;
-use tokio::sync::watch;
+use geminga_runtime::{boxed, watch};
 
 use super::{
     INFLATE_INLINE_BYTES_MAX, batch, inflate_elsewhere,

@@ -10,7 +10,7 @@ use geminga_proto::{
     names::{NamespaceName, TopicName},
     reason::Reason,
 };
-use tokio::sync::watch;
+use geminga_runtime::watch;
 
 use super::{CoreHandle, Session};
 use crate::{

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use geminga_dispatcher::Throttle;
 use geminga_proto::v1::{ConsumeReply, Ping, consume_reply::Reply};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use geminga_runtime::watch;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     context::SharedContext,

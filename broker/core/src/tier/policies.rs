@@ -18,10 +18,9 @@ use geminga_proto::{
     names::{NamespaceName, TenantName, TopicName},
     v1::{self as pb, Policies},
 };
-use geminga_runtime::tasks::Tasks;
+use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::Mutex;
 use tokio::{
-    sync::watch,
     task::coop::consume_budget,
     time::{Instant, sleep, timeout},
 };

@@ -12,10 +12,8 @@ use bytes::Bytes;
 use geminga_core::{STATE_BYTES_MAX, StateKind, StateRead, StateStore, StateVersion};
 use geminga_kafka_protocol::Code;
 use geminga_proto::{KAFKA_APPLICATIONS_SINCE, reason::Reason};
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use geminga_runtime::watch;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{

@@ -13,8 +13,9 @@ mod tests;
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use geminga_proto::ids::{LedgerId, Offset};
+use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use super::{Collected, scaled, size};
 use crate::types::StoredBatch;

@@ -5,8 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use geminga_ledger::{AppendError, LedgerWriter, Sealed, bookie_rpc::EntryRange};
 use geminga_proto::ids::{EntryId, LedgerId, Offset};
+use geminga_runtime::watch;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     time::{sleep, timeout},
 };
 

@@ -9,8 +9,9 @@ use std::{
 use futures::FutureExt;
 use geminga_ledger::LedgerWriter;
 use geminga_proto::ids::Offset;
+use geminga_runtime::watch;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     task::JoinHandle,
     time::Instant,
 };

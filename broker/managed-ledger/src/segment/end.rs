@@ -6,7 +6,7 @@ use std::{
 };
 
 use geminga_proto::ids::Offset;
-use tokio::sync::watch;
+use geminga_runtime::watch;
 
 use super::{ManagedLedger, Shared};
 

@@ -8,8 +8,8 @@ use geminga_proto::{
     storage::v1::{Commit, DueStart},
     v1::DurabilityLevel,
 };
-use geminga_runtime::boxed;
-use tokio::sync::{mpsc, oneshot, watch};
+use geminga_runtime::{boxed, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use super::{Command, CursorChange, ManagedLedger};
 use crate::{

@@ -56,8 +56,9 @@ use std::{
 
 use geminga_ledger::ensemble::Available;
 use geminga_proto::ids::{Epoch, LedgerId, Offset, SegmentId, SubscriptionId};
+use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 pub use self::{
     due::DeliveryRules,

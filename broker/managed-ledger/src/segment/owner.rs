@@ -12,9 +12,12 @@ use std::{
 use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, Poison};
 use geminga_proto::ids::LedgerId;
-use geminga_runtime::waits::{Alarm, Changed, PollFilter, Seldom};
+use geminga_runtime::{
+    waits::{Alarm, Changed, PollFilter, Seldom},
+    watch,
+};
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     time::Instant,
 };
 

@@ -10,7 +10,8 @@ use geminga_proto::{
     ids::Offset,
     txn::{TxnId, TxnOutcome},
 };
-use tokio::sync::{oneshot, watch};
+use geminga_runtime::watch;
+use tokio::sync::oneshot;
 
 use super::{Command, ManagedLedger, Shared, owner::Owner, publishing::Answer};
 use crate::{

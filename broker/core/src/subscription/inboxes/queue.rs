@@ -12,8 +12,8 @@ use geminga_proto::{
     v1::{Batch, Overflow, QueueSettings, Receipt, SubscriptionSettings},
 };
 use geminga_records::StoredBatch;
-use geminga_runtime::budget::Permit;
-use tokio::{sync::watch, time::Instant};
+use geminga_runtime::{budget::Permit, watch};
+use tokio::time::Instant;
 
 use super::{
     super::{

@@ -50,9 +50,10 @@ use geminga_proto::{
     storage::v1::DueStart,
     v1::{QueueSettings, SubscriptionSettings},
 };
+use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     task::coop::consume_budget,
     time::{Instant, timeout},
 };
