@@ -55,6 +55,7 @@ pub struct Broker {
     health: Health,
     services: Routes,
     kafka: Arc<dyn Protocol>,
+    amqp: Arc<dyn Protocol>,
     rocketmq: geminga_rocketmq::Stop,
 }
 
@@ -77,7 +78,8 @@ impl Broker {
         let kafka = Kafka::new(handle.clone());
         core.register(kafka.clone());
         core.register(Pulsar::new(handle.clone()));
-        core.register(Amqp::new(handle.clone()));
+        let amqp = Amqp::new(handle.clone());
+        core.register(amqp.clone());
 
         let for_brokers =
             core.broker_services().add_service(RelayService::server(handle.clone(), kafka.clone()));
@@ -101,7 +103,7 @@ impl Broker {
         core.serve_grpc(|connections, closing| {
             geminga_grpc::serve(&handle, paths.into(), PLAIN_HTTP, foreign, connections, closing)
         });
-        Ok(Self { core, health, services, kafka, rocketmq })
+        Ok(Self { core, health, services, kafka, amqp, rocketmq })
     }
 
     /// The address of the gRPC port.
@@ -167,6 +169,12 @@ impl Broker {
     #[must_use]
     pub fn connect_kafka(&self) -> DuplexStream {
         self.core.connect(Arc::clone(&self.kafka))
+    }
+
+    /// Like [`Self::connect_kafka`], for an AMQP client.
+    #[must_use]
+    pub fn connect_amqp(&self) -> DuplexStream {
+        self.core.connect(Arc::clone(&self.amqp))
     }
 
     /// A caller in the same process, before its authentication.

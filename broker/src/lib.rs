@@ -14,8 +14,9 @@ pub use geminga_managed_ledger::{
     ManagedLedgers, ManagedLedgersParts, backups as backup_files, salvage,
 };
 
-/// The calls of an AMQP connection, for tests that make them without the wire protocol.
+/// The frames and the calls of an AMQP connection, for tests that have no socket.
 pub mod amqp {
+    pub use geminga_amqp::codec;
     pub use geminga_core::{Accepted, Credentials, Refusal, VirtualHost, amqp::*};
 }
 

@@ -64,6 +64,11 @@ impl Accepted {
         self.connection.until_over(work).await
     }
 
+    /// Resolves when the core closes the connection, for a caller that has no socket to show it. Cancel-safe.
+    pub async fn closed(&self) {
+        self.connection.over().await;
+    }
+
     /// Resolves when the client has given up a request that arrived at this time: it has hung up, and the request is old enough to
     /// have been repeated elsewhere (O9). A protocol then drops the request, if it has an answer. Cancel-safe.
     pub async fn given_up(&self, arrived: Instant) {

@@ -201,6 +201,7 @@ kinds! {
     CallLost: "call lost",
     CallAnswerLost: "answer to a call lost",
     CallRepeated: "Marker, Join or Resolve repeated later",
+    HeldByCut: "bytes held up until after a cut",
     TxnBrokerKilled: "broker killed under transactions",
     TxnBrokerStopped: "broker stopped under transactions",
     TxnBrokerDrained: "broker drained under transactions",
@@ -253,7 +254,7 @@ kinds! {
     // AMQP exchanges.
     RoutedMessageConfirmed: "message routed by a new binding and confirmed",
     BindingWaited: "binding answered only after a broker's lease",
-    ExclusiveQueueLost: "running broker evicted with its exclusive queues",
+    ExclusiveQueueLost: "running broker that was evicted or stepped aside lost its exclusive queues",
 }
 
 /// The number of times that each kind was seen.

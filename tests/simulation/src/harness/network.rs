@@ -43,6 +43,8 @@ pub(crate) struct Weather {
 pub(crate) enum Cut {
     Both,
     Answers,
+    /// Requests wait, and arrive in order after the cut.
+    Held,
 }
 
 /// Random numbers that depend on the time and on a key, not on earlier draws. Tasks that wake in the same millisecond get the same
@@ -144,6 +146,7 @@ impl Network {
     /// Ends a cut.
     pub(crate) fn join(&self, client: u32, bookie: Incarnation) {
         self.state(|state| state.cuts.remove(&(client, bookie)));
+        self.0.resumed.notify_waiters();
     }
 
     /// Pauses the client until [`Network::resume`]: answers to it wait, and so does what it sends.
@@ -181,9 +184,13 @@ impl Network {
 
     /// Waits until the client is not paused.
     async fn awake(&self, client: u32) {
+        self.wait_while(|state| state.paused.contains(&client)).await;
+    }
+
+    async fn wait_while(&self, is_held: impl Fn(&State) -> bool) {
         loop {
             let resumed = self.0.resumed.notified();
-            if !self.state(|state| state.paused.contains(&client)) {
+            if !self.state(|state| is_held(state)) {
                 return;
             }
             resumed.await;
@@ -196,7 +203,7 @@ impl Network {
 
     fn passes(&self, link: Link, answer: bool) -> bool {
         match self.state(|state| state.cuts.get(&link).copied()) {
-            None => true,
+            None | Some(Cut::Held) => true,
             Some(Cut::Answers) => !answer,
             Some(Cut::Both) => false,
         }
@@ -210,6 +217,7 @@ impl Network {
             let (sender, mut stream) = mpsc::channel::<(Instant, Boxed)>(LINK_MESSAGES_MAX);
             self.0.tasks.spawn("link", async move {
                 while let Some((at, Boxed(delivery))) = stream.recv().await {
+                    network.wait_while(|state| state.cuts.get(&link) == Some(&Cut::Held)).await;
                     network.awake(link.0).await;
                     if at > Instant::now() {
                         sleep_until(at).await;
@@ -233,6 +241,10 @@ struct View {
 impl Bookies for View {
     fn bookie(&self, incarnation: Incarnation) -> Arc<dyn BookieRpc> {
         Arc::new(Sender { network: self.network.clone(), link: (self.client, incarnation) })
+    }
+
+    fn registered(&self) -> Vec<Incarnation> {
+        self.network.0.loopback.registered()
     }
 }
 

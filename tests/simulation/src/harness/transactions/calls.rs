@@ -1,17 +1,18 @@
-//! The network for gRPC calls, between brokers and from clients. A call that was sent is carried out even if its sender gave up.
+//! The network between brokers, and from clients. A call that was sent is carried out even if its sender gave up.
 //!
 //! Unary calls are delayed and lost. The calls between coordinators and participants are also repeated, and may reach an owner that
-//! was replaced, as with an outdated cache. Streams only break, with their broker.
+//! was replaced, as with an outdated cache. Streams only break, with their connection. `cuts` holds up all traffic.
 
 use std::{
     collections::BTreeMap,
+    future::ready,
     sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, stream};
 use geminga_broker::{Broker, amqp::Accepted, config::PeerTransport};
 use geminga_proto::internal::v1::{
     SegmentReply, SegmentRequest, TransactionRef, segment_request::Verb, transaction_call::Call,
@@ -21,8 +22,9 @@ use geminga_runtime::tasks::Tasks;
 use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
 use prost::Message;
 use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep},
+    io::{DuplexStream, duplex},
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{
@@ -34,11 +36,21 @@ use tonic::{
     },
 };
 
-use super::LATE_MS_MAX;
+use super::{
+    LATE_MS_MAX,
+    cuts::{Cuts, Line, Way},
+};
 use crate::harness::{coverage::Seen, history::History, network::TimedRandom, world::World};
 
 /// The methods that are streams.
-const STREAMS: [&str; 4] = ["/Consume", "/PublishStream", "/Append", "/Presence"];
+const STREAMS: [&str; 4] = ["/Consume", "/PublishStream", "/Append", HEARTBEATS];
+/// This stream has a connection of its own.
+const HEARTBEATS: &str = "/Presence";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A broker works on a request for this long before it learns that the caller has hung up.
+const HANG_UP_AFTER: Duration = Duration::from_millis(100);
+/// The frames of a stream that may wait for its caller.
+const FRAMES_MAX: usize = 1 << 12;
 /// The flag and the length before a gRPC message.
 const PREFIX_BYTES: usize = 5;
 /// The probability that a call goes to a replaced owner, while there is one.
@@ -53,6 +65,8 @@ pub(super) struct Weather {
     pub(super) lose: f64,
     pub(super) late: f64,
     pub(super) repeat: f64,
+    /// A broker drops a unary call once it learns that the caller has hung up.
+    pub(super) cancels: bool,
 }
 
 #[derive(Debug)]
@@ -60,6 +74,7 @@ pub(super) struct Calls {
     random: TimedRandom,
     history: History,
     ether: Tasks,
+    pub(super) cuts: Arc<Cuts>,
     state: Mutex<State>,
 }
 
@@ -72,8 +87,51 @@ struct State {
     stale: Option<(u64, Instant)>,
     /// The next call of this kind is held back for so long.
     held: Option<(Race, Duration)>,
-    /// Every unary call from or to this broker is lost.
-    cut: Option<u64>,
+    /// The connection that each caller keeps to each broker.
+    wires: BTreeMap<Way, Wire>,
+}
+
+/// A connection to one run of a broker.
+#[derive(Clone, Debug)]
+pub(super) struct Wire {
+    line: Line,
+    pub(super) accepted: Accepted,
+    pub(super) process: CancellationToken,
+}
+
+impl Wire {
+    /// None once the broker has ended, or has closed the connection (O9).
+    pub(super) async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.process.cancelled() => None,
+            () = self.accepted.closed() => None,
+            done = work => Some(done),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.while_open(ready(())).now_or_never().flatten().is_some()
+    }
+
+    /// The frames of a request, as they reach the broker.
+    fn arriving(&self, body: Body) -> Body {
+        let frames = (BodyStream::new(body), self.clone());
+        let frames = stream::unfold(frames, |(mut frames, wire)| async move {
+            let next = wire.while_open(async {
+                let frame = frames.next().await;
+                wire.line.pass().await;
+                frame
+            });
+            let frame = next.await.unwrap_or_else(|| Some(Err(broken())))?;
+            Some((frame, (frames, wire)))
+        });
+        Body::new(StreamBody::new(frames.fuse()))
+    }
+}
+
+fn broken() -> Status {
+    Status::unavailable("the connection broke")
 }
 
 /// A call that other events must be able to overtake.
@@ -96,7 +154,8 @@ impl Calls {
     pub(super) fn new(world: &World) -> Arc<Self> {
         let (history, ether) = (world.history.clone(), world.ether.clone());
         let random = TimedRandom::new(&world.random);
-        Arc::new(Self { random, history, ether, state: Mutex::default() })
+        let cuts = Cuts::new(random, history.clone());
+        Arc::new(Self { random, history, ether, cuts, state: Mutex::default() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -113,23 +172,50 @@ impl Calls {
     }
 
     pub(super) fn detach(&self, number: u64) -> Option<Broker> {
-        self.state().brokers.remove(&number).map(|(broker, _)| broker)
+        let mut state = self.state();
+        state.wires.retain(|(from, to), _| *from != number && *to != number);
+        state.brokers.remove(&number).map(|(broker, _)| broker)
     }
 
     pub(super) fn with_broker<T>(&self, number: u64, work: impl FnOnce(&Broker) -> T) -> Option<T> {
         self.state().brokers.get(&number).map(|(broker, _)| work(broker))
     }
 
-    /// A connection to a broker without the network, and the token of the broker's process.
-    pub(super) fn accept(&self, number: u64) -> Option<(Accepted, CancellationToken)> {
-        self.state()
-            .brokers
-            .get(&number)
-            .map(|(broker, process)| (broker.accept(), process.clone()))
+    /// A new connection, whatever is cut.
+    pub(super) fn accept(&self, way: Way) -> Option<Wire> {
+        let state = self.state();
+        let (broker, process) = state.brokers.get(&way.1)?;
+        Some(Wire {
+            line: self.cuts.open(way),
+            accepted: broker.accept(),
+            process: process.clone(),
+        })
     }
 
-    pub(super) fn set_cut(&self, number: Option<u64>) {
-        self.state().cut = number;
+    /// The client's end of a connection for Kafka or AMQP.
+    pub(super) async fn connect(
+        &self,
+        way: Way,
+        protocol: fn(&Broker) -> DuplexStream,
+    ) -> Option<DuplexStream> {
+        self.cuts.handshake(way).await;
+        let (server, (near, far)) = (self.with_broker(way.1, protocol)?, duplex(1 << 16));
+        self.ether.spawn("connection", self.cuts.open(way).carry(far, server));
+        Some(near)
+    }
+
+    /// A connection for a gRPC call. The caller keeps one until it learns that it is closed.
+    async fn wire(&self, (from, to): Way, is_kept: bool) -> Option<Wire> {
+        let kept = self.state().wires.get(&(from, to)).filter(|_| is_kept).cloned();
+        if let Some(wire) = kept.filter(|wire| wire.is_open() || self.cuts.is_cut((to, from))) {
+            return Some(wire);
+        }
+        timeout(CONNECT_TIMEOUT, self.cuts.handshake((from, to))).await.ok()?;
+        let wire = self.accept((from, to))?;
+        if is_kept {
+            self.state().wires.insert((from, to), wire.clone());
+        }
+        Some(wire)
     }
 
     pub(super) fn hold(&self, race: Race, time: Duration) {
@@ -156,40 +242,68 @@ impl Calls {
         to: Option<u64>,
         request: Request<Body>,
     ) -> Result<Response<Body>, StdError> {
-        let Some(to) = to.filter(|to| self.with_broker(*to, |_| ()).is_some()) else {
+        let is_kept = !request.uri().path().ends_with(HEARTBEATS);
+        let wire = match to {
+            Some(to) => self.wire((from, to), is_kept).await,
+            None => None,
+        };
+        let Some(wire) = wire else {
             sleep(Duration::from_millis(1)).await;
-            return Err(Box::new(ConnectError("nothing listens there".into())));
+            return Err(Box::new(ConnectError("nothing answers there".into())));
         };
         let answer = if STREAMS.iter().any(|method| request.uri().path().ends_with(method)) {
-            self.open_stream(to, request).await
+            Box::pin(self.open_stream(wire, request)).await
         } else {
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
-            self.call(from, to, Unary::new(head, body)).await
+            Box::pin(self.call(wire, Unary::new(head, body))).await
         };
-        answer.ok_or_else(|| Status::unavailable("the connection broke").into())
+        answer.ok_or_else(|| broken().into())
     }
 
-    fn serve(
-        &self,
-        to: u64,
-        request: Request<Body>,
-    ) -> Option<(futures::future::BoxFuture<'static, Response<Body>>, CancellationToken)> {
-        let state = self.state();
-        let (broker, process) = state.brokers.get(&to)?;
-        Some((broker.serve(request), process.clone()))
+    async fn serve(&self, wire: &Wire, request: Request<Body>) -> Option<Response<Body>> {
+        let serve = |broker: &Broker| broker.serve_on(wire.accepted.clone(), request);
+        let served = self.with_broker(wire.line.way.1, serve)?;
+        wire.while_open(served).await
     }
 
-    async fn open_stream(&self, to: u64, request: Request<Body>) -> Option<Response<Body>> {
+    /// The broker serves the stream until it learns that the caller has hung up.
+    async fn open_stream(&self, wire: Wire, request: Request<Body>) -> Option<Response<Body>> {
         sleep(Duration::from_millis(1)).await;
-        let (served, process) = self.serve(to, request)?;
-        let response = while_alive(&process, served).await?;
-        let frames = |body| BodyStream::new(body).take_until(process.cancelled_owned());
-        Some(response.map(|body| Body::new(StreamBody::new(frames(body)))))
+        wire.line.pass().await;
+        let request = request.map(|body| wire.arriving(body));
+        let (response, back) = (self.serve(&wire, request).await, wire.line.back());
+        back.pass().await;
+        let (head, body) = response?.into_parts();
+        let (sender, mut arrived) = mpsc::channel(FRAMES_MAX);
+        self.ether.spawn("stream", async move {
+            let forward = async {
+                let mut frames = BodyStream::new(body);
+                while let Some(frame) = frames.next().await {
+                    back.pass().await;
+                    let _or_hung_up = sender.send(frame).await;
+                }
+            };
+            let hang_up = async {
+                sender.closed().await;
+                if wire.line.pass().await {
+                    sleep(HANG_UP_AFTER).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = hang_up => {}
+                _ = wire.while_open(forward) => {}
+            }
+            back.pass().await;
+        });
+        let frames = stream::poll_fn(move |context| arrived.poll_recv(context));
+        Some(Response::from_parts(head, Body::new(StreamBody::new(frames))))
     }
 
     /// None if the caller learns nothing.
-    async fn call(self: Arc<Self>, from: u64, to: u64, unary: Unary) -> Option<Response<Body>> {
+    async fn call(self: Arc<Self>, wire: Wire, unary: Unary) -> Option<Response<Body>> {
+        let (from, to) = wire.line.way;
         let (weather, history) = (self.state().weather, &self.history);
         let random = self.random.now((from, to, unary.head.uri.path(), unary.segment));
         let delay = |kind| {
@@ -205,27 +319,40 @@ impl Calls {
             Some((Race::OffsetCommit, time)) => (time, back),
             None => (there, back),
         };
-        let is_cut = self.state().cut.is_some_and(|cut| [from, to].contains(&cut));
-        let is_lost = history.saw_if(random.chance(weather.lose) || is_cut, Seen::CallLost);
+        let is_lost = history.saw_if(random.chance(weather.lose), Seen::CallLost);
         let loses_answer = history.saw_if(random.chance(weather.lose), Seen::CallAnswerLost);
         let is_internal = unary.call.is_some() || unary.asks_parent;
         let stale = self.stale_since(Instant::now()).filter(|stale| ![from, to].contains(stale));
-        let to = stale.filter(|_| is_internal && random.chance(MISROUTED)).unwrap_or(to);
+        let stale = stale.filter(|_| is_internal && random.chance(MISROUTED));
+        let wire = stale.and_then(|stale| self.accept((from, stale))).unwrap_or(wire);
         if history.saw_if(is_internal && random.chance(weather.repeat), Seen::CallRepeated) {
-            let (calls, copy) = (Arc::clone(&self), unary.clone());
+            let (calls, way, copy) = (Arc::clone(&self), wire.line.way, unary.clone());
             let after = there + Duration::from_millis(random.below(LATE_MS_MAX));
             self.ether.spawn("late copy", async move {
                 sleep(after).await;
-                calls.deliver(to, copy).await;
+                if let Some(wire) = calls.accept(way) {
+                    calls.deliver(&wire, copy).await;
+                }
             });
         }
-        let (answer, answered) = oneshot::channel();
+        let (mut answer, answered) = oneshot::channel();
         if !is_lost {
             let calls = Arc::clone(&self);
             self.ether.spawn("call", async move {
                 sleep(there).await;
-                let response = calls.deliver(to, unary).await;
+                wire.line.pass().await;
+                let hang_up = async {
+                    answer.closed().await;
+                    wire.line.pass().await;
+                    sleep(HANG_UP_AFTER).await;
+                };
+                let response = tokio::select! {
+                    biased;
+                    response = calls.deliver(&wire, unary) => response,
+                    () = hang_up, if weather.cancels => None,
+                };
                 sleep(back).await;
+                wire.line.back().pass().await;
                 drop(answer.send(response));
             });
         }
@@ -238,19 +365,18 @@ impl Calls {
         answered.await.ok()?
     }
 
-    async fn deliver(&self, to: u64, unary: Unary) -> Option<Response<Body>> {
+    async fn deliver(&self, wire: &Wire, unary: Unary) -> Option<Response<Body>> {
         let Unary { head, body, call, .. } = unary;
-        let (served, process) =
-            self.serve(to, Request::from_parts(head, Body::new(Full::new(body))))?;
-        let (head, body) = while_alive(&process, served).await?.into_parts();
+        let request = Request::from_parts(head, Body::new(Full::new(body)));
+        let (head, body) = self.serve(wire, request).await?.into_parts();
         let mut reply = Vec::new();
         let copied = body.map_frame(|frame| {
             reply.extend_from_slice(frame.data_ref().map_or(&[][..], |data| &data[..]));
             frame
         });
-        let body = while_alive(&process, copied.collect().boxed()).await?.ok()?;
+        let body = wire.while_open(copied.collect().boxed()).await?.ok()?;
         if let Some(call) = call {
-            self.count(to, &call, &reply);
+            self.count(wire.line.way.1, &call, &reply);
         }
         Some(Response::from_parts(head, Body::new(body)))
     }
@@ -277,17 +403,6 @@ impl Calls {
                 }
             }
         }
-    }
-}
-
-async fn while_alive<T>(
-    process: &CancellationToken,
-    work: futures::future::BoxFuture<'_, T>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        () = process.cancelled() => None,
-        done = work => Some(done),
     }
 }
 

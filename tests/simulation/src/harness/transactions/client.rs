@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use geminga_broker::Broker;
 use geminga_proto::{
     reason::Reason,
     v1::{
@@ -11,12 +12,15 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::random::Random;
-use tokio::time::{Instant, timeout};
+use tokio::{
+    io::DuplexStream,
+    time::{Instant, timeout},
+};
 use tonic::{Response, Status};
 use tonic_types::StatusExt;
 
 use super::{
-    NAMESPACE, Scene, TIMEOUTS_MS,
+    CLIENTS_FROM, NAMESPACE, Scene, TIMEOUTS_MS,
     calls::Channel,
     events::{Message, Reader, Topic, Txn, TxnEvent},
     full_name, one_of,
@@ -94,7 +98,15 @@ impl Client {
 
     pub(super) fn channel(&self) -> Channel {
         let calls = Arc::clone(&self.scene.cluster.calls);
-        Channel { calls, from: 100 + self.slot, to: self.broker }
+        Channel { calls, from: CLIENTS_FROM + self.slot, to: self.broker }
+    }
+
+    /// Opens a connection for Kafka or AMQP.
+    pub(super) async fn connect(
+        &self,
+        protocol: fn(&Broker) -> DuplexStream,
+    ) -> Option<DuplexStream> {
+        self.scene.cluster.calls.connect((CLIENTS_FROM + self.slot, self.broker), protocol).await
     }
 
     /// Waits for the answer, and then for the client's turn.

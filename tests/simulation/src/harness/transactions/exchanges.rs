@@ -16,9 +16,12 @@ use geminga_broker::amqp::{
 use geminga_proto::v1::ReceiveRequest;
 use geminga_runtime::{random::Random, tasks::Tasks};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
-use super::{CHURN_MS, NAMESPACE, Scene, calls::Weather, one_of};
+use super::{
+    CHURN_MS, CLIENTS_FROM, NAMESPACE, Scene,
+    calls::{Weather, Wire},
+    one_of,
+};
 use crate::harness::coverage::Seen;
 
 const CLIENTS: u64 = 3;
@@ -26,50 +29,51 @@ const CLIENTS: u64 = 3;
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// A change that takes this long has waited for a lease.
 const SLOW: Duration = Duration::from_secs(4);
-/// After this time without faults every broker knows whether it was evicted.
+/// After this time without faults every broker has returned, and knows whether it was evicted.
 const HEALED: Duration = Duration::from_secs(20);
 
 /// A connection to one run of a broker.
 #[derive(Clone)]
 struct Connection {
     host: VirtualHost,
-    process: CancellationToken,
+    wire: Wire,
     /// Its exclusive queue.
     private: String,
 }
 
-/// None if the broker refuses, dies or takes too long.
-async fn answer<T>(
-    process: &CancellationToken,
-    call: impl Future<Output = Result<T, Refusal>>,
-) -> Option<T> {
-    process.run_until_cancelled(timeout(CALL_TIMEOUT, Box::pin(call))).await?.ok()?.ok()
+/// None if the broker refuses, dies, closes the connection or takes too long.
+async fn answer<T>(wire: &Wire, call: impl Future<Output = Result<T, Refusal>>) -> Option<T> {
+    wire.while_open(timeout(CALL_TIMEOUT, Box::pin(call))).await?.ok()?.ok()
 }
 
 impl Connection {
     /// Half of the exclusive queues have a name of the client's.
-    async fn open(scene: &Scene, broker: u64, name: String) -> Option<Self> {
-        let (accepted, process) = scene.cluster.calls.accept(broker)?;
+    async fn open(scene: &Scene, slot: u64, broker: u64, name: String) -> Option<Self> {
+        let wire = scene.cluster.calls.accept((CLIENTS_FROM + slot, broker))?;
         let open = async {
-            let host =
-                accepted.authenticate(Credentials::Certificate).await?.virtual_host("/").await?;
+            let host = wire
+                .accepted
+                .authenticate(Credentials::Certificate)
+                .await?
+                .virtual_host("/")
+                .await?;
             let asked = QueueDeclaration { name, exclusive: true, ..QueueDeclaration::default() };
             let private = host.declare_queue(asked).await?.name;
             Ok::<_, Refusal>((host, private))
         };
-        let (host, private) = answer(&process, open).await?;
-        Some(Self { host, process, private })
+        let (host, private) = answer(&wire, open).await?;
+        Some(Self { host, wire, private })
     }
 
     fn is_open(&self) -> bool {
-        !self.process.is_cancelled() && self.host.lost().now_or_never().is_none()
+        self.wire.is_open() && self.host.lost().now_or_never().is_none()
     }
 
     async fn publish(&self, binding: &Binding, body: String) -> Option<Outcome> {
         let (exchange, routing_key) = (binding.source.clone(), binding.routing_key.clone());
         let message = Message { exchange, routing_key, body: body.into(), ..Message::default() };
         let publish = async { Ok::<_, Refusal>(self.host.publish(&message).await?.await) };
-        answer(&self.process, publish).await
+        answer(&self.wire, publish).await
     }
 }
 
@@ -92,9 +96,10 @@ impl Client<'_> {
     async fn connect(&mut self, round: u64) {
         self.connections.retain(|_, connection| {
             let is_open = connection.is_open();
-            self.scene
-                .history
-                .saw_if(!is_open && !connection.process.is_cancelled(), Seen::ExclusiveQueueLost);
+            self.scene.history.saw_if(
+                !is_open && !connection.wire.process.is_cancelled(),
+                Seen::ExclusiveQueueLost,
+            );
             is_open
         });
         for broker in 0..self.scene.plan.brokers {
@@ -105,9 +110,11 @@ impl Client<'_> {
             };
             // A broker that is cut off must not hold up the rounds that would show an outdated table.
             if !self.connections.contains_key(&broker)
-                && let Ok(Some(connection)) =
-                    timeout(Duration::from_secs(2), Connection::open(self.scene, broker, name))
-                        .await
+                && let Ok(Some(connection)) = timeout(
+                    Duration::from_secs(2),
+                    Connection::open(self.scene, self.slot, broker, name),
+                )
+                .await
             {
                 self.connections.insert(broker, connection);
             }
@@ -141,12 +148,12 @@ impl Client<'_> {
             kind: kind.into(),
             ..ExchangeDeclaration::default()
         };
-        answer(&at.process, at.host.declare_exchange(exchange)).await?;
+        answer(&at.wire, at.host.declare_exchange(exchange)).await?;
         let queue =
             QueueDeclaration { name: self.queue(), durable: true, ..QueueDeclaration::default() };
-        answer(&at.process, at.host.declare_queue(queue)).await?;
+        answer(&at.wire, at.host.declare_queue(queue)).await?;
         let began = Instant::now();
-        answer(&at.process, at.host.bind(binding.clone())).await?;
+        answer(&at.wire, at.host.bind(binding.clone())).await?;
         history.saw_if(began.elapsed() > SLOW, Seen::BindingWaited);
         history.note(format!("{binding:?} is answered"));
         for (body, outcome) in self.publish(&binding, "bound").await {
@@ -162,7 +169,7 @@ impl Client<'_> {
                 _ => {}
             }
         }
-        answer(&at.process, at.host.unbind(binding.clone())).await?;
+        answer(&at.wire, at.host.unbind(binding.clone())).await?;
         for (body, outcome) in self.publish(&binding, "unbound").await {
             if outcome == Some(Outcome::Stored) {
                 history.fail("outdated", format!("{body} reached a queue"));
@@ -245,11 +252,12 @@ async fn cause_faults(scene: &Scene) {
             1 => cluster.stop(broker).await,
             _ => {
                 cluster.partition(broker, fault != 2);
-                cluster.calls.set_cut((fault != 3).then_some(broker));
+                let others = (0..scene.plan.brokers).filter(|other| *other != broker && fault != 3);
+                cluster.calls.cuts.cut(others.flat_map(|other| [(broker, other), (other, broker)]));
             }
         }
         sleep(time).await;
-        cluster.calls.set_cut(None);
+        cluster.calls.cuts.heal();
         match fault {
             0 | 1 => Box::pin(cluster.start_broker(&scene.plan, broker)).await,
             _ => cluster.partition(broker, false),

@@ -56,19 +56,20 @@ impl Link {
     }
 
     async fn ask<R: Request>(&mut self, request: &R) -> Option<R::Response> {
-        let Client { scene, broker, call_timeout, .. } = &self.client;
-        let connect = || scene.cluster.calls.with_broker(*broker, Broker::connect_kafka);
-        let mut stream = self.stream.take().or_else(connect);
+        let (client, mut stream) = (&self.client, self.stream.take());
         let version = match R::KIND {
             Kind::Produce if !self.has_kip_890 => 9,
             Kind::EndTxn | Kind::TxnOffsetCommit if !self.has_kip_890 => 3,
             kind => *kind.versions().end(),
         };
         let exchange = async {
+            if stream.is_none() {
+                stream = client.connect(Broker::connect_kafka).await;
+            }
             send_in(stream.as_mut()?, request, version).await?;
             receive_in::<R>(stream.as_mut()?, version).await
         };
-        let answer = timeout(*call_timeout, exchange).await.ok().flatten();
+        let answer = timeout(client.call_timeout, exchange).await.ok().flatten();
         self.client.pause(0).await;
         if answer.is_some() && self.client.random.chance(0.95) {
             self.stream = stream;

@@ -10,6 +10,7 @@
 mod calls;
 mod client;
 mod cluster;
+mod cuts;
 pub(crate) mod events;
 mod exchanges;
 mod half;
@@ -40,6 +41,8 @@ use super::{
 };
 
 const NAMESPACE: &str = "public/default";
+/// The network numbers the clients from here on, by their turns.
+const CLIENTS_FROM: u64 = 100;
 const CHURN_MS: u64 = 45_000;
 /// The timeouts that clients choose for their transactions.
 const TIMEOUTS_MS: [u64; 3] = [3_000, 12_000, 30_000];
@@ -111,6 +114,7 @@ impl Plan {
                 lose: one_of(random, &[0.0, 0.01, 0.04]),
                 late: one_of(random, &[0.0, 0.02, 0.06]),
                 repeat: one_of(random, &[0.0, 0.3]),
+                cancels: false,
             },
             bookie_delay_ms_max: one_of(random, &[1, 10, 80]),
             processors: one_of(random, &[Failover, Shared, KeyShared]),

@@ -34,7 +34,8 @@ use crate::harness::coverage::Seen;
 const COMPLETION_MS: u64 = 60_000;
 /// The time that consumers have to finish.
 pub(super) const DRAIN_MS: u64 = 240_000;
-pub(super) const CALM: Weather = Weather { delay_ms_max: 5, lose: 0.0, late: 0.0, repeat: 0.0 };
+pub(super) const CALM: Weather =
+    Weather { delay_ms_max: 5, lose: 0.0, late: 0.0, repeat: 0.0, cancels: false };
 
 /// Repeats a call until it succeeds.
 macro_rules! insist {
