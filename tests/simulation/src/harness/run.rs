@@ -86,6 +86,8 @@ pub(crate) enum Layer {
     HalfMessages,
     /// AMQP bindings and publishes over several whole brokers.
     Exchanges,
+    /// Clients of three protocols through partitions that last, over several whole brokers.
+    Partitions,
 }
 
 /// Runs one seed on a runtime of its own.
@@ -101,6 +103,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
             | Layer::Splits
             | Layer::HalfMessages
             | Layer::Exchanges
+            | Layer::Partitions
     ) {
         builder.enable_io(); // a broker binds a port, though nobody connects to it
     }
@@ -129,6 +132,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Splits => Box::pin(transactions::run_splits(&world)).await,
                 Layer::HalfMessages => Box::pin(transactions::run_half_messages(&world)).await,
                 Layer::Exchanges => Box::pin(transactions::run_exchanges(&world)).await,
+                Layer::Partitions => Box::pin(transactions::run_partitions(&world)).await,
                 Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
                 Layer::Maintenance => {
                     let clients = maintenance_run::run(&world).await;

@@ -10,6 +10,7 @@
 //! - [`transactions`]: I18, I19 and I21 to I24
 //! - [`splits`]: I25 and I26, and I12 and I13 across splits
 //! - [`half`]: I27, for half messages
+//! - [`partitions`]: progress during a partition, and late requests
 //! - [`shares`]: how ledgers are spread over bookies
 //!
 //! Each checks every event as it occurs, so that a violation appears next to its cause in the trace.
@@ -21,6 +22,7 @@ mod dispatch;
 pub(crate) mod half;
 mod kafka;
 mod ledger;
+pub(crate) mod partitions;
 mod segment;
 pub(crate) mod shares;
 pub(crate) mod splits;

@@ -130,6 +130,12 @@ impl TransactionChecks {
                 self.check_inputs()?;
                 self.check_reads()?;
             }
+            TxnEvent::Peeked => {
+                for (message, Sent { txn, topic, readers, .. }) in self.committed() {
+                    let has_it = readers.contains(&Reader::LastPeek);
+                    must!("I18", has_it, "{topic} lacks {message} of {txn:?}");
+                }
+            }
             TxnEvent::LargestEntry { bytes } => {
                 let first = *self.first_entry_bytes.get_or_insert(*bytes);
                 let is_bounded = *bytes <= first + first / 2 + ENTRY_SLACK_BYTES;

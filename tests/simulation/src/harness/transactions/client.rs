@@ -47,6 +47,8 @@ pub(super) struct Client {
     /// The broker that it calls.
     pub(super) broker: u64,
     pub(super) call_timeout: Duration,
+    /// It turns to its next broker after each failure and only then, and never gives a Kafka request up.
+    pub(super) is_steady: bool,
     /// Empty: none.
     pub(super) transactional_id: String,
     held_epoch: Option<u64>,
@@ -64,6 +66,7 @@ impl Client {
             slot,
             broker: random.below(scene.plan.brokers),
             call_timeout: Duration::from_secs(if is_hasty { 3 } else { 20 }),
+            is_steady: false,
             transactional_id: String::new(),
             held_epoch: None,
             random,
@@ -93,7 +96,9 @@ impl Client {
     }
 
     pub(super) fn change_broker(&mut self) {
-        self.broker = self.random.below(self.scene.plan.brokers);
+        let brokers = self.scene.plan.brokers;
+        self.broker =
+            if self.is_steady { (self.broker + 1) % brokers } else { self.random.below(brokers) };
     }
 
     pub(super) fn channel(&self) -> Channel {
@@ -118,7 +123,9 @@ impl Client {
         let answer = timeout(self.call_timeout, call).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
         self.pause(0).await;
-        if self.random.chance(if answer.is_ok() { 0.05 } else { 0.6 }) {
+        let wanders = self.random.chance(if answer.is_ok() { 0.05 } else { 0.6 });
+        let leaves = if self.is_steady { answer.is_err() } else { wanders };
+        if leaves {
             self.change_broker();
         }
         answer.map(Response::into_inner).map_err(|status| {

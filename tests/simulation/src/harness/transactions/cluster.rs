@@ -22,7 +22,8 @@ use geminga_managed_ledger::{
     salvage::SalvageParts,
 };
 use geminga_metadata::{
-    Backup, FaultPlan, FaultyStore, LeaseStatus, MemoryStore, Op, SharedStore, Txn, keys,
+    Backup, FaultPlan, FaultyStore, LeaseStatus, MemoryStore, Op, RangeRequest, SharedStore, Txn,
+    keys,
 };
 use geminga_proto::{ids::Incarnation, storage::v1::Available};
 use geminga_runtime::tasks::Tasks;
@@ -41,6 +42,8 @@ use crate::harness::{
     world::World,
 };
 
+/// Their incarnations are counted from 1.
+pub(super) const BOOKIES: u32 = 3;
 /// The time that a broker has to stop.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// A broker that reaches the store again has dropped its lost segments after this time.
@@ -69,7 +72,7 @@ struct Process {
 
 impl Cluster {
     pub(super) async fn start(world: &Arc<World>, plan: &Plan) -> Self {
-        let bookies: Vec<_> = (1..=3).map(|at| MemoryBookie::new(Incarnation(at))).collect();
+        let bookies: Vec<_> = (1..=BOOKIES).map(|at| MemoryBookie::new(Incarnation(at))).collect();
         for bookie in &bookies {
             world.loopback.attach(bookie.incarnation(), Arc::new(bookie.clone()));
         }
@@ -221,6 +224,15 @@ impl Cluster {
 
     pub(super) fn partition(&self, number: u64, is_partitioned: bool) {
         self.state().processes[&number].store.set_partitioned(is_partitioned);
+    }
+
+    /// Revokes the lease of every broker, as a leader of etcd can after a freeze (T26).
+    pub(super) async fn end_leases(&self) {
+        let brokers = RangeRequest { prefix: keys::brokers(), after: None, limit: 100, at: None };
+        let brokers = self.store().range(brokers).await.expect("the store works");
+        for lease in brokers.items.iter().filter_map(|broker| broker.lease) {
+            self.store().revoke_lease(lease).await.expect("the store works");
+        }
     }
 
     /// Sets the faults of the metadata store, for the brokers that run now.

@@ -113,6 +113,8 @@ pub(crate) enum TxnEvent {
     },
     /// All readers and groups had time to finish.
     Drained,
+    /// A run without subscriptions has peeked at the whole log, with no transaction open.
+    Peeked,
     /// The size of the largest entry that was written during one of several equal rounds of aborts.
     LargestEntry {
         bytes: usize,

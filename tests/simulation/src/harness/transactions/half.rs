@@ -25,15 +25,12 @@ use super::{
     AfterChurn, CHURN_MS, LATE_MS_MAX, Scene,
     client::{Client, ask},
     events::INPUT,
-    full_name, one_of,
+    full_name, judge, one_of,
     operator::{CALM, disturb_broker, insist, new_operator, stop},
 };
 use crate::harness::{
     application::stream,
-    checks::{
-        Verdict,
-        half::{HalfChecks, Position},
-    },
+    checks::half::{HalfChecks, Position},
     coverage::Seen,
 };
 
@@ -93,12 +90,6 @@ impl Run {
         let verdict = self.checks().reported(message, outcome);
         judge(&client.scene, verdict);
         true
-    }
-}
-
-fn judge(scene: &Scene, verdict: Verdict) {
-    if let Err(violation) = verdict {
-        scene.history.fail(violation.invariant, violation.what);
     }
 }
 

@@ -4,6 +4,7 @@
 //! after any transaction in which a request other than Produce was repeated. One with KIP-890 just goes on (TX17).
 
 pub(super) mod races;
+pub(super) mod steady;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +72,7 @@ impl Link {
         };
         let answer = timeout(client.call_timeout, exchange).await.ok().flatten();
         self.client.pause(0).await;
-        if answer.is_some() && self.client.random.chance(0.95) {
+        if answer.is_some() && (self.client.is_steady || self.client.random.chance(0.95)) {
             self.stream = stream;
         } else {
             self.client.change_broker();
@@ -85,7 +86,7 @@ impl Link {
         request: R,
         code_of: fn(&R::Response) -> Code,
     ) -> Option<R::Response> {
-        for _ in 0..TRIES {
+        for _ in 0..if self.client.is_steady { u32::MAX } else { TRIES } {
             let answer = self.ask(&request).await;
             let code = answer.as_ref().map_or(Code::REQUEST_TIMED_OUT, code_of);
             if code == Code::NONE {
@@ -100,7 +101,9 @@ impl Link {
                 _ if RETRIABLE.contains(&code) => {
                     // A late copy of a batch that is stored meanwhile is a duplicate.
                     self.has_failed |= R::KIND as i16 != ProduceRequest::KIND as i16;
-                    self.stream = None;
+                    if self.stream.take().is_some() {
+                        self.client.change_broker();
+                    }
                 }
                 _ => {
                     if code == Code::UNKNOWN_SERVER_ERROR {
@@ -110,7 +113,6 @@ impl Link {
                     break;
                 }
             }
-            self.client.change_broker();
             self.client.pause_up_to(1_000).await;
         }
         self.has_failed = true;
@@ -219,6 +221,40 @@ pub(super) async fn browse(mut link: Link) {
     }
 }
 
+/// A record of a producer that is not idempotent.
+fn plain_record(client: &Client, key: String, value: u64) -> Record {
+    Record {
+        transactional: false,
+        control: false,
+        delete_horizon: false,
+        partition_leader_epoch: -1,
+        producer_id: -1,
+        producer_epoch: -1,
+        timestamp_type: TimestampType::Creation,
+        offset: 0,
+        sequence: -1,
+        timestamp: client.scene.world.shared_clock().now().0 as i64,
+        key: Some(key.into()),
+        value: Some(Bytes::copy_from_slice(&value.to_be_bytes())),
+        headers: Default::default(),
+    }
+}
+
+/// Its batch is written by another implementation than the broker's.
+fn produce_request(
+    transactional_id: Option<String>,
+    topic: Topic,
+    record: Record,
+) -> ProduceRequest {
+    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+    let mut bytes = BytesMut::new();
+    RecordBatchEncoder::encode(&mut bytes, &vec![record], &options).expect("encoded");
+    let partition_data =
+        vec![ProducePartition { index: 0, records: Records(vec![bytes.freeze()]) }];
+    let topic_data = vec![ProduceTopic { name: topic.into(), partition_data }];
+    ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data }
+}
+
 /// The holder of a transactional id, from one InitProducerId to the next.
 struct Holder<'a> {
     link: &'a mut Link,
@@ -270,44 +306,21 @@ impl<'a> Holder<'a> {
             self.add_partition(topic).await?;
         }
         let (message, key) = self.link.client.message(Some(txn), topic);
-        let records = Records(vec![self.encode(topic, message, key)]);
-        let partition_data = vec![ProducePartition { index: 0, records }];
-        let request = ProduceRequest {
-            transactional_id: Some(self.id.clone()),
-            acks: -1,
-            timeout_ms: 30_000,
-            topic_data: vec![ProduceTopic { name: topic.into(), partition_data }],
+        let sequence = *self.sequences.entry(topic).and_modify(|last| *last += 1).or_insert(0);
+        let record = Record {
+            transactional: true,
+            producer_id: self.producer_id,
+            producer_epoch: self.epoch,
+            sequence,
+            ..plain_record(&self.link.client, key, message)
         };
+        let request = produce_request(Some(self.id.clone()), topic, record);
         let sent =
             self.link.succeed(request, |it| it.responses[0].partition_responses[0].error_code);
         let offset = sent.await?.responses[0].partition_responses[0].base_offset.try_into().ok();
         self.link.client.scene.record(TxnEvent::Stored { message, offset });
         self.link.client.dawdle().await;
         Some(())
-    }
-
-    /// The topic's next batch, written by another implementation than the broker's.
-    fn encode(&mut self, topic: Topic, message: Message, key: String) -> Bytes {
-        let sequence = self.sequences.entry(topic).and_modify(|last| *last += 1).or_insert(0);
-        let record = Record {
-            transactional: true,
-            control: false,
-            delete_horizon: false,
-            partition_leader_epoch: -1,
-            producer_id: self.producer_id,
-            producer_epoch: self.epoch,
-            timestamp_type: TimestampType::Creation,
-            offset: 0,
-            sequence: *sequence,
-            timestamp: self.link.client.scene.world.shared_clock().now().0 as i64,
-            key: Some(key.into()),
-            value: Some(Bytes::copy_from_slice(&message.to_be_bytes())),
-            headers: Default::default(),
-        };
-        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
-        let mut bytes = BytesMut::new();
-        RecordBatchEncoder::encode(&mut bytes, &vec![record], &options).expect("encoded");
-        bytes.freeze()
     }
 
     async fn commit_offset(&mut self, member: &Member, offset: u64) -> Option<()> {

@@ -7,6 +7,7 @@
 //! ```
 //! `cluster` has the brokers, and `calls` the network between all processes. Clients take turns as in the layer "applications".
 
+mod amqp;
 mod calls;
 mod client;
 mod cluster;
@@ -16,6 +17,7 @@ mod exchanges;
 mod half;
 mod kafka;
 mod operator;
+mod partitions;
 mod processor;
 mod readers;
 mod splits;
@@ -36,6 +38,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::{calls::Weather, cluster::Cluster, events::TxnEvent};
 use super::{
     application::TICK_MS,
+    checks::Verdict,
     history::{Event, EventNumber, History},
     world::World,
 };
@@ -148,6 +151,16 @@ impl Plan {
         }
     }
 
+    /// Two to four brokers on a network that only cuts disturb.
+    fn for_partitions(random: &Random) -> Self {
+        let delay_ms_max = one_of(random, &[2, 20]);
+        Self {
+            brokers: 2 + random.below(3),
+            weather: Weather { delay_ms_max, cancels: true, ..Weather::default() },
+            ..Self::for_races(random)
+        }
+    }
+
     /// One broker without faults, whose logs roll and write snapshots often.
     fn for_aborts(random: &Random) -> Self {
         Self {
@@ -193,6 +206,12 @@ impl Scene {
     }
 }
 
+fn judge(scene: &Scene, verdict: Verdict) {
+    if let Err(violation) = verdict {
+        scene.history.fail(violation.invariant, violation.what);
+    }
+}
+
 /// Runs clients of every kind through faults.
 pub(crate) async fn run(world: &Arc<World>) {
     play(world, Plan::draw(&world.random.fork()), operator::operate).await;
@@ -221,6 +240,11 @@ pub(crate) async fn run_splits(world: &Arc<World>) {
 /// Runs producers and checkers of half messages through faults.
 pub(crate) async fn run_half_messages(world: &Arc<World>) {
     play(world, Plan::draw(&world.random.fork()), half::operate).await;
+}
+
+/// Runs clients of three protocols through partitions that last, outages and the end of all leases.
+pub(crate) async fn run_partitions(world: &Arc<World>) {
+    play(world, Plan::for_partitions(&world.random.fork()), partitions::operate).await;
 }
 
 async fn play(world: &Arc<World>, plan: Plan, script: impl AsyncFnOnce(&Arc<Scene>, &Tasks)) {

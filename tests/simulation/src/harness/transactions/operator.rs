@@ -333,7 +333,7 @@ async fn stay_quiet(operator: &mut Client, backup: &Backup) {
 }
 
 /// A description, if a transaction is open on the topic.
-async fn held_up(operator: &mut Client, topic: Topic) -> Option<String> {
+pub(super) async fn held_up(operator: &mut Client, topic: Topic) -> Option<String> {
     loop {
         if let Some((peeked, _)) = readers::peek(operator, Reader::Peek, topic, 0).await {
             let stable = peeked.stable_offset.filter(|stable| *stable < peeked.next_offset);

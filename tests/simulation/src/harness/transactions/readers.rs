@@ -75,6 +75,11 @@ pub(super) async fn browse(mut client: Client) {
     }
 }
 
+pub(super) fn peek_request(topic: Topic, from: u64, messages_max: u32) -> PeekRequest {
+    let (topic, from) = (full_name(topic), offset(from));
+    PeekRequest { topic, segment: 0, from, messages_max, ..PeekRequest::default() }
+}
+
 /// The answer, and the offset of the next peek.
 pub(super) async fn peek(
     client: &mut Client,
@@ -82,14 +87,7 @@ pub(super) async fn peek(
     topic: Topic,
     from: u64,
 ) -> Option<(PeekResponse, u64)> {
-    let messages_max = one_of(&client.random, &[1, 10, 100]);
-    let request = PeekRequest {
-        topic: full_name(topic),
-        segment: 0,
-        from: offset(from),
-        messages_max,
-        ..PeekRequest::default()
-    };
+    let request = peek_request(topic, from, one_of(&client.random, &[1, 10, 100]));
     let question = client.question();
     let peeked = ask!(client, SubscriberClient.peek(request)).await.ok()?;
     let (stable, end) = (peeked.stable_offset, peeked.next_offset);

@@ -32,14 +32,11 @@ use super::{
     AfterChurn, CHURN_MS, LATE_MS_MAX, NAMESPACE, Scene,
     client::{Client, ask},
     events::INPUT,
-    full_name, one_of,
+    full_name, judge, one_of,
     operator::{CALM, DRAIN_MS, disturb_broker, insist, new_operator, stop, subscribe},
 };
 use crate::harness::{
-    checks::{
-        Verdict,
-        splits::{SplitChecks, check_layout},
-    },
+    checks::splits::{SplitChecks, check_layout},
     coverage::Seen,
 };
 
@@ -77,12 +74,6 @@ impl Run {
         judge(&client.scene, check_layout(&layout));
         self.segments.store(layout.segments.len() as u32, Ordering::Relaxed);
         layout
-    }
-}
-
-fn judge(scene: &Scene, verdict: Verdict) {
-    if let Err(violation) = verdict {
-        scene.history.fail(violation.invariant, violation.what);
     }
 }
 

@@ -53,6 +53,8 @@ fn a_torn_transaction_and_a_changed_outcome_break_i18() {
     assert_eq!(broken(&[&begun, &first, &second, &[Drained]]), None);
     assert_eq!(broken(&[&begun, &[Drained]]), None, "its outcome is not known");
     assert_eq!(broken(&[&begun, &first, &[Drained]]), Some("I18"));
+    assert_eq!(broken(&[&begun, &first[..1], &second[..1], &[Peeked]]), None);
+    assert_eq!(broken(&[&begun, &first[..1], &[Peeked]]), Some("I18"));
     assert_eq!(broken(&[&begun, &[ended("a", true), Drained]]), Some("I18"));
     assert_eq!(broken(&[&begun, &[ended("a", true), ended("a", false)]]), Some("I18"));
     assert_eq!(broken(&[&begun[..4], &[ended("a", true)]]), Some("I18"));
