@@ -116,6 +116,9 @@ kinds! {
     // Brokers that watch each other.
     RevokedCrashed: "lease of a crashed broker revoked (O5)",
     RevokedAlive: "lease of a broker behind a firewall revoked (O5)",
+    BrokerFrozen: "broker frozen, with its connections open (O5)",
+    DetectorsPaused: "failure detectors paused (O5)",
+    BrokersDeaf: "two brokers that do not hear each other (O5)",
     // The protocol, segments.
     Takeover: "segment taken over",
     TakeoverOfOpen: "segment taken over from an owner with open ledgers (TK1)",

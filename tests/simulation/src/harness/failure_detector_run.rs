@@ -1,15 +1,16 @@
 //! The layer of failure detectors: brokers register and watch each other (O5), while they crash, hang, and are refused by
-//! firewalls.
+//! firewalls. In half of the runs they send heartbeats, and also fall silent; in the others they send none, like brokers before 0.4.0.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::ready,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use geminga_broker::{
     metrics::Metrics,
     presence::{Dial, Dialed, FailureDetector, FailureDetectorParts, Identity, Registration},
@@ -20,7 +21,7 @@ use geminga_metadata::{
 use geminga_proto::storage::v1::Broker;
 use geminga_runtime::{random::Random, tasks::Tasks};
 use prost::Message;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, advance, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{coverage::Seen, world::World};
@@ -30,6 +31,9 @@ const TTL: Duration = Duration::from_secs(5);
 const PEACE: Duration = Duration::from_secs(50);
 /// Time after which the registration of a crashed broker is gone where nothing else is wrong.
 const NOTICED: Duration = Duration::from_millis(250);
+/// The same for a frozen broker.
+const SILENCE_NOTICED: Duration = Duration::from_secs(2);
+const HEARTBEAT: Duration = Duration::from_millis(200);
 const ROUNDS: u32 = 6;
 
 /// The obstacle between two brokers, in one direction.
@@ -38,12 +42,22 @@ enum Wall {
     Refuses,
     /// Dials get no answer.
     Swallows,
+    /// The same, and an open connection stays open without passing anything.
+    Silences,
+}
+
+#[derive(Clone, Debug)]
+struct Process {
+    instance: Bytes,
+    tasks: Tasks,
+    store: FaultyStore,
+    failure_detector: FailureDetector,
 }
 
 /// Brokers by their ports, and the ways between them.
 #[derive(Debug, Default)]
 struct Hosts {
-    running: BTreeMap<u16, (Bytes, Tasks)>,
+    running: BTreeMap<u16, Process>,
     walls: BTreeMap<(u16, u16), Wall>,
     lines: BTreeMap<(u16, u16), CancellationToken>,
     /// Brokers that were revoked alive in this round.
@@ -61,11 +75,13 @@ impl Net {
     fn wall(&self, way: (u16, u16), wall: Wall) {
         let mut hosts = self.hosts();
         hosts.walls.insert(way, wall);
-        hosts.lines.remove(&way).inspect(CancellationToken::cancel);
+        if wall != Wall::Silences {
+            hosts.lines.remove(&way).inspect(CancellationToken::cancel);
+        }
     }
 
     fn kill(&self, port: u16) {
-        self.hosts().running.remove(&port).inspect(|(_, tasks)| tasks.abort());
+        self.hosts().running.remove(&port).inspect(|process| process.tasks.abort());
     }
 }
 
@@ -83,20 +99,23 @@ impl Dial for Dialer {
         sleep(Duration::from_millis(self.random.below(10))).await;
         let way = (self.from, address.port());
         let wall = self.net.hosts().walls.get(&way).copied();
-        if wall == Some(Wall::Swallows) {
+        if matches!(wall, Some(Wall::Swallows | Wall::Silences)) {
             return std::future::pending().await;
         }
         let mut hosts = self.net.hosts();
-        let Some((instance, tasks)) = hosts.running.get(&way.1).filter(|_| wall.is_none()).cloned()
-        else {
+        let Some(process) = hosts.running.get(&way.1).filter(|_| wall.is_none()).cloned() else {
             return Dialed::Refused;
         };
-        let line = tasks.token().child_token();
+        let line = process.tasks.token().child_token();
         hosts.lines.insert(way, line.clone());
-        Dialed::Answered {
-            instance,
-            heartbeats: stream::pending().take_until(line.cancelled_owned()).boxed(),
-        }
+        let (net, delay) = (self.net.clone(), Duration::from_millis(1 + self.random.below(10)));
+        let heartbeats = process.failure_detector.heartbeats().then(move |heartbeat| async move {
+            sleep(delay).await;
+            heartbeat
+        });
+        let heartbeats = heartbeats.filter(move |_| ready(!net.hosts().walls.contains_key(&way)));
+        let heartbeats = heartbeats.take_until(line.cancelled_owned()).boxed();
+        Dialed::Answered { instance: process.instance, heartbeats }
     }
 }
 
@@ -105,23 +124,27 @@ struct Brokers<'a> {
     store: SharedStore,
     net: Net,
     count: u16,
+    has_heartbeats: bool,
 }
 
 pub(crate) async fn run(world: &Arc<World>) {
     let count = 2 + world.random.below(4) as u16;
-    let brokers =
-        Brokers { world, store: Arc::new(MemoryStore::new()), net: Net::default(), count };
+    let (store, has_heartbeats) = (Arc::new(MemoryStore::new()), world.random.chance(0.5));
+    let brokers = Brokers { world, store, net: Net::default(), count, has_heartbeats };
     world
         .ether
         .spawn("judge", judge(Arc::clone(world), brokers.store.clone(), brokers.net.clone()));
     (0..count).for_each(|port| brokers.start(port));
     for _ in 0..ROUNDS {
-        sleep(PEACE + 3 * TTL).await;
+        sleep(PEACE + 3 * TTL + Duration::from_millis(world.random.below(2_000))).await;
         brokers.net.hosts().wronged = 0;
         let one = world.random.below(count.into()) as u16;
         match world.random.below(5) {
             0 => brokers.crash(one).await,
             1 => brokers.silence().await,
+            2 if has_heartbeats => brokers.freeze(one).await,
+            3 if has_heartbeats => brokers.pause().await,
+            4 if has_heartbeats => brokers.deafen().await,
             2 => brokers.isolate(one).await,
             3 => brokers.never_reach(one).await,
             _ => brokers.flap().await,
@@ -138,16 +161,15 @@ impl Brokers<'_> {
         let (random, tasks) = (self.world.random.fork(), self.world.ether.child(port));
         let plan =
             FaultPlan { delay: 1.0, delay_max: Duration::from_millis(20), ..FaultPlan::default() };
-        let store: SharedStore =
-            Arc::new(FaultyStore::new(self.store.clone(), random.fork(), plan, &tasks));
+        let faulty = FaultyStore::new(self.store.clone(), random.fork(), plan, &tasks);
+        let store: SharedStore = Arc::new(faulty.clone());
         let (address, instance) =
             (SocketAddr::from(([10, 0, 0, 1], port)), Bytes::from(random.uuid().to_vec()));
-        self.net.hosts().running.insert(port, (instance.clone(), tasks.clone()));
         let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
-        let _runs_by_itself = FailureDetector::start(FailureDetectorParts {
+        let failure_detector = FailureDetector::start(FailureDetectorParts {
             broker: port.to_string(),
             instance: instance.clone(),
-            heartbeat: TTL,
+            heartbeat: if self.has_heartbeats { HEARTBEAT } else { TTL },
             broken_after: TTL,
             on_broken: Box::new(|_| {}),
             store: store.clone(),
@@ -156,6 +178,13 @@ impl Brokers<'_> {
             metrics: Metrics::default(),
             tasks: tasks.clone(),
         });
+        let process = Process {
+            instance: instance.clone(),
+            tasks: tasks.clone(),
+            store: faulty,
+            failure_detector,
+        };
+        self.net.hosts().running.insert(port, process);
         let me = Identity {
             broker: port.to_string(),
             instance,
@@ -164,7 +193,7 @@ impl Brokers<'_> {
             addresses: Default::default(),
             started_at_ms: 1,
             feature_level: geminga_proto::FEATURE_LEVEL,
-            heartbeat: Duration::ZERO,
+            heartbeat: if self.has_heartbeats { HEARTBEAT } else { Duration::ZERO },
         };
         let registration = Registration::new(store, me, TTL);
         tasks.spawn("registration", async move {
@@ -191,12 +220,16 @@ impl Brokers<'_> {
         }
     }
 
+    async fn is_gone_within(&self, time: Duration, one: u16, by: &str) {
+        sleep(time).await;
+        if !matches!(self.store.get(&keys::broker(&one.to_string())).await, Ok((_, None))) {
+            self.world.history.fail("O5", format!("the {by} of broker {one} was not noticed"));
+        }
+    }
+
     async fn crash(&self, one: u16) {
         self.net.kill(one);
-        sleep(NOTICED).await;
-        if !matches!(self.store.get(&keys::broker(&one.to_string())).await, Ok((_, None))) {
-            self.world.history.fail("O5", format!("the crash of broker {one} was not noticed"));
-        }
+        self.is_gone_within(NOTICED, one, "crash").await;
         self.start(one);
         sleep(TTL).await;
         self.wronged_at_most(0, "a crash");
@@ -205,7 +238,41 @@ impl Brokers<'_> {
     async fn silence(&self) {
         self.ways().for_each(|way| self.net.wall(way, Wall::Swallows));
         sleep(3 * TTL).await;
-        self.wronged_at_most(0, "timeouts (T48)");
+        // Of two brokers, each is half of the cluster.
+        self.wronged_at_most((self.has_heartbeats && self.count == 2).into(), "timeouts (T48)");
+    }
+
+    /// One broker neither sends nor answers anything, and then wakes up.
+    async fn freeze(&self, one: u16) {
+        self.world.history.saw(Seen::BrokerFrozen);
+        let store = self.net.hosts().running[&one].store.clone();
+        store.set_partitioned(true);
+        let ways = self.ways().filter(|way| way.0 == one || way.1 == one);
+        ways.for_each(|way| self.net.wall(way, Wall::Silences));
+        self.is_gone_within(SILENCE_NOTICED, one, "freeze").await;
+        sleep(Duration::from_millis(self.world.random.below(10_000))).await;
+        store.set_partitioned(false);
+        self.net.hosts().walls.clear();
+        sleep(3 * TTL).await;
+        self.wronged_at_most(1, "one was frozen");
+    }
+
+    /// The clock jumps while no task runs. So every detector wakes from a pause, before the next heartbeat reaches it.
+    async fn pause(&self) {
+        self.world.history.saw(Seen::DetectorsPaused);
+        advance(Duration::from_millis(1_500 + self.world.random.below(3_500))).await;
+        sleep(3 * TTL).await;
+        self.wronged_at_most(0, "a pause of the detectors");
+    }
+
+    /// Two brokers do not hear each other, or one does not hear the other.
+    async fn deafen(&self) {
+        self.world.history.saw(Seen::BrokersDeaf);
+        for way in [(0, 1), (1, 0)].into_iter().take(1 + self.world.random.below(2) as usize) {
+            self.net.wall(way, Wall::Silences);
+        }
+        sleep(PEACE - 2 * TTL).await;
+        self.wronged_at_most((self.count == 2).into(), "two did not hear each other (T48)");
     }
 
     /// A firewall refuses one broker's dials to one after the other, for long.
@@ -254,7 +321,7 @@ async fn judge(world: Arc<World>, store: SharedStore, net: Net) {
                 continue;
             }
             let mut hosts = net.hosts();
-            let lives = hosts.running.values().any(|(instance, _)| *instance == broker.instance);
+            let lives = hosts.running.values().any(|process| process.instance == broker.instance);
             world.history.note(format!("{} is revoked; it lives: {lives}", put.key));
             world.history.saw(if lives { Seen::RevokedAlive } else { Seen::RevokedCrashed });
             hosts.wronged += u16::from(lives);
