@@ -9,7 +9,9 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{Addressing, Etcd, Listeners, Process, Proxy, ports};
+use super::{Addressing, Etcd, Listeners, Network, Process, Proxy, network::Host};
+
+const ZONES: [&str; 3] = ["a", "b", "c"];
 
 /// The members that a cluster starts with.
 #[derive(Clone, Debug)]
@@ -57,6 +59,7 @@ pub struct BookieSpec {
 #[derive(Debug)]
 struct Member {
     process: Option<Process>,
+    host: Host,
     command: Vec<String>,
     address: String,
     health: String,
@@ -75,23 +78,40 @@ pub struct Cluster {
     directory: TempDir,
     /// Whether the members go round their proxies.
     direct: bool,
+    /// None if all members are on loopback.
+    network: Option<Network>,
     pub listeners: Listeners,
 }
 
 impl Cluster {
     /// Starts all members and waits until they are ready.
     pub async fn start(spec: ClusterSpec) -> Self {
-        Self::start_as(spec, false).await
+        Self::start_as(spec, false, None).await
     }
 
     /// As [`Self::start`], without paths that can be cut: their proxies would be part of a measured time.
     pub async fn start_direct(spec: ClusterSpec) -> Self {
-        Self::start_as(spec, true).await
+        Self::start_as(spec, true, None).await
     }
 
-    async fn start_as(spec: ClusterSpec, direct: bool) -> Self {
+    /// Three zones, each with an etcd member, a bookie and a broker. Each of these has a host in the network, named like it: `etcd-0`,
+    /// `bookie-0`, `broker-0` and so on. Kafka clients reach each broker by its own address.
+    pub async fn start_in_zones(network: Network) -> Self {
+        let spec = ClusterSpec {
+            etcd_members: ZONES.len(),
+            bookies: ZONES.map(|zone| BookieSpec { zone, ..BookieSpec::default() }).into(),
+            brokers: ZONES.len(),
+            kafka: Some(Addressing::Owners),
+            ..ClusterSpec::default()
+        };
+        Self::start_as(spec, true, Some(network)).await
+    }
+
+    async fn start_as(spec: ClusterSpec, direct: bool, mut network: Option<Network>) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let etcd = Etcd::start(directory.path(), spec.etcd_members).await;
+        let host = |number| new_host(&mut network, &format!("etcd-{number}"));
+        let hosts: Vec<Host> = (0..spec.etcd_members).map(host).collect();
+        let etcd = Etcd::start_on(directory.path(), &hosts).await;
         let mut cluster = Self {
             etcd,
             members: BTreeMap::new(),
@@ -99,6 +119,7 @@ impl Cluster {
             environment: spec.environment.clone(),
             directory,
             direct,
+            network,
             listeners: Listeners::new(spec.kafka, spec.pulsar, spec.has_amqp).await,
         };
         for (number, bookie) in spec.bookies.iter().enumerate() {
@@ -115,31 +136,31 @@ impl Cluster {
     }
 
     pub async fn add_bookie(&mut self, id: &str, spec: &BookieSpec) {
-        let (port, health) = (ports::free(), format!("127.0.0.1:{}", ports::free()));
-        let proxy = Proxy::start(format!("127.0.0.1:{port}")).await;
-        let address =
-            if self.direct { format!("127.0.0.1:{port}") } else { proxy.address().to_owned() };
+        let host = new_host(&mut self.network, id);
+        let (listen, health) = (host.free_address(), host.free_address());
+        let proxy = Proxy::start(listen.clone()).await;
+        let address = if self.direct { listen.clone() } else { proxy.address().to_owned() };
         let data = spec.data.clone().unwrap_or_else(|| self.directory.path().join(id));
         let mut command = vec![
             "bookie".to_owned(),
             flag("bookie-id", id),
             flag("bookie-data-dir", &data.to_string_lossy()),
-            flag("bookie-listen", &format!("127.0.0.1:{port}")),
+            flag("bookie-listen", &listen),
             flag("bookie-advertise", &address),
             flag("bookie-health-listen", &health),
             flag("bookie-zone", spec.zone),
             flag("metadata-endpoints", &self.etcd.endpoints()),
         ];
         command.extend(self.settings_for("broker-").chain(&spec.settings).map(|(k, v)| flag(k, v)));
-        let member = Member { process: None, command, address, health, data, proxy };
+        let member = Member { process: None, host, command, address, health, data, proxy };
         self.members.insert(id.to_owned(), member);
         self.start_member(id);
     }
 
     /// Adds a broker. If there is one etcd member, the broker's path to it can be cut.
     pub async fn add_broker(&mut self, id: &str) {
-        let address = format!("127.0.0.1:{}", ports::free());
-        let health = format!("127.0.0.1:{}", ports::free());
+        let host = new_host(&mut self.network, id);
+        let (address, health) = (host.free_address(), host.free_address());
         let proxy = Proxy::start(self.etcd.address(0)).await;
         let endpoints = if self.direct || self.etcd.endpoints().contains(',') {
             self.etcd.endpoints()
@@ -154,9 +175,12 @@ impl Cluster {
             flag("metadata-endpoints", &endpoints),
         ];
         command.extend(self.settings_for("bookie-").map(|(k, v)| flag(k, v)));
-        command.extend(self.listeners.add());
+        command.extend(self.listeners.add_on(host));
+        if self.network.is_some() {
+            command.push(flag("broker-zone", ZONES[self.brokers().len() % ZONES.len()]));
+        }
         let data = self.directory.path().join(id);
-        let member = Member { process: None, command, address, health, data, proxy };
+        let member = Member { process: None, host, command, address, health, data, proxy };
         self.members.insert(id.to_owned(), member);
         self.start_member(id);
     }
@@ -184,7 +208,7 @@ impl Cluster {
         let member = self.members.get_mut(id).expect("a member");
         let mut command = geminga();
         command.args(&member.command).envs(self.environment.iter().cloned());
-        member.process = Some(Process::start(id, command, &directory));
+        member.process = Some(Process::start(id, member.host.place(command), &directory));
     }
 
     /// As [`Self::start_member`], with further flags for this start only.
@@ -194,7 +218,7 @@ impl Cluster {
         let mut command = geminga();
         command.envs(self.environment.iter().cloned());
         command.args(&member.command).args(flags.iter().map(|(key, value)| flag(key, value)));
-        member.process = Some(Process::start(id, command, &directory));
+        member.process = Some(Process::start(id, member.host.place(command), &directory));
     }
 
     /// Waits until a member calls itself ready.
@@ -237,6 +261,29 @@ impl Cluster {
     pub fn path(&self, id: &str) -> &Proxy {
         assert!(!self.direct, "a direct cluster has no path to cut");
         &self.members[id].proxy
+    }
+
+    pub fn network(&self) -> &Network {
+        self.network.as_ref().expect("the cluster was started in zones")
+    }
+
+    /// `host:port` of a member.
+    pub fn address(&self, id: &str) -> &str {
+        &self.members[id].address
+    }
+
+    /// The answer of a member's `/readyz`; none if it gives none.
+    pub async fn is_ready(&self, id: &str) -> Option<bool> {
+        Some(http_get(&self.members[id].health, "/readyz").await? == "ready\n")
+    }
+
+    /// The sum of a metric over all brokers, once each has answered.
+    pub async fn sum_of_brokers(&self, name: &str) -> f64 {
+        let mut sum = 0.0;
+        for broker in self.brokers() {
+            sum += super::eventually(name, async || self.metric(&broker, name).await).await;
+        }
+        sum
     }
 
     pub fn data(&self, id: &str) -> &std::path::Path {
@@ -306,6 +353,10 @@ impl Drop for Cluster {
             eprintln!("the logs of this cluster are in {}", self.directory.path().display());
         }
     }
+}
+
+fn new_host(network: &mut Option<Network>, name: &str) -> Host {
+    network.as_mut().map_or(Host::LOCAL, |network| network.add_host(name))
 }
 
 fn flag(key: &str, value: &str) -> String {

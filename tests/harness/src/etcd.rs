@@ -4,12 +4,13 @@ use std::{path::Path, process::Command, time::Duration};
 
 use serde_json::Value;
 
-use super::{Process, eventually, ports, tool};
+use super::{Process, eventually, network::Host, tool};
 
 #[derive(Debug)]
 struct Member {
-    client: u16,
-    peer: u16,
+    host: Host,
+    client: String,
+    peer: String,
     /// None while it is down.
     process: Option<Process>,
 }
@@ -28,11 +29,19 @@ impl Etcd {
     }
 
     pub async fn start(directory: &Path, count: usize) -> Self {
-        let members = (0..count)
-            .map(|_| Member { client: ports::free(), peer: ports::free(), process: None })
-            .collect();
+        Self::start_on(directory, &vec![Host::LOCAL; count]).await
+    }
+
+    pub(crate) async fn start_on(directory: &Path, hosts: &[Host]) -> Self {
+        let member = |&host: &Host| Member {
+            host,
+            client: host.free_address(),
+            peer: host.free_address(),
+            process: None,
+        };
+        let members = hosts.iter().map(member).collect();
         let mut etcd = Self { members, directory: directory.to_owned() };
-        for member in 0..count {
+        for member in 0..hosts.len() {
             etcd.start_member(member);
         }
         etcd.healthy().await;
@@ -41,13 +50,13 @@ impl Etcd {
 
     /// URLs of all members, separated by commas.
     pub fn endpoints(&self) -> String {
-        let urls: Vec<String> = self.members.iter().map(|member| url(member.client)).collect();
+        let urls: Vec<String> = self.members.iter().map(|member| url(&member.client)).collect();
         urls.join(",")
     }
 
     /// `host:port` of one member.
     pub fn address(&self, member: usize) -> String {
-        format!("127.0.0.1:{}", self.members[member].client)
+        self.members[member].client.clone()
     }
 
     pub fn start_member(&mut self, number: usize) {
@@ -55,7 +64,7 @@ impl Etcd {
             .members
             .iter()
             .enumerate()
-            .map(|(number, member)| format!("m{number}={}", url(member.peer)))
+            .map(|(number, member)| format!("m{number}={}", url(&member.peer)))
             .collect();
         let member = &mut self.members[number];
         let mut command = Command::new(Self::binary());
@@ -65,13 +74,13 @@ impl Etcd {
             "--data-dir",
             &self.directory.join(format!("etcd-{number}")).to_string_lossy(),
             "--listen-client-urls",
-            &url(member.client),
+            &url(&member.client),
             "--advertise-client-urls",
-            &url(member.client),
+            &url(&member.client),
             "--listen-peer-urls",
-            &url(member.peer),
+            &url(&member.peer),
             "--initial-advertise-peer-urls",
-            &url(member.peer),
+            &url(&member.peer),
             "--initial-cluster",
             &peers.join(","),
             "--heartbeat-interval",
@@ -81,6 +90,7 @@ impl Etcd {
             "--log-level",
             "warn",
         ]);
+        let command = member.host.place(command);
         member.process = Some(Process::start(&format!("etcd-{number}"), command, &self.directory));
     }
 
@@ -136,12 +146,30 @@ impl Etcd {
         }
     }
 
+    /// Revokes every lease, as a frozen leader may do when it wakes. Returns their number.
+    pub async fn revoke_all_leases(&self) -> usize {
+        let call = async |path: &str, body: &str| {
+            eventually("etcd answers", async || {
+                let answer = super::cluster::http_post(&self.address(0), path, body).await?;
+                let answer: Value = serde_json::from_str(&answer).ok()?;
+                // The code is gRPC's NOT_FOUND: the lease has ended already.
+                (answer["header"].is_object() || answer["code"] == 5).then_some(answer)
+            })
+            .await
+        };
+        let listed = call("/v3/lease/leases", "{}").await;
+        let leases = listed["leases"].as_array().expect("there are leases");
+        for lease in leases {
+            call("/v3/lease/revoke", &lease.to_string()).await;
+        }
+        leases.len()
+    }
+
     /// Waits until every running member is healthy.
     pub async fn healthy(&self) {
         for member in self.members.iter().filter(|member| member.process.is_some()) {
-            let address = format!("127.0.0.1:{}", member.client);
             eventually("etcd is healthy", async || {
-                let answer = super::cluster::http_get(&address, "/health").await?;
+                let answer = super::cluster::http_get(&member.client, "/health").await?;
                 answer.contains("\"true\"").then_some(())
             })
             .await;
@@ -173,9 +201,8 @@ impl Etcd {
                 if member.process.is_none() {
                     continue;
                 }
-                let address = format!("127.0.0.1:{}", member.client);
                 let answer =
-                    super::cluster::http_post(&address, "/v3/maintenance/status", "{}").await;
+                    super::cluster::http_post(&member.client, "/v3/maintenance/status", "{}").await;
                 let Some(Ok(status)) = answer.map(|text| serde_json::from_str::<Value>(&text))
                 else {
                     continue;
@@ -192,8 +219,8 @@ impl Etcd {
     }
 }
 
-fn url(port: u16) -> String {
-    format!("http://127.0.0.1:{port}")
+fn url(address: &str) -> String {
+    format!("http://{address}")
 }
 
 fn copy_all(from: &Path, to: &Path) {

@@ -1,4 +1,4 @@
-//! Real processes for tests: standalones, clusters, etcd and S3, with ports, proxies and a checked load.
+//! Real processes for tests: standalones, clusters, etcd and S3, with ports, proxies, networks and a checked load.
 
 #![allow(
     clippy::disallowed_methods,
@@ -12,6 +12,7 @@ mod etcd;
 pub mod history;
 mod listeners;
 mod load;
+mod network;
 mod ports;
 mod process;
 mod proxy;
@@ -25,6 +26,7 @@ pub use cluster::{BookieSpec, Cluster, ClusterSpec, geminga, http_get};
 pub use etcd::Etcd;
 pub use listeners::{Addressing, Listeners};
 pub use load::{Load, client};
+pub use network::{Cut, Network};
 pub use ports::free as free_port;
 pub use process::Process;
 pub use proxy::Proxy;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Balancer, ports};
+use super::{Balancer, network::Host};
 
 /// The values of `kafka.addressing` and `pulsar.addressing`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +40,13 @@ impl Listeners {
 
     /// Chooses the addresses of one more broker, and returns its flags.
     pub fn add(&mut self) -> Vec<String> {
+        self.add_on(Host::LOCAL)
+    }
+
+    pub(crate) fn add_on(&mut self, host: Host) -> Vec<String> {
         let mut flags = Vec::new();
         for (protocol, (addresses, front)) in &mut self.0 {
-            let listen = format!("127.0.0.1:{}", ports::free());
+            let listen = host.free_address();
             let addressing = if front.is_some() { "front" } else { "owners" };
             flags.push(format!("--{protocol}-listen={listen}"));
             if *protocol != "amqp" {

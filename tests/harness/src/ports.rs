@@ -13,8 +13,8 @@ static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 /// Below the ports that the kernel gives to outgoing connections, which could take one between its choice and its use, and above
 /// those of the console's tests (from 12,000) and the examples' (from 10,000).
-const FIRST: u16 = 20_000;
-const COUNT: u16 = 10_000;
+pub(crate) const FIRST: u16 = 20_000;
+pub(crate) const COUNT: u16 = 10_000;
 
 /// Reservations that a process keeps; the oldest end first. Well below the usual limit of 1,024 open files.
 const RESERVED_MAX: usize = 400;
