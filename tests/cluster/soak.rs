@@ -2,11 +2,16 @@
 //!
 //! A round begins with a sound cluster, causes one fault under load, heals it, and waits until nothing is stuck. At the end the
 //! history checker judges everything, and a new subscription reads every topic from the start.
+//!
+//! `SOAK_OVERLOAD=1` causes no fault, and overloads the machine instead: see `overload`.
 
 #![allow(
     clippy::disallowed_methods,
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
+
+#[path = "soak/overload.rs"]
+mod overload;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -57,6 +62,9 @@ async fn soak() {
         std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
     };
     let minutes = number("SOAK_MINUTES", 30);
+    if number("SOAK_OVERLOAD", 0) > 0 {
+        return Box::pin(overload::run(minutes, number("SOAK_LOOPS_PER_CORE", 4))).await;
+    }
     let seed = number("SOAK_SEED", Random::from_os().u64());
     println!("soak: seed {seed}, {minutes} minutes");
     let random = Random::from_seed(seed);
