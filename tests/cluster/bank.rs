@@ -3,9 +3,12 @@
 //! ```text
 //! commands (a failover and a shared subscription) -> workers -> debit and credit, by account -> a reader and a shared consumer audit
 //! ```
-//! Each broker has coordinators as well as segments. `BANK_ROUNDS=20` repeats the faults for a longer run.
+//! Each broker has coordinators as well as segments. In `outages` Kafka's transactions carry half of the transfers.
+//! `BANK_ROUNDS=20` repeats the faults for a longer run.
 
 mod audit;
+mod kafka_worker;
+mod outages;
 mod worker;
 
 use std::{
@@ -34,13 +37,20 @@ use crate::harness::{Cluster, ClusterSpec, client, eventually, eventually_ok};
 const ORDERED: &str = "ordered-commands";
 const QUEUED: &str = "queued-commands";
 const BOOKS: &str = "books";
+/// The inputs of the Kafka workers, each read by a group of its name, and whether its worker gets an epoch for each transaction.
+const FOR_KAFKA: [(&str, bool); 2] = [("kafka-3-commands", false), ("kafka-4-commands", true)];
+const BOOKS_SEGMENTS: u32 = 4;
 const SUBSCRIPTION: &str = "bank";
 /// Transfers that are ordered and not complete. A stuck segment uses them up, and so stops the whole load.
 const AHEAD_MAX: u64 = 16;
+/// The shortest pause between two commands.
+const INTERVAL: Duration = Duration::from_millis(20);
 
 /// The load, and what the audits have seen of it.
 struct Bank {
     client: Client,
+    /// Those of [`FOR_KAFKA`], if the brokers listen for Kafka clients.
+    kafka_inputs: Vec<&'static str>,
     ordered: AtomicU64,
     is_closing: AtomicBool,
     read: Mutex<Audit>,
@@ -52,9 +62,13 @@ impl Bank {
     async fn open(cluster: &Cluster) -> Result<Self, Error> {
         use SubscriptionType::{Failover, Shared};
         let client = client(cluster).await;
-        for (topic, segments, kind) in
-            [(ORDERED, 2, Failover), (QUEUED, 2, Shared), (BOOKS, 4, Shared)]
-        {
+        let has_kafka = !cluster.listeners.seeds("kafka").is_empty();
+        let kafka_inputs: Vec<&str> =
+            FOR_KAFKA.iter().filter(|_| has_kafka).map(|(input, _)| *input).collect();
+        let mut topics =
+            vec![(ORDERED, 2, Failover), (QUEUED, 2, Shared), (BOOKS, BOOKS_SEGMENTS, Shared)];
+        topics.extend(kafka_inputs.iter().map(|input| (*input, 2, Failover)));
+        for (topic, segments, kind) in topics {
             let (topic, name) = (topic_name(topic)?, SubscriptionName::parse(SUBSCRIPTION)?);
             let settings = SubscriptionSettings { r#type: kind.into(), ..Default::default() };
             eventually_ok(async || {
@@ -68,6 +82,7 @@ impl Bank {
         }
         Ok(Self {
             client,
+            kafka_inputs,
             ordered: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
             read: Mutex::new(Audit::new(true)),
@@ -85,15 +100,19 @@ impl Bank {
     async fn order(&self) -> Result<(), Error> {
         let producer =
             |topic| self.client.producer(topic).message_timeout(Duration::from_secs(180));
-        let inputs = [producer(ORDERED).build().await?, producer(QUEUED).build().await?];
+        let mut inputs = Vec::new();
+        for topic in [&[ORDERED, QUEUED][..], &self.kafka_inputs[..]].concat() {
+            // With a name, because a new owner knows no session that has stored nothing yet (DD4).
+            inputs.push(producer(topic).name("orders").build().await?);
+        }
         while !self.is_closing.load(SeqCst) {
+            sleep(INTERVAL).await;
             if self.ordered.load(SeqCst) >= self.complete() + AHEAD_MAX {
-                sleep(Duration::from_millis(10)).await;
                 continue;
             }
             let transfer = self.ordered.fetch_add(1, SeqCst);
             let command = Message::new(transfer.to_string()).with_key(transfer.to_string());
-            inputs[transfer as usize % 2].send(command).await?.await?;
+            inputs[transfer as usize % inputs.len()].send(command).await?.await?;
         }
         Ok(())
     }
@@ -118,13 +137,16 @@ impl Bank {
     }
 
     async fn completes(&self, transfers: u64, when: &str) {
-        eventually_ok(async || match self.complete() {
-            complete if complete >= transfers => Ok(()),
-            complete => Err(format!("{complete} of {transfers} transfers are complete {when}")),
+        eventually_ok(async || {
+            let read = self.read.lock().first_incomplete();
+            let first = read.min(self.consumed.lock().first_incomplete());
+            let missing = || format!("transfer {first} of {transfers} is not complete {when}");
+            (first >= transfers).then_some(()).ok_or_else(missing)
         })
         .await;
     }
 
+    /// Waits for all transfers so far, and for new ones of every input.
     async fn goes_on(&self, when: &str) {
         self.completes(self.ordered.load(SeqCst) + AHEAD_MAX, when).await;
     }
@@ -170,8 +192,11 @@ impl Bank {
 
     /// Waits until every command is acknowledged and no transaction is open.
     async fn settles(&self) -> Result<(), Error> {
-        let (admin, name) = (self.client.admin(), SubscriptionName::parse(SUBSCRIPTION)?);
-        for input in [topic_name(ORDERED)?, topic_name(QUEUED)?] {
+        let admin = self.client.admin();
+        let mut inputs = vec![(ORDERED, SUBSCRIPTION), (QUEUED, SUBSCRIPTION)];
+        inputs.extend(self.kafka_inputs.iter().map(|input| (*input, *input)));
+        for (input, name) in inputs {
+            let (input, name) = (topic_name(input)?, SubscriptionName::parse(name)?);
             eventually("every command is acknowledged", async || {
                 let cursors = admin.subscription(&input, &name).await.ok()?.cursors;
                 let acked = cursors.iter().filter(|cursor| cursor.backlog_messages == 0);
@@ -194,7 +219,7 @@ impl Bank {
         self.settles().await?;
         // Everything is stable now, so a peek finds what the audits may not have reached.
         let mut stored = Audit::new(true);
-        for segment in 0..4 {
+        for segment in 0..BOOKS_SEGMENTS {
             let mut from = Position::Earliest;
             while let entries = self.client.peek(BOOKS, segment, from, 100).await?.messages
                 && let Some(last) = entries.last()
@@ -216,30 +241,41 @@ impl Bank {
         eprintln!("{ordered} transfers, {aborts} aborts");
         Ok(())
     }
+
+    /// Orders and audits transfers until the faults are over, and closes the books.
+    async fn run(&self, faults: impl Future<Output = ()>) -> Result<(), Error> {
+        let faults = async {
+            self.goes_on("before any fault").await;
+            faults.await;
+            self.is_closing.store(true, SeqCst);
+            Ok(())
+        };
+        let work = async {
+            tokio::try_join!(Box::pin(self.order()), Box::pin(faults))?;
+            Box::pin(self.close()).await
+        };
+        tokio::select! {
+            failed = Box::pin(self.read()) => failed,
+            failed = Box::pin(self.consume()) => failed,
+            closed = Box::pin(work) => closed,
+        }
+    }
+}
+
+fn rounds() -> usize {
+    std::env::var("BANK_ROUNDS").map_or(1, |text| text.parse().expect("a number"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transfers_take_effect_once_and_whole_through_kills_freezes_and_moves() -> Result<(), Error>
 {
-    let rounds = std::env::var("BANK_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(ClusterSpec::default()).await;
     let bank = Bank::open(&cluster).await?;
     let mut workers = bank.workers(&cluster);
     let faults = async {
-        bank.goes_on("before any fault").await;
-        for round in 0..rounds {
+        for round in 0..rounds() {
             bank.suffer(&mut cluster, &mut workers, round).await;
         }
-        bank.is_closing.store(true, SeqCst);
-        Ok(())
     };
-    let work = async {
-        tokio::try_join!(Box::pin(bank.order()), Box::pin(faults))?;
-        Box::pin(bank.close()).await
-    };
-    tokio::select! {
-        failed = Box::pin(bank.read()) => failed,
-        failed = Box::pin(bank.consume()) => failed,
-        closed = Box::pin(work) => closed,
-    }
+    bank.run(Box::pin(faults)).await
 }

@@ -1,4 +1,4 @@
-//! Failover does not wait for the lease of a broker that has provably crashed (O5), and nobody waits for a lost one beyond its lease.
+//! Failover does not wait for the lease of a broker that has crashed or is silent (O5), and nobody waits for a lost one beyond its lease.
 
 use rustix::process::Signal;
 use tokio::{
@@ -23,6 +23,29 @@ async fn the_topics_of_a_killed_broker_go_on_however_long_its_lease_is() {
     load.goes_on("the owner was killed").await;
     load.finish(&cluster).await;
     assert_eq!(cluster.metric(&other, "geminga_broker_leases_revoked_total").await, Some(1.0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lease_of_a_silent_broker_is_revoked_by_one_peer_before_it_expires() {
+    let settings = vec![("metadata-lease-ttl-ms", "20s".into())];
+    let spec = ClusterSpec { brokers: 3, settings, ..ClusterSpec::default() };
+    let mut cluster = Cluster::start(spec).await;
+    let load = Load::start(&cluster, "orders", 1).await;
+    let owner = cluster.owner(load.topic()).await;
+    eventually("the brokers have heard each other", async || {
+        (cluster.sum_of_brokers("geminga_broker_peers_watched").await == 6.0).then_some(())
+    })
+    .await;
+    cluster.process(&owner).signal(Signal::STOP);
+    eventually("another broker owns the topic", async || {
+        (cluster.owner(load.topic()).await != owner).then_some(())
+    })
+    .await;
+    load.goes_on("the owner is silent").await;
+    cluster.process(&owner).signal(Signal::CONT);
+    load.finish(&cluster).await;
+    assert_eq!(cluster.sum_of_brokers("geminga_broker_leases_revoked_total").await, 1.0);
+    assert_eq!(cluster.etcd.metric("etcd_debugging_server_lease_expired_total").await, 0.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,9 @@ use tokio::time::sleep;
 
 use crate::harness::{BookieSpec, Cluster, ClusterSpec, Load, TIMEOUT, eventually, within};
 
+/// Counts the times that a broker closed all its connections, as it does when it steps aside.
+pub(crate) const ABSENCES: &str = "geminga_broker_absences_total";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_owner_is_replaced_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start(ClusterSpec::default()).await;
@@ -133,11 +136,24 @@ async fn traffic_goes_on_while_all_of_etcd_is_stopped_for_a_minute() {
     assert_eq!(refused.status.code(), Some(5), "a new topic waits and says so");
     cluster.etcd.start_all().await;
     load.goes_on("etcd is back").await;
+    assert_eq!(cluster.sum_of_brokers(ABSENCES).await, 0.0, "nobody has stepped aside");
     eventually("a topic is created again", async || {
         cluster.cli_output(&["topic", "create", "now"]).await.status.success().then_some(())
     })
     .await;
     load.finish(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_steps_aside_while_no_broker_reaches_a_bookie() {
+    let cluster = Cluster::start(ClusterSpec { brokers: 3, ..ClusterSpec::default() }).await;
+    let load = Load::start(&cluster, "orders", 2).await;
+    cluster.bookies().iter().for_each(|bookie| cluster.path(bookie).cut());
+    sleep(Duration::from_secs(12)).await; // the fault itself: longer than a broker takes to step aside
+    cluster.bookies().iter().for_each(|bookie| cluster.path(bookie).mend());
+    load.goes_on("the bookies are back").await;
+    load.finish(&cluster).await;
+    assert_eq!(cluster.sum_of_brokers(ABSENCES).await, 0.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,11 +14,15 @@ mod backups;
 mod balance;
 mod bank;
 mod crowd;
+#[path = "../conformance/driver.rs"]
+mod driver;
 mod failover;
 mod faults;
+mod kafka;
 mod members;
 mod readme;
 mod split;
+mod stale;
 mod storage;
 mod telemetry;
 mod zones;

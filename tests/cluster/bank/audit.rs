@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use geminga_client::{Message, MessageId, TxnId};
+use geminga_client::{Message, MessageId};
 
 const ACCOUNTS: u64 = 16;
 const OPENING_BALANCE: i64 = 1_000_000;
@@ -23,7 +23,7 @@ struct Entry {
     account: u64,
     change: i64,
     txn: String,
-    /// The segment of its command, if that came by an ordered subscription.
+    /// A number for the topic and segment of its command, if that came by an ordered subscription.
     ordered_by: Option<u32>,
     /// Its worker aborts on purpose.
     is_doomed: bool,
@@ -32,13 +32,12 @@ struct Entry {
 /// The two messages of a transfer.
 pub(super) fn entries(
     transfer: u64,
-    txn: TxnId,
+    txn: &str,
     ordered_by: Option<u32>,
     is_doomed: bool,
 ) -> [Message; 2] {
     changes(transfer).map(|(account, change)| {
-        let entry =
-            Entry { transfer, account, change, txn: txn.to_string(), ordered_by, is_doomed };
+        let entry = Entry { transfer, account, change, txn: txn.to_owned(), ordered_by, is_doomed };
         Message::new(serde_json::to_vec(&entry).expect("JSON")).with_key(account.to_string())
     })
 }
@@ -73,6 +72,13 @@ impl Audit {
     /// The number of transfers with both entries.
     pub(super) fn complete(&self) -> u64 {
         (self.transactions.len() - self.halves.len()) as u64
+    }
+
+    /// The first transfer that lacks an entry.
+    pub(super) fn first_incomplete(&self) -> u64 {
+        let is_complete =
+            |&(found, due): &(&u64, u64)| *found == due && !self.halves.contains_key(found);
+        self.transactions.keys().zip(0..).take_while(is_complete).count() as u64
     }
 
     /// Checks one committed read. `ordered` is the number of transfers that were ordered so far.

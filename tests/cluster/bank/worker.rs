@@ -81,10 +81,11 @@ impl Job {
         let is_doomed =
             commands.iter().any(|one| number(one).is_multiple_of(5) && one.attempt == 1);
         commands.iter().for_each(|command| txn.accept(command));
+        let id = txn.id().to_string();
         let sent = async {
             for command in commands {
                 let ordered_by = (self.input == ORDERED).then_some(command.id.segment);
-                for entry in entries(number(command), txn.id(), ordered_by, is_doomed) {
+                for entry in entries(number(command), &id, ordered_by, is_doomed) {
                     txn.send(books, entry).await?;
                 }
             }

@@ -1,4 +1,4 @@
-// The Kafka side of the conformance rows: franz-go unmodified, driven by commands in lines of JSON.
+// The Kafka side of the conformance rows and of the cluster tests: franz-go unmodified, driven by commands in lines of JSON.
 //
 // The arguments are the seeds. Each line of standard input is an order, and is answered by one line, {"ok": ...} or
 // {"error": "..."}, before the next is read. The driver waits as long as it takes: the tests set the timeouts.
@@ -33,6 +33,8 @@ type order struct {
 	Group     string          `json:"group"`
 	KIP848    bool            `json:"kip848"`
 	Commits   bool            `json:"commits"`
+	KIP890    bool            `json:"kip890"`
+	Input     string          `json:"input"`
 }
 
 type driver struct {
@@ -40,10 +42,15 @@ type driver struct {
 	admin   *kgo.Client
 	members map[string]*member
 	flow    *flow
+	holder  *holder
 }
 
-// client has the library's defaults, except that it tries again sooner and more often.
 func (d *driver) client(more ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(d.options(more...)...)
+}
+
+// options are the library's defaults, except that a client tries again sooner and more often.
+func (d *driver) options(more ...kgo.Opt) []kgo.Opt {
 	options := []kgo.Opt{
 		kgo.SeedBrokers(d.seeds...),
 		kgo.MetadataMinAge(100 * time.Millisecond),
@@ -57,7 +64,7 @@ func (d *driver) client(more ...kgo.Opt) (*kgo.Client, error) {
 		now := func() string { return time.Now().Format("15:04:05.000 ") }
 		options = append(options, kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, now)))
 	}
-	return kgo.NewClient(append(options, more...)...)
+	return append(options, more...)
 }
 
 // request sends any request, with the field names of kmsg, to the broker that the library chooses for it.
@@ -96,6 +103,16 @@ func (d *driver) obey(ctx context.Context, o order) (any, error) {
 		return d.flow.acknowledged()
 	case o.Op == "pause" && d.flow != nil:
 		return d.flow.pause(ctx)
+	case o.Op == "hold":
+		return nil, d.hold(o)
+	case o.Op == "poll" && d.holder != nil:
+		return d.holder.poll(ctx)
+	case o.Op == "begin" && d.holder != nil:
+		return nil, d.holder.client.BeginTransaction()
+	case o.Op == "send" && d.holder != nil:
+		return nil, d.holder.send(ctx, o)
+	case o.Op == "end" && d.holder != nil:
+		return d.holder.end(ctx, o)
 	}
 	return nil, fmt.Errorf("%q is no order, or not now", o.Op)
 }
