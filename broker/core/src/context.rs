@@ -1,6 +1,10 @@
 //! The state that all services share, and the signal that notifies streams that the broker is stopping.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use geminga_metadata::LeaseStatus;
@@ -27,7 +31,7 @@ use crate::{
     config::{BrokerConfig, Mode},
     errors::Refusal,
     feature_level::FeatureLevel,
-    limits::{LargeReads, Shares, Tenant},
+    limits::{LargeReads, RemoteWaits, Shares, Tenant},
     listener::{
         Absences, Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite,
     },
@@ -83,6 +87,9 @@ pub(crate) struct Context {
     /// Payload bytes read for consumers and not taken by their connections, all streams together.
     pub dispatch_bytes: ByteBudget,
     pub large_reads: LargeReads,
+    pub remote_waits: RemoteWaits,
+    /// Counts the batches that go to the segments in turn.
+    pub round_robin: AtomicU64,
     /// The cluster's feature level, which says what may be stored.
     pub feature_level: FeatureLevel,
     /// State of the layers above this one, by its type.

@@ -261,6 +261,8 @@ impl Core {
             absences: Arc::clone(&absences),
             large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
             feature_level,
+            remote_waits: Default::default(),
+            round_robin: Default::default(),
             retention_raises: Default::default(),
             attachments,
             config,

@@ -73,6 +73,7 @@ pub(super) async fn serve(
         let has_left = ended.is_err();
         log(ended);
         tokio::select! {
+            biased;
             ended = writing => log(ended),
             () = sleep(LINGER_MAX), if has_left => {}
             () = core.drain_deadline() => {}

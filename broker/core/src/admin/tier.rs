@@ -57,6 +57,7 @@ pub(crate) async fn walk<R: Authorized + Clone + Send + Sync + 'static>(
         });
         let change = walking.authorizer.change(connection.pass(), &request);
         let walked = tokio::select! {
+            biased;
             walked = stream::iter(walks).buffer_unordered(SEGMENTS_AT_ONCE).try_collect() => walked,
             why = walking.authorizer.lapsed(connection.pass()) => Err(why),
         };

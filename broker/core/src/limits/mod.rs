@@ -2,7 +2,8 @@
 //!
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: throttles producers;
 //! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream;
-//! - `large_reads`: how many large batches the whole broker reads at once; `threads`: for work that takes long.
+//! - `large_reads`: how many large batches the whole broker reads at once; `threads`: for work that takes long;
+//! - `remote_waits`: how many of its requests wait at other brokers.
 //!
 //! A stream over its rate waits and is not refused. The core of the dispatcher limits deliveries.
 
@@ -10,6 +11,7 @@ mod large_reads;
 mod producers;
 mod publish;
 mod readers;
+mod remote_waits;
 mod segment;
 mod shares;
 mod threads;
@@ -18,6 +20,7 @@ pub(crate) use large_reads::{LargeReads, is_large};
 pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use publish::PublishRate;
 pub(crate) use readers::ReaderRates;
+pub(crate) use remote_waits::RemoteWaits;
 pub(crate) use segment::{SegmentLimits, limits_of};
 pub use shares::Share;
 pub(crate) use shares::{Pool, Shares, Tenant};

@@ -55,8 +55,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const GAPS_SINCE: u32 = 8;
 /// Name of the fact in the refusal of a batch that was overtaken: its producer's last sequence.
 const OVERTAKEN_BY: &str = "overtaken_by";
-/// The round-robin counter.
-static TURN: AtomicU64 = AtomicU64::new(0);
 
 /// Publishes a batch that passed the permission check, or one of the broker itself.
 ///
@@ -216,7 +214,9 @@ async fn route_to(
     uses_cache: bool,
 ) -> Result<(SegmentId, u64, Found), Refusal> {
     let topic = TopicName::parse(&request.topic)?;
-    let number = |topic: &Topic| request.segment.map_or_else(|| route(topic, batch, name), Ok);
+    let turn = &shared.round_robin;
+    let number =
+        |topic: &Topic| request.segment.map_or_else(|| route(topic, batch, name, turn), Ok);
     if uses_cache
         && let Some(seen) = shared.metadata_cache.shared_topic_named(&topic)
         && let Ok(id) = seen.segment(number(&seen)?)
@@ -335,7 +335,12 @@ fn has_one_key(batch: &Batch) -> bool {
 ///
 /// # Errors
 /// INVALID_REQUEST when its keys never belonged to one segment: one call is one batch of one segment.
-fn route(topic: &Topic, batch: &Batch, name: Option<&ProducerName>) -> Result<u32, Refusal> {
+fn route(
+    topic: &Topic,
+    batch: &Batch,
+    name: Option<&ProducerName>,
+    turn: &AtomicU64,
+) -> Result<u32, Refusal> {
     let mut keyed = segments_of_keys(topic, batch)?.into_iter();
     if let Some(first) = keyed.next() {
         let shared = keyed.try_fold(first, |one, other| topic.common_ancestor(one, other));
@@ -348,7 +353,7 @@ fn route(topic: &Topic, batch: &Batch, name: Option<&ProducerName>) -> Result<u3
         // The name's sequences stay on one segment, whatever is split.
         Some(name) => topic.first_segment_of(key_hash(name.as_str().as_bytes())),
         None => {
-            let turn = TURN.fetch_add(1, Ordering::Relaxed) % topic.segments.len() as u64;
+            let turn = turn.fetch_add(1, Ordering::Relaxed) % topic.segments.len() as u64;
             topic.segments[turn as usize].segment
         }
     })
@@ -414,20 +419,21 @@ mod tests {
 
     #[test]
     fn a_key_decides_then_the_name_then_the_turn() {
-        let topic = topic();
+        let (topic, turn) = (topic(), AtomicU64::new(0));
         assert_eq!(
-            route(&topic, &batch(&[(0, false), (u32::MAX, true)]), None).expect("routed"),
+            route(&topic, &batch(&[(0, false), (u32::MAX, true)]), None, &turn).expect("routed"),
             3
         );
         assert!(
-            route(&topic, &batch(&[(0, true), (u32::MAX, true)]), None).is_err(),
+            route(&topic, &batch(&[(0, true), (u32::MAX, true)]), None, &turn).is_err(),
             "two segments"
         );
         let name = ProducerName::parse("p").expect("valid");
-        let by_name = || route(&topic, &batch(&[(0, false)]), Some(&name)).expect("routed");
+        let by_name = || route(&topic, &batch(&[(0, false)]), Some(&name), &turn).expect("routed");
         assert_eq!(by_name(), by_name(), "a retry goes the same way");
-        let turns: std::collections::BTreeSet<u32> =
-            (0..8).map(|_| route(&topic, &batch(&[(0, false)]), None).expect("routed")).collect();
+        let turns: std::collections::BTreeSet<u32> = (0..8)
+            .map(|_| route(&topic, &batch(&[(0, false)]), None, &turn).expect("routed"))
+            .collect();
         assert!(turns.len() > 1, "round robin goes on");
     }
 }

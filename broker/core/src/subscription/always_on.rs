@@ -107,6 +107,7 @@ pub(crate) async fn keep_running(shared: SharedContext) {
         }
         sleep(pause).await;
         tokio::select! {
+            biased;
             changed = loads.changed() => if changed.is_err() { return },
             () = sleep_until(all_due) => {}
         }

@@ -15,10 +15,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{Blocker, HeldBy, SegmentExplained},
 };
-use tokio::{
-    sync::Semaphore,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::calls::{ask, here, subscription_of};
 use crate::{
@@ -38,8 +35,6 @@ const LATE_MAX: Duration = Duration::from_secs(5);
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The wait of a question that must not be held. Only a question with no wait at all, an explanation's, searches the ancestors.
 const WAIT_MIN: Duration = Duration::from_millis(1);
-/// Limits the questions that wait at other brokers. Pulls have their own limit, since a barrier may stay closed for long.
-static REMOTE_QUESTIONS: Semaphore = Semaphore::const_new(64);
 
 /// A subscription's way from the child of a split to its parent.
 pub(super) struct ParentLink {
@@ -72,7 +67,8 @@ impl ParentLink {
         may_wait: bool,
     ) -> Result<bool, Refusal> {
         let is_remote = shared.ownership.claimed_elsewhere(self.parent).is_some();
-        let permit = (may_wait && is_remote).then(|| REMOTE_QUESTIONS.try_acquire().ok());
+        let permit =
+            (may_wait && is_remote).then(|| shared.remote_waits.barriers.try_acquire().ok());
         let is_crowded = matches!(permit, Some(None));
         if is_crowded {
             sleep(POLL_PAUSE).await;

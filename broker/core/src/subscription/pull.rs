@@ -12,10 +12,7 @@ use geminga_proto::{
     v1::{PullRequest, PullResponse},
 };
 use geminga_runtime::boxed;
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, sleep_until, timeout_at},
-};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::calls::{ask, here, subscription_on};
 use crate::{
@@ -43,9 +40,6 @@ const TURN_SHARED: Duration = Duration::from_secs(1);
 const LATE_MAX: Duration = Duration::from_secs(2);
 /// The pause before a pull calls its only segment again, if that was unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Limits waits at other brokers. They share a connection with all other requests between brokers, and must leave capacity for
-/// those.
-static REMOTE_WAITS: Semaphore = Semaphore::const_new(256);
 
 /// Returns the messages of one pull.
 pub(crate) async fn pull(
@@ -168,7 +162,8 @@ pub(crate) async fn await_any(
     let asked = &asked;
     let wait = |place: usize, id: SegmentId| async move {
         let remote = shared.ownership.claimed_elsewhere(id).is_some();
-        let _permit = if remote { Some(REMOTE_WAITS.try_acquire().ok()?) } else { None };
+        let _permit =
+            if remote { Some(shared.remote_waits.pulls.try_acquire().ok()?) } else { None };
         let reply = relay::ask(shared, id, Verb::AwaitMessages(asked.clone())).await.ok()?;
         reply.stands.then_some(place)
     };

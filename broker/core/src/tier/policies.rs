@@ -167,6 +167,7 @@ pub(super) async fn keep(shared: SharedContext, levels: Levels) {
         sleep(if done { pause } else { pause.max(RETRY) }).await;
         if done {
             tokio::select! {
+                biased;
                 Ok(()) = topics.changed() => {}
                 Ok(()) = loads.changed() => {}
                 Ok(()) = above.changed() => {}

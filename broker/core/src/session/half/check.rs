@@ -12,7 +12,7 @@ use geminga_proto::{
     v1::{CheckHalfRequest, CheckHalfResponse, HalfMessage},
 };
 use tokio::{
-    sync::{Notify, Semaphore},
+    sync::Notify,
     time::{Instant, sleep, sleep_until, timeout},
 };
 
@@ -39,8 +39,6 @@ const SET_ASIDE_WAIT: Duration = Duration::from_secs(1);
 const TURN: Duration = Duration::from_secs(5);
 /// The pause after a wait at the owner has failed, as in a move.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Limits the checkers that wait at other brokers, apart from consumers. The others look once in each turn.
-static REMOTE_WAITS: Semaphore = Semaphore::const_new(32);
 /// The most time from the first check that [`may_be_dead_letter`] demands.
 const GRACE_MS_MAX: u64 = 300_000;
 
@@ -108,7 +106,8 @@ impl Session {
         sleep(LOOK_EVERY).await;
         let ids = [logs.prepared, logs.dead_letters];
         let is_remote = ids.iter().any(|id| self.shared.ownership.claimed_elsewhere(*id).is_some());
-        let Ok(_permit) = is_remote.then(|| REMOTE_WAITS.try_acquire()).transpose() else {
+        let waits = &self.shared.remote_waits.checkers;
+        let Ok(_permit) = is_remote.then(|| waits.try_acquire()).transpose() else {
             return sleep(TURN).await;
         };
         let wait_ms = TURN.as_millis() as u64;

@@ -74,6 +74,7 @@ pub(in crate::subscription) async fn serve(
         let drain_by_ms = u32::try_from(shared.config.move_drain.as_millis()).unwrap_or(u32::MAX);
         push(&outbox, Reply::GoAway(GoAway { drain_by_ms, owner: None }));
         tokio::select! {
+            biased;
             () = sleep(shared.config.move_drain) => {}
             () = shared.draining.over() => {}
         }
