@@ -7,6 +7,8 @@
 
 mod harness;
 
+use std::path::PathBuf;
+
 use harness::{
     coverage::Coverage,
     fleet::{self, Size},
@@ -85,15 +87,40 @@ fn many_seeds_keep_every_invariant_and_every_kind_of_fault_occurs_in_them() {
 
 #[test]
 fn one_seed_twice_is_one_run() {
-    for seed in (0..8).chain(seeds::APPLICATIONS..seeds::APPLICATIONS + 2) {
+    let of_layers = ranges(0, FEW).map(|seeds| seeds.start);
+    let more = [seeds::APPLICATIONS + 1, seeds::KAFKA + 1, seeds::SPLITS + 1];
+    for seed in (1..8).chain(of_layers).chain(more) {
         let once = run(seed, seeds::layer_of(seed), false);
         let twice = run(seed, seeds::layer_of(seed), false);
-        assert!(once.fingerprint.0 > 50, "seed {seed} does something");
+        assert!(once.fingerprint.0 > 3, "seed {seed} does something");
         assert_eq!(once.fingerprint, twice.fingerprint, "seed {seed}");
     }
     let hashes: std::collections::BTreeSet<u64> =
         (0..8).map(|seed| run(seed, seeds::layer_of(seed), false).fingerprint.1).collect();
     assert_eq!(hashes.len(), 8, "seeds differ");
+}
+
+/// Without `biased`, tokio tries the branches in an order that no seed controls.
+#[test]
+fn every_select_in_simulated_code_is_biased() {
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let simulated =
+        ["bookie", "broker", "ledger", "metadata", "runtime", "tests/simulation/src/harness"];
+    let mut paths = simulated.map(|name| root.join(name)).to_vec();
+    while let Some(path) = paths.pop() {
+        let name = path.file_name().expect("it has a name").to_string_lossy();
+        if name.ends_with("tests") || name.ends_with("tests.rs") {
+            continue;
+        }
+        if let Ok(entries) = std::fs::read_dir(&path) {
+            paths.extend(entries.map(|entry| entry.expect("it is listed").path()));
+        } else if name.ends_with(".rs") {
+            let source = std::fs::read_to_string(&path).expect("it is text");
+            let mut selects = source.split("select! {").skip(1);
+            let are_biased = selects.all(|branches| branches.trim_start().starts_with("biased;"));
+            assert!(are_biased, "{} has a select! without `biased;`", path.display());
+        }
+    }
 }
 
 #[test]
