@@ -23,6 +23,8 @@ pub(crate) struct SplitChecks {
     places: BTreeMap<u64, (u32, u64)>,
     /// The deliveries of each subscription and round, in order.
     rounds: BTreeMap<(usize, u64), Vec<u64>>,
+    /// By subscription, round and segment: the offset at which the round began, if it may have a second seek.
+    starts: BTreeMap<(usize, u64, u32), u64>,
     /// As (subscription, message).
     delivered: BTreeSet<(usize, u64)>,
 }
@@ -51,6 +53,12 @@ impl SplitChecks {
         Ok(())
     }
 
+    /// The seek before this round was repeated, so its first attempt may still arrive. That one can go further back: a seek lands
+    /// behind a trim that is in progress, and the trim may be given up (M3).
+    pub(crate) fn sought_twice(&mut self, (subscription, round): (usize, u64), start: (u32, u64)) {
+        self.starts.insert((subscription, round, start.0), start.1);
+    }
+
     /// An acknowledged message that the subscription never got.
     pub(crate) fn missing(&self, subscription: usize) -> Option<u64> {
         let is_missing = |message: &u64| {
@@ -66,7 +74,10 @@ impl SplitChecks {
             let (mut seen, mut last) = (BTreeSet::new(), BTreeMap::new());
             for &message in messages {
                 let Sent { producer, key, is_promised } = self.sent[message as usize];
-                if !is_promised || !seen.insert(message) {
+                let (segment, offset) = self.places[&message];
+                let start = self.starts.get(&(*subscription, *round, segment));
+                let is_of_late_seek = start.is_some_and(|start| offset < *start);
+                if !is_promised || is_of_late_seek || !seen.insert(message) {
                     continue;
                 }
                 let Some(before) = last.insert((producer, key), message) else { continue };
@@ -128,6 +139,23 @@ mod tests {
         }
         assert_eq!(broken(checks.check_order()), Some("I25"));
         assert_eq!(broken(checks.delivered((1, 0), 1, (1, 0))), Some("I13"));
+    }
+
+    #[test]
+    fn only_a_repeated_seek_excuses_a_message_from_before_its_position() {
+        let mut checks = SplitChecks::default();
+        for _ in 0..3 {
+            let message = checks.sending(1, 7);
+            checks.acknowledged(message);
+        }
+        for message in [2, 0] {
+            assert_eq!(broken(checks.delivered((0, 2), message, (0, message))), None);
+        }
+        assert_eq!(broken(checks.check_order()), Some("I25"));
+        checks.sought_twice((0, 2), (0, 1));
+        assert_eq!(broken(checks.check_order()), None);
+        assert_eq!(broken(checks.delivered((0, 2), 1, (0, 1))), None);
+        assert_eq!(broken(checks.check_order()), Some("I25"));
     }
 
     #[test]

@@ -195,8 +195,19 @@ async fn seek(mut client: Client, run: &Run) {
             subscription: SUBSCRIPTIONS[subscription].to_owned(),
             to: Some(ReadFrom { from }),
         };
-        run.rounds[subscription].fetch_add(1, Ordering::Relaxed);
-        let sought = insist!(client, SubscriberClient.seek(request.clone()));
+        let next_round = run.rounds[subscription].fetch_add(1, Ordering::Relaxed) + 2;
+        let sought = match ask!(client, SubscriberClient.seek(request.clone())).await {
+            Ok(sought) => sought,
+            Err(_) => {
+                client.pause(2_000).await;
+                let sought = insist!(client, SubscriberClient.seek(request.clone()));
+                for place in &sought.segments {
+                    let start = (place.segment, place.mark_delete_next);
+                    run.checks().sought_twice((subscription, next_round), start);
+                }
+                sought
+            }
+        };
         scene.history.saw_if(sought.segments.len() > 1, Seen::SplitSought);
         scene.history.note(format!("subscription {subscription} is moved back: {sought:?}"));
         // A replaced owner would deliver from its old position. The children ask their parents meanwhile, and may reach it.
