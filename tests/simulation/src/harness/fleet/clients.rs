@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
 use geminga_proto::{
     admin::v1::{
         CreateTopicRequest, SetPoliciesRequest, TierStatusRequest, admin_client::AdminClient,
@@ -19,6 +20,7 @@ use geminga_proto::{
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Status, service::Routes};
+use tonic_types::StatusExt;
 
 use super::{
     brokers::{Brokers, ROLL_AGE_MIN},
@@ -35,6 +37,8 @@ const BATCH_INTERVAL: Duration = Duration::from_secs(10);
 const QUIET_TOPICS: usize = 100;
 const USED_TOPICS: usize = 5;
 const QUIET_SEGMENTS: u32 = 100;
+/// The pause between two calls on a hot segment while its broker stops.
+const PROBE_PAUSE: Duration = Duration::from_millis(4);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A call that has not succeeded after this time is given up.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(90);
@@ -42,9 +46,8 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(90);
 /// The clients' experience in one scene.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Experience {
-    /// Calls that had to be repeated, and the last error.
-    pub(super) errors: u64,
-    pub(super) last_error: String,
+    /// The calls that had to be repeated, by their error without its numbers.
+    pub(super) errors: BTreeMap<String, u64>,
     pub(super) given_up: u64,
 }
 
@@ -63,6 +66,19 @@ struct Hot {
     bundle: Bundle,
     /// Its rate, as a multiple of the usual one.
     weight: AtomicU32,
+}
+
+impl Hot {
+    fn request(&self, bytes: u64) -> SendRequest {
+        let message =
+            Message { value: Some(vec![0u8; bytes as usize].into()), ..Message::default() };
+        SendRequest {
+            topic: self.topic.clone(),
+            messages: vec![message],
+            segment: Some(self.segment),
+            ..SendRequest::default()
+        }
+    }
 }
 
 impl Clients {
@@ -119,15 +135,7 @@ impl Clients {
 
     async fn produce(self: Arc<Self>, at: usize, mut next: Instant) {
         let (hot, random) = (&self.hot[at], self.world.random.fork());
-        let bytes = HOT_BYTES_PER_SECOND * BATCH_INTERVAL.as_secs() / SHRINK;
-        let message =
-            Message { value: Some(vec![0u8; bytes as usize].into()), ..Message::default() };
-        let request = SendRequest {
-            topic: hot.topic.clone(),
-            messages: vec![message],
-            segment: Some(hot.segment),
-            ..SendRequest::default()
-        };
+        let request = hot.request(HOT_BYTES_PER_SECOND * BATCH_INTERVAL.as_secs() / SHRINK);
         loop {
             sleep_until(next).await;
             let send = |services: Routes| {
@@ -140,6 +148,29 @@ impl Clients {
             let pause = BATCH_INTERVAL * percent / 100 / hot.weight.load(Ordering::Relaxed);
             next = Instant::now().max(next + pause);
         }
+    }
+
+    /// Calls the hot segments of a broker until it has stopped, at their owners and at any broker. The steps of a move last for
+    /// milliseconds, so the producers would seldom meet one.
+    pub(super) async fn probe_until_stopped(&self, number: usize) {
+        let probe = async |hot: &Hot, bundle: Option<Bundle>| {
+            let request = hot.request(1);
+            let send = |services: Routes| {
+                let request = request.clone();
+                async move { MessagesClient::new(services).send(request).await.map(drop) }
+            };
+            while self.brokers.numbers().contains(&number) {
+                self.repeat(bundle, send).await;
+                sleep(PROBE_PAUSE).await;
+            }
+        };
+        let mut probes = Vec::new();
+        for hot in &self.hot {
+            if self.brokers.owner(hot.bundle).await == Some(number) {
+                probes.extend([probe(hot, Some(hot.bundle)), probe(hot, None)]);
+            }
+        }
+        join_all(probes).await;
     }
 
     /// Asks for the used ones of the quiet topics within this time, which loads their segments.
@@ -169,11 +200,14 @@ impl Clients {
                 let (services, process) = self.brokers.connect(owner);
                 let error = match process.run_until_cancelled(Box::pin(call(services))).await {
                     Some(Ok(())) => return,
-                    Some(Err(status)) => status.message().to_owned(),
+                    Some(Err(status)) => {
+                        let reason = status.get_details_error_info().map(|info| info.reason);
+                        let message = status.message().replace(char::is_numeric, "");
+                        format!("{} {message}", reason.unwrap_or_default())
+                    }
                     None => "the connection broke".to_owned(),
                 };
-                self.experience().errors += 1;
-                self.experience().last_error = error;
+                *self.experience().errors.entry(error).or_default() += 1;
                 sleep(RETRY_PAUSE).await;
             }
         };

@@ -108,7 +108,7 @@ impl Row {
             bytes_max >> 20,
             took.as_secs(),
             self.repair.as_secs(),
-            self.experience.errors,
+            self.experience.errors.values().sum::<u64>(),
             polls / 1_000,
             self.real_time.as_secs_f64(),
         )
@@ -133,10 +133,9 @@ impl Row {
         check(balance.took <= BALANCED_WITHIN, "the load is not balanced within ten minutes");
         check(self.repair <= REPAIRED_WITHIN, "ledgers still lack copies after half an hour");
         check(counted.panics == 0, "a task panicked");
-        let last_error = &experience.last_error;
-        check(experience.given_up == 0, &format!("a call never succeeded: {last_error}"));
+        check(experience.given_up == 0, "a call never succeeded");
         if self.is_calm() || matches!(scene, Scene::Jump | Scene::Load | Scene::MoreBrokers) {
-            check(experience.errors == 0, &format!("a client got an error: {last_error}"));
+            check(experience.errors.is_empty(), "a client got an error");
         }
         if self.is_calm() {
             let cores = costs.cores_in_first(SCENE_MIN);
@@ -185,6 +184,10 @@ impl Report {
     pub(super) fn add(&mut self, row: Row) {
         let (brokers, line) = (self.size.brokers, row.line(self.size));
         eprintln!("\n{brokers} brokers\n{HEADING}\n{line}\n{}", row.costs.breakdown());
+        row.experience
+            .errors
+            .iter()
+            .for_each(|(error, calls)| eprintln!("  {calls} calls: {error}"));
         row.misses(self.size).iter().for_each(|miss| eprintln!("  MISSED {miss}"));
         self.rows.push(row);
     }

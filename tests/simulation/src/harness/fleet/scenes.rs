@@ -191,10 +191,10 @@ impl Fleet {
 
     /// Restarts the brokers one at a time, and the bookies meanwhile.
     async fn upgrade(&mut self) {
-        let (brokers, bookies) = (&self.brokers, &mut self.bookies);
+        let (brokers, bookies, clients) = (&self.brokers, &mut self.bookies, &self.clients);
         let of_brokers = async {
             for number in brokers.numbers() {
-                brokers.stop(number).await;
+                tokio::join!(Box::pin(clients.probe_until_stopped(number)), brokers.stop(number));
                 brokers.start(number).await;
                 sleep(READY_FOR).await;
             }
