@@ -45,11 +45,11 @@ async fn prepare(client: &Client, message: Message, check_after_ms: u64) -> Resu
 }
 
 /// A message that no check finds during a test.
-async fn prepared(client: &Client, value: &str) -> String {
+pub(crate) async fn prepared(client: &Client, value: &str) -> String {
     prepare(client, message("k", value), HOUR_MS).await.expect("prepared")
 }
 
-async fn commit(client: &Client, id: &str) -> Result<CommitHalfResponse, Status> {
+pub(crate) async fn commit(client: &Client, id: &str) -> Result<CommitHalfResponse, Status> {
     let request = CommitHalfRequest { topic: TOPIC.into(), id: id.into() };
     Ok(service(client).commit(request).await?.into_inner())
 }

@@ -3,6 +3,7 @@
 mod access;
 mod acks;
 mod coordinator;
+mod cut_off;
 mod publish;
 mod readers;
 mod rest;
