@@ -15,6 +15,8 @@ const COUNTER_MAX: u64 = (1 << 56) - 1;
 const TRIES_MAX: u32 = 16;
 /// The rest of a block is given up after this time, which is well before any of its ids can be retired (see [`crate::RetiredIds`]).
 const BLOCK_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// The pause between two checks of [`IdBlocks::keep_ahead`].
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Hands out ids from blocks, one store transaction per block. Clones share the block.
 #[derive(Clone)]
@@ -58,6 +60,21 @@ impl IdBlocks {
         }
         let id = left.next().expect("a fetched block is not empty");
         Ok(self.inner.generation_base + id)
+    }
+
+    /// Takes a new block whenever half of the ids or of the lifetime is used up, so that ids are at hand in an outage of the store.
+    /// Runs until it is dropped.
+    pub async fn keep_ahead(self) {
+        loop {
+            let (left, taken) = self.inner.left.lock().await.clone();
+            let is_low = left.end - left.start <= self.inner.block / 2;
+            if (is_low || taken.elapsed() >= BLOCK_LIFETIME / 2)
+                && let Ok(block) = self.inner.fetch().await
+            {
+                *self.inner.left.lock().await = (block, Instant::now());
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
     }
 }
 

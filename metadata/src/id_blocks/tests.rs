@@ -28,6 +28,17 @@ async fn ids_are_dense_within_blocks_start_at_one_and_carry_the_generation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ids_that_are_kept_ahead_need_no_store_after_any_time() {
+    for time in [CHECK_EVERY, 2 * BLOCK_LIFETIME] {
+        let (faulty, store) = parts(FaultPlan::default(), 1);
+        let ids = IdBlocks::new(store, keys::counter("producers"), 10, 0);
+        let _never_ends = tokio::time::timeout(time, ids.clone().keep_ahead()).await;
+        faulty.set_partitioned(true);
+        ids.next().await.expect("it is at hand");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_old_block_is_given_up() {
     let ids = IdBlocks::new(parts(FaultPlan::default(), 1).1, keys::counter("ledgers"), 10, 0);
     assert_eq!(ids.next().await.expect("id"), 1);

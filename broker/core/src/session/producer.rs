@@ -118,7 +118,12 @@ impl CoreHandle {
         let counter = keys::counter(&format!("{protocol}-producers"));
         let generation = catalog.cluster().generation_base_64();
         let store = catalog.store().clone();
-        ProducerIds(IdBlocks::new(store, counter, PRODUCER_IDS_AT_ONCE, generation))
+        let ids = IdBlocks::new(store, counter, PRODUCER_IDS_AT_ONCE, generation);
+        // A producer must be able to start while the store is unavailable.
+        if self.shared.config.listener(protocol).is_some() {
+            self.shared.tasks.spawn("producer ids", ids.clone().keep_ahead());
+        }
+        ProducerIds(ids)
     }
 }
 
