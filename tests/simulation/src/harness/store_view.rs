@@ -71,8 +71,7 @@ pub(crate) struct StoreView {
     book: TxnBook,
     history: History,
     watched: Arc<Mutex<Option<Watched>>>,
-    /// The delay before this view learns of a change. Tokio wakes tasks that wait for one change in an order that no seed decides,
-    /// so processes that act on the same change must each learn of it at a different time.
+    /// The delay before this view learns of a change.
     hears_after: Duration,
     /// The duration of a transaction.
     latency: Duration,
@@ -111,8 +110,7 @@ impl StoreView {
         Self { faulty, book, history, watched, hears_after, latency: LATENCY }
     }
 
-    /// A view for another part of the process, whose transactions land at other moments: tasks that wait for one lease are also
-    /// woken in any order.
+    /// A view for another part of the process, whose transactions land at other moments.
     pub(crate) fn apart(mut self, hears_after: Duration) -> Self {
         self.latency = LATENCY * 2;
         self.hears_after = hears_after;

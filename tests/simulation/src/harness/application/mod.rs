@@ -7,9 +7,8 @@
 //! operator: seeks, replays, compacts, restarts the broker
 //! ```
 //!
-//! The broker's tasks share watches, which Tokio wakes in an order that no seed decides. So each actor has its own millisecond
-//! in every [`TICK_MS`] and acts only then, when the broker has finished answering the actor before. That is also the latency of
-//! the network.
+//! Each actor has its own millisecond in every [`TICK_MS`] and acts only then, when the broker has finished answering the actor
+//! before. That is also the latency of the network.
 
 pub(crate) mod events;
 mod operator;
