@@ -95,7 +95,8 @@ impl Ownership {
                         confirmed_at = at;
                         self.publish_lease_status(true);
                     }
-                    if self.registration_is_old() {
+                    // A round that has failed waits all the same, since the store may refuse at once.
+                    if self.registration_is_old() && at.is_some() {
                         due = Instant::now();
                     }
                 }
