@@ -149,9 +149,18 @@ impl Broker {
     pub fn serve_on(
         &self,
         accepted: geminga_core::Accepted,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        Self::serve_by(self.services(), accepted, request)
+    }
+
+    /// Like [`Self::serve_on`], by the services of a broker that may be shutting down.
+    #[must_use]
+    pub fn serve_by(
+        mut services: Routes,
+        accepted: geminga_core::Accepted,
         mut request: Request<Body>,
     ) -> BoxFuture<'static, Response<Body>> {
-        let mut services = self.services();
         Box::pin(async move {
             let served = Box::pin(async {
                 let headers = MetadataMap::from_headers(request.headers().clone());

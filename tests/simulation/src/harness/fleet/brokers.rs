@@ -13,7 +13,7 @@ use std::{
 
 use futures::StreamExt;
 use geminga_broker::{
-    BackupConfig, Broker, BrokerConfig, BrokerParts, backup_files::BackupStorage,
+    BackupConfig, Broker, BrokerConfig, BrokerParts, amqp::Accepted, backup_files::BackupStorage,
     config::PeerTransport, metrics::Metrics,
 };
 use geminga_managed_ledger::{
@@ -45,6 +45,8 @@ use super::{
 pub(super) const ROLL_AGE_MIN: Duration = Duration::from_secs(120);
 pub(super) const BACKUP_INTERVAL: Duration = Duration::from_secs(300);
 const STOP_GRACE: Duration = Duration::from_secs(30);
+/// As in a broker's own server: the time for the calls in flight after its port has closed.
+const LAST_ANSWERS: Duration = Duration::from_secs(2);
 /// The interval of a loaded segment's checks and samples. Longer than by default, because they take real time and read no metadata.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -66,8 +68,10 @@ struct State {
 }
 
 struct Node {
-    /// None while it stops. Only clients reach it then.
+    /// None while it stops.
     broker: Option<Broker>,
+    /// The connection for other brokers while it stops, since its port closes last.
+    last: Option<Accepted>,
     services: Routes,
     tasks: Tasks,
 }
@@ -159,7 +163,10 @@ impl Brokers {
             .numbers
             .extend([address_of(number), broker.address().to_string()].map(|at| (at, number)));
         let services = broker.services();
-        state.nodes.insert(number, Node { broker: Some(broker), services, tasks: process.tasks });
+        state.nodes.insert(
+            number,
+            Node { broker: Some(broker), last: None, services, tasks: process.tasks },
+        );
     }
 
     pub(super) fn kill(&self, number: usize) {
@@ -172,9 +179,14 @@ impl Brokers {
 
     /// Stops a broker as an upgrade does.
     pub(super) async fn stop(&self, number: usize) {
-        let broker = self.state().nodes.get_mut(&number).and_then(|node| node.broker.take());
+        let broker = self.state().nodes.get_mut(&number).and_then(|node| {
+            node.last = node.broker.as_ref().map(Broker::accept);
+            node.broker.take()
+        });
         broker.expect("it runs").shutdown(STOP_GRACE).await;
-        self.kill(number);
+        let node = self.state().nodes.remove(&number).expect("it runs");
+        sleep(LAST_ANSWERS).await;
+        node.tasks.abort();
     }
 
     /// The running broker that claims a bundle.
@@ -221,8 +233,11 @@ impl PeerTransport for Brokers {
     fn call(&self, address: &str, request: Request<Body>) -> BoxFuture<Response<Body>, StdError> {
         let state = self.state();
         let node = state.numbers.get(address).and_then(|number| state.nodes.get(number));
-        let served =
-            node.and_then(|node| Some((node.broker.as_ref()?.serve(request), node.tasks.token())));
+        let served = node.and_then(|node| {
+            let accepted =
+                node.broker.as_ref().map(Broker::accept).or_else(|| node.last.clone())?;
+            Some((Broker::serve_by(node.services.clone(), accepted, request), node.tasks.token()))
+        });
         Box::pin(carry(served))
     }
 }
