@@ -16,7 +16,7 @@ async fn an_abort_that_waited_in_a_frozen_broker_does_not_end_the_next_transacti
     Box::pin(abort_late(true)).await.expect("the producer sees no error");
 }
 
-/// TX16.
+/// TX18.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_that_the_network_held_up_does_not_end_the_next_transaction() {
     Box::pin(abort_late(false)).await.expect("the producer sees no error");
