@@ -686,7 +686,7 @@ impl Observers {
 proptest! {
     /// A producer with an epoch for each transaction repeats its call until it is answered, and any earlier call may arrive again.
     #[test]
-    fn a_producer_is_told_the_truth_whichever_of_its_calls_arrive_late(
+    fn a_producer_learns_the_truth_whichever_of_its_calls_arrive_late(
         first_epoch in prop_oneof![Just(0), Just(PRODUCER_EPOCH_MAX - 2)],
         steps in prop::collection::vec((0u8..10, any::<u8>()), 1..120),
     ) {
