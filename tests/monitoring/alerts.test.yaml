@@ -307,6 +307,16 @@ tests:
               summary: "a: broker-0 is cut off, and has stepped aside"
               runbook: docs/operate/alerts.md#gemingabrokercutoff
 
+  - name: a broker is cut off for a minute
+    interval: 1m
+    input_series:
+      - series: geminga_broker_stepped_aside{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0 1 0x58
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaBrokerCutOff", alertstate="firing"}[1d])
+        eval_time: 60m
+        exp_samples: []
+
   - name: a bookie stays away
     interval: 1m
     input_series:
