@@ -19,8 +19,9 @@ pub(super) struct Pattern {
 
 impl Pattern {
     pub(super) fn new(text: &str) -> Result<Self, Error> {
-        let whole = format!("^(?:{text})$");
-        let regex = RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build();
+        let build = |text: &str| RegexBuilder::new(text).size_limit(PATTERN_BYTES_MAX).build();
+        // Alone first, since the group around it could balance its parentheses.
+        let regex = build(text).and_then(|_| build(&format!("^(?:{text})$")));
         let regex = regex.map_err(|error| {
             Error::refused(
                 Reason::InvalidRequest,
@@ -85,7 +86,7 @@ mod tests {
         assert!(matches("orders-.*", "orders-eu") && matches("a|b", "b"));
         assert!(!matches("orders", "orders-eu") && !matches("a|b", "ab"));
         assert!(!matches(".*", "orders~billing~dlq") && matches(".*~dlq", "orders~billing~dlq"));
-        for bad in ["(", "[a", &"a{1000}".repeat(50)] {
+        for bad in ["(", "[a", "a)?(b", &"a{1000}".repeat(50)] {
             let error = Pattern::new(bad).expect_err("no pattern");
             assert_eq!(error.reason(), Some(Reason::InvalidRequest), "{bad:?}");
         }
