@@ -87,7 +87,7 @@ impl Channel {
         let keeps = publish.method.mandatory;
         let message = self.message(&mut publish, keeps)?;
         let is_answered = !matches!(self.mode, Mode::Plain);
-        let mut publishing = pin!(client.host.publish_as(&message, is_answered));
+        let mut publishing = pin!(client.host.publish(&message, is_answered));
         let confirm = match poll_immediate(&mut publishing).await {
             Some(confirm) => confirm?,
             None => {

@@ -94,7 +94,7 @@ impl Absences {
     }
 
     /// After a pause any task may run first, so each one that handles requests calls this itself.
-    pub(crate) fn notice_pause(&self) {
+    fn notice_pause(&self) {
         let Some(pause_min) = self.pause_min else { return };
         let now_ms = self.started.elapsed().as_millis() as u64;
         let pause =
@@ -139,17 +139,14 @@ impl Absences {
     pub(crate) async fn within<F: Future + Unpin>(
         &self,
         period: &Period,
-        mut work: F,
+        work: F,
     ) -> Option<F::Output> {
-        poll_fn(|context| {
-            self.notice_pause();
-            if period.ended.is_cancelled() {
-                Poll::Ready(None)
-            } else {
-                work.poll_unpin(context).map(Some)
-            }
-        })
-        .await
+        poll_unless(|| self.has_ended(&period.ended), work).await
+    }
+
+    fn has_ended(&self, time: &CancellationToken) -> bool {
+        self.notice_pause();
+        time.is_cancelled()
     }
 
     /// Closes the connections that another broker has opened so far, also those that have not named it yet.
@@ -165,10 +162,20 @@ impl Absences {
     }
 }
 
+/// Runs `work`, and checks `is_over` before each poll. It asks for no wake-up of its own.
+pub(super) fn poll_unless<F: Future + Unpin>(
+    is_over: impl Fn() -> bool,
+    mut work: F,
+) -> impl Future<Output = Option<F::Output>> {
+    poll_fn(move |context| match is_over() {
+        true => Poll::Ready(None),
+        false => work.poll_unpin(context).map(Some),
+    })
+}
+
 impl Lifetime {
     pub(crate) fn is_over(&self) -> bool {
-        self.absences.notice_pause();
-        self.closed.is_cancelled()
+        self.absences.has_ended(&self.closed)
     }
 
     /// Records that the connection comes from this broker.

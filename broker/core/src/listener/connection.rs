@@ -2,21 +2,18 @@
 //! flight (S6).
 
 use std::{
-    future::poll_fn,
     net::SocketAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    task::Poll,
 };
 
-use futures::FutureExt;
 use geminga_proto::{access::Principal, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
 
-use super::Lifetime;
+use super::{Lifetime, absences::poll_unless};
 use crate::{
     auth::{Caller, Pass},
     config::Limits,
@@ -171,13 +168,9 @@ impl Connection {
     /// SHUTTING_DOWN.
     pub(crate) async fn until_over<F: Future + Unpin>(
         &self,
-        mut work: F,
+        work: F,
     ) -> Result<F::Output, Refusal> {
-        poll_fn(|context| match self.is_over() {
-            true => Poll::Ready(Err(stale())),
-            false => work.poll_unpin(context).map(Ok),
-        })
-        .await
+        poll_unless(|| self.is_over(), work).await.ok_or_else(stale)
     }
 
     /// Resolves when [`Self::is_over`] holds. Cancel-safe.

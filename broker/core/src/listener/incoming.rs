@@ -214,6 +214,11 @@ impl Incoming {
         &self.connection
     }
 
+    /// Whether the client has closed its end, even behind unread bytes.
+    pub(crate) fn is_read_closed(&self) -> bool {
+        self.stream.is_read_closed()
+    }
+
     fn check_killed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.killed.poll_unpin(cx).is_ready() || self.killed.is_terminated() {
             return Err(io::ErrorKind::ConnectionReset.into());
@@ -254,14 +259,8 @@ impl AsyncRead for Incoming {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         this.check_killed(cx)?;
-        let (before, is_probe) = (buf.filled().len(), buf.remaining() == 0);
-        let polled = match is_probe {
-            true => Poll::Ready(Ok(())),
-            false => Pin::new(&mut this.stream).poll_read(cx, buf),
-        };
-        if polled.is_ready() && this.stream.is_read_closed() {
-            this.connection.note_hang_up();
-        }
+        let before = buf.filled().len();
+        let polled = Pin::new(&mut this.stream).poll_read(cx, buf);
         if let Some((seen, deadline)) = &mut this.hello {
             *seen += buf.filled().len() - before;
             // With authentication on, a connection is closed if none of its requests was ever admitted.

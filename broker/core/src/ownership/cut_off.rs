@@ -45,7 +45,7 @@ pub(super) struct Facts {
 
 impl Facts {
     /// Either this broker has lost the others, or the whole cluster is down.
-    pub(super) fn is_alone(self) -> bool {
+    fn is_alone(self) -> bool {
         self.lacks_store && self.has_broken_link && (self.lacks_bookies || self.is_fenced)
     }
 
@@ -68,9 +68,15 @@ pub(super) struct Decision {
     cut_off: Option<CutOff>,
     /// The time since which the facts have been against the decision.
     doubted_since: Option<Instant>,
+    was_alone: bool,
 }
 
 impl Decision {
+    /// Whether the broker has just lost everybody. Its clients may be cut off from it too, and give up before it steps aside (O9).
+    pub(super) fn becomes_alone(&mut self, facts: Facts) -> bool {
+        !std::mem::replace(&mut self.was_alone, facts.is_alone()) && self.was_alone
+    }
+
     /// The facts must hold for `settle`, since brokers notice the start and the end of an outage at different times.
     pub(super) fn next(&mut self, facts: Facts, now: Instant, settle: Duration) -> Option<CutOff> {
         let found = facts.cut_off();

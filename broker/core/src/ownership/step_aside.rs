@@ -65,7 +65,7 @@ impl Ownership {
 
     async fn decide(&self, lacks_bookies: &AtomicBool) {
         let (inner, parts) = (&self.inner, &self.inner.parts);
-        let (mut decision, mut fenced_before, mut was_alone) = (Decision::default(), 0, false);
+        let (mut decision, mut fenced_before) = (Decision::default(), 0);
         loop {
             let (lacks_store, lacks_bookies) = (self.lacks_store(), lacks_bookies.load(Relaxed));
             let neighbors = inner.failure_detector.neighbors(lacks_bookies);
@@ -87,8 +87,7 @@ impl Ownership {
             let works = parts.lease_status.confirmed() && !lacks_bookies && cut_off.is_none();
             inner.failure_detector.report(works, cut_off_from);
             inner.registration.set_reach(neighbors.links, cut_off_from);
-            // Its clients may be cut off from it too, and give up before it steps aside (O9).
-            if !std::mem::replace(&mut was_alone, facts.is_alone()) && was_alone {
+            if decision.becomes_alone(facts) {
                 tracing::warn!(
                     "the broker reaches neither the metadata store nor another broker: closing its connections"
                 );

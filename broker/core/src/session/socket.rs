@@ -73,13 +73,14 @@ impl AsyncRead for Socket {
         }
         let (space, this) = (buf.remaining(), self.get_mut());
         let stream = Pin::new(&mut *this);
-        let read = ready!(delegate!(stream.poll_read(cx, buf)));
+        let read = if space == 0 { Ok(()) } else { ready!(delegate!(stream.poll_read(cx, buf))) };
         let connection = &this.accepted.connection;
         // After the read, since the broker may have been paused just before it.
         if connection.is_over() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        if space > 0 && buf.remaining() == space {
+        let is_at_end = space > 0 && buf.remaining() == space;
+        if is_at_end || matches!(&this.transport, Transport::Network(it) if it.is_read_closed()) {
             connection.note_hang_up();
         }
         Poll::Ready(read)

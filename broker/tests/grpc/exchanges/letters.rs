@@ -106,7 +106,7 @@ async fn at_least_once_a_dead_letter_waits_for_a_missing_queue_a_full_one_and_on
     messages.push(message("amq.direct", &ended, "last"));
     let mut outcomes = Vec::new();
     for message in &messages {
-        outcomes.push(host.publish(message).await.expect("accepted"));
+        outcomes.push(host.publish(message, true).await.expect("accepted"));
     }
     assert_eq!(join_all(outcomes).await, [Outcome::Stored; 5]);
     until_refused(&cluster, "TOPIC_NOT_FOUND").await;
@@ -136,7 +136,8 @@ async fn at_least_once_a_waiting_letter_reaches_a_new_queue_that_later_letters_g
     }
     // The first has no queue yet, so the others gather into one batch.
     for key in numbers(3) {
-        let confirm = host.publish(&message("amq.fanout", &key, &key)).await.expect("accepted");
+        let confirm =
+            host.publish(&message("amq.fanout", &key, &key), true).await.expect("accepted");
         assert_eq!(confirm.await, Outcome::Stored);
     }
     until_refused(&cluster, "TOPIC_NOT_FOUND").await;
@@ -247,7 +248,7 @@ async fn the_expired_messages_of_an_exclusive_queue_keep_their_priority_and_lose
         let mut brief = message("", &source, &priority.to_string());
         brief.properties.priority = Some(priority);
         brief.properties.expiration = Some("0".into());
-        assert_eq!(host.publish(&brief).await.expect("accepted").await, Outcome::Stored);
+        assert_eq!(host.publish(&brief, true).await.expect("accepted").await, Outcome::Stored);
     }
     eventually("all wait as dead letters", async || {
         host.find_queue("ranked").await.expect("found").messages == 3

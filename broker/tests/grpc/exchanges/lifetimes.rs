@@ -264,7 +264,11 @@ async fn an_auto_delete_exchange_is_there_for_the_connection_that_has_just_decla
         new.bind(binding("x", &queue, "k")).await.expect("bound");
         assert_eq!(publish(&new, "x", "k").await, Outcome::Stored);
         new.delete_queue(&queue, false, false).await.expect("deleted");
-        assert_eq!(code(new.publish(&message("x", "k", "")).await), 404, "it still auto-deletes");
+        assert_eq!(
+            code(new.publish(&message("x", "k", ""), true).await),
+            404,
+            "it still auto-deletes"
+        );
     }
 }
 
@@ -279,7 +283,7 @@ async fn a_declaration_of_an_auto_delete_exchange_holds_only_until_its_first_use
     publisher.declare_exchange(asked).await.expect("declared");
     assert_eq!(publish(&publisher, "x", "k").await, Outcome::Stored);
     consumer.close().await;
-    assert_eq!(code(publisher.publish(&message("x", "k", "")).await), 404);
+    assert_eq!(code(publisher.publish(&message("x", "k", ""), true).await), 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,15 +73,16 @@ fn message(exchange: &str, routing_key: &str, body: &str) -> Message {
 }
 
 async fn publish(host: &VirtualHost, exchange: &str, routing_key: &str) -> Outcome {
-    host.publish(&message(exchange, routing_key, "body")).await.expect("accepted").await
+    host.publish(&message(exchange, routing_key, "body"), true).await.expect("accepted").await
 }
 
 /// Publishes the numbers below `count` without waiting for one before the next.
 async fn publish_numbers(host: &VirtualHost, queue: &str, count: usize) -> Vec<Outcome> {
     let mut confirms = Vec::new();
     for number in 0..count {
-        confirms
-            .push(host.publish(&message("", queue, &number.to_string())).await.expect("accepted"));
+        confirms.push(
+            host.publish(&message("", queue, &number.to_string()), true).await.expect("accepted"),
+        );
     }
     futures::future::join_all(confirms).await
 }
@@ -210,8 +211,8 @@ async fn an_exchange_has_the_grants_of_its_name_and_repeating_a_declaration_need
     ];
     let alternate = Table(vec![("alternate-exchange".to_owned(), Value::text("amq.direct"))]);
     let refusals = [
-        code(shop.publish(&message("", "secret", "")).await),
-        code(shop.publish(&message("amq.direct", "k", "")).await),
+        code(shop.publish(&message("", "secret", ""), true).await),
+        code(shop.publish(&message("amq.direct", "k", ""), true).await),
         code(shop.bind(binding("orders", &private, "k")).await),
         code(shop.unbind(binding("orders", "secret", "k")).await),
         code(shop.delete_exchange("orders", false).await),

@@ -404,7 +404,7 @@ async fn on_a_compacted_topic_only_null_deletes_and_a_dead_letter_without_a_key_
     ];
     host.declare_queue(exchanges::durable("source", &to_topic)).await.expect("declared");
     let letter = geminga_core::amqp::Message { routing_key: "source".into(), ..Default::default() };
-    assert_eq!(host.publish(&letter).await.expect("accepted").await, Outcome::Stored);
+    assert_eq!(host.publish(&letter, true).await.expect("accepted").await, Outcome::Stored);
     until("the dead letter is stored", async || (counts(&cluster).await == [5]).then_some(()))
         .await;
     assert_stored(&cluster, Via::Send, 0, &record(Some("last"), "x")).await;

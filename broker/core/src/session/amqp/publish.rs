@@ -12,23 +12,13 @@ impl VirtualHost {
     /// Routes a message, and queues it behind the earlier ones for the same queues. It waits only for memory, and while this broker
     /// cannot be sure that its bindings are current. It also works while the broker drains. Cancel-safe: nothing is queued then.
     ///
+    /// Unless the message `is_answered`, by a confirm or a commit, its client will not repeat it. It is then stored even after an
+    /// absence of this broker (O9).
+    ///
     /// # Errors
     /// PERMISSION_DENIED, EXCHANGE_NOT_FOUND, MESSAGE_TOO_LARGE; INVALID_REQUEST for an internal exchange, or for the message's
     /// `expiration`, `CC` or `BCC`; METADATA_UNAVAILABLE.
-    pub async fn publish(&self, message: &Message) -> Result<Confirm, Refusal> {
-        self.publish_as(message, true).await
-    }
-
-    /// As [`Self::publish`]. Unless it `is_answered`, by a confirm or a commit, its client will not repeat the message, which is then
-    /// stored even after an absence of this broker (O9).
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn publish_as(
-        &self,
-        message: &Message,
-        is_answered: bool,
-    ) -> Result<Confirm, Refusal> {
+    pub async fn publish(&self, message: &Message, is_answered: bool) -> Result<Confirm, Refusal> {
         let session = self.session();
         let (copies, routed) = session.counted(self.route(&session, message).await)?;
         self.take_redeclared(&message.exchange);
