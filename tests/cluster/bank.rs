@@ -102,8 +102,7 @@ impl Bank {
             |topic| self.client.producer(topic).message_timeout(Duration::from_secs(180));
         let mut inputs = Vec::new();
         for topic in [&[ORDERED, QUEUED][..], &self.kafka_inputs[..]].concat() {
-            // With a name, because a new owner knows no session that has stored nothing yet (DD4).
-            inputs.push(producer(topic).name("orders").build().await?);
+            inputs.push(producer(topic).build().await?);
         }
         while !self.is_closing.load(SeqCst) {
             sleep(INTERVAL).await;

@@ -18,9 +18,11 @@ use geminga_proto::{
 };
 
 pub use access::{Access, Open, OpenRefused, Opened};
+pub(crate) use sessions::{SESSION_PREFIX, new_session};
 pub(crate) use wrapping::wraps;
 
 mod access;
+mod sessions;
 mod wrapping;
 
 /// A producer's name in the window; cheap to clone.
@@ -92,6 +94,8 @@ pub struct Window {
     fence: u64,
     /// The exclusive producer of the segment, and the number of its stream.
     holder: Option<(ProducerId, u64)>,
+    /// Every session that has stored a batch at this offset or later is in the window.
+    knows_sessions_from: u64,
 }
 
 impl Window {
@@ -280,22 +284,6 @@ impl Window {
         self.producers.get(id).is_some_and(|producer| producer.leaving)
     }
 
-    /// Removes sessions that have no stream and were not seen since `before_ms` (DD4). [`Self::expire_wrapping`] removes wrapping
-    /// producers.
-    pub fn expire_sessions(&mut self, before_ms: u64) {
-        self.producers.retain(|id, producer| wraps(id) || !producer.is_idle_since(before_ms));
-    }
-
-    fn evict_oldest_session(&mut self) -> bool {
-        let oldest = self
-            .producers
-            .iter()
-            .filter(|(_, producer)| producer.may_leave())
-            .min_by_key(|(_, producer)| producer.last_seen_ms)
-            .map(|(id, _)| id.clone());
-        oldest.is_some_and(|id| self.producers.remove(&id).is_some())
-    }
-
     /// Creates a snapshot of the window at this offset (DD2). The caller adds the last entry that it has seen.
     #[must_use]
     pub fn snapshot(&self, next_offset: Offset) -> DedupSnapshot {
@@ -342,7 +330,8 @@ impl Window {
             producer.checkpoint = Bytes::copy_from_slice(&state.checkpoint);
             (Bytes::from(state.name.clone()), producer)
         });
-        Self { producers: producers.collect(), fence: snapshot.fence, holder: None }
+        let (producers, knows_sessions_from) = (producers.collect(), snapshot.next_offset);
+        Self { producers, fence: snapshot.fence, holder: None, knows_sessions_from }
     }
 
     /// Producers in the window.

@@ -40,7 +40,7 @@ pub struct Open<'a> {
     pub session: bool,
     /// Must not be lower than before (DD5).
     pub stream: u64,
-    /// False for a resume, which is refused if the producer has no window.
+    /// False for a resume, which is refused if the session may have been forgotten.
     pub may_create: bool,
     pub access: Access,
     /// The epoch that this producer received from an earlier owner or for an earlier stream, if it resumes from there.
@@ -65,7 +65,7 @@ pub enum Opened {
 pub enum OpenRefused {
     /// The window is at its limit of producers, and none can be evicted.
     Full,
-    /// A resume that finds no window.
+    /// A resume of a session that may have been forgotten.
     Unknown,
     /// The stream number is lower than that of a stream opened before (DD5).
     OldStream { current: u64 },
@@ -151,7 +151,7 @@ impl Window {
 
     fn admit(&self, open: &Open<'_>) -> Result<(), OpenRefused> {
         let known = self.producers.get(open.id);
-        if known.is_none() && !open.may_create {
+        if known.is_none() && !open.may_create && !self.would_know(open.id) {
             return Err(OpenRefused::Unknown);
         }
         if let Some(known) = known {

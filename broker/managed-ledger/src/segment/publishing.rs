@@ -26,13 +26,10 @@ use geminga_runtime::{budget::Permit, telemetry::TraceContext};
 use tokio::{sync::oneshot, time::Instant};
 
 pub(super) use self::outcomes::News;
-use self::{
-    names::Names,
-    streams::{Opening, SESSION_PREFIX},
-};
+use self::{names::Names, streams::Opening};
 use super::{Shared, lane::Lane};
 use crate::{
-    dedup::{Chain, ProducerId, Verdict, Window, wraps},
+    dedup::{Chain, ProducerId, SESSION_PREFIX, Verdict, Window, wraps},
     entry_header::{self, TooLarge},
     error::PublishError,
     list::{Counts, List},

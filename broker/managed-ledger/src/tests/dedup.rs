@@ -185,6 +185,22 @@ async fn a_session_is_resumed_by_its_token_and_a_stranger_is_no_new_producer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_session_that_has_stored_nothing_is_resumed_at_the_next_owner() {
+    let world = World::new().await;
+    let node = world.node();
+    let log = node.load().await;
+    Producer::named(&log, "p", 1).await.store(&log, 2).await;
+    let session = Producer::open(&log, ProducerIdentity::Session, 1).await;
+    node.kill();
+    let log = world.node().load().await;
+    let resume =
+        |stream| ProducerOpen::shared(ProducerIdentity::Resume(session.token.clone()), stream);
+    let resumed = log.open_producer(resume(2)).await.expect("it is resumed");
+    assert_eq!((&resumed.id, resumed.persisted), (&session.id, 0));
+    assert_eq!(log.open_producer(resume(1)).await, Err(ProducerError::StaleStream { last: 2 }));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_session_away_for_long_leaves_and_a_name_stays() {
     let world = World::new().await;
     let node = world.node_with(|config| config.idle_after = Duration::from_secs(100_000));
@@ -206,6 +222,11 @@ async fn a_session_away_for_long_leaves_and_a_name_stays() {
     let refused = open(&log, ProducerIdentity::Resume(session.token.clone()), 1).await;
     assert_eq!(refused, Err(ProducerError::UnknownSession));
     assert_eq!(Producer::named(&log, "p", 2).await.last, 1);
+    log.close().await;
+    let log = world.node().load().await;
+    let resumed = open(&log, ProducerIdentity::Resume(session.token.clone()), 2).await;
+    let is_new = resumed.is_ok_and(|opened| opened.persisted == 0);
+    assert!(!is_new, "a later owner takes it for a session that has stored nothing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,7 +239,8 @@ async fn a_full_window_refuses_names_but_lets_old_sessions_go() {
         .load()
         .await;
     Producer::named(&log, "p", 1).await;
-    let first = Producer::open(&log, ProducerIdentity::Session, 1).await;
+    let mut first = Producer::open(&log, ProducerIdentity::Session, 1).await;
+    first.store(&log, 1).await;
     let refused = open(&log, ProducerIdentity::Session, 1).await;
     assert_eq!(refused, Err(ProducerError::TooManyProducers { limit: 2 }), "both are connected");
     log.producer_gone(&first.id, 1);

@@ -12,8 +12,8 @@ use geminga_proto::{
     txn::{TxnId, TxnOutcome},
 };
 
-use super::{Answer, Item, Publishing, streams::SESSION_PREFIX};
-use crate::{error::PublishError, types::PublishBatch};
+use super::{Answer, Item, Publishing};
+use crate::{dedup::SESSION_PREFIX, error::PublishError, types::PublishBatch};
 
 impl Publishing {
     /// The reason to refuse a batch of this transaction, if any.

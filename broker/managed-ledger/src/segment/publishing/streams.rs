@@ -5,13 +5,10 @@ use geminga_proto::storage::v1::entry_header::control::Kind;
 
 use super::{Answer, Publishing};
 use crate::{
-    dedup::{Open, OpenRefused, Opened, ProducerId, wraps},
+    dedup::{Open, OpenRefused, Opened, ProducerId, SESSION_PREFIX, new_session, wraps},
     error::ProducerError,
     types::{ProducerIdentity, ProducerOpen, ProducerOpened},
 };
-
-/// A colon is in no name that a user can choose.
-pub(super) const SESSION_PREFIX: &str = "session:";
 
 /// A stream about to be opened. It waits for batches in flight, or for its grant.
 pub(in crate::segment) struct Opening {
@@ -45,8 +42,7 @@ impl Publishing {
             }
             ProducerIdentity::Session => {
                 let uuid = self.shared.resources.random.uuid();
-                let name: String = uuid.iter().map(|byte| format!("{byte:02x}")).collect();
-                (ProducerId::from(format!("{SESSION_PREFIX}{name}")), true, true)
+                (new_session(uuid, *self.shared.end.borrow()), true, true)
             }
         };
         self.note_ended_streams();
