@@ -14,13 +14,15 @@ use geminga_proto::{
     v1::{
         AcceptUpTo, ConsumeFrame, OpenConsume, OpenPublish, PublishFrame, PublishRequest, Route,
         Settle, SettleRequest, SubscriptionStart, WatchReply, WatchRequest, consume_frame,
-        consume_reply, settle::Verb,
+        consume_reply, publish_frame, settle::Verb,
     },
 };
 use tonic::Request;
 
 use crate::{
-    harness::{Client, Cluster, Pair, batch, eventually, fact, open_consume, reason, refused},
+    harness::{
+        Client, Cluster, Pair, TIMEOUT, batch, eventually, fact, open_consume, reason, refused,
+    },
     newer::kill_and_hold_level,
 };
 
@@ -90,6 +92,24 @@ async fn a_client_is_sent_to_the_owner_and_served_through_the_wrong_broker_when_
     assert_eq!(places[segment as usize].broker, "broker-1", "who relays claims nothing");
     drop((producer, consumer));
     eventually("nothing is held", async || pair.cluster.broker().held().relay_bytes == 0).await;
+}
+
+/// Otherwise the open could reach the owner after the client's next one, and replace that.
+#[tokio::test]
+async fn a_relay_gives_up_an_open_when_its_client_does() {
+    let pair = Pair::start(|config| config.limits.load_deadline = 3 * TIMEOUT).await;
+    let (cluster, client) = (&pair.cluster, pair.cluster.client().await);
+    client.topic(TOPIC, 16).await;
+    let segment = pair.segment_of_other(TOPIC).await;
+    let streams = || cluster.metric("geminga_broker_streams{kind=\"publish\"}");
+    // The open waits at the owner, for its grant.
+    cluster.cut_bookies_off(true);
+    let open = OpenPublish { producer_name: "p".into(), ..publish_on(segment, Route::Relay) };
+    let stream = client.raw_publish().await.expect("a stream");
+    stream.send(publish_frame::Frame::Open(open)).await;
+    eventually("the open is at the owner", async || streams() == 2).await;
+    drop(stream);
+    eventually("the relay lets go", async || streams() < 2).await;
 }
 
 /// An outage of the store stops no traffic, and no relayed traffic either.

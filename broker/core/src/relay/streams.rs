@@ -125,7 +125,8 @@ where
         };
         open.boxed()
     };
-    let (address, mut line) = open_line(shared, connection, (id, owner), first, at_owner).await?;
+    let opening = Box::pin(open_line(shared, connection, (id, owner), first, at_owner));
+    let Some((address, mut line)) = unless_gone(outbox, opening).await? else { return Ok(()) };
     if let Some(publish_reply::Reply::Opened(opened)) = &mut line.first.reply {
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
@@ -163,13 +164,31 @@ where
         };
         open.boxed()
     };
-    let (address, mut line) = open_line(shared, connection, (id, owner), first, at_owner).await?;
+    let opening = Box::pin(open_line(shared, connection, (id, owner), first, at_owner));
+    let Some((address, mut line)) = unless_gone(outbox, opening).await? else { return Ok(()) };
     if let Some(consume_reply::Reply::Opened(opened)) = &mut line.first.reply {
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| ConsumeReply { reply: Some(consume_reply::Reply::GoAway(go_away)) };
     let pumped = Box::pin(pump(shared, (id, connection.tenant()), line, inbound, outbox, go_away));
     shared.ownership.while_there((id, &address), pumped).await
+}
+
+/// None once the client has left. It may have opened another stream by now, which a late one must not replace (O9).
+async fn unless_gone<R, T>(
+    outbox: &Outbox<R>,
+    opening: impl Future<Output = Result<T, Refusal>>,
+) -> Result<Option<T>, Refusal> {
+    let gone = async {
+        while !outbox.is_gone() {
+            outbox.changed().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = gone => Ok(None),
+        opened = opening => opened.map(Some),
+    }
 }
 
 /// Opens the stream at the owner, and returns the owner's address. If the broker that was asked is not the owner, the store is
