@@ -128,7 +128,7 @@ impl Pooled {
     pub(crate) async fn answers(&self) -> bool {
         let empty = stream::iter([ConsumeFrame::default()]);
         let _any = framing::call::<()>(self.channel.clone(), HEALTH_CHECK, empty).await;
-        self.contact.heard_at().is_some() && !self.contact.is_retired()
+        self.contact.works()
     }
 }
 
@@ -190,14 +190,13 @@ impl WeakConnections {
     fn dial(
         &self,
         contact: &Arc<Contact>,
-        slack: u32,
     ) -> BoxFuture<'static, io::Result<TokioIo<ObservedWire>>> {
         let (pool, contact) = (self.clone(), Arc::clone(contact));
         Box::pin(async move {
             let (owners, lost) = if contact.dialer().is_owner() {
                 (Vec::new(), std::future::pending::<()>().boxed())
             } else {
-                (pool.verified_owners(), failover::lost(Arc::clone(&contact), pool, slack).boxed())
+                (pool.verified_owners(), failover::lost(Arc::clone(&contact), pool).boxed())
             };
             let wire = contact.dialer().dial(owners).await?;
             Ok(TokioIo::new(ObservedWire::new(wire, contact, lost)))
@@ -243,12 +242,13 @@ impl Connections {
 
     /// A channel that connects when used.
     fn connect(&self, to: &To, slack: u32) -> Pooled {
-        let contact = Contact::new(match to {
+        let dialer = match to {
             To::Any => self.0.dialer.clone(),
             To::Owner(address) => self.0.dialer.owner(address.clone()),
-        });
+        };
+        let contact = Contact::new(dialer, slack);
         let (pool, dialed) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(&contact));
-        let connector = service_fn(move |_| pool.dial(&dialed, slack));
+        let connector = service_fn(move |_| pool.dial(&dialed));
         self.share(endpoint(contact.dialer()).connect_with_connector_lazy(connector), contact)
     }
 
@@ -381,9 +381,9 @@ impl Connections {
     pub(crate) async fn reach(&self, mut backoff: Backoff, deadline: Instant) -> Result<(), Error> {
         let dialer = &self.0.dialer;
         loop {
-            let contact = Contact::new(dialer.clone());
+            let contact = Contact::new(dialer.clone(), 1);
             let (pool, dialed) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(&contact));
-            let connector = service_fn(move |_| pool.dial(&dialed, 1));
+            let connector = service_fn(move |_| pool.dial(&dialed));
             let endpoint = endpoint(dialer);
             let connect = endpoint.connect_with_connector(connector);
             let words = match timeout_at(deadline, connect).await {

@@ -27,6 +27,7 @@ use crate::{
     address::Address,
     dial::{Dialer, Wire},
     error::Error,
+    failover::Slack,
 };
 
 #[derive(Debug)]
@@ -35,6 +36,9 @@ pub(crate) struct Contact {
     /// None until a dial has succeeded.
     server: Mutex<Option<Address>>,
     heard_at: Mutex<Option<Instant>>,
+    slack: Mutex<Slack>,
+    /// The server has said that it cannot work.
+    has_refused: AtomicBool,
     /// The channel gets no new work. Its streams continue.
     is_retired: AtomicBool,
     /// The channel leads to an owner that has named the client's cluster.
@@ -44,11 +48,13 @@ pub(crate) struct Contact {
 }
 
 impl Contact {
-    pub(crate) fn new(dialer: Dialer) -> Arc<Self> {
+    pub(crate) fn new(dialer: Dialer, slack: u32) -> Arc<Self> {
         Arc::new(Self {
             dialer,
             server: Mutex::default(),
             heard_at: Mutex::default(),
+            slack: Mutex::new(Slack::new(slack)),
+            has_refused: false.into(),
             is_retired: false.into(),
             is_verified: false.into(),
             replaced: CancellationToken::new(),
@@ -65,6 +71,22 @@ impl Contact {
 
     pub(crate) fn heard_at(&self) -> Option<Instant> {
         *self.heard_at.lock()
+    }
+
+    fn on_heard(&self) {
+        let now = Instant::now();
+        let before = self.heard_at.lock().replace(now);
+        self.slack.lock().on_heard(now - before.unwrap_or(now));
+    }
+
+    /// See [`Slack`].
+    pub(crate) fn slack(&self) -> u32 {
+        self.slack.lock().factor()
+    }
+
+    /// Whether the server has answered, and has not said that it cannot work.
+    pub(crate) fn works(&self) -> bool {
+        self.heard_at().is_some() && !self.has_refused.load(Ordering::Relaxed) && !self.is_retired()
     }
 
     pub(crate) fn is_retired(&self) -> bool {
@@ -115,6 +137,7 @@ impl Contact {
             let reason = Error::from(status).reason();
             matches!(reason, None | Some(Reason::MetadataUnavailable | Reason::ShuttingDown))
         });
+        self.has_refused.fetch_or(cannot_work, Ordering::Relaxed);
         if cannot_work && self.server.lock().as_ref().is_some_and(|one| self.dialer.leaves(one)) {
             self.retire();
         }
@@ -225,7 +248,7 @@ impl AsyncRead for ObservedWire {
         let before = buffer.filled().len();
         let result = Pin::new(&mut self.wire).poll_read(context, buffer);
         if matches!(result, Poll::Ready(Ok(()))) && buffer.filled().len() > before {
-            *self.contact.heard_at.lock() = Some(Instant::now());
+            self.contact.on_heard();
         }
         self.unless_lost(context, result)
     }

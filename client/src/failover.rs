@@ -22,26 +22,50 @@ const LATE_AFTER: Duration = Duration::from_millis(500);
 const CLOSE_AFTER: Duration = Duration::from_millis(700);
 /// The time for the first other server to answer. Each further one gets twice as long, up to the connect timeout.
 const FIRST_ASK: Duration = Duration::from_millis(250);
-/// A replacement gets twice the time of the connection that it replaced, so that a client of an overloaded cluster or behind a
-/// congested link settles down. That lasts for a while, and has a limit.
 const SLACK_LASTS: Duration = Duration::from_secs(60);
 const SLACK_MAX: u32 = 8;
 
-/// Resolves when the connection must be closed. `slack` multiplies the time that its server has to answer.
-pub(crate) async fn lost(contact: Arc<Contact>, pool: WeakConnections, slack: u32) {
-    let began = Instant::now();
-    let mut since = began;
+/// A factor on the time that a server has to answer. It rises for a while with a late answer and with each replacement, so that a
+/// client of an overloaded cluster or behind a slow link settles down.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Slack {
+    factor: u32,
+    since: Instant,
+}
+
+impl Slack {
+    pub(crate) fn new(factor: u32) -> Self {
+        Self { factor: factor.min(SLACK_MAX), since: Instant::now() }
+    }
+
+    pub(crate) fn factor(self) -> u32 {
+        if self.since.elapsed() < SLACK_LASTS { self.factor } else { 1 }
+    }
+
+    /// The server was heard after this silence. If its answer was late, the next ones may take twice as long.
+    pub(crate) fn on_heard(&mut self, silence: Duration) {
+        let waited = silence.saturating_sub(PING_AFTER);
+        if waited > LATE_AFTER {
+            let needed = (2.0 * waited.div_duration_f32(LATE_AFTER)).ceil() as u32;
+            *self = Self::new(needed.max(self.factor()));
+        }
+    }
+}
+
+/// Resolves when the connection must be closed.
+pub(crate) async fn lost(contact: Arc<Contact>, pool: WeakConnections) {
+    let mut since = Instant::now();
     loop {
         sleep_until(since + PING_AFTER).await;
-        let slack = if began.elapsed() < SLACK_LASTS { slack } else { 1 };
-        if is_lost(&contact, &pool, since, slack).await {
+        if is_lost(&contact, &pool, since).await {
             return;
         }
         since = contact.heard_at().filter(|at| *at > since).unwrap_or_else(Instant::now);
     }
 }
 
-async fn is_lost(contact: &Contact, pool: &WeakConnections, since: Instant, slack: u32) -> bool {
+async fn is_lost(contact: &Contact, pool: &WeakConnections, since: Instant) -> bool {
+    let slack = contact.slack();
     let is_silent = || contact.heard_at().is_none_or(|at| at <= since);
     if !is_silent() {
         return false;
@@ -51,10 +75,11 @@ async fn is_lost(contact: &Contact, pool: &WeakConnections, since: Instant, slac
     if !is_silent() || !(contact.is_retired() || pool.has(contact)) {
         return false;
     }
-    contact.shun();
     let mut limit = FIRST_ASK;
     while is_silent() {
-        let Some(other) = pool.connect((2 * slack).min(SLACK_MAX)) else { break };
+        // Each time, so that a server that only missed its short time is asked again before this one.
+        contact.shun();
+        let Some(other) = pool.connect(2 * slack) else { break };
         let until = Instant::now() + limit;
         if timeout_at(until, other.answers()).await == Ok(true) && is_silent() {
             tracing::debug!("a server is late, and another one answers");

@@ -26,8 +26,8 @@ const (
 	closeAfter = 700 * time.Millisecond
 	// firstAsk is the time for the first other server to answer. Each further one gets twice as long, up to the connect timeout.
 	firstAsk = 250 * time.Millisecond
-	// A replacement gets twice the time of the connection that it replaced, so that a client of an overloaded cluster or behind a
-	// congested link settles down. That lasts for a while, and has a limit.
+	// A connection's slack rises for a while with a late answer and with each replacement, so that a client of an overloaded cluster or
+	// behind a slow link settles down.
 	slackLasts = time.Minute
 	slackMax   = 8
 )
@@ -41,14 +41,31 @@ func (p *pool) monitor(c *conn) {
 		}
 		unanswered, cancel := context.WithCancel(c.ctx)
 		var taken atomic.Bool
+		waited := make(chan time.Duration, 1)
 		p.monitors.Go(func() {
 			defer cancel()
-			_ = c.probe(unanswered, &taken) // any answer will do
+			waited <- c.ping(unanswered, &taken)
 		})
 		// A connection that has as many streams as its other end allows takes no probe, and owes no answer.
 		p.leave(unanswered, c, func() bool { return c.readAt() <= since && (taken.Load() || c.readAt() == 0) })
 		cancel()
+		c.onAnswered(<-waited)
 		since = monotonic()
+	}
+}
+
+// presentSlack and onAnswered are for the monitor alone.
+func (c *conn) presentSlack() int {
+	if monotonic().since(c.slackSince) < slackLasts {
+		return c.slack
+	}
+	return 1
+}
+
+// onAnswered gives the next answers twice as long as a late one took.
+func (c *conn) onAnswered(waited time.Duration) {
+	if waited > lateAfter {
+		c.slack, c.slackSince = min(max(c.presentSlack(), int(2*waited/lateAfter)+1), slackMax), monotonic()
 	}
 }
 
@@ -61,16 +78,13 @@ func (p *pool) staysMonitored(c *conn) bool {
 
 // leave goes through the sequence until ctx ends or the server is heard.
 func (p *pool) leave(ctx context.Context, c *conn, isSilent func() bool) {
-	slack := 1
-	if monotonic().since(c.madeAt) < slackLasts {
-		slack = c.slack
-	}
+	slack := c.presentSlack()
 	if !sleep(ctx, lateAfter*time.Duration(slack)) || !isSilent() {
 		return
 	}
-	p.shun(c)
 	for limit := firstAsk; ctx.Err() == nil && isSilent(); limit = min(2*limit, connectTimeout) {
-		if !p.findOther(ctx, limit, min(2*slack, slackMax)) {
+		p.shun(c) // each time, so that a server that only missed its short time is asked again before this one
+		if !p.findOther(ctx, limit, min(2*slack, slackMax), isSilent) {
 			continue
 		}
 		p.mu.Lock()
@@ -87,15 +101,18 @@ func (p *pool) leave(ctx context.Context, c *conn, isSilent func() bool) {
 	}
 }
 
-// findOther asks the next server on a new connection, which becomes the first choice if it answers. A failure takes the whole time.
-func (p *pool) findOther(ctx context.Context, limit time.Duration, slack int) bool {
+// findOther asks the next server on a new connection, which becomes the first choice if it answers while it isNeeded. A failure takes
+// the whole time.
+func (p *pool) findOther(ctx context.Context, limit time.Duration, slack int, isNeeded func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if other, err := p.connect(target{}, slack); err == nil {
-		if err := other.probe(ctx, new(atomic.Bool)); (err == nil || !fromStatus(err).cannotWork()) && p.adopt(other) {
+		// Leave is a message without fields.
+		if err := other.Invoke(ctx, "/grpc.health.v1.Health/Check", &pb.Leave{}, &pb.Leave{}); err != nil && (other.readAt() == 0 || fromStatus(err).cannotWork()) {
+			p.shun(other)
+		} else if isNeeded() && p.adopt(other) {
 			return true
 		}
-		p.shun(other)
 		other.close()
 	}
 	<-ctx.Done()
@@ -112,15 +129,17 @@ func (p *pool) adopt(c *conn) bool {
 	return true
 }
 
-// probe makes a health check, since gRPC's own pings are 10 s apart at least. Leave is a message without fields.
-func (c *conn) probe(ctx context.Context, taken *atomic.Bool) error {
-	stream, err := c.NewStream(ctx, &grpc.StreamDesc{}, "/grpc.health.v1.Health/Check")
+// ping returns the time that an answer took, since gRPC's own pings are 10 s apart at least. It calls a method that no server has, and
+// sends only headers: a message would wait while a relay leaves the connection's flow-control window full.
+func (c *conn) ping(ctx context.Context, taken *atomic.Bool) time.Duration {
+	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, "/grpc.health.v1.Health/Ping")
 	if err != nil {
-		return err
+		return 0
 	}
+	sentAt := monotonic()
 	taken.Store(true)
-	_ = stream.SendMsg(&pb.Leave{}) // the reading side reports any error
-	return stream.RecvMsg(&pb.Leave{})
+	_ = stream.RecvMsg(&pb.Leave{}) // any answer will do
+	return monotonic().since(sentAt)
 }
 
 // readAt is the instant at which the server was last heard; 0 if never.

@@ -67,8 +67,8 @@ type conn struct {
 	ctx, watches       context.Context
 	cancel, endWatches context.CancelFunc
 	// slack multiplies the time that its server has to answer.
-	slack  int
-	madeAt instant
+	slack      int
+	slackSince instant
 
 	// Under the pool's lock. A retired connection gets no more streams, and is closed behind its last.
 	streams              int
@@ -127,7 +127,7 @@ func (p *pool) verifiedOwners() (owners []string) {
 }
 
 func (p *pool) connect(to target, slack int) (c *conn, err error) {
-	c = &conn{to: to, slack: slack, madeAt: monotonic()}
+	c = &conn{to: to, slack: slack, slackSince: monotonic()}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.watches, c.endWatches = context.WithCancel(c.ctx)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {

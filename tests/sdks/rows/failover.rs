@@ -13,7 +13,7 @@ use geminga_proto::{
 };
 use geminga_scripted::{Answer, Asked, Server, delivery, layout, refusal, soon};
 use serde_json::json;
-use tokio::{net::TcpListener, time::Instant};
+use tokio::{net::TcpListener, time::{Instant, timeout}};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{
     Status,
@@ -263,4 +263,39 @@ pub(super) async fn a_silent_server_is_kept_while_no_other_answers(language: Lan
     assert!(reply.send(Ok(Answer::Seek(SeekResponse::default()))).is_ok());
     host.set_frozen(false);
     sought.ok().await;
+}
+
+pub(super) async fn a_late_answer_gives_the_server_more_time(language: Language) {
+    let server = Server::start().await;
+    let host = Host::before(&server.address).await;
+    let sdk = Sdk::at(language, &host.address).await;
+    let _watches = one_by_one(&sdk, json!({})).await;
+    let until_doubted = async |asks| {
+        let (connections, began) = (host.accepted(), Instant::now());
+        host.set_frozen(true);
+        host.has_accepted(connections + asks).await;
+        began.elapsed()
+    };
+    until_doubted(2).await;
+    host.set_frozen(false);
+    let sought = seek(&sdk);
+    answers_seek(&server, Ok(())).await;
+    sought.ok().await;
+    assert!(until_doubted(1).await > Duration::from_millis(1_400), "1.25 s at first");
+}
+
+pub(super) async fn a_relay_that_leaves_the_window_full_is_kept(language: Language) {
+    let server = Server::start().await;
+    let sdk = Sdk::at(language, &server.address).await;
+    let producer = one_by_one(&sdk, json!({"compression": "none"})).await;
+    let sent: Vec<_> = (0..4).map(|_| sdk.send(producer, vec![7; 512 << 10])).collect();
+    let mut call = server.publish().await;
+    call.opened(0, 100, 100 << 20).await;
+    let another = timeout(Duration::from_secs(4), server.publish()).await;
+    assert!(another.is_err(), "the connection was closed");
+    for (sent, offset) in sent.into_iter().zip(0..) {
+        let batch = call.batch().await;
+        call.receipt(&batch, offset).await;
+        assert_eq!(sent.offset().await, Some(offset));
+    }
 }

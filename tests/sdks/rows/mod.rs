@@ -132,6 +132,8 @@ rows! {
         a_frozen_relay_behind_a_load_balancer_is_closed_and_replaced,
         an_owner_of_the_same_cluster_replaces_the_only_configured_server,
         a_silent_server_is_kept_while_no_other_answers,
+        a_late_answer_gives_the_server_more_time,
+        a_relay_that_leaves_the_window_full_is_kept,
     }
     Script growing {
         keys_use_the_kafka_partitioner_if_the_layout_says_so,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from time import monotonic
 from typing import Any, TypeVar
@@ -15,7 +15,7 @@ from google.protobuf.message import Message as Proto
 from ._backoff import Backoff
 from ._credentials import Credentials
 from ._errors import Closed, Damaged, GemingaError, Indeterminate, Retry, Unavailable
-from ._failover import monitor
+from ._failover import SLACK_LASTS, Slack, monitor
 from ._names import Address, address
 from ._runtime import runtime
 from ._servers import Servers
@@ -29,6 +29,7 @@ _STREAMS_LEAST = 16
 _CONNECT_TIMEOUT = 4.0
 _DIALS_APART = 0.25
 _HEALTH_CHECK = "/grpc.health.v1.Health/Check"
+_NO_METHOD = "/grpc.health.v1.Health/Ping"
 _OPTIONS = {
     "grpc.max_receive_message_length": 16 << 20,
     "grpc.use_local_subchannel_pool": 1,  # a channel is a connection
@@ -71,7 +72,7 @@ class Connection:
         """It takes nothing new, and is closed behind its last user."""
         self.is_verified = False
         """Its owner has named the client's cluster."""
-        self.made_at, self.heard_at, self.slack = monotonic(), -inf, slack
+        self.heard_at, self.slack = -inf, Slack(slack)
         self.monitor: asyncio.Task[None] | None = None
         self._given_up: set[asyncio.Task[Any]] = set()
 
@@ -84,13 +85,20 @@ class Connection:
             self._servers.on_answered(self.to)
         self.heard_at = monotonic()
 
-    async def probe(self) -> bool:
-        """Makes a health check. Any answer will do, unless it says that the server cannot work."""
+    async def probe(self, *, is_ping: bool = False) -> bool:
+        """Makes a health check. Any answer will do, unless it says that the server cannot work.
+
+        A ping sends only headers: a message would wait while a relay leaves the connection's flow-control window full.
+        """
         if self.channel is None:
             return False
         try:
-            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(_HEALTH_CHECK)
-            await call(b"")
+            if is_ping:
+                ping: grpc.aio.StreamStreamCall[bytes, bytes] = self.channel.stream_stream(_NO_METHOD)()
+                await ping.read()  # if that is cancelled, so is the call
+            else:
+                call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(_HEALTH_CHECK)
+                await call(b"")
         except grpc.aio.AioRpcError as status:
             if isinstance(error_of(status), Unavailable | MetadataUnavailable | ShuttingDown):
                 return False
@@ -128,6 +136,7 @@ class Connections:
         self._servers, self.credentials = servers, credentials
         self.servers = Servers(servers)
         self._streams_max = _STREAMS_MAX
+        self._crowded = _STREAMS_MAX, -inf  # the users of a lost connection, and until when new ones get fewer
         self._own_names = False  # whether owners show certificates of their own names, not that of the first server
         self.closed = False
         self.on_fork()
@@ -143,7 +152,10 @@ class Connections:
         if self.closed:
             raise Closed("the client is closed")
         to = address(owner)._replace(tls=self._servers[0].tls) if owner else server
-        most = self._streams_max if owner else self._streams_max - 1  # one is for the probe
+        most = self._streams_max
+        if not owner:
+            crowded, until = self._crowded
+            most = (min(most, crowded) if monotonic() < until else most) - 1  # one is for the probe
         for connection in self._pool:
             fits = connection.for_owner == bool(owner) and to in (None, connection.to)
             if fits and not connection.retired and connection.users < most:
@@ -167,8 +179,8 @@ class Connections:
         runtime.on_dialled(self)
         return Connection(to, for_owner, self._dial(to, to not in self._servers), self.servers, slack)
 
-    async def find_other(self, timeout: float, slack: int) -> bool:
-        """Asks the next server on a new connection, which becomes the first choice if it answers."""
+    async def find_other(self, timeout: float, slack: int, is_needed: Callable[[], bool]) -> bool:
+        """Asks the next server on a new connection, which becomes the first choice if it answers while it is needed."""
         try:
             other = self._connect(None, slack=slack)
         except GemingaError:  # a certificate cannot be read
@@ -176,7 +188,7 @@ class Connections:
         asking = runtime.spawn(other.probe())
         try:
             await asyncio.wait([asking], timeout=timeout)
-            if not (asking.done() and asking.result()):
+            if not (asking.done() and asking.result() and is_needed()):
                 return False
             for idle in self._pool:
                 idle.retired |= not idle.users
@@ -192,7 +204,7 @@ class Connections:
         """Ends all that a silent connection carries, which closes it."""
         # gRPC also holds a probe back if the connection is full, and does not say so. The next one leaves space for it.
         if connection.users >= _STREAMS_LEAST:
-            self._streams_max = min(self._streams_max, connection.users)
+            self._crowded = connection.users, monotonic() + SLACK_LASTS
         connection.give_up(list(connection.tasks))
 
     def _dial(self, to: Address, is_owner: bool) -> grpc.aio.Channel:

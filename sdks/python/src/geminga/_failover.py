@@ -14,6 +14,7 @@ other brokers give up a broker too, and never while no other server answers.
 from __future__ import annotations
 
 import asyncio
+from math import ceil
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -27,9 +28,26 @@ _LATE_AFTER = 0.5
 _CLOSE_AFTER = 0.7
 # The time for the first other server to answer. Each further one gets twice as long.
 _FIRST_ASK, _LONGEST_ASK = 0.25, 4.0
-# A replacement gets twice the time of the connection that it replaced, so that a client of an overloaded cluster or
-# behind a congested link settles down. That lasts for a while, and has a limit.
-_SLACK_LASTS, _SLACK_MAX = 60.0, 8
+SLACK_LASTS, _SLACK_MAX = 60.0, 8
+
+
+class Slack:
+    """A factor on the time that a server has to answer.
+
+    It rises for a while with a late answer and with each replacement, so that a client of an overloaded cluster or
+    behind a slow link settles down.
+    """
+
+    def __init__(self, factor: int) -> None:
+        self._factor, self._since = min(factor, _SLACK_MAX), monotonic()
+
+    @property
+    def factor(self) -> int:
+        return self._factor if monotonic() < self._since + SLACK_LASTS else 1
+
+    def after(self, waited: float) -> Slack:
+        """If an answer was late, the next ones may take twice as long."""
+        return Slack(max(self.factor, ceil(2 * waited / _LATE_AFTER))) if waited > _LATE_AFTER else self
 
 
 async def monitor(pool: Connections, connection: Connection) -> None:
@@ -42,26 +60,29 @@ async def monitor(pool: Connections, connection: Connection) -> None:
         if connection.heard_at > since:
             since = connection.heard_at
             continue
-        steps = [runtime.spawn(connection.probe()), runtime.spawn(_leave(pool, connection, since))]
+        sent_at = monotonic()
+        steps = [runtime.spawn(connection.probe(is_ping=True)), runtime.spawn(_leave(pool, connection, since))]
         try:
             await asyncio.wait(steps, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for step in steps:
                 step.cancel()
             await asyncio.wait(steps)
+        connection.slack = connection.slack.after(connection.heard_at - sent_at)
         since = monotonic()
 
 
 async def _leave(pool: Connections, connection: Connection, since: float) -> None:
-    slack = connection.slack if monotonic() < connection.made_at + _SLACK_LASTS else 1
+    slack = connection.slack.factor
     await asyncio.sleep(_LATE_AFTER * slack)
     if connection.heard_at > since:
         return
-    pool.servers.shun(connection.to, monotonic())
     limit = _FIRST_ASK
     while connection.heard_at <= since:
+        # Each time, so that a server that only missed its short time is asked again before this one.
+        pool.servers.shun(connection.to, monotonic())
         until = monotonic() + limit
-        if await pool.find_other(limit, min(2 * slack, _SLACK_MAX)):
+        if await pool.find_other(limit, 2 * slack, lambda: connection.heard_at <= since):
             connection.on_replaced()
             await asyncio.sleep(_CLOSE_AFTER * slack)
             if connection.heard_at <= since:
