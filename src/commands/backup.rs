@@ -380,9 +380,18 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
         roles::registered_bookies(store.clone(), &cluster.id, links, random.fork(), &tasks).await;
     let bookies = Arc::new(bookies);
     let generation = cluster.generation;
-    let accept_loss = args.accept_loss;
-    let parts =
-        SalvageParts { store, bookies, away, generation, accept_loss, quorum, cold, random };
+    let (accept_loss, now_ms) = (args.accept_loss, SystemClock.now().0);
+    let parts = SalvageParts {
+        store,
+        bookies,
+        away,
+        generation,
+        accept_loss,
+        quorum,
+        cold,
+        random,
+        now_ms,
+    };
     let report = restore::finish(parts).await.map_err(|error| not_restored(&error))?;
     tasks.abort();
     show(&report, global)
@@ -420,6 +429,7 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
         "subscriptions_lost": subscriptions_lost,
         "subscriptions_rewound": report.subscriptions_rewound,
         "transactions_kept": report.transactions_kept,
+        "transactions_kept_until": output::time_or_none(report.transactions_kept_until_ms.unwrap_or(0)),
         "transactions_aborted": aborted,
         "transactions_unfinished": unmarked,
         "warnings": [ACCESS_WARNING],
@@ -428,7 +438,7 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
     output::object(global.output, &page)?;
     if !aborted.is_empty() {
         output::note(
-            "the listed transactions are aborted, because a commit could be partial: their applications must repeat that work, and a Flink job must restart from the checkpoint before",
+            "the listed transactions are aborted: their applications must repeat that work, and a Flink job must restart from the checkpoint before",
         );
     }
     if !unmarked.is_empty() {

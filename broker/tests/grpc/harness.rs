@@ -47,7 +47,7 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::{
-    clock::{SharedClock, SystemClock},
+    clock::{Clock, SharedClock, SystemClock},
     random::Random,
     tasks::Tasks,
     telemetry::MetricsRegistry,
@@ -291,6 +291,7 @@ impl Cluster {
             quorum: ManagedLedgerConfig::default().quorum,
             cold: None,
             random,
+            now_ms: SystemClock.now().0,
         }
     }
 

@@ -106,6 +106,8 @@ pub struct Report {
     pub unmarked_transactions: BTreeSet<TxnId>,
     /// The number of open transactions that stay open.
     pub transactions_kept: u64,
+    /// The time at which the first of them times out.
+    pub transactions_kept_until_ms: Option<u64>,
     /// The other open transactions.
     pub transactions_aborted: Vec<AbortedTransaction>,
     /// Messages may be lost that this report omits: an earlier run lost them, or they are in a tier that the restore does not see.
@@ -288,7 +290,7 @@ pub async fn give_up(
 /// # Errors
 /// [`RestoreError`].
 pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
-    let (store, generation) = (parts.store.clone(), parts.generation);
+    let (store, generation, now_ms) = (parts.store.clone(), parts.generation, parts.now_ms);
     if !state(&store).await?.restoring {
         return Err(RestoreError::NotRestoring);
     }
@@ -337,7 +339,14 @@ pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
     }
     compare_subscriptions(&store, &cursors, &mut report).await?;
     if report.problems.is_empty() {
-        Box::pin(transactions::decide(&store, &salvage, generation, &losses, &mut report)).await?;
+        Box::pin(transactions::decide(
+            &store,
+            &salvage,
+            (generation, now_ms),
+            &losses,
+            &mut report,
+        ))
+        .await?;
         forget_lost(&store, &salvage.named().await?).await?;
         salvage.retire_ids().await?;
         end(&store).await?;

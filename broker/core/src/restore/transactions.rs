@@ -46,6 +46,7 @@ pub(super) struct Losses {
 struct Findings<'a> {
     store: &'a SharedStore,
     generation: u8,
+    now_ms: u64,
     losses: &'a Losses,
     parts: BTreeMap<SegmentId, OpenParts>,
 }
@@ -54,11 +55,11 @@ struct Findings<'a> {
 pub(super) async fn decide(
     store: &SharedStore,
     salvage: &Salvage,
-    generation: u8,
+    (generation, now_ms): (u8, u64),
     losses: &Losses,
     report: &mut Report,
 ) -> Result<(), RestoreError> {
-    let mut findings = Findings { store, generation, losses, parts: BTreeMap::new() };
+    let mut findings = Findings { store, generation, now_ms, losses, parts: BTreeMap::new() };
     let mut notes = Vec::new();
     for coordinator in 0..COORDINATORS {
         let open = restored::undecided(salvage, coordinator).await?;
@@ -71,7 +72,11 @@ pub(super) async fn decide(
             let is_full = kept.len() == KEPT_MAX;
             let too_many = || format!("its coordinator has more than {KEPT_MAX} open transactions");
             match findings.doubt(&one).await?.or_else(|| is_full.then(too_many)) {
-                None => kept.push(one.txn),
+                None => {
+                    kept.push(one.txn);
+                    let until = report.transactions_kept_until_ms.get_or_insert(u64::MAX);
+                    *until = one.begun.deadline_ms.min(*until);
+                }
                 Some(cause) => report.transactions_aborted.push(AbortedTransaction {
                     txn: one.txn,
                     namespace: one.begun.namespace,
@@ -109,12 +114,15 @@ impl Findings<'_> {
         Ok(())
     }
 
-    /// The reason why a commit of this transaction could be partial.
+    /// The reason why this transaction must not commit.
     async fn doubt(&self, open: &Undecided) -> Result<Option<String>, StoreError> {
         let (txn, has_lost) = (open.txn, &self.losses.segments);
         // That restore's findings are gone, and its abort may not have been stored.
         if txn.generation.saturating_add(1) < self.generation {
             return Ok(Some("it is older than an earlier restore".to_owned()));
+        }
+        if open.begun.deadline_ms <= self.now_ms {
+            return Ok(Some("its timeout has passed".to_owned()));
         }
         if self.losses.anywhere {
             return Ok(Some("messages may be lost in any segment".to_owned()));

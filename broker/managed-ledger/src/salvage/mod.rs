@@ -85,6 +85,8 @@ pub struct SalvageParts {
     /// The storage of the cluster's offloaded ledgers.
     pub cold: Option<ColdStorage>,
     pub random: Random,
+    /// Open transactions whose deadline lies before this time cannot be kept.
+    pub now_ms: u64,
 }
 
 impl SalvageParts {

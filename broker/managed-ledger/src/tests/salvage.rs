@@ -60,6 +60,7 @@ async fn salvage_with(
         quorum: Quorum::default(),
         cold: world.cold.clone(),
         random: world.random.fork(),
+        now_ms: 0,
     })
     .await
 }

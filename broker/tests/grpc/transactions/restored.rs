@@ -115,6 +115,20 @@ async fn a_restore_without_enough_bookies_aborts_and_reports_what_is_open() {
 }
 
 #[tokio::test]
+async fn a_transaction_that_has_timed_out_during_the_outage_is_reported_as_aborted() {
+    let (mut cluster, client) = started().await;
+    let backup = cluster.backup().await;
+    let (brief, _long) = (client.begin_for(60_000).await, client.begin_for(600_000).await);
+    let mut parts = cluster.begin_restore(&backup).await;
+    parts.now_ms += 60_000;
+    let within = parts.now_ms..=parts.now_ms + 540_000;
+    let (report, client) = finish(&mut cluster, parts).await;
+    assert_eq!(only_aborted(&report), (brief.clone(), "its timeout has passed"));
+    assert!(report.transactions_kept_until_ms.is_some_and(|until| within.contains(&until)));
+    assert_eq!(refused(client.end(&brief, true).await), Reason::TxnAborted);
+}
+
+#[tokio::test]
 async fn a_transaction_survives_no_second_restore() {
     let (mut cluster, client) = started().await;
     let (backup, txn) = (cluster.backup().await, publishing(&client, OUTPUT).await);

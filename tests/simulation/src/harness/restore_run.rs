@@ -118,6 +118,7 @@ pub(crate) async fn restore(
         quorum,
         cold: None,
         random,
+        now_ms: 0,
     };
     let attempt = async |cuts: bool| {
         let salvage = Salvage::begin(parts.clone()).await?;

@@ -348,6 +348,7 @@ impl Run {
             quorum: Quorum::default(),
             cold: Some(self.site.cold()),
             random: self.random.fork(),
+            now_ms: 0,
         });
         let report = Box::pin(report).await.map_err(stuck)?;
         if report.problems.is_empty() {

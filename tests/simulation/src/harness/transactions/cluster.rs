@@ -262,6 +262,7 @@ impl Cluster {
             quorum: Quorum::default(),
             cold: Some(self.cold.clone()),
             random,
+            now_ms: self.world.shared_clock().now().0,
         });
         let report = Box::pin(finish).await.map_err(|error| error.to_string())?;
         if !report.is_loss_known() || report.salvaged.lost_messages > 0 {
