@@ -188,7 +188,7 @@ reasons! {
         "The subscription has reached its limit of gaps between acknowledged messages.",
         "Settle the oldest unsettled messages.";
     NoColdStorage, "NO_COLD_STORAGE", FailedPrecondition, Never,
-        "The segment's broker has no object storage configured to offload to or read from.",
+        "The segment's broker has no object storage, or sees another store than the cluster's.",
         "Start every broker of the cluster with the same tier.url.";
     ReadDamaged, "READ_DAMAGED", DataLoss, Safe,
         "No readable copy of a stored entry was found; the message names its ledger and entry.",

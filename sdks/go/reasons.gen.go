@@ -88,7 +88,7 @@ const (
 	ReasonInvalidHandle Reason = "INVALID_HANDLE"
 	// ReasonCursorLimit: The subscription has reached its limit of gaps between acknowledged messages.
 	ReasonCursorLimit Reason = "CURSOR_LIMIT"
-	// ReasonNoColdStorage: The segment's broker has no object storage configured to offload to or read from.
+	// ReasonNoColdStorage: The segment's broker has no object storage, or sees another store than the cluster's.
 	ReasonNoColdStorage Reason = "NO_COLD_STORAGE"
 	// ReasonReadDamaged: No readable copy of a stored entry was found; the message names its ledger and entry.
 	ReasonReadDamaged Reason = "READ_DAMAGED"
@@ -194,7 +194,7 @@ var reasons = map[Reason]reasonFacts{
 	ReasonTooManyConsumers:     {codes.ResourceExhausted, RetrySafe, "The subscription has reached its limit of consumers on this segment.", "Stop some consumers, spread them over the segments with segment affinity (`--crowd`), or change the policy: geminga policy set."},
 	ReasonInvalidHandle:        {codes.FailedPrecondition, RetryNever, "The delivery handle is unknown or stale: its messages were settled, released or redelivered.", "Keep consuming: an unsettled message is redelivered with a new handle."},
 	ReasonCursorLimit:          {codes.ResourceExhausted, RetrySafe, "The subscription has reached its limit of gaps between acknowledged messages.", "Settle the oldest unsettled messages."},
-	ReasonNoColdStorage:        {codes.FailedPrecondition, RetryNever, "The segment's broker has no object storage configured to offload to or read from.", "Start every broker of the cluster with the same tier.url."},
+	ReasonNoColdStorage:        {codes.FailedPrecondition, RetryNever, "The segment's broker has no object storage, or sees another store than the cluster's.", "Start every broker of the cluster with the same tier.url."},
 	ReasonReadDamaged:          {codes.DataLoss, RetrySafe, "No readable copy of a stored entry was found; the message names its ledger and entry.", "Bring back the bookies that hold it; the server keeps retrying."},
 	ReasonPermissionDenied:     {codes.PermissionDenied, RetryNever, "The principal is not authorized for this action.", "Ask an administrator for the grant that the message names."},
 	ReasonNewerVersion:         {codes.FailedPrecondition, RetrySafe, "The data was stored by a newer server version, and this server cannot read it.", "Upgrade every server of the cluster; until then, connect to an upgraded one."},

@@ -365,7 +365,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ledger.idle_ms",
         Broker,
         "600000",
-        "Idle time after which a segment closes its ledgers",
+        "Idle time after which a segment without clients closes its ledgers",
     ),
     setting(
         "tier.url",

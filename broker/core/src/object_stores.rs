@@ -54,12 +54,22 @@ impl Support {
 }
 
 /// Whether the store at `url` becomes the cluster's, in place of the recorded one. Pure.
-fn may_adopt(recorded: Option<&Record>, url: &str, support: Support, contents: Contents) -> bool {
+fn may_adopt(
+    recorded: Option<&Record>,
+    (purpose, url): (Purpose, &str),
+    support: Support,
+    contents: Contents,
+) -> bool {
     let known = recorded.filter(|recorded| !recorded.url.is_empty());
     match contents {
         Contents::LacksMessages => false,
         Contents::Found | Contents::Unused if known.is_none() => true,
         Contents::Found => support.is_majority(),
+        // Objects may have been lost before there were markers, and then no store has all of them.
+        Contents::LacksSomeMessages => known.is_none() && support.is_majority(),
+        Contents::LacksCopies if known.is_none() && purpose == Purpose::Backup => {
+            support.is_majority()
+        }
         // A store without the cluster's objects that one broker alone sees at the old URL may be a missing mount.
         Contents::Unused | Contents::LacksCopies => {
             support.is_majority()
@@ -111,7 +121,17 @@ impl Voter {
 
     /// Ok if this broker's store is the cluster's, or has become it.
     async fn look(&mut self) -> Result<(), TierError> {
-        let id = self.cold.mark(&self.shared.random).await?;
+        let id = match self.cold.mark(&self.shared.random).await {
+            Ok(id) => id,
+            // A mount point without its mount is often read-only.
+            Err(unmarked) => {
+                let checked = marker::check(self.store(), self.purpose, Some(&self.cold)).await;
+                if let Err(TierError::WrongStore(_)) = checked {
+                    self.vote(Some(String::new())).await?;
+                }
+                return checked.and(Err(unmarked));
+            }
+        };
         let (own, key) = (Record { id, url: self.cold.url().to_owned() }, self.purpose.key());
         loop {
             let found = self.store().get(&key).await?.1;
@@ -148,7 +168,8 @@ impl Voter {
     /// The record that replaces one with another marker than this broker's.
     async fn successor(&self, recorded: Option<Record>, own: &Record) -> Result<Record, TierError> {
         let support = self.support(&own.id).await?;
-        let allows = |contents| may_adopt(recorded.as_ref(), &own.url, support, contents);
+        let allows =
+            |contents| may_adopt(recorded.as_ref(), (self.purpose, &own.url), support, contents);
         // The search for objects may read all ledger lists, so it is skipped if no result would help.
         if allows(Contents::Found) && allows(self.contents().await?) {
             return Ok(own.clone());
@@ -244,12 +265,15 @@ mod tests {
         let at = |url: &str| Some(Record { id: "old".to_owned(), url: url.to_owned() });
         let adopted = |recorded: Option<Record>, votes: usize, brokers: usize| {
             let support = Support { votes, brokers };
-            let all = [Unused, Found, LacksCopies, LacksMessages].into_iter();
-            Vec::from_iter(all.filter(|it| may_adopt(recorded.as_ref(), "here", support, *it)))
+            let all = [Unused, Found, LacksCopies, LacksSomeMessages, LacksMessages].into_iter();
+            let tier = (Purpose::Tier, "here");
+            Vec::from_iter(all.filter(|it| may_adopt(recorded.as_ref(), tier, support, *it)))
         };
         for unknown in [None, at("")] {
             assert_eq!(adopted(unknown.clone(), 1, 3), [Unused, Found]);
-            assert_eq!(adopted(unknown, 1, 1), [Unused, Found]);
+            assert_eq!(adopted(unknown.clone(), 1, 1), [Unused, Found, LacksSomeMessages]);
+            let (backups, alone) = ((Purpose::Backup, "here"), Support { votes: 1, brokers: 1 });
+            assert!(may_adopt(unknown.as_ref(), backups, alone, LacksCopies));
         }
         assert_eq!(adopted(at("elsewhere"), 1, 2), []);
         assert_eq!(adopted(at("here"), 2, 4), []);

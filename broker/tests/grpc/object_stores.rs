@@ -184,6 +184,50 @@ async fn a_ledger_stays_on_bookies_while_the_mount_is_gone_until_an_operator_acc
 }
 
 #[tokio::test]
+async fn a_missing_mount_is_reported_even_if_no_marker_can_be_written_there() {
+    let tier = Directory::new();
+    let mut cluster = Cluster::start_as(tier.as_tier()).await;
+    tier.until_adopted(&cluster, Purpose::Tier).await;
+    let settings = tier.as_tier();
+    cluster.kill().await;
+    tier.unmount();
+    std::os::unix::fs::symlink("nowhere/c", tier.0.path().join("c")).expect("linked");
+    cluster.start_broker(settings).await;
+    until_wrong(&cluster, "broker-0").await;
+    eventually("it alerts", async || cluster.metric(WRONG) == 1).await;
+}
+
+#[tokio::test]
+async fn a_single_broker_that_is_restored_on_a_new_machine_backs_up_again() {
+    let directory = Directory::new();
+    let mut cluster = Cluster::start_as(directory.for_backups()).await;
+    directory.until_adopted(&cluster, Purpose::Backup).await;
+    let parts = cluster.begin_restore(&cluster.backup().await).await;
+    directory.unmount();
+    Box::pin(restore::finish(parts)).await.expect("restored");
+    cluster.start_broker(directory.for_backups()).await;
+    directory.until_adopted(&cluster, Purpose::Backup).await;
+}
+
+#[tokio::test]
+async fn after_an_upgrade_one_topic_s_lost_objects_do_not_disown_the_store() {
+    let (tier, other) = (Directory::new(), "public/default/other");
+    let (mut cluster, client) = offloaded(&tier).await;
+    client.topic(other, 1).await;
+    set(&client, other, eager(), &[]).await;
+    fill(&mut client.producer(other).await).await;
+    let is_done = async || one(&client, other).await.ledgers_object_only >= 2;
+    eventually("ledgers have left the bookies", is_done).await;
+    let lost = tier.path(&format!("{:016x}", cluster.topic_id(other).await.0));
+    cluster.kill().await;
+    fs::remove_dir_all(lost).expect("removed");
+    let forget = Txn::new().then(Op::Delete(Purpose::Tier.key()));
+    cluster.store.txn(forget).await.expect("deleted");
+    cluster.start_broker(tier.as_tier()).await;
+    tier.until_adopted(&cluster, Purpose::Tier).await;
+}
+
+#[tokio::test]
 async fn a_deleted_marker_is_replaced_because_the_store_has_the_objects() {
     let tier = Directory::new();
     let (cluster, client) = offloaded(&tier).await;

@@ -13,7 +13,10 @@ use geminga_proto::{
 };
 use geminga_scripted::{Answer, Asked, Server, delivery, layout, refusal, soon};
 use serde_json::json;
-use tokio::{net::TcpListener, time::{Instant, timeout}};
+use tokio::{
+    net::TcpListener,
+    time::{Instant, timeout},
+};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{
     Status,

@@ -72,7 +72,9 @@ pub enum Contents {
     Found,
     /// It lacks objects that can be written again: backups, or ledgers that bookies still hold.
     LacksCopies,
-    /// It lacks the only copy of a ledger.
+    /// It lacks the only copy of a ledger, and has that of another.
+    LacksSomeMessages,
+    /// It lacks the only copies of ledgers.
     LacksMessages,
 }
 

@@ -72,12 +72,15 @@ pub(crate) async fn contents(resources: &Arc<Resources>) -> Result<Contents, Tie
         }
     }
     if !only.is_empty() {
+        let (sought, mut found) = (only.len(), 0);
         for (segment, list) in only {
-            if !has_newest(resources, segment, list, has_only_objects).await? {
-                return Ok(Contents::LacksMessages);
-            }
+            found += usize::from(has_newest(resources, segment, list, has_only_objects).await?);
         }
-        return Ok(Contents::Found);
+        return Ok(match found {
+            0 => Contents::LacksMessages,
+            _ if found < sought => Contents::LacksSomeMessages,
+            _ => Contents::Found,
+        });
     }
     let otherwise = if copied.is_empty() { Contents::Unused } else { Contents::LacksCopies };
     for (segment, list) in copied {

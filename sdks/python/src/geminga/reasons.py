@@ -448,11 +448,11 @@ class CursorLimit(Refused):
 
 
 class NoColdStorage(Refused):
-    """The segment's broker has no object storage configured to offload to or read from."""
+    """The segment's broker has no object storage, or sees another store than the cluster's."""
 
     reason = "NO_COLD_STORAGE"
     retry = Retry.NEVER
-    meaning = "The segment's broker has no object storage configured to offload to or read from."
+    meaning = "The segment's broker has no object storage, or sees another store than the cluster's."
     advice = "Start every broker of the cluster with the same tier.url."
 
 
