@@ -108,6 +108,13 @@ async fn data_of_a_cluster_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an etcd: cargo compatibility"]
+async fn a_restored_cluster_reads_its_tier_and_commits_the_transaction_that_was_kept() {
+    let directory = samples::RESTORED.unpacked();
+    compare(&samples::RESTORED, &Server::cluster(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn a_pinned_topic_of_a_cluster_is_served_by_the_broker_of_its_pin() {
     let directory = samples::PINS.unpacked();
     let server = Server::cluster(directory.path()).await.expect("it opens");

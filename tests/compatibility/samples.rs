@@ -84,6 +84,8 @@ pub(crate) const DELAYED: Sample = sample!("45051ba", "delayed");
 pub(crate) const RETENTION: Sample = sample!("6fa9902", "retention");
 /// The stored forms of feature level 17 where protocols meet on a topic.
 pub(crate) const COVERAGE: Sample = sample!("aa63965", "coverage");
+/// The marker of a tier, a transaction that a restore has kept, and a Kafka producer with an epoch for each transaction.
+pub(crate) const RESTORED: Sample = sample!("273f550", "restored");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
