@@ -290,7 +290,7 @@ pub(super) async fn a_late_answer_gives_the_server_more_time(language: Language)
 pub(super) async fn a_relay_that_leaves_the_window_full_is_kept(language: Language) {
     let server = Server::start().await;
     let sdk = Sdk::at(language, &server.address).await;
-    let producer = one_by_one(&sdk, json!({"compression": "none"})).await;
+    let producer = one_by_one(&sdk, json!({})).await;
     let sent: Vec<_> = (0..4).map(|_| sdk.send(producer, vec![7; 512 << 10])).collect();
     let mut call = server.publish().await;
     call.opened(0, 100, 100 << 20).await;

@@ -15,10 +15,10 @@ use prost::Message;
 use tokio::{net::TcpListener, time::timeout};
 
 use super::{
-    NAMESPACE, binding, bodies, code, connect, direct, durable, exclusive, numbers, publish,
-    publish_numbers, receive,
+    NAMESPACE, binding, bodies, code, connect, direct, durable, exclusive, message, numbers,
+    publish, publish_numbers, receive,
 };
-use crate::harness::{Cluster, Pair, TIMEOUT, eventually};
+use crate::harness::{Cluster, Pair, SHORT_DEADLINE, TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_published_at_the_other_broker_follows_each_answered_change_and_keeps_its_order() {
@@ -200,4 +200,30 @@ async fn a_publisher_does_not_wait_a_lease_for_an_exclusive_queue_whose_broker_i
     assert_eq!(outcome.expect("it is answered"), Outcome::Unroutable);
     let stored = cluster.store.get(&keys::amqp_routers()).await.expect("read").1.expect("there");
     assert!(AmqpRouters::decode(stored.value).expect("sound").routers[0].evicted);
+}
+
+#[tokio::test]
+async fn a_routed_message_outlives_a_pause_only_if_its_publisher_will_not_repeat_it() {
+    let cluster = Cluster::start_with(|config| {
+        (config.lease_ttl, config.limits.stale_after) = (TIMEOUT, SHORT_DEADLINE);
+    })
+    .await;
+    let host = connect(cluster.broker()).await;
+    host.declare_queue(durable("q", &[])).await.expect("declared");
+    assert_eq!(publish_numbers(&host, "q", 1).await, [Outcome::Stored]);
+    let route = async |body, is_answered| {
+        host.publish(&message("", "q", body), is_answered).await.expect("accepted")
+    };
+    cluster.cut_bookies_off(true);
+    let _holds_up_the_others = route("first", false).await;
+    host.find_queue("q").await.expect("found");
+    let (repeated, _not_repeated) = (route("stale", true).await, route("plain", false).await);
+    // The broker shares this thread.
+    std::thread::sleep(SHORT_DEADLINE);
+    cluster.cut_bookies_off(false);
+    assert_ne!(repeated.await, Outcome::Stored);
+
+    let host = connect(cluster.broker()).await;
+    assert_eq!(publish(&host, "", "q").await, Outcome::Stored);
+    assert_eq!(bodies(&receive(&host, "q", 4).await), ["0", "first", "plain", "body"]);
 }

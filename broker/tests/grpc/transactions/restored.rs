@@ -118,7 +118,10 @@ async fn a_restore_without_enough_bookies_aborts_and_reports_what_is_open() {
 async fn a_transaction_that_has_timed_out_during_the_outage_is_reported_as_aborted() {
     let (mut cluster, client) = started().await;
     let backup = cluster.backup().await;
-    let (brief, _long) = (client.begin_for(60_000).await, client.begin_for(600_000).await);
+    let (brief, long) = (client.begin_for(60_000).await, client.begin_for(600_000).await);
+    for txn in [&brief, &long] {
+        client.producer(TOPIC).await.publish_in(txn, 1, "x").await;
+    }
     let mut parts = cluster.begin_restore(&backup).await;
     parts.now_ms += 60_000;
     let within = parts.now_ms..=parts.now_ms + 540_000;
