@@ -19,8 +19,8 @@ use crate::{
 };
 
 /// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open timeout; a change
-/// whose call timed out may still take effect, and may be retried. A call that a broker refuses with `METADATA_UNAVAILABLE` is
-/// repeated at the other configured servers.
+/// whose call timed out may still take effect, and may be retried. A call that a broker refuses because it lacks the metadata
+/// store, stops or has stepped aside is repeated at the other configured servers.
 #[derive(Clone, Debug)]
 pub struct Admin {
     connections: Connections,
@@ -58,7 +58,10 @@ impl Attempts {
 
     /// Whether another server may do better, and has as much time as this one took.
     fn repeats(&self, error: &Error) -> bool {
-        error.reason() == Some(Reason::MetadataUnavailable)
+        // SHUTTING_DOWN names no pause if it has interrupted the call, which may then have taken effect.
+        let is_sent_on =
+            error.reason() == Some(Reason::ShuttingDown) && error.retry_after().is_some();
+        (is_sent_on || error.reason() == Some(Reason::MetadataUnavailable))
             && self.left > 0
             && Instant::now() + self.began_at.elapsed() < self.deadline
     }

@@ -123,6 +123,8 @@ async fn suffer(bank: &Bank, cluster: &mut Cluster, fault: Fault) {
     has_stepped_aside(cluster, victim, cause).await;
     let another = brokers.iter().rfind(|broker| *broker != victim).expect("there are three");
     reports(cluster, another, victim, cause).await;
+    let both = [victim, another].map(|id| format!("http://{}", cluster.address(id))).join(",");
+    cluster.cli(&["broker", "ls", "--server", &both]).await;
     bank.goes_on(&during).await;
     let aside = cluster.sum_of_brokers("geminga_broker_stepped_aside").await;
     assert_eq!(aside, 1.0, "only {victim} has stepped aside {during}");
