@@ -28,11 +28,32 @@ impl CutOff {
     }
 }
 
+/// This broker's reach of the registered bookies, by the last probe.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct BookieReach {
+    /// More than one does not answer, so some ledgers may be out of reach.
+    pub misses_several: bool,
+    /// No more than half of them answer, or a segment has failed to load while several do not.
+    pub is_lacking: bool,
+    failed_loads: u64,
+}
+
+impl BookieReach {
+    /// `failed_loads` counts since the broker's start. One that has stepped aside loads nothing, so a failure counts until the bookies
+    /// answer.
+    pub(super) fn next(self, answering: usize, all: usize, failed_loads: u64) -> Self {
+        let misses_several = answering + 1 < all;
+        let is_stuck = misses_several && (self.is_lacking || failed_loads > self.failed_loads);
+        let is_lacking = is_stuck || (all > 0 && answering * 2 <= all);
+        Self { misses_several, is_lacking, failed_loads }
+    }
+}
+
 /// The facts at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
     pub lacks_store: bool,
-    /// No more than half of the bookies answer.
+    /// See [`BookieReach::is_lacking`].
     pub lacks_bookies: bool,
     /// One of its ledgers was fenced since it lost the store, so somebody else has the store.
     pub is_fenced: bool,
@@ -104,6 +125,17 @@ mod tests {
         };
         let period = |&(facts, seconds)| (0..seconds).fold(None, |_, _| second(facts));
         periods.iter().map(period).collect()
+    }
+
+    #[test]
+    fn a_minority_of_the_bookies_is_lacking_only_from_a_failed_load_until_they_answer() {
+        let mut reach = BookieReach::default();
+        let probes = [(4, 1), (3, 1), (3, 2), (3, 2), (4, 2), (3, 2), (2, 2)];
+        let lacking = probes.map(|(answering, failed_loads)| {
+            reach = reach.next(answering, 5, failed_loads);
+            reach.is_lacking
+        });
+        assert_eq!(lacking, [false, false, true, true, false, false, true]);
     }
 
     #[test]

@@ -1,17 +1,15 @@
 //! Finds out which parts of the cluster this broker reaches, and steps aside while it is cut off (O8).
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
+use std::time::Duration;
 
 use futures::future::join;
 use geminga_proto::reason::Reason;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     CutOff, Ownership,
-    cut_off::{Decision, Facts},
+    cut_off::{BookieReach, Decision, Facts},
 };
 use crate::errors::Refusal;
 
@@ -37,8 +35,8 @@ impl Ownership {
     }
 
     pub(super) async fn watch_reach(self) {
-        let lacks_bookies = AtomicBool::new(false);
-        join(self.probe_bookies(&lacks_bookies), self.decide(&lacks_bookies)).await;
+        let bookies = Mutex::default();
+        join(self.probe_bookies(&bookies), self.decide(&bookies)).await;
     }
 
     /// A broker whose confirmations are merely slow still renews its lease.
@@ -47,28 +45,32 @@ impl Ownership {
         !parts.lease_status.confirmed() && !parts.lease.confirmed_within(parts.lease.ttl() * 4 / 5)
     }
 
-    async fn probe_bookies(&self, lacks_bookies: &AtomicBool) {
+    async fn probe_bookies(&self, bookies: &Mutex<BookieReach>) {
         let mut due = Instant::now();
         loop {
             sleep(PROBE_PAUSE).await;
-            let neighbors = self.inner.failure_detector.neighbors(false);
-            let is_alert = lacks_bookies.load(Relaxed) || self.lacks_store() || neighbors.one_fails;
-            if neighbors.count == 0 {
-                lacks_bookies.store(false, Relaxed);
-            } else if is_alert || Instant::now() >= due {
+            let Some(another_fails) = self.inner.failure_detector.another_fails() else {
+                *bookies.lock() = BookieReach::default();
+                continue;
+            };
+            let before = *bookies.lock();
+            let is_alert = before.is_lacking || self.lacks_store() || another_fails;
+            if is_alert || Instant::now() >= due {
                 let (answering, all) = self.managed().probe_bookies(PROBE_MAX).await;
-                lacks_bookies.store(all > 0 && answering * 2 <= all, Relaxed);
+                let failed_loads = self.inner.parts.metrics.segment_load_failures.get();
+                *bookies.lock() = before.next(answering, all, failed_loads);
                 due = Instant::now() + PROBE_PAUSE_PER_BOOKIE * all as u32;
             }
         }
     }
 
-    async fn decide(&self, lacks_bookies: &AtomicBool) {
+    async fn decide(&self, bookies: &Mutex<BookieReach>) {
         let (inner, parts) = (&self.inner, &self.inner.parts);
         let (mut decision, mut fenced_before) = (Decision::default(), 0);
         loop {
-            let (lacks_store, lacks_bookies) = (self.lacks_store(), lacks_bookies.load(Relaxed));
-            let neighbors = inner.failure_detector.neighbors(lacks_bookies);
+            let (lacks_store, bookies) = (self.lacks_store(), *bookies.lock());
+            let lacks_bookies = bookies.is_lacking;
+            let neighbors = inner.failure_detector.neighbors(lacks_bookies, self.drains());
             let fenced = parts.managed.fenced_writers();
             if !lacks_store {
                 fenced_before = fenced;
@@ -83,8 +85,9 @@ impl Ownership {
             };
             let cut_off = decision.next(facts, Instant::now(), parts.lease.ttl().max(SETTLE_MIN));
             let cut_off_from = cut_off.map_or("", CutOff::words);
-            // Nobody steps aside for a broker to which the store is slow too.
-            let works = parts.lease_status.confirmed() && !lacks_bookies && cut_off.is_none();
+            // Nobody steps aside for a broker to which the store is slow too, or which may miss the same bookies.
+            let has_bookies = !lacks_bookies && !bookies.misses_several;
+            let works = parts.lease_status.confirmed() && has_bookies && cut_off.is_none();
             inner.failure_detector.report(works, cut_off_from);
             inner.registration.set_reach(neighbors.links, cut_off_from);
             if decision.becomes_alone(facts) {

@@ -125,8 +125,19 @@ impl FailureDetector {
         });
     }
 
-    pub(crate) fn neighbors(&self, lacks_bookies: bool) -> Neighbors {
-        self.others.lock().neighbors(&self.parts.broker, self.parts.broken_after, lacks_bookies)
+    pub(crate) fn neighbors(&self, lacks_bookies: bool, draining: bool) -> Neighbors {
+        self.others.lock().neighbors(
+            &self.parts.broker,
+            self.parts.broken_after,
+            lacks_bookies,
+            draining,
+        )
+    }
+
+    /// Whether another broker says that it misses the store or bookies. None if there is no other.
+    pub(crate) fn another_fails(&self) -> Option<bool> {
+        let others = self.others.lock();
+        (!others.known.is_empty()).then(|| others.hears_one(false))
     }
 
     /// The other brokers that have stepped aside, each with what it is cut off from.

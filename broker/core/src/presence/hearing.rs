@@ -78,6 +78,8 @@ pub(crate) struct Links {
     pub unheard_by: u32,
     /// It lacks the bookies too.
     pub lacks_bookies: bool,
+    /// It is not ready anyway.
+    pub draining: bool,
 }
 
 /// Whether `me` must step aside. A link counts only if both ends report it, which shows that both live. Brokers stay in the order of
@@ -85,7 +87,9 @@ pub(crate) struct Links {
 pub(super) fn must_yield(me: &str, links: &BTreeMap<&str, Links>) -> bool {
     let names = |one: &str, other: &str| links[one].unreached.iter().any(|name| name == other);
     let mut order: Vec<(&str, &Links)> = links.iter().map(|(broker, its)| (*broker, its)).collect();
-    order.sort_by_key(|(_, its)| (its.lacks_bookies, its.unreached.len(), its.unheard_by));
+    order.sort_by_key(|(_, its)| {
+        (its.lacks_bookies, its.draining, its.unreached.len(), its.unheard_by)
+    });
     let mut staying: Vec<&str> = Vec::new();
     for (broker, _) in order {
         if !staying.iter().any(|other| names(broker, other) && names(other, broker)) {
@@ -153,11 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn of_two_brokers_the_one_without_bookies_or_that_cannot_be_called_steps_aside() {
+    fn of_two_brokers_the_one_that_lacks_bookies_drains_or_cannot_be_called_steps_aside() {
         let missing = |other: &str| Links { unreached: vec![other.to_owned()], ..Links::default() };
-        for first in
-            [Links { lacks_bookies: true, ..missing("b") }, Links { unheard_by: 1, ..missing("b") }]
-        {
+        for first in [
+            Links { lacks_bookies: true, ..missing("b") },
+            Links { draining: true, ..missing("b") },
+            Links { unheard_by: 1, ..missing("b") },
+        ] {
             let both = BTreeMap::from([("a", first), ("b", missing("a"))]);
             assert_eq!([must_yield("a", &both), must_yield("b", &both)], [true, false]);
         }

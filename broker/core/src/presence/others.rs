@@ -50,11 +50,8 @@ pub(super) enum Line {
 /// The other brokers as this one hears them, for its decision to step aside (O8).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Neighbors {
-    pub count: usize,
     /// One of them reaches the store and the bookies.
     pub one_works: bool,
-    /// One of them does not reach the bookies or the store.
-    pub one_fails: bool,
     /// The broken links to registered ones.
     pub links: Links,
     /// This broker has a broken link to one that stays.
@@ -102,27 +99,33 @@ impl Others {
         me: &str,
         broken_after: Duration,
         lacks_bookies: bool,
+        draining: bool,
     ) -> Neighbors {
         let broken = || self.registered().filter(|other| other.hearing.is_broken_for(broken_after));
         let links = Links {
             unreached: broken().map(|other| other.run.broker.clone()).collect(),
             unheard_by: broken().map(|other| u32::from(!other.hearing.is_silent())).sum(),
             lacks_bookies: lacks_bookies && broken().next().is_some(),
+            draining,
         };
-        let heard = || self.known.values().filter_map(|other| other.hearing.current());
         Neighbors {
-            count: self.known.len(),
-            one_works: heard().any(|heartbeat| heartbeat.works),
-            one_fails: heard().any(|heartbeat| !heartbeat.works),
+            one_works: self.hears_one(true),
             must_yield: !links.unreached.is_empty() && self.must_yield(me, links.clone()),
             links,
         }
     }
 
+    /// Whether the latest heartbeat of another broker says this about its work.
+    pub(super) fn hears_one(&self, works: bool) -> bool {
+        let mut heard = self.known.values().filter_map(|other| other.hearing.current());
+        heard.any(|heartbeat| heartbeat.works == works)
+    }
+
     fn must_yield(&self, me: &str, own: Links) -> bool {
         let reports = self.known.iter().filter_map(|(broker, other)| {
-            let Broker { unreached, unheard_by, lacks_bookies, .. } = other.registration.clone()?;
-            Some((&broker[..], Links { unreached, unheard_by, lacks_bookies }))
+            let Broker { unreached, unheard_by, lacks_bookies, draining, .. } =
+                other.registration.clone()?;
+            Some((&broker[..], Links { unreached, unheard_by, lacks_bookies, draining }))
         });
         must_yield(me, &reports.chain([(me, own)]).collect())
     }

@@ -131,7 +131,7 @@ impl Registration {
                 revoke(&self.store, dead).await?;
             }
         }
-        let (Links { unreached, unheard_by, lacks_bookies }, cut_off_from) =
+        let (Links { unreached, unheard_by, lacks_bookies, .. }, cut_off_from) =
             self.reach.lock().clone();
         // No client is sent to a broker that has stepped aside.
         let mut addresses = self.me.addresses.clone();
