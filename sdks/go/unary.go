@@ -81,14 +81,16 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, method string,
 	return unsure, c.blame(ctx, err.plain())
 }
 
-// callOnce makes a call at the first configured server that can be reached and has its metadata store.
+// callOnce makes a call at the first configured server that can be reached and can work.
 func (c *Client) callOnce(ctx context.Context, method string, request, reply proto.Message) error {
 	limited, cancel := c.within(ctx, c.openTimeout)
 	defer cancel()
 	for left := len(c.pool.dialer.servers); ; left-- {
 		began := monotonic()
 		reached, err := c.pool.invoke(limited, method, request, reply)
-		isFinal := err == nil || (reached && err.Reason != ReasonMetadataUnavailable)
+		// SHUTTING_DOWN names no pause if it has interrupted the call, which may then have taken effect.
+		isSentOn := err != nil && err.Reason == ReasonShuttingDown && err.RetryAfter > 0
+		isFinal := err == nil || (reached && !isSentOn && err.Reason != ReasonMetadataUnavailable)
 		// The next server needs as much time as this one took, or its timeout would hide this answer.
 		if deadline, _ := limited.Deadline(); reached && time.Until(deadline) < monotonic().since(began) {
 			isFinal = true

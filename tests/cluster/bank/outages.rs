@@ -124,7 +124,10 @@ async fn suffer(bank: &Bank, cluster: &mut Cluster, fault: Fault) {
     let another = brokers.iter().rfind(|broker| *broker != victim).expect("there are three");
     reports(cluster, another, victim, cause).await;
     let both = [victim, another].map(|id| format!("http://{}", cluster.address(id))).join(",");
-    cluster.cli(&["broker", "ls", "--server", &both]).await;
+    eventually("the status counts two brokers", async || {
+        (cluster.cli(&["cluster", "status", "--server", &both]).await["brokers"] == 2).then_some(())
+    })
+    .await;
     bank.goes_on(&during).await;
     let aside = cluster.sum_of_brokers("geminga_broker_stepped_aside").await;
     assert_eq!(aside, 1.0, "only {victim} has stepped aside {during}");

@@ -102,10 +102,11 @@ pub(super) async fn an_admin_call_goes_past_servers_that_close_freeze_or_refuse(
     language: Language,
 ) {
     let cut_off = refusing(Reason::MetadataUnavailable).await;
+    let aside = refusing(Reason::ShuttingDown).await;
     let working = refusing(Reason::TenantNotFound).await;
     let (closing, frozen) = (Host::start().await, Host::before(&cut_off).await);
     frozen.set_frozen(true);
-    for first in [&closing.address, &frozen.address, &cut_off] {
+    for first in [&closing.address, &frozen.address, &cut_off, &aside] {
         let sdk = connect(language, &[first, &working]).await;
         let created = sdk.ask("create_topic", json!({"topic": TOPIC, "segments": 1}));
         assert_eq!(created.reason().await, "TENANT_NOT_FOUND");

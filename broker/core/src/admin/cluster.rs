@@ -64,6 +64,9 @@ pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     let brokers = all(keys::brokers()).await?.1;
     advice.extend(crate::feature_level::hold_advice(record.feature_level, &brokers));
     advice.extend(crate::object_stores::advice(&all(keys::object_stores()).await?.1));
+    let is_present = |item: &&KeyValue| {
+        !storage::Broker::decode_value(item).is_ok_and(|broker| !broker.cut_off_from.is_empty())
+    };
     let backups = context.config.backups.as_ref();
     advice.extend(
         backups.filter(|backups| age > backups.interval * LATE).map(|_| NO_BACKUP.to_owned()),
@@ -76,7 +79,7 @@ pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
         feature_level: record.feature_level,
         bundles: record.bundles,
         bundles_claimed: count(&all(keys::owners()).await?.1),
-        brokers: count(&brokers),
+        brokers: u32::try_from(brokers.iter().filter(is_present).count()).unwrap_or(u32::MAX),
         bookies: count(&availables),
         bookies_writable: u32::try_from(writable).unwrap_or(u32::MAX),
         ledgers_under_replicated: {

@@ -142,15 +142,22 @@ impl Ownership {
             || self.inner.members.wished_away()
     }
 
+    /// Whether this broker is only drained, and serves because all others that were not have stepped aside (O8).
+    fn stands_in(&self) -> bool {
+        let inner = &self.inner;
+        !*inner.stopping.borrow()
+            && inner.cut_off.borrow().is_none()
+            && inner.members.with(|view| view.brokers.keys().all(|broker| view.drains(broker)))
+            && !inner.failure_detector.stepped_aside().is_empty()
+    }
+
     /// Whether `brokers/<id>` must be written again; also updates the readiness.
     pub(super) fn registration_is_old(&self) -> bool {
         let (lease, drains) = (self.inner.parts.lease.current(), self.drains());
         let registered = *self.inner.confirmed.registered.borrow();
         let old = registered != lease.map(|lease| (lease, drains));
-        self.inner.confirmed.ready.send_if_modified(|ready| {
-            let is = lease.is_some() && !old && !drains;
-            std::mem::replace(ready, is) != is
-        });
+        let is = lease.is_some() && !old && (!drains || self.stands_in());
+        self.inner.confirmed.ready.send_if_modified(|ready| std::mem::replace(ready, is) != is);
         old
     }
 

@@ -1,6 +1,6 @@
 //! No request outlives a pause of its broker (O9), and a broker that is cut off sends its clients away (O8).
 
-use geminga_proto::admin::v1::DescribeClusterRequest;
+use geminga_proto::admin::v1::{DescribeClusterRequest, DrainBrokerRequest};
 
 use super::*;
 use crate::harness::{SHORT_DEADLINE, eventually, reason};
@@ -60,4 +60,20 @@ pub(super) async fn a_broker_without_the_store_steps_aside_for_another_and_retur
     eventually("it returns", async || *cut.ready().borrow()).await;
     let again = async || admin::<A>(&cut).await.publish(segment, "after").await;
     assert_eq!(retried(again).await, 2);
+}
+
+#[tokio::test]
+async fn a_drained_broker_is_ready_while_the_only_other_one_has_stepped_aside() {
+    let cluster = Cluster::start().await;
+    let (store, operator) = (cluster.own_store(), cluster.client().await);
+    let _cut = cluster.broker_behind("cut", &store, |_| {}).await;
+    eventually("both are known", async || metric(&cluster, "peers_watched") == 2).await;
+    let drain = DrainBrokerRequest { id: "broker-0".into(), ..Default::default() };
+    operator.admin().drain_broker(drain).await.expect("asked");
+    let is_ready = || *cluster.broker().ready().borrow();
+    eventually("it drains", async || !is_ready()).await;
+    store.set_partitioned(true);
+    eventually("it stands in", async || is_ready()).await;
+    store.set_partitioned(false);
+    eventually("the other has returned", async || !is_ready()).await;
 }
