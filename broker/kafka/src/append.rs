@@ -15,7 +15,7 @@ use geminga_records::kafka::Batch;
 use super::{
     client::Client,
     configs::{self, Kept},
-    failure::{Failure, has_fact},
+    failure::Failure,
     records::{self, Checked},
     transactions,
 };
@@ -121,7 +121,7 @@ fn not_stored(refusal: Refusal) -> Failure {
             Code::OUT_OF_ORDER_SEQUENCE_NUMBER,
             "the batch does not follow the last one of its producer",
         ),
-        Reason::ProducerFenced if has_fact(&refusal, STALE_EPOCH) => {
+        Reason::ProducerFenced if refusal.fact(STALE_EPOCH).is_some() => {
             Failure::new(Code::INVALID_PRODUCER_EPOCH, "the producer has a later epoch")
         }
         Reason::ProducerExpired => Failure::new(

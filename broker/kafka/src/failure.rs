@@ -58,11 +58,11 @@ impl Failure {
             Reason::TxnFenced if knows_fenced => Some(Code::PRODUCER_FENCED),
             Reason::Busy => Some(Code::CONCURRENT_TRANSACTIONS),
             Reason::NotOwner => Some(Code::NOT_COORDINATOR),
-            Reason::InvalidRequest if has_fact(&refusal, "transaction_timeout_ms_max") => {
+            Reason::InvalidRequest if refusal.fact("transaction_timeout_ms_max").is_some() => {
                 Some(Code::INVALID_TRANSACTION_TIMEOUT)
             }
             // As the older brokers of the cluster answer. With any other code librdkafka tries until its timeout.
-            Reason::InvalidRequest if has_fact(&refusal, "feature_level") => {
+            Reason::InvalidRequest if refusal.fact("feature_level").is_some() => {
                 Some(Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
             }
             Reason::PermissionDenied
@@ -86,10 +86,6 @@ impl Failure {
     }
 }
 
-pub(super) fn has_fact(refusal: &Refusal, fact: &str) -> bool {
-    refusal.facts.iter().any(|(name, _)| name == fact)
-}
-
 impl From<ReadFailure> for Failure {
     fn from(failure: ReadFailure) -> Self {
         match failure {
@@ -104,7 +100,7 @@ impl From<Refusal> for Failure {
         let code = match refusal.reason {
             Reason::InvalidName => Code::INVALID_TOPIC_EXCEPTION,
             // An upgrade is under way.
-            Reason::InvalidRequest if has_fact(&refusal, "feature_level") => {
+            Reason::InvalidRequest if refusal.fact("feature_level").is_some() => {
                 Code::NOT_ENOUGH_REPLICAS
             }
             Reason::InvalidRequest => Code::INVALID_REQUEST,

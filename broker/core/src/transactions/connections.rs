@@ -42,7 +42,7 @@ struct Current {
 
 /// Whether the refusal is that of [`Connections::admit`]. The connection must then close, in case its client is still there.
 pub(crate) fn is_of_left_connection(refusal: &Refusal) -> bool {
-    refusal.facts.iter().any(|(name, _)| name == LEFT)
+    refusal.fact(LEFT).is_some()
 }
 
 /// The holder of a request that is checked.

@@ -36,7 +36,7 @@ use super::{
     Kafka,
     client::{Client, partition},
     distinct,
-    failure::{Failure, has_fact},
+    failure::Failure,
 };
 
 /// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn whose clients know PRODUCER_FENCED.
@@ -266,7 +266,7 @@ pub(super) async fn end(client: &Client, request: EndTxnRequest, version: i16) -
             let ids = &client.kafka.producer_ids;
             match session.end_held_epoch(holder.clone(), request.committed, ids).await {
                 // Without a producer id in the answer, a client keeps its epoch.
-                Err(refusal) if has_fact(&refusal, "feature_level") => {}
+                Err(refusal) if refusal.fact("feature_level").is_some() => {}
                 next => {
                     return next.map(|next| (response.producer_id, response.producer_epoch) = next);
                 }
