@@ -72,7 +72,7 @@ impl Connection {
     async fn publish(&self, binding: &Binding, body: String) -> Option<Outcome> {
         let (exchange, routing_key) = (binding.source.clone(), binding.routing_key.clone());
         let message = Message { exchange, routing_key, body: body.into(), ..Message::default() };
-        let publish = async { Ok::<_, Refusal>(self.host.publish(&message).await?.await) };
+        let publish = async { Ok::<_, Refusal>(self.host.publish(&message, true).await?.await) };
         answer(&self.wire, publish).await
     }
 }
