@@ -132,6 +132,7 @@ impl Server {
             connection.and_then(|connection| connection.set_nodelay(true).map(|()| connection))
         });
         let services = Routes::default()
+            .add_service(tonic_health::server::health_reporter().1)
             .add_service(PublisherServer::new(script.clone()).max_decoding_message_size(16 << 20))
             .add_service(SubscriberServer::new(script.clone()).max_encoding_message_size(64 << 20))
             .add_service(TransactionsServer::new(script.clone()))

@@ -211,13 +211,12 @@ async fn a_routed_message_outlives_a_pause_only_if_its_publisher_will_not_repeat
     let host = connect(cluster.broker()).await;
     host.declare_queue(durable("q", &[])).await.expect("declared");
     assert_eq!(publish_numbers(&host, "q", 1).await, [Outcome::Stored]);
-    let route = async |body, is_answered| {
-        host.publish(&message("", "q", body), is_answered).await.expect("accepted")
-    };
+    let [first, stale, plain] = ["first", "stale", "plain"].map(|body| message("", "q", body));
     cluster.cut_bookies_off(true);
-    let _holds_up_the_others = route("first", false).await;
+    let _holds_up_the_others = host.publish(&first, false).await.expect("accepted");
     host.find_queue("q").await.expect("found");
-    let (repeated, _not_repeated) = (route("stale", true).await, route("plain", false).await);
+    let repeated = host.publish(&stale, true).await.expect("accepted");
+    let _not_repeated = host.publish(&plain, false).await.expect("accepted");
     // The broker shares this thread.
     std::thread::sleep(SHORT_DEADLINE);
     cluster.cut_bookies_off(false);
