@@ -9,13 +9,13 @@ use super::{Producer, ProducerId, Window, wraps};
 
 /// A colon is in no name that a user can choose.
 pub(crate) const SESSION_PREFIX: &str = "session:";
-/// The length of a name's random part, in hexadecimal digits. Each of the session's entries holds the name.
-const RANDOM_DIGITS: usize = 24;
+/// The length of a name's random part, in hexadecimal digits. With the offset it makes 32 characters, which each entry holds.
+const RANDOM_DIGITS: usize = 19;
 
 /// The name of a new session, given the segment's confirmed end.
 pub(crate) fn new_session(uuid: [u8; 16], end: Offset) -> ProducerId {
     let random = u128::from_be_bytes(uuid) >> (128 - 4 * RANDOM_DIGITS);
-    format!("{SESSION_PREFIX}{random:0RANDOM_DIGITS$x}-{:x}", end.0).into()
+    format!("{SESSION_PREFIX}{random:0RANDOM_DIGITS$x}-{:012x}", end.0).into()
 }
 
 /// None for the names of release 0.3 and earlier.
