@@ -58,7 +58,7 @@ impl Attempts {
 
     /// Whether another server may do better, and has as much time as this one took.
     fn repeats(&self, error: &Error) -> bool {
-        // SHUTTING_DOWN names no pause if it has interrupted the call, which may then have taken effect.
+        // With a pause, SHUTTING_DOWN says that the broker stops or has stepped aside.
         let is_sent_on =
             error.reason() == Some(Reason::ShuttingDown) && error.retry_after().is_some();
         (is_sent_on || error.reason() == Some(Reason::MetadataUnavailable))

@@ -35,8 +35,8 @@ pub(crate) struct Contact {
     dialer: Dialer,
     /// None until a dial has succeeded.
     server: Mutex<Option<Address>>,
-    heard_at: Mutex<Option<Instant>>,
-    slack: Mutex<Slack>,
+    /// When the server was last heard, and how late it may be.
+    heard: Mutex<(Option<Instant>, Slack)>,
     /// The server has said that it cannot work.
     has_refused: AtomicBool,
     /// The channel gets no new work. Its streams continue.
@@ -52,8 +52,7 @@ impl Contact {
         Arc::new(Self {
             dialer,
             server: Mutex::default(),
-            heard_at: Mutex::default(),
-            slack: Mutex::new(Slack::new(slack)),
+            heard: Mutex::new((None, Slack::new(slack))),
             has_refused: false.into(),
             is_retired: false.into(),
             is_verified: false.into(),
@@ -70,18 +69,18 @@ impl Contact {
     }
 
     pub(crate) fn heard_at(&self) -> Option<Instant> {
-        *self.heard_at.lock()
+        self.heard.lock().0
     }
 
     fn on_heard(&self) {
         let now = Instant::now();
-        let before = self.heard_at.lock().replace(now);
-        self.slack.lock().on_heard(now - before.unwrap_or(now));
+        let (heard_at, slack) = &mut *self.heard.lock();
+        slack.on_heard(now - heard_at.replace(now).unwrap_or(now));
     }
 
     /// See [`Slack`].
     pub(crate) fn slack(&self) -> u32 {
-        self.slack.lock().factor()
+        self.heard.lock().1.factor()
     }
 
     /// Whether the server has answered, and has not said that it cannot work.

@@ -122,19 +122,17 @@ impl BackupReader {
 /// Whether a key is restored. Leased keys belong to processes that end, a generation has its own keys, and the members of a Kafka
 /// group would be outdated, like the load balancer's pins. The backups may go to another store from now on.
 fn belongs(item: &KeyValue) -> bool {
-    let own = |key| {
-        matches!(&key, ParsedKey::ObjectStore(purpose) if purpose == "backup")
-            || matches!(
-                key,
-                ParsedKey::Generation(_)
-                    | ParsedKey::Changes(_)
-                    | ParsedKey::RestoreNote(..)
-                    | ParsedKey::Backup
-                    | ParsedKey::Cluster
-                    | ParsedKey::RelayKey
-                    | ParsedKey::Pins
-                    | ParsedKey::KafkaGroup(..)
-            )
+    let own = |key| match key {
+        ParsedKey::Generation(_)
+        | ParsedKey::Changes(_)
+        | ParsedKey::RestoreNote(..)
+        | ParsedKey::Backup
+        | ParsedKey::Cluster
+        | ParsedKey::RelayKey
+        | ParsedKey::Pins
+        | ParsedKey::KafkaGroup(..) => true,
+        ParsedKey::ObjectStore(purpose) => purpose == "backup",
+        _ => false,
     };
     item.lease.is_none() && !keys::parse(&item.key).is_some_and(own)
 }

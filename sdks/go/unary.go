@@ -88,7 +88,7 @@ func (c *Client) callOnce(ctx context.Context, method string, request, reply pro
 	for left := len(c.pool.dialer.servers); ; left-- {
 		began := monotonic()
 		reached, err := c.pool.invoke(limited, method, request, reply)
-		// SHUTTING_DOWN names no pause if it has interrupted the call, which may then have taken effect.
+		// With a pause, SHUTTING_DOWN says that the broker stops or has stepped aside.
 		isSentOn := err != nil && err.Reason == ReasonShuttingDown && err.RetryAfter > 0
 		isFinal := err == nil || (reached && !isSentOn && err.Reason != ReasonMetadataUnavailable)
 		// The next server needs as much time as this one took, or its timeout would hide this answer.

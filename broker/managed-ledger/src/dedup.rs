@@ -314,9 +314,9 @@ impl Window {
             .collect()
     }
 
-    /// Restores the window from a snapshot.
+    /// Restores the window from a snapshot, for a replay of the log from this offset (DD2).
     #[must_use]
-    pub fn restore(snapshot: &DedupSnapshot) -> Self {
+    pub fn restore(snapshot: &DedupSnapshot, replay_from: Offset) -> Self {
         let producers = snapshot.producers.iter().map(|state| {
             let mut producer = Producer::new(
                 state.session,
@@ -330,7 +330,7 @@ impl Window {
             producer.checkpoint = Bytes::copy_from_slice(&state.checkpoint);
             (Bytes::from(state.name.clone()), producer)
         });
-        let (producers, knows_sessions_from) = (producers.collect(), snapshot.next_offset);
+        let (producers, knows_sessions_from) = (producers.collect(), replay_from.0);
         Self { producers, fence: snapshot.fence, holder: None, knows_sessions_from }
     }
 

@@ -132,11 +132,10 @@ struct Replayed {
 /// Replays every entry after the snapshot of the deduplication state into that state (DD2, TX10).
 async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, LoadError> {
     let mut bytes = 0;
-    let mut window = Window::restore(&state.dedup);
     let mut transactions = Transactions::restore(&state.dedup, list.first_offset);
     view.restore_aborts(&state.dedup);
     let from = Offset(state.dedup.next_offset.max(list.first_offset.0));
-    window.begin_replay(from);
+    let mut window = Window::restore(&state.dedup, from);
     let mut dues = Dues::unseen_below(from, &state.dedup.delayed);
     dues.forget_below(list.first_offset);
     let ledgers = view.ledgers(list, move |listed| listed.end() >= from).await?;

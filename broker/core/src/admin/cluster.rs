@@ -61,12 +61,12 @@ pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
     advice.extend(context.ownership.failure_detector().stepped_aside().iter().map(|(broker, from)| {
         format!("broker {broker} has stepped aside, because it is cut off from {from}: check its network; it returns by itself")
     }));
-    let brokers = all(keys::brokers()).await?.1;
+    let mut brokers = all(keys::brokers()).await?.1;
     advice.extend(crate::feature_level::hold_advice(record.feature_level, &brokers));
     advice.extend(crate::object_stores::advice(&all(keys::object_stores()).await?.1));
-    let is_present = |item: &&KeyValue| {
-        !storage::Broker::decode_value(item).is_ok_and(|broker| !broker.cut_off_from.is_empty())
-    };
+    brokers.retain(|item| {
+        storage::Broker::decode_value(item).map_or(true, |broker| broker.cut_off_from.is_empty())
+    });
     let backups = context.config.backups.as_ref();
     advice.extend(
         backups.filter(|backups| age > backups.interval * LATE).map(|_| NO_BACKUP.to_owned()),
@@ -79,7 +79,7 @@ pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
         feature_level: record.feature_level,
         bundles: record.bundles,
         bundles_claimed: count(&all(keys::owners()).await?.1),
-        brokers: u32::try_from(brokers.iter().filter(is_present).count()).unwrap_or(u32::MAX),
+        brokers: count(&brokers),
         bookies: count(&availables),
         bookies_writable: u32::try_from(writable).unwrap_or(u32::MAX),
         ledgers_under_replicated: {

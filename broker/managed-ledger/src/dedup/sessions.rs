@@ -32,11 +32,6 @@ impl Window {
         began_at(id).is_some_and(|began| began >= self.knows_sessions_from)
     }
 
-    /// Records the offset at which the replay begins (DD2).
-    pub fn begin_replay(&mut self, from: Offset) {
-        self.knows_sessions_from = from.0;
-    }
-
     /// Removes sessions that have no stream and were not seen since `before_ms`. [`Self::expire_wrapping`] removes wrapping
     /// producers.
     pub fn expire_sessions(&mut self, before_ms: u64) {

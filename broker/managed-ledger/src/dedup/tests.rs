@@ -144,7 +144,7 @@ fn a_session_leaves_only_some_time_after_its_last_stream_ended() {
     window.disconnected(&id, 1, 6_000);
     window.expire_sessions(6_000);
     assert_eq!(window.len(), 1);
-    let mut loaded = Window::restore(&window.snapshot(Offset(0)));
+    let mut loaded = Window::restore(&window.snapshot(Offset(0)), Offset(0));
     loaded.begin_absences(9_000);
     loaded.expire_sessions(8_000);
     assert_eq!(loaded.len(), 1, "a load gives it time to come back");
@@ -196,7 +196,7 @@ proptest! {
             }
         }
         prop_assert!(stored.iter().copied().eq(1..=stored.len() as u64), "{stored:?}");
-        let restored = Window::restore(&window.snapshot(Offset(0)));
+        let restored = Window::restore(&window.snapshot(Offset(0)), Offset(0));
         prop_assert_eq!(restored.snapshot(Offset(0)), window.snapshot(Offset(0)));
     }
 }
@@ -280,7 +280,7 @@ mod access {
         replayed.replay_grant(&first, 0);
         replayed.replay(&a, false, 1, Offset(1), 0);
         replayed.replay_grant(&second, 0);
-        let mut again = Window::restore(&window.snapshot(Offset(2)));
+        let mut again = Window::restore(&window.snapshot(Offset(2)), Offset(2));
         again.replay_grant(&first, 0);
         again.replay_grant(&second, 0);
         window.disconnected(&b, 1, 0);

@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(send(&mut window, (0, 0), false, 0), Verdict::Accept);
         assert!(is_out_of_sequence(send(&mut window, (1, 10), false, 0)));
         assert_eq!(send(&mut window, (1, 0), true, 10), Verdict::Accept);
-        let mut window = Window::restore(&window.snapshot(Offset(20)));
+        let mut window = Window::restore(&window.snapshot(Offset(20)), Offset(20));
         assert_eq!(send(&mut window, (0, 10), false, 0), Verdict::OldStream);
         assert_eq!(send(&mut window, (1, 0), false, 0), Verdict::Stored(Some(Offset(10))));
     }
@@ -174,7 +174,7 @@ mod tests {
         for number in (0..100).step_by(10) {
             assert_eq!(send(&mut window, (0, number), false, number.into()), Verdict::Accept);
         }
-        for mut window in [Window::restore(&window.snapshot(Offset(100))), window] {
+        for mut window in [Window::restore(&window.snapshot(Offset(100)), Offset(100)), window] {
             for number in [0, 40, 55] {
                 assert!(is_out_of_sequence(send(&mut window, (0, number), false, 0)), "{number}");
             }
@@ -198,7 +198,7 @@ mod tests {
         );
         assert_eq!(send(&mut window, (0, 30), false, 0), Verdict::Accept);
         assert!(is_out_of_sequence(send(&mut window, (0, 20), false, 0)));
-        let mut window = Window::restore(&window.snapshot(Offset(10)));
+        let mut window = Window::restore(&window.snapshot(Offset(10)), Offset(10));
         assert!(is_out_of_sequence(send(&mut window, (0, 20), false, 0)));
     }
 
@@ -206,7 +206,7 @@ mod tests {
     fn a_producer_outlives_sessions_and_a_load_does_not_make_it_younger() {
         let mut window = Window::default();
         assert_eq!(send(&mut window, (0, 0), false, 0), Verdict::Accept);
-        let mut window = Window::restore(&window.snapshot(Offset(10)));
+        let mut window = Window::restore(&window.snapshot(Offset(10)), Offset(10));
         window.begin_absences(5_000);
         window.expire_sessions(9_000);
         window.expire_wrapping(0, 9_000);

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from time import monotonic
 from typing import Any, TypeVar
@@ -85,20 +85,20 @@ class Connection:
             self._servers.on_answered(self.to)
         self.heard_at = monotonic()
 
-    async def probe(self, *, is_ping: bool = False) -> bool:
-        """Makes a health check. Any answer will do, unless it says that the server cannot work.
+    async def probe(self) -> bool:
+        """Makes a health check."""
+        return await self._is_answered(lambda channel: channel.unary_unary(_HEALTH_CHECK)(b""))
 
-        A ping sends only headers: a message would wait while a relay leaves the connection's flow-control window full.
-        """
+    async def ping(self) -> bool:
+        """Sends only headers: a message would wait while a relay leaves the connection's flow-control window full."""
+        return await self._is_answered(lambda channel: channel.stream_stream(_NO_METHOD)().read())
+
+    async def _is_answered(self, call: Callable[[grpc.aio.Channel], Awaitable[object]]) -> bool:
+        """Any answer will do, unless it says that the server cannot work."""
         if self.channel is None:
             return False
         try:
-            if is_ping:
-                ping: grpc.aio.StreamStreamCall[bytes, bytes] = self.channel.stream_stream(_NO_METHOD)()
-                await ping.read()  # if that is cancelled, so is the call
-            else:
-                call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(_HEALTH_CHECK)
-                await call(b"")
+            await call(self.channel)  # if that is cancelled, so is the call
         except grpc.aio.AioRpcError as status:
             if isinstance(error_of(status), Unavailable | MetadataUnavailable | ShuttingDown):
                 return False

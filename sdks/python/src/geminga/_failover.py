@@ -61,7 +61,7 @@ async def monitor(pool: Connections, connection: Connection) -> None:
             since = connection.heard_at
             continue
         sent_at = monotonic()
-        steps = [runtime.spawn(connection.probe(is_ping=True)), runtime.spawn(_leave(pool, connection, since))]
+        steps = [runtime.spawn(connection.ping()), runtime.spawn(_leave(pool, connection, since))]
         try:
             await asyncio.wait(steps, return_when=asyncio.FIRST_COMPLETED)
         finally:
