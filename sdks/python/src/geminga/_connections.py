@@ -87,7 +87,12 @@ class Connection:
 
     async def probe(self) -> bool:
         """Makes a health check."""
-        return await self._is_answered(lambda channel: channel.unary_unary(_HEALTH_CHECK)(b""))
+
+        def check(channel: grpc.aio.Channel) -> Awaitable[bytes]:
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH_CHECK)
+            return call(b"")
+
+        return await self._is_answered(check)
 
     async def ping(self) -> bool:
         """Sends only headers: a message would wait while a relay leaves the connection's flow-control window full."""
