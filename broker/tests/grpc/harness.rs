@@ -73,6 +73,8 @@ pub(crate) const SHORT_DEADLINE_MS: u64 = 2_000;
 /// A lease for tests that wait for several of its lengths. Others keep the default, because on a busy machine a pause of half a
 /// lease makes claims provisional.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(4);
+/// The default age of a stale request. With a shorter one, a busy machine's stalls would close every connection.
+pub(crate) const STALE_AFTER: Duration = Duration::from_secs(4);
 /// Bundles of a new cluster.
 const BUNDLES: u32 = 1_024;
 

@@ -361,3 +361,21 @@ async fn the_documentation_lists_every_path() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_publish_whose_client_has_hung_up_is_neither_stored_nor_confirmed() {
+    let cluster = Cluster::start().await;
+    shared_subscription(&cluster).await;
+    let (address, path) = (cluster.broker().address(), format!("{MESSAGES}?key=k"));
+    let request =
+        format!("POST {path} HTTP/1.1\r\nhost: {address}\r\ncontent-length: 4\r\n\r\nlate\n");
+    let mut stream = TcpStream::connect(address).await.expect("it listens");
+    // The broker shares this thread, so it finds the request and the end together.
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    stream.shutdown().await.expect("closed");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("answered");
+    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+    let (_, _, stored) = call(&cluster, "POST", &path, &[], b"next").await;
+    assert_eq!(stored["messages"][0]["offset"], 0, "{stored}");
+}

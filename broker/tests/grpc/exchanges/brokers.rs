@@ -18,7 +18,7 @@ use super::{
     NAMESPACE, binding, bodies, code, connect, direct, durable, exclusive, message, numbers,
     publish, publish_numbers, receive,
 };
-use crate::harness::{Cluster, Pair, SHORT_DEADLINE, TIMEOUT, eventually};
+use crate::harness::{Cluster, Pair, STALE_AFTER, TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_published_at_the_other_broker_follows_each_answered_change_and_keeps_its_order() {
@@ -204,10 +204,7 @@ async fn a_publisher_does_not_wait_a_lease_for_an_exclusive_queue_whose_broker_i
 
 #[tokio::test]
 async fn a_routed_message_outlives_a_pause_only_if_its_publisher_will_not_repeat_it() {
-    let cluster = Cluster::start_with(|config| {
-        (config.lease_ttl, config.limits.stale_after) = (TIMEOUT, SHORT_DEADLINE);
-    })
-    .await;
+    let cluster = Cluster::start_with(|config| config.lease_ttl = TIMEOUT).await;
     let host = connect(cluster.broker()).await;
     host.declare_queue(durable("q", &[])).await.expect("declared");
     assert_eq!(publish_numbers(&host, "q", 1).await, [Outcome::Stored]);
@@ -218,7 +215,7 @@ async fn a_routed_message_outlives_a_pause_only_if_its_publisher_will_not_repeat
     let repeated = host.publish(&stale, true).await.expect("accepted");
     let _not_repeated = host.publish(&plain, false).await.expect("accepted");
     // The broker shares this thread.
-    std::thread::sleep(SHORT_DEADLINE);
+    std::thread::sleep(STALE_AFTER);
     cluster.cut_bookies_off(false);
     assert_ne!(repeated.await, Outcome::Stored);
 

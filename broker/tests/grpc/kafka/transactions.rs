@@ -9,7 +9,7 @@ use geminga_proto::{admin::v1::SetPoliciesRequest, v1::Policies};
 use super::{access::logged_in, compaction::compact, front::front, *};
 use crate::{
     access::on,
-    harness::{Cluster, Pair, SHORT_DEADLINE, eventually},
+    harness::{Cluster, Pair, STALE_AFTER, eventually},
     newer::{kill_and_hold_level, remove_older_broker},
 };
 
@@ -750,17 +750,13 @@ async fn during_an_upgrade_transactions_are_refused_at_once_and_stable_offsets_a
 
 #[tokio::test]
 async fn a_late_end_or_init_on_a_connection_that_the_producer_has_left_changes_nothing() {
-    let cluster = Cluster::start_with(|config| {
-        listens(config);
-        config.limits.stale_after = SHORT_DEADLINE;
-    })
-    .await;
+    let cluster = Cluster::start_with(listens).await;
     let mut late_init = Wire::to(cluster.broker()).await;
     assert_eq!(late_init.create("t", 1, &[]).await, Code::NONE);
     let mut producer = Transactional::init(cluster.broker(), "id").await;
     producer.send(&["no"]).await;
     // The client's timeout.
-    tokio::time::sleep(SHORT_DEADLINE + SHORT_DEADLINE / 10).await;
+    tokio::time::sleep(STALE_AFTER + STALE_AFTER / 10).await;
     let mut late_end = std::mem::replace(&mut producer.wire, Wire::to(cluster.broker()).await);
     assert_eq!(producer.end(false).await, Code::NONE);
     producer.send(&["debit"]).await;
@@ -789,4 +785,27 @@ async fn a_batch_that_waits_for_its_partition_is_dropped_when_its_client_has_giv
     }
     late.0.shutdown().await.expect("closed");
     assert_eq!(late.answer().await, None);
+}
+
+#[tokio::test]
+async fn batches_without_acks_are_stored_however_long_ago_their_client_has_left() {
+    /// More than a connection reads ahead.
+    const BATCHES: i64 = 200;
+    let (cluster, mut wire) = started(&[]).await;
+    assert_eq!(wire.produce("t", 0, plain(&["before"])).await, (Code::NONE, 0));
+    cluster.cut_bookies_off(true);
+    for _ in 0..BATCHES {
+        wire.send(&ProduceRequest { acks: 0, ..produce("t", 0, plain(&["x"])) }).await;
+    }
+    wire.0.shutdown().await.expect("closed");
+    // A later request shows when those are as old as one that is given up.
+    let mut later = Wire::to(cluster.broker()).await;
+    later.send(&produce("t", 1, plain(&["given up"]))).await;
+    later.0.shutdown().await.expect("closed");
+    assert_eq!(later.answer().await, None);
+    cluster.cut_bookies_off(false);
+    eventually("all are stored", async || {
+        Wire::to(cluster.broker()).await.offset(UNCOMMITTED, 0, LATEST).await == 1 + BATCHES
+    })
+    .await;
 }

@@ -3,15 +3,12 @@
 use geminga_proto::admin::v1::{DescribeClusterRequest, DrainBrokerRequest};
 
 use super::*;
-use crate::harness::{SHORT_DEADLINE, eventually, reason};
+use crate::harness::{STALE_AFTER, eventually, reason};
 
 pub(super) async fn a_request_that_waited_while_its_broker_was_paused_changes_nothing<
     A: Adapter,
 >() {
-    let cluster = one_broker::<A>(|config| {
-        (config.lease_ttl, config.limits.stale_after) = (TIMEOUT, SHORT_DEADLINE);
-    })
-    .await;
+    let cluster = one_broker::<A>(|config| config.lease_ttl = TIMEOUT).await;
     let publish = async |value| {
         let mut client = admin::<A>(cluster.broker()).await;
         let offset = client.publish(FIRST, value).await;
@@ -20,7 +17,7 @@ pub(super) async fn a_request_that_waited_while_its_broker_was_paused_changes_no
     let (mut client, offset) = publish("before").await;
     assert_eq!(offset, Ok(0));
     // The broker shares this thread, so it finds the request as soon as it runs again.
-    std::thread::sleep(SHORT_DEADLINE);
+    std::thread::sleep(STALE_AFTER);
     let late = client.publish(FIRST, "late").await;
     assert!(matches!(late, Err(Refused::Retriable | Refused::Closed)), "{late:?}");
     assert_eq!(publish("after").await.1, Ok(1));
