@@ -28,6 +28,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Status, service::Routes, transport};
+use tonic_health::{ServingStatus, server::HealthReporter};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::services::Script;
@@ -75,6 +76,7 @@ pub struct Server {
     watches: Mutex<mpsc::Receiver<Out<WatchReply>>>,
     topics: Mutex<mpsc::Receiver<TopicsCall>>,
     calls: Mutex<mpsc::Receiver<Call>>,
+    health: HealthReporter,
     tasks: Tasks,
 }
 
@@ -131,8 +133,9 @@ impl Server {
         let incoming = TcpListenerStream::new(listener).map(|connection| {
             connection.and_then(|connection| connection.set_nodelay(true).map(|()| connection))
         });
+        let (health, health_service) = tonic_health::server::health_reporter();
         let services = Routes::default()
-            .add_service(tonic_health::server::health_reporter().1)
+            .add_service(health_service)
             .add_service(PublisherServer::new(script.clone()).max_decoding_message_size(16 << 20))
             .add_service(SubscriberServer::new(script.clone()).max_encoding_message_size(64 << 20))
             .add_service(TransactionsServer::new(script.clone()))
@@ -145,7 +148,12 @@ impl Server {
         let (publishes, consumes) = (Mutex::new(publishes), Mutex::new(consumes));
         let (watches, calls) = (Mutex::new(watches), Mutex::new(calls));
         let topics = Mutex::new(topics);
-        Self { address, publishes, consumes, watches, topics, calls, tasks }
+        Self { address, publishes, consumes, watches, topics, calls, health, tasks }
+    }
+
+    /// Answers health checks as a broker that stops or has stepped aside. Its other services go on.
+    pub async fn set_not_serving(&self) {
+        self.health.set_service_status("", ServingStatus::NotServing).await;
     }
 
     pub async fn client(&self) -> Client {

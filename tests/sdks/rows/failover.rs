@@ -3,6 +3,10 @@
 use std::{
     convert::Infallible,
     future::{Ready, ready},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -68,9 +72,9 @@ pub(super) async fn a_call_goes_past_servers_that_cannot_work(language: Language
     sought.ok().await;
 }
 
-/// An admin service that refuses every call for this reason.
+/// An admin service that refuses every call for this reason, and counts them.
 #[derive(Clone)]
-struct Refusing(Reason);
+struct Refusing(Reason, Arc<AtomicUsize>);
 
 impl NamedService for Refusing {
     const NAME: &'static str = "geminga.admin.v1.Admin";
@@ -86,14 +90,19 @@ impl Service<http::Request<Body>> for Refusing {
     }
 
     fn call(&mut self, _: http::Request<Body>) -> Self::Future {
+        self.1.fetch_add(1, Ordering::SeqCst);
         ready(Ok(refusal(self.0, None).into_http()))
     }
 }
 
 async fn refusing(reason: Reason) -> String {
+    listen(Refusing(reason, Arc::default())).await
+}
+
+async fn listen(service: Refusing) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
-    let router = transport::Server::builder().add_service(Refusing(reason));
+    let router = transport::Server::builder().add_service(service);
     tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
     address
 }
@@ -111,6 +120,39 @@ pub(super) async fn an_admin_call_goes_past_servers_that_close_freeze_or_refuse(
         let created = sdk.ask("create_topic", json!({"topic": TOPIC, "segments": 1}));
         assert_eq!(created.reason().await, "TENANT_NOT_FOUND");
     }
+}
+
+pub(super) async fn a_call_that_would_take_effect_twice_is_sent_once(language: Language) {
+    for reason in [Reason::MetadataUnavailable, Reason::ShuttingDown] {
+        let service = Refusing(reason, Arc::default());
+        let (first, second) = (listen(service.clone()).await, listen(service.clone()).await);
+        let closing = Host::start().await;
+        for (op, fields) in [
+            ("split_segment", json!({"topic": TOPIC, "segment": 0})),
+            ("purge", json!({"topic": TOPIC, "subscription": "s"})),
+        ] {
+            let sdk = connect(language, &[&closing.address, &first, &second]).await;
+            assert_eq!(sdk.ask(op, fields).reason().await, reason.as_str());
+            assert_eq!(service.1.swap(0, Ordering::SeqCst), 1, "{op} after {reason:?}");
+        }
+    }
+}
+
+pub(super) async fn a_frozen_server_is_not_left_for_one_that_is_not_serving(language: Language) {
+    let (frozen, aside, working) =
+        (Server::start().await, Server::start().await, Server::start().await);
+    aside.set_not_serving().await;
+    // Only the first can be reached until the client uses it.
+    let first = Host::before(&frozen.address).await;
+    let (second, third) = (Host::start().await, Host::start().await);
+    let sdk = connect(language, &[&first.address, &second.address, &third.address]).await;
+    let _producer = one_by_one(&sdk, json!({})).await;
+    let _silent = frozen.watch().await;
+    second.lead_to(&aside.address);
+    third.lead_to(&working.address);
+    first.set_frozen(true);
+    // The second would serve the watch too, so a client that chose it would stay there.
+    let _watch = working.watch().await;
 }
 
 pub(super) async fn a_refused_watch_moves_on_and_streams_that_work_stay(language: Language) {

@@ -124,6 +124,8 @@ rows! {
     Script failover {
         a_call_goes_past_servers_that_cannot_work,
         an_admin_call_goes_past_servers_that_close_freeze_or_refuse,
+        a_call_that_would_take_effect_twice_is_sent_once,
+        a_frozen_server_is_not_left_for_one_that_is_not_serving,
         a_refused_watch_moves_on_and_streams_that_work_stay,
         an_owner_without_metadata_is_reached_by_relay,
         refusals_cost_a_server_one_new_connection_a_second,
