@@ -32,7 +32,7 @@ impl Backoff {
 
     /// The next pause: between half and all of 20 ms, 40 ms, ... 2 s, and not less than `at_least`.
     pub(crate) fn pause(&mut self, at_least: Option<Duration>) -> Duration {
-        let full = (FIRST * 2u32.saturating_pow(self.failures.min(10))).min(MAX);
+        let full = geminga_runtime::backoff::Backoff::new(FIRST, MAX).nth_pause(self.failures);
         self.failures = self.failures.saturating_add(1);
         let half = full / 2;
         let jitter = Duration::from_micros(self.random.below(half.as_micros() as u64 + 1));

@@ -1,14 +1,9 @@
 //! Repeats a transaction whose outcome is unknown, unchanged, until it is done or conflicts (MD3).
 
-use std::time::Duration;
-
-use geminga_runtime::boxed;
+use geminga_runtime::{backoff::Backoff, boxed};
 use tokio_util::sync::CancellationToken;
 
 use crate::{KeyValue, Revision, SharedStore, StoreError, Txn, TxnOutcome};
-
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The outcome of [`commit`].
 #[derive(Clone, Debug)]
@@ -44,7 +39,7 @@ pub enum Committed {
 /// Cancel-safe in this sense: cancelling the token, or dropping the future, is the same as [`Committed::Undecided`].
 #[boxed]
 pub async fn commit(store: &SharedStore, txn: &Txn, cancel: &CancellationToken) -> Committed {
-    let mut pause = BACKOFF_MIN;
+    let mut backoff = Backoff::from_millis(10, 1_000);
     let mut undecided = false;
     loop {
         if cancel.is_cancelled() {
@@ -76,9 +71,8 @@ pub async fn commit(store: &SharedStore, txn: &Txn, cancel: &CancellationToken) 
         tokio::select! {
             biased;
             () = cancel.cancelled() => return stopped(undecided),
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(backoff.next_pause()) => {}
         }
-        pause = (pause * 2).min(BACKOFF_MAX);
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
+use geminga_runtime::backoff::Backoff;
 use tokio::{sync::Mutex, time::Instant};
 
 use crate::{Compare, Key, KeyValue, Op, SharedStore, StoreError, Txn, TxnOutcome};
@@ -80,7 +81,7 @@ impl IdBlocks {
 
 impl Inner {
     async fn fetch(&self) -> Result<Range<u64>, StoreError> {
-        let mut pause = Duration::from_millis(10);
+        let mut backoff = Backoff::from_millis(10, 1_000);
         for _ in 0..TRIES_MAX {
             let (_, found) = self.store.get(&self.counter).await?;
             let (block, txn) = take(&self.counter, found.as_ref(), self.block)?;
@@ -90,8 +91,7 @@ impl Inner {
                 Ok(TxnOutcome::Conflict { .. }) => {}
                 // Only one transaction on this revision can land. If it is this one, late, its block is wasted.
                 Err(StoreError::Unknown(_)) => {
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(Duration::from_secs(1));
+                    tokio::time::sleep(backoff.next_pause()).await;
                 }
                 Err(error) => return Err(error),
             }

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use geminga_runtime::{tasks::Tasks, watch};
+use geminga_runtime::{backoff::Backoff, tasks::Tasks, watch};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -121,14 +121,13 @@ impl LeaseKeeper {
         self.shared.stop.cancel();
         let Some(lease) = held else { return };
         let revoke = async {
-            let mut pause = Duration::from_millis(10);
+            let mut backoff = Backoff::from_millis(10, 1_000);
             loop {
                 match self.shared.store.revoke_lease(lease).await {
                     Err(StoreError::Unavailable(_) | StoreError::Unknown(_)) => {}
                     Ok(()) | Err(_) => return,
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(Duration::from_secs(1));
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         };
         if tokio::time::timeout(self.shared.ttl, revoke).await.is_err() {

@@ -6,6 +6,7 @@
 //! - [`limits`]: how many files the process may open.
 //! - [`tasks`]: every task has an owner that cancels it, waits for it and learns of its failure.
 //! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
+//! - [`backoff`]: growing pauses between attempts.
 //! - [`watch`]: a value whose changes wake tasks in a fixed order.
 //! - [`budget`]: a byte budget, taken when work is accepted and released when it completes.
 //! - [`pieces`]: encodes messages for a vectored write, without a copy of their payloads.
@@ -16,6 +17,7 @@
 //!
 //! The crate deliberately knows nothing of messages, ledgers or metadata keys. Its module `raw` has all `unsafe` code of the project.
 
+pub mod backoff;
 pub mod budget;
 pub mod clock;
 pub mod counts;

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
+use geminga_runtime::backoff::Backoff;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
@@ -22,10 +23,8 @@ use crate::{
 
 /// Payload bytes of one read.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// First pause between attempts; doubles.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Longest pause between attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Pauses between attempts.
+const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
 enum Event {
     Fenced(Slot, FenceAnswer),
@@ -55,7 +54,7 @@ pub(crate) async fn recover(
     let began = Instant::now();
     let deadline = began + client.parts.config.recovery_timeout;
     let token = client.parts.tasks.token();
-    let mut pause = PAUSE_MIN;
+    let mut backoff = BACKOFF;
     loop {
         let attempt = tokio::select! {
             biased;
@@ -74,6 +73,7 @@ pub(crate) async fn recover(
         };
         client.parts.metrics.recovery_aborts.inc();
         tracing::info!(ledger = ledger.0, why, "ledger recovery attempt failed; will retry");
+        let pause = backoff.next_pause();
         if Instant::now() + pause >= deadline {
             return Err(RecoveryError::Incomplete { ledger, why });
         }
@@ -83,7 +83,6 @@ pub(crate) async fn recover(
             () = token.cancelled() => return Err(RecoveryError::Stopped { ledger }),
             () = sleep(pause + jitter) => {}
         }
-        pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 

@@ -26,6 +26,7 @@ use geminga_proto::{
     v1::{Batch, PayloadFormat, PublishRequest, RecordBatch, RecordIndex},
 };
 use geminga_runtime::{
+    backoff::Backoff,
     budget::{ByteBudget, Permit},
     telemetry::TraceContext,
 };
@@ -63,7 +64,7 @@ const BATCH_BYTES_MAX: u64 = 1 << 20;
 const MESSAGE_BYTES: u64 = 256;
 const PLACE_BYTES: u64 = 16;
 /// Pauses between the attempts to store a batch.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// After this long a message is refused, unless it waits for storage, a move, a rate limit or an inbox's consumer.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
@@ -367,7 +368,7 @@ async fn store_all(
     let metrics = &shared.metrics.exchanges;
     let first =
         shared.attached::<Arc<Lanes>>().next_sequence.fetch_add(messages.len() as u64, Relaxed);
-    let (mut done, mut count, mut pause) = (0, messages.len(), PAUSE_MIN);
+    let (mut done, mut count, mut backoff) = (0, messages.len(), BACKOFF);
     while done < messages.len() {
         let rest = &messages[done..];
         // The others keep their sequences, so an earlier attempt that was stored is still recognized (O9).
@@ -389,7 +390,7 @@ async fn store_all(
                     message.stored.fetch_add(1, Relaxed);
                 }
                 metrics.count_routed("stored", count as u64);
-                (done, pause) = (done + count, PAUSE_MIN);
+                (done, backoff) = (done + count, BACKOFF);
                 continue;
             }
         };
@@ -415,8 +416,7 @@ async fn store_all(
             }
             _ if keeps_trying(&refusal, rest[0].since.elapsed()) => {
                 tracing::debug!(topic = %queue.topic, %refusal, "failed to store AMQP messages; will retry");
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff.next_pause()).await;
                 continue;
             }
             _ => {

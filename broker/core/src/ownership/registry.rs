@@ -6,15 +6,14 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     reason::Reason,
 };
-use geminga_runtime::watch;
+use geminga_runtime::{backoff::Backoff, watch};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Segment, loading};
 use crate::errors::Refusal;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// A segment that was served for this long has its backoff reset.
 const STABLE: Duration = Duration::from_secs(10);
 /// The registry and the task that watches the segment.
@@ -213,7 +212,7 @@ impl Registry {
 }
 
 fn backoff(failures: u32) -> Duration {
-    BACKOFF_MAX.min(BACKOFF_MIN * 2u32.saturating_pow(failures.saturating_sub(1).min(10)))
+    BACKOFF.nth_pause(failures.saturating_sub(1))
 }
 
 #[cfg(test)]
@@ -238,9 +237,9 @@ mod tests {
             pauses.push(pause);
             tokio::time::advance(pause).await;
         }
-        assert_eq!(pauses[0], BACKOFF_MIN);
+        assert_eq!(pauses[0], Duration::from_millis(50));
         assert!(pauses.windows(2).all(|p| p[0] <= p[1]));
-        assert_eq!(pauses[11], BACKOFF_MAX);
+        assert_eq!(pauses[11], Duration::from_secs(5));
     }
 
     #[tokio::test(start_paused = true)]

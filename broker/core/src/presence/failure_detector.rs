@@ -19,7 +19,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{internal::v1::PresenceReply, reason::Reason, storage::v1::Broker};
-use geminga_runtime::{tasks::Tasks, watch};
+use geminga_runtime::{backoff::Backoff, tasks::Tasks, watch};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
@@ -44,9 +44,8 @@ const APART: Duration = Duration::from_millis(50);
 const TURN: Duration = Duration::from_millis(200);
 /// Time for one dial.
 const DIAL_MAX: Duration = Duration::from_secs(2);
-/// The first pause between dials that prove nothing, and the longest. A process that is being killed may still accept one.
-const AGAIN_MIN: Duration = Duration::from_millis(5);
-const AGAIN_MAX: Duration = Duration::from_secs(2);
+/// Pauses between dials that prove nothing. A process that is being killed may still accept one.
+const BACKOFF: Backoff = Backoff::from_millis(5, 2_000);
 
 /// The dependencies of a failure detector.
 pub struct FailureDetectorParts {
@@ -241,7 +240,7 @@ impl FailureDetector {
 
     /// Keeps a connection to one run of a broker, until it is dropped: at its own address, or else at its advertised one.
     async fn watch(&self, run: &Run, [own, advertised]: &[String; 2]) {
-        let (mut broke_at, mut first, mut pause) = (None::<Instant>, None, AGAIN_MIN);
+        let (mut broke_at, mut first, mut backoff) = (None::<Instant>, None, BACKOFF);
         let (mut is_direct, mut has_answered) = (!own.is_empty(), false);
         loop {
             let dial = self.parts.dial.dial(if is_direct { own } else { advertised });
@@ -251,7 +250,7 @@ impl FailureDetector {
                     self.listen(run, heartbeats).await;
                     broke_at = is_direct.then(Instant::now);
                     self.set_line(run, broke_at.map_or(Line::None, Line::Broke));
-                    (pause, has_answered) = (AGAIN_MIN, has_answered || is_direct);
+                    (backoff, has_answered) = (BACKOFF, has_answered || is_direct);
                     None
                 }
                 Ok(Dialed::Answered { .. }) => Some(Evidence::Replaced),
@@ -271,8 +270,7 @@ impl FailureDetector {
                 (Some(_), Some(evidence)) if self.accuse(run, evidence).await => broke_at = None,
                 _ => {}
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(AGAIN_MAX);
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -2,7 +2,7 @@
 //! sequence, so a copy that is published again after a crash is stored once (L1). Those of a subscription that asks for it go to the
 //! [`router`] instead.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use geminga_managed_ledger::StoredBatch;
@@ -13,6 +13,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{Batch, PublishRequest, SubscriptionSettings},
 };
+use geminga_runtime::backoff::Backoff;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
@@ -38,8 +39,7 @@ use geminga_dispatcher::DeadLetter;
 /// The byte limit of a batch of several copies.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// Pauses between tries of one batch.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::from_millis(100, 30_000);
 
 /// The destination of a subscription's dead letters.
 #[derive(Clone, Debug)]
@@ -113,7 +113,7 @@ impl DeadLetters {
         let (this, shared, segment) = (self.clone(), Arc::clone(shared), Arc::clone(segment));
         Box::pin(async move {
             let (letter, mut letters) = (&letters[0], &letters[..]);
-            let (mut pause, mut prev, mut extent) = (PAUSE_MIN, letter.number - 1, Extent::Whole);
+            let (mut backoff, mut prev, mut extent) = (BACKOFF, letter.number - 1, Extent::Whole);
             let timeout = shared.config.limits.letter_timeout;
             let mut over = Instant::now() + timeout;
             loop {
@@ -158,8 +158,7 @@ impl DeadLetters {
                     offset = letter.offset, %refusal, "failed to store a dead letter; will retry"
                 );
                 shared.metrics.refuse(refusal.reason);
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff.next_pause()).await;
             }
         })
     }

@@ -1,11 +1,9 @@
 //! Commits a list change as one transaction, repeats it if answers are lost (MD3), and resolves conflicts (M1).
 
-use std::time::Duration;
-
 use geminga_ledger::{CloseVerdict, LedgerWriter, NewLedger, Sealed, judge_close};
 use geminga_metadata::{Committed, Compare, Key, KeyValue, Op, Revision, Txn, commit, keys};
 use geminga_proto::ids::LedgerId;
-use geminga_runtime::boxed;
+use geminga_runtime::{backoff::Backoff, boxed};
 
 use super::{ChangeError, Changer, Current, lists, not_now};
 use crate::list::List;
@@ -126,7 +124,7 @@ impl Changer {
     #[boxed]
     async fn get(&self, key: &Key) -> Result<Option<KeyValue>, ChangeError> {
         let cancel = self.resources.tasks.token();
-        let mut pause = Duration::from_millis(10);
+        let mut backoff = Backoff::from_millis(10, 1_000);
         loop {
             match self.resources.store.get(key).await {
                 Ok((_, found)) => return Ok(found),
@@ -135,7 +133,7 @@ impl Changer {
                     tokio::select! {
                         biased;
                         () = cancel.cancelled() => return Err(ChangeError::Fenced("stopped".to_owned())),
-                        () = tokio::time::sleep(pause) => pause = (pause * 2).min(Duration::from_secs(1)),
+                        () = tokio::time::sleep(backoff.next_pause()) => {}
                     }
                 }
             }

@@ -19,7 +19,7 @@ use std::{fmt, future::Future, io, ops::Range, path::PathBuf, sync::Arc, time::D
 
 use bytes::Bytes;
 use futures::StreamExt;
-use geminga_runtime::{boxed, reread::Reread};
+use geminga_runtime::{backoff::Backoff, boxed, reread::Reread};
 use object_store::{
     Error as StoreError, ObjectStore, ObjectStoreExt, PutMode, PutOptions,
     multipart::MultipartStore, path::Path,
@@ -333,12 +333,11 @@ impl ColdStorage {
         tries: u32,
         request: impl Fn() -> F,
     ) -> Result<T, Failed> {
-        let mut pause = self.config.retry_pause;
+        let mut backoff = Backoff::new(self.config.retry_pause, RETRY_PAUSE_MAX);
         let mut last = Failed::Later("never tried".to_owned());
         for attempt in 0..tries.max(1) {
             if attempt > 0 {
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                sleep(backoff.next_pause()).await;
             }
             last = match write::in_time(self.config.request_timeout, request()).await {
                 Ok(answer) => return Ok(answer),

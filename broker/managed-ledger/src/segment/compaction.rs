@@ -9,7 +9,7 @@ use std::{
 use futures::FutureExt;
 use geminga_ledger::LedgerWriter;
 use geminga_proto::ids::Offset;
-use geminga_runtime::watch;
+use geminga_runtime::{backoff::Backoff, watch};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinHandle,
@@ -29,8 +29,8 @@ use crate::{
     types::TierProgress,
 };
 
-/// Pause after a compaction that failed; doubled for each further one.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Pauses after compactions that failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), RETRY_PAUSE_MAX);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// If a search found too few messages older than the minimum lag, the next one waits for this fraction of the lag.
 const LAG_PART: u32 = 16;
@@ -236,9 +236,9 @@ impl Owner {
                     why,
                     "segment not compacted"
                 );
-                let pause = RETRY_PAUSE.saturating_mul(1 << compact.failures.min(8));
+                let pause = BACKOFF.nth_pause(compact.failures);
                 (compact.failures, compact.due) = (compact.failures + 1, true);
-                compact.not_before = Some(Instant::now() + pause.min(RETRY_PAUSE_MAX));
+                compact.not_before = Some(Instant::now() + pause);
                 // The requester is notified and may ask again.
                 compact.forced = Offset(0);
                 compact.progress.end(&why);

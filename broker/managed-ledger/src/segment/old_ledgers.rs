@@ -7,6 +7,7 @@ use std::{
 };
 
 use geminga_proto::ids::{LedgerId, Offset};
+use geminga_runtime::backoff::Backoff;
 use tokio::{sync::mpsc, task::JoinHandle, time::Instant};
 
 use super::object_checks::ObjectChecks;
@@ -156,7 +157,7 @@ impl OldLedgers {
 
     /// The next upload waits for `pause`, doubled for each failure before this one.
     pub(super) fn upload_failed(&mut self, ledger: LedgerId, why: &str, pause: Duration) {
-        let pause = pause.saturating_mul(1 << self.failures.min(12)).min(RETRY_MAX);
+        let pause = Backoff::new(pause, RETRY_MAX).nth_pause(self.failures);
         self.failures += 1;
         self.not_before = Some(Instant::now() + pause);
         self.forced.ended(ledger, 0, why);

@@ -4,7 +4,10 @@
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Buf;
-use geminga_runtime::tls::{Member, Stream};
+use geminga_runtime::{
+    backoff::Backoff,
+    tls::{Member, Stream},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep_until, timeout},
@@ -123,8 +126,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let config = &self.peer.shared.config;
         let mut state = self.peer.state.lock();
-        let pause = config.retry_min * (1u32 << state.failures.min(10));
-        let pause = pause.min(config.retry_max);
+        let pause = Backoff::new(config.retry_min, config.retry_max).nth_pause(state.failures);
         let half = pause.as_micros() as u64 / 2;
         let jitter = Duration::from_micros(self.peer.shared.random.below(half + 1));
         state.failures += 1;

@@ -2,7 +2,7 @@
 //! (EC7).
 
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
-use geminga_runtime::random::Random;
+use geminga_runtime::{backoff::Backoff, random::Random};
 use tokio::time::Instant;
 
 use super::{
@@ -183,8 +183,8 @@ impl WriterCore {
             return;
         }
         if self.fruitless > 0 {
-            let pause = self.config.resend_pause_min * (1 << self.fruitless.min(16));
-            self.look_after = now + pause.min(self.config.resend_pause_max);
+            let backoff = Backoff::new(self.config.resend_pause_min, self.config.resend_pause_max);
+            self.look_after = now + backoff.nth_pause(self.fruitless);
         }
         let quorum = self.metadata.value.quorum;
         let ids = self.in_flight.ids();

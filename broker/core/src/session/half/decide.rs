@@ -21,6 +21,7 @@ use geminga_proto::{
         SendRequest,
     },
 };
+use geminga_runtime::backoff::Backoff;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -35,9 +36,8 @@ use crate::{
 /// If this broker dies in a commit, the transaction holds its message and the ordered subscriptions of one segment for at most this long.
 /// Usually its coordinator was here too, and the next one ends it sooner (HM3).
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first and the longest pause while another call decides the same message.
-pub(super) const PAUSES: (Duration, Duration) =
-    (Duration::from_millis(10), Duration::from_millis(500));
+/// Pauses while another call decides the same message.
+pub(super) const BACKOFF: Backoff = Backoff::from_millis(10, 500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
@@ -120,7 +120,7 @@ impl Session {
         let logs = self.half_logs(&topic).await?.ok_or_else(|| unknown(name, id))?;
         let read: fn(u64) -> Ask =
             if ending == Ending::Commit { Ask::Read } else { Ask::ReadWithoutValue };
-        let (mut pause, mut refused) = (PAUSES.0, None::<Refusal>);
+        let (mut backoff, mut refused) = (BACKOFF, None::<Refusal>);
         loop {
             let (tried, needs_mark) = match self.find_open(name, logs, id, read).await {
                 Ok(Some(open)) if refused.is_some() => (self.mark_refused(open).await, false),
@@ -140,12 +140,12 @@ impl Session {
                 }
                 Err(refusal) => (Err(refusal), false),
             };
+            let pause = backoff.next_pause();
             match tried {
                 Err(refusal) if is_worth_repeating(&refusal) => sleep(pause).await,
                 Err(refusal) if needs_mark => refused = Some(refusal),
                 decided => return Ok((refused.map_or(decided, Err)?, false)),
             }
-            pause = PAUSES.1.min(pause * 2);
         }
     }
 

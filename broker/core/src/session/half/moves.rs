@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{
     HalfState,
-    decide::{Ending, Open, PAUSES, is_worth_repeating},
+    decide::{BACKOFF, Ending, Open, is_worth_repeating},
 };
 use crate::{errors::Refusal, half::Logs, session::Session};
 
@@ -48,7 +48,7 @@ impl Session {
             Err(refusal) => Err(refusal),
         };
         match moved {
-            Err(refusal) if is_worth_repeating(&refusal) => sleep(PAUSES.0).await,
+            Err(refusal) if is_worth_repeating(&refusal) => sleep(BACKOFF.nth_pause(0)).await,
             moved => moved?,
         }
         Ok(true)

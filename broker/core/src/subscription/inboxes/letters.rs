@@ -1,6 +1,6 @@
 //! Hands an inbox's dead letters to the router.
 
-use std::{io, time::Duration};
+use std::io;
 
 use geminga_metadata::Revision;
 use geminga_proto::{
@@ -9,6 +9,7 @@ use geminga_proto::{
     names::{SubscriptionName, TopicName},
 };
 use geminga_records::StoredBatch;
+use geminga_runtime::backoff::Backoff;
 use prost::Message;
 use tokio::time::sleep;
 
@@ -27,8 +28,7 @@ use crate::{
 
 /// The byte limit of several letters that are routed together.
 const BYTES_MAX: usize = 1 << 20;
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 
 /// The inbox as the router sees it: a subscription of the topic that is its address.
 pub(super) struct Route {
@@ -80,8 +80,8 @@ impl Route {
                 return number;
             }
         };
-        let (last, mut pause) =
-            (letters.letters.last().map_or(0, |letter| letter.number), PAUSE_MIN);
+        let (last, mut backoff) =
+            (letters.letters.last().map_or(0, |letter| letter.number), BACKOFF);
         while let Err(refusal) = router::route(shared, letters.clone()).await {
             shared.metrics.refuse(refusal.reason);
             if inbox.queue.lock().has_ended {
@@ -91,8 +91,7 @@ impl Route {
             }
             tracing::warn!(%refusal, "failed to store the dead letters of an inbox; will retry");
             inbox.change(|queue| queue.is_routing.send_replace(false));
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(backoff.next_pause()).await;
         }
         last
     }

@@ -13,7 +13,6 @@
 //! - `splits`: a child's question to its parent, and a parent's answers;
 //! - `external`: the commits of an external consumer, which excludes native ones.
 
-mod again;
 mod always_on;
 mod carry_out;
 mod delays;
@@ -29,6 +28,7 @@ mod pulls;
 mod queue;
 mod queued;
 mod reads;
+mod retry_timer;
 mod splits;
 mod transactions;
 mod unawaited;
@@ -72,7 +72,6 @@ use crate::{
 };
 use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 
-use again::Again;
 use carry_out::AnswerTo;
 use events::{Event, Over};
 pub(super) use frames::refusal;
@@ -85,6 +84,7 @@ use pulls::Pull;
 use queue::Waiters;
 pub(super) use queued::{Marks, Queued, queued};
 use reads::ReadDone;
+use retry_timer::RetryTimer;
 use splits::Splits;
 use watchers::Watchers;
 
@@ -178,8 +178,8 @@ pub(super) struct Dispatcher {
     dead_letters: DeadLetters,
     /// The copies of dead letters that are being stored.
     copies: InFlight<u64>,
-    reads_again: Again,
-    records_again: Again,
+    reads_again: RetryTimer,
+    records_again: RetryTimer,
     /// The earliest time of the next check of the cursor.
     cursor_due: Instant,
     idle_since: Option<Instant>,
@@ -262,8 +262,8 @@ impl Dispatcher {
             reads: InFlight::new(inbox.source(Source::Reads)),
             copies: InFlight::new(inbox.source(Source::Copies)),
             inbox,
-            reads_again: Again::default(),
-            records_again: Again::default(),
+            reads_again: RetryTimer::default(),
+            records_again: RetryTimer::default(),
             cursor_due: began + CURSOR_EVERY,
             idle_since: None,
             is_resting: false,

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::{
     super::barrier::ParentLink,
     Dispatcher,
-    again::Again,
     carry_out::AnswerTo,
     inbox::{InFlight, SourceWaker},
+    retry_timer::RetryTimer,
 };
 use crate::{dispatchers::Answer, errors::Refusal};
 
@@ -24,7 +24,7 @@ pub(super) struct Splits {
     question: InFlight<ParentAnswer>,
     /// The subscription's number of seeks when that question was asked.
     asked_at: Option<u64>,
-    again: Again,
+    again: RetryTimer,
     /// The last question failed, and that was logged.
     has_reported: bool,
     children: Vec<Child>,
@@ -44,7 +44,7 @@ impl Splits {
         Self {
             question: InFlight::new(waker),
             asked_at: None,
-            again: Again::default(),
+            again: RetryTimer::default(),
             has_reported: false,
             children: Vec::new(),
         }

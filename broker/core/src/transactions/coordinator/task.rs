@@ -28,6 +28,7 @@ use geminga_proto::{
     txn::TxnId,
     v1::{AbortReason, Transaction},
 };
+use geminga_runtime::backoff::Backoff;
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until, timeout},
@@ -59,8 +60,7 @@ const WRITE_EVERY: Duration = Duration::from_secs(2);
 const LOAD_AGAIN: Duration = Duration::from_millis(500);
 const LOAD_DAMAGED_AGAIN: Duration = Duration::from_secs(10);
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
-const MARKER_PAUSE_MIN: Duration = Duration::from_millis(20);
-const MARKER_PAUSE_MAX: Duration = Duration::from_secs(2);
+const MARKER_BACKOFF: Backoff = Backoff::from_millis(20, 2_000);
 /// The aborted transactions that the answer to `Recover` names.
 const RECOVERED_MAX: usize = 1_000;
 
@@ -337,7 +337,7 @@ async fn send_marker(
     segment: SegmentId,
     marker: Marker,
 ) -> (TxnId, SegmentId) {
-    let mut pause = MARKER_PAUSE_MIN;
+    let mut backoff = MARKER_BACKOFF;
     loop {
         match timeout(MARKER_TIMEOUT, ask(&context, segment, Call::Marker(marker.clone()))).await {
             Ok(Ok(_) | Err(Refusal { reason: Reason::TopicNotFound, .. })) => {
@@ -348,7 +348,6 @@ async fn send_marker(
                 tracing::debug!(%txn, %segment, ?refusal, "failed to send a marker; will retry");
             }
         }
-        sleep(pause).await;
-        pause = MARKER_PAUSE_MAX.min(pause * 2);
+        sleep(backoff.next_pause()).await;
     }
 }

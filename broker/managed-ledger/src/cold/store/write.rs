@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use geminga_runtime::boxed;
+use geminga_runtime::{backoff::Backoff, boxed};
 use object_store::{
     Error as StoreError, MultipartId, MultipartUpload, ObjectStore, PutMultipartOptions,
     multipart::PartId, path::Path,
@@ -163,12 +163,11 @@ impl Object {
         bytes: u64,
     ) -> Result<(), ColdError> {
         let Self { cold, name, path } = self;
-        let mut pause = cold.config.retry_pause;
+        let mut backoff = Backoff::new(cold.config.retry_pause, RETRY_PAUSE_MAX);
         let mut last = Failed::Later("never tried".to_owned());
         for attempt in 0..cold.config.tries.max(1) {
             if attempt > 0 {
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                sleep(backoff.next_pause()).await;
             }
             let complete = uploads.0.complete_multipart(path, id, sent.to_vec());
             last = match in_time(cold.config.complete_timeout, complete).await {

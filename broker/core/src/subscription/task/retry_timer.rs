@@ -1,26 +1,23 @@
-//! Backoff for failed operations: each pause is longer than the one before, until an operation succeeds.
+//! The time at which failed operations are repeated. Each pause is longer than the one before, until an operation succeeds.
 
-use std::time::Duration;
-
+use geminga_runtime::backoff::Backoff;
 use tokio::time::Instant;
 
-/// The first pause, and the longest: a recovery is noticed soon, and a lasting failure costs next to nothing.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// A recovery is noticed soon, and a lasting failure costs next to nothing.
+const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
 
 /// The pause for operations of one kind.
 #[derive(Default)]
-pub(super) struct Again {
+pub(super) struct RetryTimer {
     due_at: Option<Instant>,
     failures: u32,
 }
 
-impl Again {
+impl RetryTimer {
     /// An operation failed.
     pub(super) fn failed(&mut self) {
         if self.due_at.is_none() {
-            let pause = PAUSE_MIN * 2u32.saturating_pow(self.failures.min(8));
-            self.due_at = Some(Instant::now() + pause.min(PAUSE_MAX));
+            self.due_at = Some(Instant::now() + BACKOFF.nth_pause(self.failures));
             self.failures += 1;
         }
     }
@@ -47,7 +44,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pauses_grow_until_something_works() {
-        let (mut again, now) = (Again::default(), Instant::now());
+        let (mut again, now) = (RetryTimer::default(), Instant::now());
         let mut pauses = Vec::new();
         for _ in 0..7 {
             again.failed();
@@ -59,6 +56,6 @@ mod tests {
         assert_eq!(pauses, [250, 500, 1_000, 2_000, 4_000, 5_000, 5_000]);
         again.worked();
         again.failed();
-        assert_eq!(again.due_at(), Some(now + PAUSE_MIN));
+        assert_eq!(again.due_at(), Some(now + BACKOFF.nth_pause(0)));
     }
 }
