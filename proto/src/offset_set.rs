@@ -225,6 +225,18 @@ impl Extend<(u64, u64)> for OffsetSet {
     }
 }
 
+/// Sorts half-open runs, and merges those that overlap or touch.
+pub fn merge_runs(runs: &mut Vec<(u64, u64)>) {
+    runs.sort_unstable();
+    runs.dedup_by(|next, run| {
+        let touches = next.0 <= run.1;
+        if touches {
+            run.1 = run.1.max(next.1);
+        }
+        touches
+    });
+}
+
 /// Ascending runs as varints: gap, length, gap, length ... from the offset `from` on.
 #[must_use]
 pub fn pack(from: u64, runs: &[(u64, u64)]) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use geminga_proto::{
+    offset_set::merge_runs,
     txn::{InvalidTxnId, TxnId},
     v1::{
         ExpiredAction, OffsetRange, Overflow, QueueSettings, Settle, SubscriptionSettings,
@@ -146,14 +147,7 @@ pub(crate) fn runs(
     }
     // This reuses the memory of the ranges.
     let mut runs: Vec<_> = ranges.into_iter().map(|range| (range.first, range.last + 1)).collect();
-    runs.sort_unstable();
-    runs.dedup_by(|run, before| {
-        let touches = before.1 >= run.0;
-        if touches {
-            before.1 = before.1.max(run.1);
-        }
-        touches
-    });
+    merge_runs(&mut runs);
     Ok(runs)
 }
 

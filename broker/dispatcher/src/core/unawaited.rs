@@ -3,6 +3,8 @@
 //! Such an accept takes effect like any other: its messages are settling until the record is durable. The core writes the held
 //! records before any other record, and as soon as anything would wait for them. The caller limits the time, with [`Core::flush`].
 
+use geminga_proto::offset_set::merge_runs;
+
 use super::{
     Action, Batch, Change, Core, Decision, Presented, SettleRefused, State, Verb,
     parts::{Consumer, Gathered, StateRun, What},
@@ -60,14 +62,7 @@ impl<B: Batch> Core<B> {
             let change = match &mut what {
                 What::UpTo { end, .. } => Change::UpTo(*end),
                 What::Accept { runs, .. } => {
-                    runs.sort_unstable();
-                    runs.dedup_by(|next, run| {
-                        let touches = next.0 <= run.1;
-                        if touches {
-                            run.1 = run.1.max(next.1);
-                        }
-                        touches
-                    });
+                    merge_runs(runs);
                     Change::Accept(runs.clone())
                 }
                 _ => unreachable!("only accepts are held back"),
