@@ -19,6 +19,10 @@ pub(crate) const NO_REQUEST: u64 = u64::MAX;
 /// Below the 30 s after which clients give a request up.
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The time for a stream to answer its last frames and end.
+pub(crate) const END_MAX: Duration = Duration::from_secs(5);
+/// The shortest time between two streams of one producer or reader.
+pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether a client's version is that of the C++ library, which Python's and Node's clients use too.
 pub(crate) fn is_cpp(version: &str) -> bool {

@@ -21,7 +21,6 @@ mod outgoing;
 mod producer;
 mod router;
 mod schemas;
-mod stream;
 mod topics;
 mod transactions;
 

@@ -22,13 +22,13 @@ use crate::{
     failure::Failure,
     incoming::Held,
     login::Login,
-    producer, schemas,
-    stream::QUEUE_MAX,
-    topics, transactions,
+    producer, schemas, topics, transactions,
 };
 
 /// Producers and consumers of one connection. A client has one for each partition, and all on one connection.
 pub(crate) const STREAMS_MAX: usize = 10_000;
+/// The capacity of an [`Inbox`]. It is never reached: a command that waits holds a share of the connection's budget.
+const QUEUE_MAX: usize = 1 << 20;
 
 /// The commands for one producer or consumer.
 pub(crate) type Inbox<C> = mpsc::Receiver<(C, Held)>;

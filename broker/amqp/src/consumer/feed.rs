@@ -6,27 +6,52 @@ use std::{
     mem::{replace, take},
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_core::{Queue, Refusal};
+use geminga_core::{LocalConsume, Queue, Refusal};
 use geminga_proto::{
     index::Schedule,
     reason::Reason,
     v1::{
-        ConsumeOpened, Credit, Delivery, Flush, Leave, OpenConsume, Record, Stop, SubscriptionType,
-        Take, consume_frame::Frame, consume_reply::Reply,
+        ConsumeFrame, ConsumeOpened, Credit, Delivery, Flush, Leave, OpenConsume, Record, Stop,
+        SubscriptionType, Take, consume_frame::Frame, consume_reply::Reply,
     },
 };
-use geminga_runtime::{budget::Permit, waits::Alarm};
-use tokio::time::{Instant, sleep_until};
+use geminga_runtime::{backoff::Backoff, budget::Permit, waits::Alarm};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     batch::Batch,
     held::{Held, Verb},
-    stream::{RETRY_PAUSE, Stream},
 };
 use crate::client::Client;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+type Stream = LocalConsume<()>;
+
+/// Repeats the attempt while its refusal is transient, until `deadline` if there is one.
+async fn open_stream(
+    client: &Client,
+    open: &OpenConsume,
+    deadline: Option<Instant>,
+) -> Result<(Stream, ConsumeOpened), Refusal> {
+    let mut backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(1));
+    loop {
+        let refusal = match Stream::open_consume(&client.host.session(), open).await {
+            Ok(opened) => return Ok(opened),
+            Err(refusal) => refusal,
+        };
+        let pause = backoff.next_pause();
+        let is_late = deadline.is_some_and(|deadline| Instant::now() + pause > deadline);
+        if !refusal.is_transient() || is_late || client.amqp.core.is_draining() {
+            return Err(refusal);
+        }
+        sleep(pause).await;
+    }
+}
 
 /// The reason why a consumer cannot go on as it did.
 pub(crate) enum Interruption {
@@ -89,6 +114,10 @@ impl Line {
             is_old: false,
         }
     }
+
+    fn send(&self, frame: Frame) {
+        self.stream.send(ConsumeFrame { frame: Some(frame) }, None);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,7 +155,7 @@ impl Feed {
         queue: Arc<Queue>,
     ) -> Result<Self, Refusal> {
         let deadline = Instant::now() + client.amqp.core.config().limits.unary_deadline;
-        let (stream, _) = Stream::open(&client, &open, Some(deadline)).await?;
+        let (stream, _) = open_stream(&client, &open, Some(deadline)).await?;
         let link = Link::Open(Line::new(stream, open.stopped));
         Ok(Self::new(client, open, queue, link))
     }
@@ -138,8 +167,7 @@ impl Feed {
         }
         let open = OpenConsume { segment, resumes: false, ..self.open.clone() };
         let (client, first) = (Arc::clone(&self.client), open.clone());
-        let link =
-            Link::Opening(Box::pin(async move { Stream::open(&client, &first, None).await }));
+        let link = Link::Opening(Box::pin(async move { open_stream(&client, &first, None).await }));
         Some(Self::new(Arc::clone(&self.client), open, Arc::clone(&self.queue), link))
     }
 
@@ -254,7 +282,7 @@ impl Feed {
                 Link::Open(line) if line.is_old && !self.held.awaits_answers() => self.reopen(),
                 Link::Open(line) => match line.stream.poll_reply(context) {
                     Poll::Pending => return Ok(()),
-                    Poll::Ready(Ok(reply)) => self.on_reply(reply)?,
+                    Poll::Ready(Ok(reply)) => self.on_reply(reply.reply)?,
                     Poll::Ready(Err(_)) if line.has_leave => self.link = Link::Ended,
                     Poll::Ready(Err(refusal)) if refusal.is_transient() => self.reopen(),
                     Poll::Ready(Err(refusal)) => return Err(refusal.into()),
@@ -288,7 +316,7 @@ impl Feed {
             }
             Some(Reply::GoAway(_)) if !line.has_leave => {
                 line.is_old = true;
-                line.stream.send(Frame::Flush(Flush {}));
+                line.send(Frame::Flush(Flush {}));
             }
             Some(Reply::Revoked(_)) if line.has_leave => {}
             Some(Reply::Revoked(revoked)) => {
@@ -325,7 +353,7 @@ impl Feed {
         let (client, queue) = (Arc::clone(&self.client), Arc::clone(&self.queue));
         self.link = Link::Opening(Box::pin(async move {
             sleep_until(old.opened_at + RETRY_PAUSE).await;
-            let opened = Stream::open(&client, &open, None).await;
+            let opened = open_stream(&client, &open, None).await;
             drop(old);
             // A declaration during the gap may have taken an auto-delete queue for one without a consumer.
             if opened.is_ok() && !open.stopped {
@@ -342,7 +370,7 @@ impl Feed {
             return;
         }
         if self.goal >= Goal::Stop && !replace(&mut line.has_stop, true) {
-            line.stream.send(Frame::Stop(Stop {}));
+            line.send(Frame::Stop(Stop {}));
         }
         if self.goal == Goal::Stop {
             self.held.return_unseen();
@@ -352,10 +380,10 @@ impl Feed {
         }
         self.retry_at = None;
         while let Some(settle) = self.held.next_settle() {
-            line.stream.send(Frame::Settle(settle));
+            line.send(Frame::Settle(settle));
         }
         if take(&mut self.needs_flush) && self.held.awaits_answers() {
-            line.stream.send(Frame::Flush(Flush {}));
+            line.send(Frame::Flush(Flush {}));
         }
         match self.goal {
             Goal::Consume => {
@@ -366,16 +394,16 @@ impl Feed {
                 let bytes = line.freed_bytes + window;
                 if messages > line.granted.0 || bytes >= line.granted.1 + window / 4 {
                     line.granted = (messages.max(line.granted.0), bytes);
-                    line.stream.send(Frame::Credit(Credit { messages: line.granted.0, bytes }));
+                    line.send(Frame::Credit(Credit { messages: line.granted.0, bytes }));
                 }
             }
             Goal::Get if self.is_taking && !line.has_take => {
                 line.has_take = true;
-                line.stream.send(Frame::Take(Take {}));
+                line.send(Frame::Take(Take {}));
             }
             Goal::Leave if self.held.is_settled() => {
                 line.has_leave = true;
-                line.stream.send(Frame::Leave(Leave {}));
+                line.send(Frame::Leave(Leave {}));
             }
             Goal::Get | Goal::Stop | Goal::Leave => {}
         }

@@ -8,7 +8,6 @@ mod feed;
 mod held;
 #[cfg(test)]
 mod held_tests;
-mod stream;
 
 use std::{
     collections::VecDeque,
@@ -112,7 +111,6 @@ impl Consumer {
             // Tags are unique only within a channel, and a consumer replaces another of the same name.
             consumer_name: format!("{label}-{:016x}", client.amqp.core.random().u64()),
             route: Route::Relay.into(),
-            heartbeat_ms: stream::HEARTBEAT_MS,
             feature_level: FEATURE_LEVEL,
             priority,
             alone: is_exclusive,

@@ -21,6 +21,7 @@ mod half;
 mod inboxes;
 mod inspect;
 mod leases;
+mod local_stream;
 mod lookup;
 mod offsets;
 mod producer;
@@ -51,6 +52,7 @@ pub use self::{
     external::{GroupConfig, GroupStart},
     inboxes::Inbox,
     leases::{Departure, Leased},
+    local_stream::{LocalConsume, LocalPublish, LocalStream},
     lookup::*,
     offsets::*,
     producer::*,

@@ -31,14 +31,13 @@ use self::{
     unacked::Unacked,
 };
 use crate::{
-    client::{Client, NO_REQUEST},
+    client::{Client, END_MAX, NO_REQUEST, REOPEN_PAUSE},
     codec::{
         Kind,
         pb::{self, subscribe::Sharing},
     },
     incoming::Held,
     router::Inbox,
-    stream::{END_MAX, REOPEN_PAUSE},
 };
 
 /// The reason why a consumer ends.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use geminga_core::{
-    Refusal,
+    LocalConsume, Refusal,
     config::{Addressing, PULSAR},
     pulsar::escape,
 };
@@ -13,9 +13,8 @@ use geminga_proto::{
     names::SubscriptionName,
     reason::Reason,
     v1::{
-        ConsumeFrame, ConsumeOpened, ConsumeReply, OpenConsume, PayloadFormat, Ping, ReadFrom,
-        Route, SeekRequest, SubscriptionSettings, SubscriptionStart, SubscriptionType,
-        consume_frame::Frame, consume_reply::Reply, read_from::From as Place,
+        ConsumeOpened, OpenConsume, PayloadFormat, ReadFrom, Route, SeekRequest,
+        SubscriptionSettings, SubscriptionStart, SubscriptionType, read_from::From as Place,
     },
 };
 use tokio::time::timeout;
@@ -27,18 +26,18 @@ use super::{
     unacked::Unacked,
 };
 use crate::{
-    client::Client,
+    client::{Client, END_MAX},
     codec::pb::{self, ServerError, subscribe::Sharing},
     failure::Failure,
+    incoming::Held,
     schemas,
-    stream::{END_MAX, HEARTBEAT_MS, Stream},
     topics::Partition,
 };
 
 /// Attempts to store a reader's position.
 const LEAVE_TRIES_MAX: u32 = 8;
 
-pub(super) type ConsumeStream = Stream<ConsumeFrame, ConsumeReply>;
+pub(super) type ConsumeStream = LocalConsume<Held>;
 
 /// `sought` is the position of a reader that reconnects after a seek. Its request still has its old start.
 pub(super) async fn open(
@@ -101,7 +100,6 @@ pub(super) async fn open(
         whole_batches: PayloadFormat::Pulsar.into(),
         priority: u32::try_from(request.priority()).unwrap_or(0),
         route: Route::Relay.into(),
-        heartbeat_ms: HEARTBEAT_MS,
         feature_level: FEATURE_LEVEL,
         ..OpenConsume::default()
     };
@@ -264,13 +262,5 @@ pub(super) async fn open_stream(
     client: &Client,
     open: &OpenConsume,
 ) -> Result<(ConsumeStream, ConsumeOpened), Refusal> {
-    let session = client.session();
-    let [first, ping] = [Frame::Open(open.clone()), Frame::Ping(Ping::default())]
-        .map(|frame| ConsumeFrame { frame: Some(frame) });
-    let mut stream = Stream::open(first, ping, |frames| session.consume(frames))?;
-    loop {
-        if let Some(Reply::Opened(opened)) = stream.next().await?.reply {
-            return Ok((stream, opened));
-        }
-    }
+    ConsumeStream::open_consume(&client.session(), open).await
 }

@@ -25,7 +25,7 @@ use tokio::time::{sleep_until, timeout};
 
 use self::{open::PublishStream, sends::Sends};
 use crate::{
-    client::{Client, NO_REQUEST, is_cpp},
+    client::{Client, END_MAX, NO_REQUEST, REOPEN_PAUSE, is_cpp},
     codec::{
         Kind,
         pb::{self, ServerError},
@@ -33,7 +33,6 @@ use crate::{
     failure::Failure,
     incoming::Held,
     router::Inbox,
-    stream::{END_MAX, REOPEN_PAUSE},
     topics::Partition,
     transactions,
 };

@@ -2,16 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use geminga_core::{Refusal, pulsar::escape};
+use geminga_core::{LocalPublish, Refusal, pulsar::escape};
 use geminga_proto::{
     FEATURE_LEVEL,
     admin::v1::CreateSubscriptionRequest,
     internal::v1::AttachedClient,
     reason::Reason,
-    v1::{
-        AccessMode, OpenPublish, Ping, PublishFrame, PublishOpened, PublishReply, Route,
-        SubscriptionStart, publish_frame::Frame, publish_reply::Reply,
-    },
+    v1::{AccessMode, OpenPublish, PublishOpened, Route, SubscriptionStart, publish_reply::Reply},
 };
 
 use super::{Producer, sends::Sends};
@@ -22,12 +19,12 @@ use crate::{
         pb::{self, ServerError, producer::Access},
     },
     failure::Failure,
+    incoming::Held,
     schemas,
-    stream::{HEARTBEAT_MS, Stream},
     topics::Partition,
 };
 
-pub(super) type PublishStream = Stream<PublishFrame, PublishReply>;
+pub(super) type PublishStream = LocalPublish<Held>;
 
 /// Returns the producer, and the answer to its request.
 pub(super) async fn open(
@@ -72,7 +69,6 @@ pub(super) async fn open(
         // Go's client sends one for a shared producer too.
         held_epoch: request.topic_epoch.filter(|_| !is_shared),
         route: Route::Relay.into(),
-        heartbeat_ms: HEARTBEAT_MS,
         feature_level: FEATURE_LEVEL,
         topic_must_exist: true,
         ..OpenPublish::default()
@@ -126,10 +122,7 @@ pub(super) async fn open_stream(
     open: &OpenPublish,
     mut while_waiting: Option<&pb::ProducerSuccess>,
 ) -> Result<(PublishStream, PublishOpened), Refusal> {
-    let session = client.session();
-    let [first, ping] = [Frame::Open(open.clone()), Frame::Ping(Ping::default())]
-        .map(|frame| PublishFrame { frame: Some(frame) });
-    let mut stream = Stream::open(first, ping, |frames| session.publish_stream(frames))?;
+    let mut stream = PublishStream::open_publish(&client.session(), open)?;
     loop {
         if let Some(Reply::Opened(opened)) = stream.next().await?.reply {
             return Ok((stream, opened));
