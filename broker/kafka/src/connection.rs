@@ -43,6 +43,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(100);
 struct Waiting {
     header: RequestHeader,
     arrived: Instant,
+    may_be_given_up: bool,
     answer: BoxFuture<'static, io::Result<Option<Answer>>>,
     _reservation: Option<Reservation>,
 }
@@ -60,6 +61,7 @@ pub(super) async fn serve(
         accepted: accepted.clone(),
         login: Login::new(Arc::clone(&kafka), accepted.clone()),
         producing: Producing::default(),
+        awaits_answers: true,
         kafka: Arc::clone(&kafka),
     };
     let both = async {
@@ -104,10 +106,12 @@ async fn write(
     mut waiting: mpsc::Receiver<Waiting>,
     accepted: &Accepted,
 ) -> io::Result<()> {
-    while let Some(Waiting { header, arrived, answer, _reservation }) = waiting.recv().await {
+    while let Some(Waiting { header, arrived, may_be_given_up, answer, _reservation }) =
+        waiting.recv().await
+    {
         let answer = tokio::select! {
             biased;
-            () = accepted.given_up(arrived) => return Err(given_up()),
+            () = accepted.given_up(arrived), if may_be_given_up => return Err(given_up()),
             answer = answer => answer?,
         };
         let Some(Answer { body, held }) = answer else { continue };
@@ -145,6 +149,8 @@ struct Reading {
     kafka: Arc<Kafka>,
     login: Login,
     producing: Producing,
+    /// False after a batch with `acks=0`. Such a client hangs up when it is done, and repeats nothing.
+    awaits_answers: bool,
     accepted: Accepted,
 }
 
@@ -172,8 +178,13 @@ impl Reading {
             let (header, body) = RequestHeader::split(frame)
                 .map_err(|why| unreadable(format!("a request has no header: {why}")))?;
             let (answer, goes_on) = self.begin(&header, body, (arrived, from.get_mut())).await?;
-            let waiting =
-                Waiting { header, arrived: Instant::now(), answer, _reservation: reservation };
+            let waiting = Waiting {
+                header,
+                arrived: Instant::now(),
+                may_be_given_up: self.awaits_answers,
+                answer,
+                _reservation: reservation,
+            };
             if queue.send(waiting).await.is_err() || !goes_on {
                 return Ok(());
             }
@@ -229,10 +240,10 @@ impl Reading {
             Kind::Produce => {
                 let (bytes, client) = (body.len(), self.login.client().await?);
                 let request: ProduceRequest = kind.decode(body, version).map_err(malformed)?;
-                let has_answer = request.acks != 0;
+                self.awaits_answers &= request.acks != 0;
                 let produced = tokio::select! {
                     biased;
-                    () = until_given_up(&self.accepted, arrived, from), if has_answer => return Err(given_up()),
+                    () = until_given_up(&self.accepted, arrived, from), if self.awaits_answers => return Err(given_up()),
                     produced = self.producing.begin(client, request, (version, bytes)) => produced,
                 };
                 produced
