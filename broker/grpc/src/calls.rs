@@ -105,9 +105,16 @@ impl Calls {
         request: Request<Incoming>,
     ) -> Response<Answer> {
         let deadline = timeout_of(request.headers());
+        let rest_uri = (!is_grpc(request.headers())).then(|| request.uri().clone());
         let routed = Box::pin(self.admit_and_route(&accepted, call, request));
         let answer = accepted.while_open(routed);
-        let answer = answer.map(|answer| answer.unwrap_or_else(|refusal| refused(refusal.into())));
+        let answer = answer.map(|answer| match (answer, rest_uri) {
+            (Ok(response), _) => response,
+            (Err(refusal), Some(uri)) => {
+                (self.http.refuse)(uri.path(), refusal).map(Answer::Routed)
+            }
+            (Err(refusal), None) => refused(refusal.into()),
+        });
         let Some(deadline) = deadline else { return answer.await };
         let late = |_| refused(Status::cancelled(tonic::TimeoutExpired(()).to_string()));
         tokio::time::timeout(deadline, answer).await.unwrap_or_else(late)
