@@ -33,8 +33,10 @@ impl CutOff {
 pub(super) struct BookieReach {
     /// More than one does not answer, so some ledgers may be out of reach.
     pub misses_several: bool,
-    /// No more than half of them answer, or a segment has failed to load while several do not.
-    pub is_lacking: bool,
+    /// No more than half of them answer.
+    misses_most: bool,
+    /// A segment has failed to load while several do not answer.
+    is_stuck: bool,
     failed_loads: u64,
 }
 
@@ -43,9 +45,15 @@ impl BookieReach {
     /// answer.
     pub(super) fn next(self, answering: usize, all: usize, failed_loads: u64) -> Self {
         let misses_several = answering + 1 < all;
-        let is_stuck = misses_several && (self.is_lacking || failed_loads > self.failed_loads);
-        let is_lacking = is_stuck || (all > 0 && answering * 2 <= all);
-        Self { misses_several, is_lacking, failed_loads }
+        let is_stuck = misses_several
+            && (self.misses_most || self.is_stuck || failed_loads > self.failed_loads);
+        let misses_most = all > 0 && answering * 2 <= all;
+        Self { misses_several, misses_most, is_stuck, failed_loads }
+    }
+
+    /// Without the store every load fails, which says nothing about the bookies.
+    pub(super) fn is_lacking(self, lacks_store: bool) -> bool {
+        self.misses_most || (self.is_stuck && !lacks_store)
     }
 }
 
@@ -133,9 +141,17 @@ mod tests {
         let probes = [(4, 1), (3, 1), (3, 2), (3, 2), (4, 2), (3, 2), (2, 2)];
         let lacking = probes.map(|(answering, failed_loads)| {
             reach = reach.next(answering, 5, failed_loads);
-            reach.is_lacking
+            reach.is_lacking(false)
         });
         assert_eq!(lacking, [false, false, true, true, false, false, true]);
+    }
+
+    #[test]
+    fn nobody_steps_aside_for_loads_that_fail_while_a_zone_and_the_store_are_down() {
+        let lacks_bookies = BookieReach::default().next(4, 6, 1).is_lacking(true);
+        let facts =
+            Facts { lacks_store: true, lacks_bookies, has_broken_link: true, ..Facts::default() };
+        assert_eq!(decisions(&[(facts, 100)]), [None]);
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl Ownership {
                 continue;
             };
             let before = *bookies.lock();
-            let is_alert = before.is_lacking || self.lacks_store() || another_fails;
+            let is_alert = self.lacks_store() || before.is_lacking(false) || another_fails;
             if is_alert || Instant::now() >= due {
                 let (answering, all) = self.managed().probe_bookies(PROBE_MAX).await;
                 let failed_loads = self.inner.parts.metrics.segment_load_failures.get();
@@ -69,7 +69,7 @@ impl Ownership {
         let (mut decision, mut fenced_before) = (Decision::default(), 0);
         loop {
             let (lacks_store, bookies) = (self.lacks_store(), *bookies.lock());
-            let lacks_bookies = bookies.is_lacking;
+            let lacks_bookies = bookies.is_lacking(lacks_store);
             let neighbors = inner.failure_detector.neighbors(lacks_bookies, self.drains());
             let fenced = parts.managed.fenced_writers();
             if !lacks_store {
