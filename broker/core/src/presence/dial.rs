@@ -42,8 +42,12 @@ impl Dial for GrpcDial {
         let Ok(replies) = client.presence(PresenceRequest {}).await else { return Dialed::Unknown };
         let mut replies = replies.into_inner();
         let Ok(Some(greeting)) = replies.message().await else { return Dialed::Unknown };
-        let heartbeats = replies.scan(client, |_connection, reply| ready(reply.ok())).boxed();
-        Dialed::Answered { instance: greeting.instance, heartbeats }
+        let later = replies.scan(client, |_connection, reply| ready(reply.ok()));
+        let instance = greeting.instance.clone();
+        Dialed::Answered {
+            instance,
+            heartbeats: futures::stream::iter([greeting]).chain(later).boxed(),
+        }
     }
 }
 

@@ -54,9 +54,9 @@ impl Hearing {
         self.last.is_some() && self.is_silent()
     }
 
-    /// Its last heartbeat, unless it is silent.
+    /// Its last heartbeat, unless it is silent or has only greeted because it sends none.
     pub(super) fn current(&self) -> Option<&PresenceReply> {
-        self.last.as_ref().filter(|_| !self.is_silent())
+        self.last.as_ref().filter(|_| !self.interval.is_zero() && !self.is_silent())
     }
 
     pub(super) fn finds_silent(&self, broker: &str) -> bool {
@@ -123,6 +123,13 @@ mod tests {
         assert_eq!(beats_until(&mut heard, |one| one.is_broken_for(LONG)), Some(14));
         assert_eq!(beats_until(&mut Hearing::new(BEAT), |one| one.has_fallen_silent()), None);
         assert_eq!(beats_until(&mut Hearing::default(), |one| one.is_silent()), None);
+    }
+
+    #[test]
+    fn the_greeting_of_a_broker_without_heartbeats_does_not_tell_its_state() {
+        let mut older = Hearing::default();
+        older.hear(PresenceReply::default());
+        assert_eq!(older.current(), None);
     }
 
     #[test]
