@@ -33,19 +33,12 @@ const PLAIN_HTTP: PlainHttp = PlainHttp {
 
 /// Registers the metrics of the core and of every protocol, for [`BrokerParts::metrics`].
 pub fn register_metrics(registry: &mut prometheus_client::registry::Registry) -> Metrics {
-    let (kafka, mut metrics) = (KafkaMetrics::default(), Metrics::register(registry));
-    kafka.register(registry);
-    let pulsar = PulsarMetrics::default();
-    pulsar.register(registry);
-    let amqp = AmqpMetrics::default();
-    amqp.register(registry);
-    let rocketmq = RocketMqMetrics::default();
-    rocketmq.register(registry);
+    let mut metrics = Metrics::register(registry);
     let protocols = Arc::make_mut(&mut metrics.protocols);
-    protocols.insert(kafka);
-    protocols.insert(pulsar);
-    protocols.insert(amqp);
-    protocols.insert(rocketmq);
+    protocols.insert(KafkaMetrics::register(registry));
+    protocols.insert(PulsarMetrics::register(registry));
+    protocols.insert(AmqpMetrics::register(registry));
+    protocols.insert(RocketMqMetrics::register(registry));
     metrics
 }
 

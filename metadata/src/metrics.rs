@@ -11,7 +11,6 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::{Registry, Unit},
 };
 use tokio::time::Instant;
 
@@ -20,83 +19,32 @@ use crate::{
     StoreSpace, Txn, TxnOutcome, Watch,
 };
 
-/// Transactions by `outcome`: `done`, `conflict`, `refused`, `unavailable`, `unknown`.
-pub const TXN_COUNT: &str = "metadata.txn";
-/// From the call to the answer, s.
-pub const TXN_DURATION: &str = "metadata.txn.duration";
-/// Reads of a key, of several, or of a page; from the call to the answer, s.
-pub const READ_DURATION: &str = "metadata.read.duration";
-/// Bytes that the store uses, as its quota counts them; 0 where it does not tell.
-pub const SPACE_USED: &str = "metadata.space.used";
-/// The used bytes that hold live data.
-pub const SPACE_LIVE: &str = "metadata.space.live";
-/// The store's quota, bytes.
-pub const SPACE_QUOTA: &str = "metadata.space.quota";
-
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
     outcome: &'static str,
 }
 
-/// The metrics of one handle to the store.
-#[derive(Clone, Debug)]
-pub struct MetadataMetrics {
-    txns: Family<Outcome, Counter>,
-    txn_duration: Histogram,
-    read_duration: Histogram,
-    /// Used, live, quota.
-    space: [Gauge; 3],
+geminga_runtime::metrics! {
+    /// The metrics of one handle to the store.
+    pub struct MetadataMetrics {
+        txns: Family<Outcome, Counter> = "geminga_metadata_txn", "Metadata transactions, by outcome";
+        txn_duration: Histogram = "geminga_metadata_txn_duration" in Seconds, "Time from a metadata transaction to its answer", buckets();
+        /// Of a key, of several, or of a page.
+        read_duration: Histogram = "geminga_metadata_read_duration" in Seconds, "Time from a metadata read to its answer", buckets();
+        /// 0 if the store does not report it.
+        space_used: Gauge = "geminga_metadata_space_used" in Bytes, "Size of the metadata store, as its quota counts it";
+        space_live: Gauge = "geminga_metadata_space_live" in Bytes,
+            "Live data in the metadata store; defragmenting reclaims the rest of its size";
+        space_quota: Gauge = "geminga_metadata_space_quota" in Bytes, "Size at which the metadata store refuses changes";
+    }
 }
 
-impl Default for MetadataMetrics {
-    fn default() -> Self {
-        // 100 us to 3.3 s
-        let buckets = || Histogram::new(exponential_buckets(0.0001, 2.0, 16));
-        Self {
-            txns: Family::default(),
-            txn_duration: buckets(),
-            read_duration: buckets(),
-            space: Default::default(),
-        }
-    }
+/// Buckets from 100 us to 3.3 s.
+fn buckets() -> Histogram {
+    Histogram::new(exponential_buckets(0.0001, 2.0, 16))
 }
 
 impl MetadataMetrics {
-    /// Registers the metrics.
-    pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        let name = |dotted: &str| format!("geminga_{}", dotted.replace('.', "_"));
-        registry.register(
-            name(TXN_COUNT),
-            "Metadata transactions, by outcome",
-            metrics.txns.clone(),
-        );
-        registry.register_with_unit(
-            name(TXN_DURATION),
-            "Time from a metadata transaction to its answer",
-            Unit::Seconds,
-            metrics.txn_duration.clone(),
-        );
-        registry.register_with_unit(
-            name(READ_DURATION),
-            "Time from a metadata read to its answer",
-            Unit::Seconds,
-            metrics.read_duration.clone(),
-        );
-        let spaces = [
-            (SPACE_USED, "Size of the metadata store, as its quota counts it"),
-            (
-                SPACE_LIVE,
-                "Live data in the metadata store; defragmenting reclaims the rest of its size",
-            ),
-            (SPACE_QUOTA, "Size at which the metadata store refuses changes"),
-        ];
-        for ((dotted, help), gauge) in spaces.into_iter().zip(&metrics.space) {
-            registry.register_with_unit(name(dotted), help, Unit::Bytes, gauge.clone());
-        }
-        metrics
-    }
-
     fn on_txn(&self, answer: &Result<TxnOutcome, StoreError>, took: Duration) {
         let outcome = match answer {
             Ok(TxnOutcome::Done(_)) => "done",
@@ -179,7 +127,9 @@ impl MetadataStore for MeteredStore {
 
     async fn space(&self) -> Result<StoreSpace, StoreError> {
         let space = self.inner.space().await?;
-        for (gauge, bytes) in self.metrics.space.iter().zip([space.used, space.live, space.quota]) {
+        let gauges =
+            [&self.metrics.space_used, &self.metrics.space_live, &self.metrics.space_quota];
+        for (gauge, bytes) in gauges.into_iter().zip([space.used, space.live, space.quota]) {
             gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
         Ok(space)
@@ -189,6 +139,8 @@ impl MetadataStore for MeteredStore {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    use prometheus_client::registry::Registry;
 
     use super::*;
     use crate::{Compare, MemoryStore, Op, keys};

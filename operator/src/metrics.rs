@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use geminga_runtime::telemetry::metric_name;
+use geminga_runtime::metrics::Counted;
 use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -12,27 +12,7 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::{Registry, Unit},
 };
-
-/// Objects compared with their spec, by `kind` and `outcome`: a [`State`], or `failed`.
-pub const RECONCILES: &str = "operator.reconciles";
-/// The time that one comparison took, with what it did, s.
-pub const RECONCILE_DURATION: &str = "operator.reconcile.duration";
-/// Steps that were taken, by `kind` of the object that they were taken for.
-pub const ACTIONS: &str = "operator.actions";
-/// Objects there are, by `kind` and `state`; only where [`LEADER`] is 1.
-pub const OBJECTS: &str = "operator.objects";
-/// Objects that are being worked on now, by `kind`.
-pub const WORKERS_BUSY: &str = "operator.workers.busy";
-/// Answers of the Kubernetes API, by `code`; `none` where there was no answer.
-pub const API_REQUESTS: &str = "operator.api.requests";
-/// Calls to Geminga servers that failed, by `reason`; `UNREACHABLE` where no server answered.
-pub const SERVER_CALLS_FAILED: &str = "operator.server.calls.failed";
-/// Bytes still to be moved off draining bookies, by `namespace` and `pool`. A pool without a drain has no value.
-pub const DRAIN_BYTES_LEFT: &str = "operator.drain.bytes.left";
-/// 1 while this process holds the lease.
-pub const LEADER: &str = "operator.leader";
 
 /// A one-word summary of an object's conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,92 +79,29 @@ struct Pool {
 /// Kind, namespace, name.
 type Name = (String, String, String);
 
-/// Handles to the metrics; clones share them.
-#[derive(Clone, Debug)]
-pub struct Metrics {
-    reconciles: Family<Outcome, Counter>,
-    duration: Histogram,
-    actions: Family<Kind, Counter>,
-    objects: Family<KindState, Gauge>,
-    /// The state in which each object is counted.
-    known: Arc<Mutex<BTreeMap<Name, State>>>,
-    busy: Family<Kind, Gauge>,
-    api_requests: Family<Code, Counter>,
-    server_calls_failed: Family<Reason, Counter>,
-    drain_bytes_left: Family<Pool, Gauge>,
-    leader: Gauge,
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            reconciles: Family::default(),
-            duration: Histogram::new(exponential_buckets(0.001, 2.0, 16)), // 1 ms to 33 s
-            actions: Family::default(),
-            objects: Family::default(),
-            known: Arc::default(),
-            busy: Family::default(),
-            api_requests: Family::default(),
-            server_calls_failed: Family::default(),
-            drain_bytes_left: Family::default(),
-            leader: Gauge::default(),
-        }
+geminga_runtime::metrics! {
+    /// Handles to the metrics; clones share them.
+    pub struct Metrics {
+        /// `outcome`: a [`State`], or `failed`.
+        reconciles: Family<Outcome, Counter> = "geminga_operator_reconciles", "Reconciliations, by kind and by resulting state";
+        duration: Histogram = "geminga_operator_reconcile_duration" in Seconds, "Duration of a reconciliation, including its actions",
+            Histogram::new(exponential_buckets(0.001, 2.0, 16)); // 1 ms to 33 s
+        actions: Family<Kind, Counter> = "geminga_operator_actions", "Actions taken, by the kind of the reconciled object";
+        objects: Family<KindState, Gauge> = "geminga_operator_objects", "Objects, by kind and state; reported only by the leader";
+        /// The state in which each object is counted.
+        known: Arc<Mutex<BTreeMap<Name, State>>>;
+        busy: Family<Kind, Gauge> = "geminga_operator_workers_busy", "Objects being reconciled now, by kind";
+        api_requests: Family<Code, Counter> = "geminga_operator_api_requests",
+            "Kubernetes API requests, by status code; none if there was no response";
+        server_calls_failed: Family<Reason, Counter> = "geminga_operator_server_calls_failed",
+            "Failed calls to Geminga servers, by reason; UNREACHABLE if no server answered";
+        /// A pool without a drain has no series.
+        drain_bytes_left: Family<Pool, Gauge> = "geminga_operator_drain_bytes_left", "Bytes still to be moved off draining bookies, by pool";
+        leader: Gauge = "geminga_operator_leader", "1 while this process holds the lease and its controllers run";
     }
 }
 
 impl Metrics {
-    /// Registers them.
-    pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        registry.register(
-            metric_name(RECONCILES),
-            "Reconciliations, by kind and by resulting state",
-            metrics.reconciles.clone(),
-        );
-        registry.register_with_unit(
-            metric_name(RECONCILE_DURATION),
-            "Duration of a reconciliation, including its actions",
-            Unit::Seconds,
-            metrics.duration.clone(),
-        );
-        registry.register(
-            metric_name(ACTIONS),
-            "Actions taken, by the kind of the reconciled object",
-            metrics.actions.clone(),
-        );
-        registry.register(
-            metric_name(OBJECTS),
-            "Objects, by kind and state; reported only by the leader",
-            metrics.objects.clone(),
-        );
-        registry.register(
-            metric_name(WORKERS_BUSY),
-            "Objects being reconciled now, by kind",
-            metrics.busy.clone(),
-        );
-        registry.register(
-            metric_name(API_REQUESTS),
-            "Kubernetes API requests, by status code; none if there was no response",
-            metrics.api_requests.clone(),
-        );
-        registry.register(
-            metric_name(SERVER_CALLS_FAILED),
-            "Failed calls to Geminga servers, by reason; UNREACHABLE if no server answered",
-            metrics.server_calls_failed.clone(),
-        );
-        registry.register(
-            metric_name(DRAIN_BYTES_LEFT),
-            "Bytes still to be moved off draining bookies, by pool",
-            metrics.drain_bytes_left.clone(),
-        );
-        registry.register(
-            metric_name(LEADER),
-            "1 while this process holds the lease and its controllers run",
-            metrics.leader.clone(),
-        );
-        metrics
-    }
-
     pub(crate) fn on_reconcile(&self, kind: &str, outcome: &'static str, took: Duration) {
         self.reconciles.get_or_create(&Outcome { kind: kind.to_owned(), outcome }).inc();
         self.duration.observe(took.as_secs_f64());
@@ -218,10 +135,8 @@ impl Metrics {
     }
 
     /// One more object is being worked on, until the guard goes.
-    pub(crate) fn busy(&self, kind: &str) -> Busy {
-        let gauge = self.busy.get_or_create_owned(&Kind { kind: kind.to_owned() });
-        gauge.inc();
-        Busy(gauge)
+    pub(crate) fn busy(&self, kind: &str) -> Counted {
+        Counted::new(&self.busy.get_or_create_owned(&Kind { kind: kind.to_owned() }))
     }
 
     /// Gives every metric a value, because metrics without one are not exported. Used to generate the page that lists them all.
@@ -269,15 +184,6 @@ impl Metrics {
     #[cfg(test)]
     pub(crate) fn leads(&self) -> bool {
         self.leader.get() == 1
-    }
-}
-
-/// An object that is being worked on.
-pub(crate) struct Busy(Gauge);
-
-impl Drop for Busy {
-    fn drop(&mut self) {
-        self.0.dec();
     }
 }
 

@@ -11,6 +11,7 @@
 //! - [`budget`]: a byte budget, taken when work is accepted and released when it completes.
 //! - [`pieces`]: encodes messages for a vectored write, without a copy of their payloads.
 //! - [`counts`]: task polls and allocations of the process.
+//! - [`metrics!`]: declares a struct of metrics, with one row for each.
 //! - [`telemetry`]: logs, the metrics registry, the health endpoint, trace context.
 //! - [`tls`] and [`secret`]: certificates and tokens, from files that are [`reread`] while the process runs.
 //! - [`units`]: sizes and times in configuration.
@@ -24,6 +25,7 @@ pub mod counts;
 pub mod disk;
 pub mod io;
 pub mod limits;
+pub mod metrics;
 pub mod pieces;
 pub mod random;
 mod raw;

@@ -55,7 +55,9 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let Some(bookie) = started else { return Ok(()) };
     let connections = process.tasks.child("connections");
     let (served, owner) = (Arc::new(bookie.clone()), connections.clone());
-    let metrics = process.registry.with(|registry| RpcMetrics::register(registry, "server"));
+    let metrics = process.registry.with(|registry| {
+        RpcMetrics::register(registry.sub_registry_with_prefix("geminga_bookie_rpc_server"))
+    });
     let serving = ServeConfig {
         links: process.access.links.clone(),
         ..process.memory.bookie_listener(&cluster.id)

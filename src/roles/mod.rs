@@ -583,6 +583,8 @@ fn remote_bookies(process: &Process, cluster: &Cluster, tasks: &Tasks) -> Shared
         Directory::start(process.store.clone(), tasks),
         process.random.fork(),
         tasks.child("bookie connections"),
-        process.registry.with(|registry| RpcMetrics::register(registry, "client")),
+        process.registry.with(|registry| {
+            RpcMetrics::register(registry.sub_registry_with_prefix("geminga_bookie_rpc_client"))
+        }),
     ))
 }

@@ -10,8 +10,9 @@ use std::{
 
 use bytes::BytesMut;
 use futures::{FutureExt, future::join_all};
-use geminga_core::{Accepted, Counted, Socket};
+use geminga_core::{Accepted, Socket};
 use geminga_runtime::{
+    metrics::Counted,
     waits::{Alarm, Seldom, without_self_wakes},
     watch,
 };

@@ -3,7 +3,6 @@
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
 };
 
 use crate::failure::INTERNAL_ERROR;
@@ -13,25 +12,19 @@ struct OfCode {
     code: u32,
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct AmqpMetrics {
-    errors: Family<OfCode, Counter>,
-    pub(crate) connections: Gauge,
-    pub(crate) blocked: Gauge,
-    pub(crate) channels: Gauge,
+geminga_runtime::metrics! {
+    pub struct AmqpMetrics {
+        errors: Family<OfCode, Counter> = "geminga_broker_amqp_errors", "AMQP channels and connections that the broker closed, by reply code";
+        pub(crate) connections: Gauge = "geminga_broker_amqp_connections", "Open AMQP client connections";
+        pub(crate) blocked: Gauge = "geminga_broker_amqp_blocked_connections",
+            "AMQP connections whose publishes have waited for more than a second";
+        pub(crate) channels: Gauge = "geminga_broker_amqp_channels", "Open AMQP channels";
+    }
+    init = Self::start_at_zero;
 }
 
 impl AmqpMetrics {
-    pub fn register(&self, registry: &mut Registry) {
-        let name = |name: &str| format!("geminga_broker_amqp_{name}");
-        let help = "AMQP channels and connections that the broker closed, by reply code";
-        registry.register(name("errors"), help, self.errors.clone());
-        let help = "Open AMQP client connections";
-        registry.register(name("connections"), help, self.connections.clone());
-        let help = "AMQP connections whose publishes have waited for more than a second";
-        registry.register(name("blocked_connections"), help, self.blocked.clone());
-        let help = "Open AMQP channels";
-        registry.register(name("channels"), help, self.channels.clone());
+    fn start_at_zero(&self) {
         let _at_zero = self.errors.get_or_create(&OfCode { code: INTERNAL_ERROR.0.into() });
     }
 

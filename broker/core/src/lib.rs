@@ -101,7 +101,7 @@ pub use self::{
     escapes::{escape, unescape},
     limits::Share,
     listener::{Inbound, OutboxStream},
-    metrics::{Counted, Metrics},
+    metrics::Metrics,
     ownership::ExternalRead,
     relay::Steps,
     schemas::{PulsarReader, SchemaReader, value_subject},

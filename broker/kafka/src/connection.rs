@@ -28,7 +28,8 @@ use super::{
     requests::{self, Answer},
     transactions,
 };
-use geminga_core::{Accepted, Counted};
+use geminga_core::Accepted;
+use geminga_runtime::metrics::Counted;
 
 /// Requests of a connection that wait for their answer.
 const IN_FLIGHT_MAX: usize = 128;

@@ -10,8 +10,11 @@ use std::{
 };
 
 use futures::FutureExt;
-use geminga_core::{Accepted, Counted, Socket};
-use geminga_runtime::waits::{Alarm, Seldom, without_self_wakes};
+use geminga_core::{Accepted, Socket};
+use geminga_runtime::{
+    metrics::Counted,
+    waits::{Alarm, Seldom, without_self_wakes},
+};
 use tokio::{
     io::AsyncWriteExt,
     task::coop,

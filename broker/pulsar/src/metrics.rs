@@ -3,7 +3,6 @@
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
 };
 
 use crate::codec::{Kind, pb::ServerError};
@@ -18,25 +17,19 @@ struct OfCode {
     code: &'static str,
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct PulsarMetrics {
-    commands: Family<OfKind, Counter>,
-    errors: Family<OfCode, Counter>,
-    pub(crate) connections: Gauge,
-    pub(crate) reconnects: Counter,
+geminga_runtime::metrics! {
+    pub struct PulsarMetrics {
+        commands: Family<OfKind, Counter> = "geminga_broker_pulsar_commands", "Commands of Pulsar clients, by kind";
+        errors: Family<OfCode, Counter> = "geminga_broker_pulsar_errors", "Errors returned to Pulsar clients, by Pulsar error name";
+        pub(crate) connections: Gauge = "geminga_broker_pulsar_connections", "Open Pulsar client connections";
+        pub(crate) reconnects: Counter = "geminga_broker_pulsar_reconnects",
+            "Pulsar producers and consumers that the broker asked to reconnect";
+    }
+    init = Self::start_at_zero;
 }
 
 impl PulsarMetrics {
-    pub fn register(&self, registry: &mut Registry) {
-        let name = |name: &str| format!("geminga_broker_pulsar_{name}");
-        let help = "Commands of Pulsar clients, by kind";
-        registry.register(name("commands"), help, self.commands.clone());
-        let help = "Errors returned to Pulsar clients, by Pulsar error name";
-        registry.register(name("errors"), help, self.errors.clone());
-        let help = "Open Pulsar client connections";
-        registry.register(name("connections"), help, self.connections.clone());
-        let help = "Pulsar producers and consumers that the broker asked to reconnect";
-        registry.register(name("reconnects"), help, self.reconnects.clone());
+    fn start_at_zero(&self) {
         let _at_zero = self.commands.get_or_create(&OfKind { kind: Kind::Send.name() });
         let code = ServerError::UnknownError.as_str_name();
         let _at_zero = self.errors.get_or_create(&OfCode { code });

@@ -3,7 +3,6 @@
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
 };
 
 use crate::pb::{Code, Status};
@@ -18,32 +17,22 @@ struct OfCode {
     code: &'static str,
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct RocketMqMetrics {
-    requests: Family<OfCall, Counter>,
-    errors: Family<OfCode, Counter>,
-    pub(crate) clients: Gauge,
-    pub(crate) renewals: Counter,
-    pub(crate) put_back: Counter,
-    pub(crate) checks: Counter,
+geminga_runtime::metrics! {
+    pub struct RocketMqMetrics {
+        requests: Family<OfCall, Counter> = "geminga_broker_rocketmq_requests", "Authenticated requests of RocketMQ clients, by call";
+        errors: Family<OfCode, Counter> = "geminga_broker_rocketmq_errors",
+            "Errors returned to authenticated RocketMQ clients, by RocketMQ status code";
+        pub(crate) clients: Gauge = "geminga_broker_rocketmq_clients", "RocketMQ clients with an open Telemetry stream";
+        pub(crate) renewals: Counter = "geminga_broker_rocketmq_renewals", "Leases that were extended for RocketMQ push consumers";
+        pub(crate) put_back: Counter = "geminga_broker_rocketmq_put_back",
+            "Messages that were put back for a member of a RocketMQ group with another filter";
+        pub(crate) checks: Counter = "geminga_broker_rocketmq_checks", "Checks of half messages that were sent to RocketMQ producers";
+    }
+    init = Self::start_at_zero;
 }
 
 impl RocketMqMetrics {
-    pub fn register(&self, registry: &mut Registry) {
-        let name = |name: &str| format!("geminga_broker_rocketmq_{name}");
-        let help = "Authenticated requests of RocketMQ clients, by call";
-        registry.register(name("requests"), help, self.requests.clone());
-        let help = "Errors returned to authenticated RocketMQ clients, by RocketMQ status code";
-        registry.register(name("errors"), help, self.errors.clone());
-        let help = "RocketMQ clients with an open Telemetry stream";
-        registry.register(name("clients"), help, self.clients.clone());
-        let help = "Leases that were extended for RocketMQ push consumers";
-        registry.register(name("renewals"), help, self.renewals.clone());
-        let help =
-            "Messages that were put back for a member of a RocketMQ group with another filter";
-        registry.register(name("put_back"), help, self.put_back.clone());
-        let help = "Checks of half messages that were sent to RocketMQ producers";
-        registry.register(name("checks"), help, self.checks.clone());
+    fn start_at_zero(&self) {
         let _at_zero = self.requests.get_or_create(&OfCall { call: "send_message" });
         let code = Code::InternalServerError.as_str_name();
         let _at_zero = self.errors.get_or_create(&OfCode { code });

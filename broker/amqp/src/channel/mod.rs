@@ -18,7 +18,7 @@ use futures::{
     channel::oneshot,
     future::{Shared, join_all},
 };
-use geminga_core::Counted;
+use geminga_runtime::metrics::Counted;
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout},

@@ -3,7 +3,6 @@
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
-    registry::Registry,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -11,18 +10,16 @@ struct OfEvent {
     event: &'static str,
 }
 
-/// Clones count together.
-#[derive(Clone, Debug, Default)]
-pub struct HalfMetrics {
-    events: Family<OfEvent, Counter>,
+geminga_runtime::metrics! {
+    pub struct HalfMetrics {
+        events: Family<OfEvent, Counter> = "geminga_half_messages",
+            "Half messages, by event: prepared, committed, rolled_back, checked or dead_lettered";
+    }
+    init = Self::start_at_zero;
 }
 
 impl HalfMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        let help =
-            "Half messages, by event: prepared, committed, rolled_back, checked or dead_lettered";
-        registry.register("geminga_half_messages", help, self.events.clone());
-        // An alert on an increase needs the series before its first event.
+    fn start_at_zero(&self) {
         self.count("dead_lettered", 0);
     }
 

@@ -3,7 +3,6 @@
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::{Registry, Unit},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -11,36 +10,17 @@ struct OfCall {
     call: &'static str,
 }
 
-/// Clones count together.
-#[derive(Clone, Debug, Default)]
-pub struct SchemaMetrics {
-    calls: Family<OfCall, Counter>,
-    pub changes: Counter,
-    pub validated: Counter,
-    pub repairs: Counter,
-    pub memory: Gauge,
+geminga_runtime::metrics! {
+    pub struct SchemaMetrics {
+        calls: Family<OfCall, Counter> = "geminga_schemas_calls", "Calls to schema registries, by any protocol";
+        pub changes: Counter = "geminga_schemas_changes", "Registrations, deletions and settings that this broker stored";
+        pub validated: Counter = "geminga_schemas_validated_messages", "Published messages that passed schema validation";
+        pub repairs: Counter = "geminga_schemas_repairs", "Schema registries that were rebuilt after a restore had lost part of their log";
+        pub memory: Gauge = "geminga_schemas_memory" in Bytes, "Size of the schema registries that this broker has in memory";
+    }
 }
 
 impl SchemaMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        let calls = "Calls to schema registries, by any protocol";
-        registry.register("geminga_schemas_calls", calls, self.calls.clone());
-        let changes = "Registrations, deletions and settings that this broker stored";
-        registry.register("geminga_schemas_changes", changes, self.changes.clone());
-        let validated = "Published messages that passed schema validation";
-        registry.register("geminga_schemas_validated_messages", validated, self.validated.clone());
-        let repairs =
-            "Schema registries that were rebuilt after a restore had lost part of their log";
-        registry.register("geminga_schemas_repairs", repairs, self.repairs.clone());
-        let memory = "Size of the schema registries that this broker has in memory";
-        registry.register_with_unit(
-            "geminga_schemas_memory",
-            memory,
-            Unit::Bytes,
-            self.memory.clone(),
-        );
-    }
-
     pub(crate) fn count_call(&self, call: &'static str) {
         self.calls.get_or_create(&OfCall { call }).inc();
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
-    registry::{Registry, Unit},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -19,28 +18,19 @@ struct EndedAs {
     reason: &'static str,
 }
 
-/// Clones count together.
-#[derive(Clone, Debug)]
-pub struct TransactionMetrics {
-    pub begun: Counter,
-    pub commit_duration: Histogram,
-    ended: Family<EndedAs, Counter>,
-    open: Family<OfCoordinator, Gauge>,
-    oldest_age: Family<OfCoordinator, Gauge>,
-    damaged: Family<OfCoordinator, Gauge>,
-}
-
-impl Default for TransactionMetrics {
-    fn default() -> Self {
-        Self {
-            begun: Counter::default(),
-            commit_duration: super::seconds(),
-            ended: Family::default(),
-            open: Family::default(),
-            oldest_age: Family::default(),
-            damaged: Family::default(),
-        }
+geminga_runtime::metrics! {
+    pub struct TransactionMetrics {
+        pub begun: Counter = "geminga_transactions_begun", "Transactions begun";
+        pub commit_duration: Histogram = "geminga_transaction_commit_duration" in Seconds,
+            "Commit latency, from a commit's arrival to its answer", super::seconds();
+        ended: Family<EndedAs, Counter> = "geminga_transactions_ended", "Transactions committed or aborted";
+        open: Family<OfCoordinator, Gauge> = "geminga_transactions_open", "Open transactions";
+        oldest_age: Family<OfCoordinator, Gauge> = "geminga_transaction_oldest_age" in Seconds,
+            "Age of the oldest transaction that is open or still ending";
+        damaged: Family<OfCoordinator, Gauge> = "geminga_transaction_coordinator_damaged",
+            "1 while a coordinator cannot start because its log is damaged";
     }
+    init = Self::start_at_zero;
 }
 
 fn of(coordinator: u8) -> OfCoordinator {
@@ -48,31 +38,12 @@ fn of(coordinator: u8) -> OfCoordinator {
 }
 
 impl TransactionMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("geminga_transactions_begun", "Transactions begun", self.begun.clone());
-        let ended = "Transactions committed or aborted";
-        registry.register("geminga_transactions_ended", ended, self.ended.clone());
-        // Counters begin at 0, so that the first end of a kind is a rise.
+    fn start_at_zero(&self) {
         let aborts = ["requested", "timeout", "fenced", "administrator", "recovery"];
         let aborts = aborts.map(|reason| ("aborted", reason));
         for (outcome, reason) in [("committed", "requested")].into_iter().chain(aborts) {
             let _at_zero = self.ended.get_or_create(&EndedAs { outcome, reason });
         }
-        registry.register("geminga_transactions_open", "Open transactions", self.open.clone());
-        registry.register_with_unit(
-            "geminga_transaction_oldest_age",
-            "Age of the oldest transaction that is open or still ending",
-            Unit::Seconds,
-            self.oldest_age.clone(),
-        );
-        registry.register_with_unit(
-            "geminga_transaction_commit_duration",
-            "Commit latency, from a commit's arrival to its answer",
-            Unit::Seconds,
-            self.commit_duration.clone(),
-        );
-        let damaged = "1 while a coordinator cannot start because its log is damaged";
-        registry.register("geminga_transaction_coordinator_damaged", damaged, self.damaged.clone());
     }
 
     pub(crate) fn count_end(&self, outcome: &'static str, reason: &'static str) {

@@ -6,6 +6,7 @@ use std::{io, pin::pin, sync::Arc, time::Duration};
 use bytes::Buf;
 use geminga_runtime::{
     backoff::Backoff,
+    metrics::Counted,
     tls::{Member, Stream},
 };
 use tokio::{
@@ -21,7 +22,6 @@ use crate::bookie_rpc::{
     transfer::{Moved, ping, transfer},
     wire::Reply,
 };
-use crate::metrics::Counted;
 
 /// Frames are taken from the queue until so many bytes wait for the socket. Requests that are still queued can expire.
 const FLUSH_BYTES: usize = 256 * 1024;

@@ -20,6 +20,7 @@ use std::{
 
 use geminga_runtime::{
     disk::Buffers,
+    metrics::Counted,
     tasks::Tasks,
     tls::{Links, Peer, Stream},
 };
@@ -34,7 +35,7 @@ use super::{
     BookieRpc,
     handshake::{self, HandshakeError},
 };
-use crate::metrics::{Counted, RpcMetrics};
+use crate::metrics::RpcMetrics;
 
 /// Settings of the bookie's side.
 #[derive(Clone, Debug)]
