@@ -20,7 +20,7 @@ use geminga_proto::{
     storage::v1::Commit,
     txn::TxnId,
     v1::{
-        ConsumeFrame, ConsumeReply, Delivery, OpenConsume, QueueSettings, SegmentExplained,
+        Claim, ConsumeFrame, ConsumeReply, Delivery, Home, QueueSettings, SegmentExplained,
         SubscriptionSettings,
     },
 };
@@ -50,7 +50,7 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
 
 /// A consume stream that a dispatcher takes over whole.
 pub(crate) struct Attach {
-    pub open: OpenConsume,
+    pub spec: ConsumerSpec,
     pub principal: String,
     pub life: Life,
     pub layout_epoch: u64,
@@ -59,6 +59,34 @@ pub(crate) struct Attach {
     pub outbox: Outbox<ConsumeReply>,
     /// Receives the result of the stream.
     pub ended: Answer<()>,
+}
+
+/// A subscription's consumer, parsed from its open frame. The plain fields are those of `OpenConsume`.
+pub(crate) struct ConsumerSpec {
+    pub name: String,
+    pub acks: Acks,
+    pub if_missing: IfMissing,
+    pub priority: u32,
+    pub home: Home,
+    pub compacted: bool,
+    pub reports_starts: bool,
+    pub alone: bool,
+    pub stopped: bool,
+    pub as_queue: bool,
+}
+
+/// The way in which a consumer settles messages, and keeps those of its previous stream.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Acks {
+    ByHandle { claims: Vec<Claim>, resumes: bool },
+    ByBatch { replaces: Option<u64> },
+}
+
+/// The reaction to a missing subscription. The settings have their defaults, and an existing subscription is compared with them.
+#[derive(Clone, PartialEq)]
+pub(crate) enum IfMissing {
+    Refuse,
+    Create { start: i32, settings: Option<SubscriptionSettings> },
 }
 
 /// A pull.

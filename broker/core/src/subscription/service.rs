@@ -1,7 +1,5 @@
 //! Opens a consume stream: checks its first frame, and hands it to a dispatcher, a reader or the relay.
 
-use std::sync::Arc;
-
 use futures::StreamExt;
 use geminga_proto::{
     admin::v1::CreateSubscriptionRequest,
@@ -13,6 +11,7 @@ use geminga_proto::{
         consume_frame::Frame,
     },
 };
+use geminga_records::filter::Filter;
 use tokio::{sync::oneshot, time::timeout};
 use tracing::Instrument;
 
@@ -30,12 +29,12 @@ use crate::{
     config::Limits,
     context::SharedContext,
     default_retention,
-    dispatchers::{Attach, Command, Frames},
+    dispatchers::{Acks, Attach, Command, ConsumerSpec, Frames, IfMissing},
     errors::Refusal,
     lifecycle,
     limits::Pool,
     listener::{Connection, Outbox, check_heartbeat, first_frame, known_frames, not_opened},
-    ownership::{Found, Segment, UnorderedStream, open_cursor},
+    ownership::{Found, UnorderedStream, open_cursor},
     publish::{check_layout, check_route, elsewhere, relays},
     relay,
 };
@@ -78,6 +77,12 @@ pub(crate) async fn serve(
 /// Receives the result of a stream that a dispatcher serves.
 type End = oneshot::Receiver<Result<(), Refusal>>;
 
+/// The source of a stream on a topic.
+enum Source {
+    Reader(Option<Filter>),
+    Subscription(SubscriptionName, ConsumerSpec),
+}
+
 /// None: the stream was served here, to its end.
 async fn open_stream(
     shared: &SharedContext,
@@ -93,9 +98,9 @@ async fn open_stream(
     }
     shared.admit(connection, &open)?;
     let turn = connection.tenant().take(Pool::Lookups, 1).await;
-    let (topic, id) = checked(shared, &open).await?;
+    let (topic, id, source) = parse(shared, &open).await?;
     drop(turn);
-    if open.reader.is_none() {
+    if let Source::Subscription(..) = source {
         default_retention::note_use_by(shared, connection, &topic).await;
     }
     let inbound = known_frames(inbound, open.feature_level).boxed();
@@ -103,6 +108,7 @@ async fn open_stream(
         Found::Here(segment) => segment,
         Found::Elsewhere(owner) if relays(connection, open.route) => {
             let Some(outbox) = outbox else { return Ok(None) };
+            drop(source); // the owner parses the original frame
             return relay::consume(shared, connection, (id, owner), open, inbound, outbox)
                 .await
                 .map(|()| None);
@@ -110,31 +116,33 @@ async fn open_stream(
         Found::Elsewhere(owner) => return Err(elsewhere(&topic, id, owner)),
     };
     let unordered = splits::list_if_unordered(connection, (&topic, &segment), &open);
-    if open.reader.is_some() {
-        let (next, compacted) = reader::begin(&segment, &open).await?;
-        let (shared, layout_epoch) = (shared.clone(), topic.layout_epoch);
-        let reader_throttle =
-            ReaderThrottle::new(&segment, shared.life(connection, open.heartbeat_ms));
-        let (granted, used) = ((0, 0), (0, 0));
-        let _counted = segment.count_reader();
-        let reader = Reader {
-            shared,
-            segment,
-            layout_epoch,
-            next,
-            compacted,
-            whole_batches: open.whole_batches(),
-            granted,
-            used,
-            skipped: 0,
-            filter: parse_filter(&open.filter)?.map(ReaderFilter::new),
-            reader_throttle,
-        };
-        let Some(outbox) = outbox else { return Ok(None) };
-        return reader.run(inbound, outbox).await.map(|()| None);
-    }
-    let subscription = subscription(shared, connection, &topic, &open).await?;
-    check_fit(&subscription, &open)?;
+    let (name, spec) = match source {
+        Source::Subscription(name, spec) => (name, spec),
+        Source::Reader(filter) => {
+            let (next, compacted) = reader::begin(&segment, &open).await?;
+            let (shared, layout_epoch) = (shared.clone(), topic.layout_epoch);
+            let reader_throttle =
+                ReaderThrottle::new(&segment, shared.life(connection, open.heartbeat_ms));
+            let _counted = segment.count_reader();
+            let reader = Reader {
+                shared,
+                segment,
+                layout_epoch,
+                next,
+                compacted,
+                whole_batches: open.whole_batches(),
+                granted: (0, 0),
+                used: (0, 0),
+                skipped: 0,
+                filter: filter.map(ReaderFilter::new),
+                reader_throttle,
+            };
+            let Some(outbox) = outbox else { return Ok(None) };
+            return reader.run(inbound, outbox).await.map(|()| None);
+        }
+    };
+    let subscription = subscription(shared, connection, &topic, name, &spec, &open).await?;
+    check_fit(&subscription, &spec, open.temporary)?;
     if subscription.flags.is_untyped {
         let followed = Box::pin(segment.dispatchers().follow_type(&subscription));
         let _or_the_dispatcher_refuses =
@@ -143,42 +151,27 @@ async fn open_stream(
     coverage::widen_for(shared, &segment, &subscription, &open).await?;
     open_cursor(&shared.catalog, &segment, &subscription).await?;
     takeover::place(shared, &segment, &subscription, open.create_at()).await?;
-    let end = attach(shared, connection, (&topic, &segment, &subscription), open, inbound, outbox)
-        .await?;
-    Ok(end.map(|end| (end, unordered)))
-}
-
-/// Hands the stream to the dispatcher.
-async fn attach(
-    shared: &SharedContext,
-    connection: &Connection,
-    (topic, segment, subscription): (&Topic, &Arc<Segment>, &Subscription),
-    open: OpenConsume,
-    frames: Frames,
-    outbox: &mut Option<Outbox<ConsumeReply>>,
-) -> Result<Option<End>, Refusal> {
     let Some(outbox) = outbox.take() else { return Ok(None) };
     let (ended, end) = oneshot::channel();
     let attach = Attach {
         principal: connection.pass().caller.principal.as_str().to_owned(),
         life: shared.life(connection, open.heartbeat_ms),
-        open,
+        spec,
         layout_epoch: topic.layout_epoch,
         segments: u32::try_from(topic.segments.len()).unwrap_or(u32::MAX),
-        frames,
+        frames: inbound,
         outbox,
         ended,
     };
-    let command = Command::Attach(Box::new(attach));
-    start::send(shared, segment, subscription, command).await?;
-    Ok(Some(end))
+    start::send(shared, &segment, &subscription, Command::Attach(Box::new(attach))).await?;
+    Ok(Some((end, unordered)))
 }
 
-/// The topic and the segment of an open frame, checked before anything is loaded or relayed.
-async fn checked(
+/// Parses an open frame before anything is loaded or relayed. The order of the checks decides which refusal a client gets.
+async fn parse(
     shared: &SharedContext,
     open: &OpenConsume,
-) -> Result<(Topic, SegmentId), Refusal> {
+) -> Result<(Topic, SegmentId, Source), Refusal> {
     let topic_name = TopicName::parse(&open.topic)?;
     check_heartbeat(open.heartbeat_ms)?;
     check_route(open.route)?;
@@ -186,10 +179,8 @@ async fn checked(
         ConsumerName::parse(&open.consumer_name)?;
     }
     check_claims(&open.claims, &shared.config.limits)?;
-    if let Some(settings) = &open.settings {
-        catalog::settings(settings)?;
-    }
-    check_whole_batches(open)?;
+    let settings = open.settings.as_ref().map(catalog::settings).transpose()?;
+    let (acks, filter) = (parse_acks(open)?, parse_filter(&open.filter)?);
     Box::pin(check_queue(shared, open)).await?;
     let reads_view = open.compacted && open.reader.is_none();
     if open.whole_batches != 0 || open.priority != 0 || open.temporary || reads_view {
@@ -203,23 +194,32 @@ async fn checked(
         if !open.subscription.is_empty() || open.create_at.is_some() || !open.claims.is_empty() {
             return Err(Refusal::request("a reader has no subscription, and claims nothing"));
         }
-        return Ok((topic, id));
+        return Ok((topic, id, Source::Reader(filter)));
     }
-    check_compacted(
-        open,
-        open.settings.as_ref().map(|settings| settings.r#type()).unwrap_or_default(),
-    )?;
+    check_compacted(open.compacted, settings.as_ref().map(|it| it.r#type()).unwrap_or_default())?;
     let name = SubscriptionName::parse(&open.subscription)?;
-    match open.create_at {
-        Some(start) => drop(start_of(start)?),
-        None => drop(shared.catalog.subscription(&topic, &name).await?),
-    }
-    Ok((topic, id))
+    let if_missing = match open.create_at {
+        Some(start) => start_of(start).map(|_| IfMissing::Create { start, settings })?,
+        None => shared.catalog.subscription(&topic, &name).await.map(|_| IfMissing::Refuse)?,
+    };
+    let spec = ConsumerSpec {
+        name: open.consumer_name.clone(),
+        acks,
+        if_missing,
+        priority: open.priority,
+        home: open.home(),
+        compacted: open.compacted,
+        reports_starts: open.reports_starts,
+        alone: open.alone,
+        stopped: open.stopped,
+        as_queue: open.as_queue,
+    };
+    Ok((topic, id, Source::Subscription(name, spec)))
 }
 
 /// Checks the fields that need feature level 14.
 async fn check_queue(shared: &SharedContext, open: &OpenConsume) -> Result<(), Refusal> {
-    let has_filter = parse_filter(&open.filter)?.is_some();
+    let has_filter = !open.filter.is_empty();
     if has_filter && open.reader.is_none() {
         let message = "filter is for readers: a subscription's filter is among its queue settings";
         return Err(Refusal::request(message));
@@ -231,11 +231,17 @@ async fn check_queue(shared: &SharedContext, open: &OpenConsume) -> Result<(), R
     lifecycle::check_queue(shared, open.queue.as_ref(), SubscriptionType::Shared).await
 }
 
-fn check_whole_batches(open: &OpenConsume) -> Result<(), Refusal> {
+fn parse_acks(open: &OpenConsume) -> Result<Acks, Refusal> {
+    let (claims, resumes) = (open.claims.clone(), open.resumes);
+    let replaces = (open.replaces != 0).then_some(open.replaces);
     match PayloadFormat::try_from(open.whole_batches) {
-        Ok(PayloadFormat::Unspecified) if open.replaces == 0 => Ok(()),
+        Ok(PayloadFormat::Unspecified) if replaces.is_none() => {
+            Ok(Acks::ByHandle { claims, resumes })
+        }
         Ok(PayloadFormat::Unspecified) => Err(Refusal::request("replaces needs whole_batches")),
-        Ok(PayloadFormat::Pulsar) if open.claims.is_empty() && !open.resumes => Ok(()),
+        Ok(PayloadFormat::Pulsar) if claims.is_empty() && !resumes => {
+            Ok(Acks::ByBatch { replaces })
+        }
         Ok(PayloadFormat::Pulsar) => Err(Refusal::request(
             "a consumer of whole batches continues with replaces: leave out claims and resumes",
         )),
@@ -243,8 +249,8 @@ fn check_whole_batches(open: &OpenConsume) -> Result<(), Refusal> {
     }
 }
 
-fn check_compacted(open: &OpenConsume, kind: SubscriptionType) -> Result<(), Refusal> {
-    if open.compacted && matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared) {
+fn check_compacted(compacted: bool, kind: SubscriptionType) -> Result<(), Refusal> {
+    if compacted && matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared) {
         let words =
             "only readers and exclusive or failover subscriptions can read the compacted view";
         return Err(Refusal::request(words));
@@ -253,15 +259,13 @@ fn check_compacted(open: &OpenConsume, kind: SubscriptionType) -> Result<(), Ref
 }
 
 /// Checks that the subscription is of the kind that the consumer relies on.
-fn check_fit(subscription: &Subscription, open: &OpenConsume) -> Result<(), Refusal> {
-    check_compacted(open, subscription.settings.r#type())?;
-    let is_temporary = subscription.flags.is_temporary;
-    if (open.temporary || open.whole_batches != 0) && open.temporary != is_temporary {
+fn check_fit(found: &Subscription, spec: &ConsumerSpec, temporary: bool) -> Result<(), Refusal> {
+    check_compacted(spec.compacted, found.settings.r#type())?;
+    let is_temporary = found.flags.is_temporary;
+    if (temporary || matches!(spec.acks, Acks::ByBatch { .. })) && temporary != is_temporary {
         let is = if is_temporary { "temporary (non-durable)" } else { "durable" };
-        let message = format!(
-            "subscription {} is {is}: ask for the same, or use another name",
-            subscription.name
-        );
+        let message =
+            format!("subscription {} is {is}: ask for the same, or use another name", found.name);
         return Err(Refusal::new(Reason::AlreadyExists, message));
     }
     Ok(())
@@ -287,12 +291,12 @@ async fn subscription(
     shared: &SharedContext,
     connection: &Connection,
     topic: &Topic,
+    name: SubscriptionName,
+    spec: &ConsumerSpec,
     open: &OpenConsume,
 ) -> Result<Subscription, Refusal> {
-    let name = SubscriptionName::parse(&open.subscription)?;
     let found = shared.catalog.subscription(topic, &name).await;
-    let Some(start) = open.create_at else { return found };
-    let settings = open.settings.as_ref().map(catalog::settings).transpose()?;
+    let IfMissing::Create { start, settings } = spec.if_missing.clone() else { return found };
     match found {
         Ok(found)
             if found.flags.is_placeholder
@@ -303,7 +307,7 @@ async fn subscription(
             }
             // A running consumer outlives an update of the settings, as in a rolling deploy. Another type means another subscription.
             let kind = found.settings.r#type;
-            let by_type = open.resumes || open.whole_batches != 0;
+            let by_type = !matches!(spec.acks, Acks::ByHandle { resumes: false, .. });
             let compared = settings.filter(|asked| !by_type || asked.r#type != kind);
             found.agrees(topic, compared.as_ref())?;
             found.agrees_on_queue(topic, open.queue.as_ref().filter(|_| !by_type))?;
@@ -333,19 +337,36 @@ async fn subscription(
     };
     let change = shared.authorizer.change(connection.pass(), &asked);
     let flags = Flags {
-        is_untyped: open.whole_batches != 0,
+        is_untyped: matches!(spec.acks, Acks::ByBatch { .. }),
         is_temporary: open.temporary,
-        reads_view: open.compacted,
+        reads_view: spec.compacted,
         ..Flags::default()
     };
     let coverage = coverage::first_coverage(shared, topic, coverage::segment_named_by(open));
     let start =
         Beginning { flags, coverage, queue: open.queue.clone(), ..(start_of(start)?, true).into() };
     let settings = asked.settings.as_ref();
-    change
-        .ended(
-            lifecycle::create_subscription(shared, topic, &name, start, settings, &letters_by)
-                .await,
-        )
-        .await
+    let created =
+        lifecycle::create_subscription(shared, topic, &name, start, settings, &letters_by).await;
+    change.ended(created).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Acks, OpenConsume, PayloadFormat, parse_acks};
+
+    #[test]
+    fn a_consumer_resumes_by_handle_or_replaces_by_batch() {
+        let acks = |whole_batches: i32, resumes: bool, replaces: u64| {
+            let open = OpenConsume { whole_batches, resumes, replaces, ..OpenConsume::default() };
+            parse_acks(&open).ok()
+        };
+        let pulsar = i32::from(PayloadFormat::Pulsar);
+        assert_eq!(acks(0, true, 0), Some(Acks::ByHandle { claims: Vec::new(), resumes: true }));
+        assert_eq!(acks(pulsar, false, 0), Some(Acks::ByBatch { replaces: None }));
+        assert_eq!(acks(pulsar, false, 7), Some(Acks::ByBatch { replaces: Some(7) }));
+        assert_eq!(acks(0, false, 7), None);
+        assert_eq!(acks(pulsar, true, 0), None);
+        assert_eq!(acks(99, false, 0), None);
+    }
 }

@@ -9,7 +9,7 @@ use super::task::{Dispatcher, refuse};
 use crate::{
     catalog::Subscription,
     context::SharedContext,
-    dispatchers::{Command, Starting},
+    dispatchers::{Command, IfMissing, Starting},
     errors::Refusal,
     ownership::Segment,
 };
@@ -33,7 +33,8 @@ pub(super) async fn send(
         true => match Box::pin(segment.dispatchers().begin_use(subscription.id)).await {
             Ok(guard) => Some(guard),
             Err(mut why) => {
-                if matches!(&command, Command::Attach(it) if it.open.create_at.is_some()) {
+                if matches!(&command, Command::Attach(it) if it.spec.if_missing != IfMissing::Refuse)
+                {
                     let words =
                         "the unused subscription was just deleted; open it again to create it";
                     why = Refusal::new(Reason::Busy, words);

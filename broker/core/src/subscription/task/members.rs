@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     catalog::queue_settings::if_set,
-    dispatchers::{self, Answer, Attach, Frames},
+    dispatchers::{self, Acks, Answer, Attach, Frames},
     errors::Refusal,
     listener::{Life, Outbox},
 };
@@ -113,7 +113,7 @@ impl Member {
 
 impl Dispatcher {
     pub(super) fn attach(&mut self, attach: Attach) {
-        let Attach { open, principal, life, layout_epoch, segments, frames, outbox, ended } =
+        let Attach { spec, principal, life, layout_epoch, segments, frames, outbox, ended } =
             attach;
         if outbox.is_gone() {
             // The client left while its stream was handed over: it must not replace another consumer.
@@ -123,20 +123,20 @@ impl Dispatcher {
         let consumer = self.shared.random.u64();
         let attached = self
             .refuse_beside_external()
-            .and_then(|()| self.check_alone(&open))
-            .and_then(|()| self.admit(&open))
-            .and_then(|()| self.claims(&open.claims))
+            .and_then(|()| self.check_alone(&spec))
+            .and_then(|()| self.admit(&spec))
+            .and_then(|()| self.claims(&spec.acks))
             .and_then(|claims| {
-                let name = self.name_for(consumer, &open.consumer_name);
+                let name = self.name_for(consumer, &spec.name);
                 self.core.on_segments(segments);
-                let replaced = self.replaced_by(&open, &principal)?;
+                let replaced = self.replaced_by(&spec.acks, &principal)?;
                 if let Some(earlier) = replaced.or_else(|| self.core.named(&name)) {
                     self.take_back_unsent(earlier);
                     self.affinity.leave(earlier);
                 }
                 let attached = if let Some(earlier) = replaced {
                     self.core.take_over(consumer, earlier).map(|()| Attached::default())
-                } else if open.resumes {
+                } else if let Acks::ByHandle { resumes: true, .. } = spec.acks {
                     self.core.resume(consumer, &name, &claims)
                 } else {
                     self.core.attach(consumer, &name, &claims)
@@ -157,15 +157,15 @@ impl Dispatcher {
                 return;
             }
         };
-        if open.reports_starts {
+        if spec.reports_starts {
             self.core.on_reports_starts(consumer);
         }
-        self.core.on_priority(consumer, open.priority);
-        self.open_as_asked(consumer, &open);
+        self.core.on_priority(consumer, spec.priority);
+        self.open_as_asked(consumer, &spec);
         self.adopt();
-        let stays_home = open.home() != Home::Unspecified
+        let stays_home = spec.home != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
-            && !self.affinity.join(consumer, segments, open.home() == Home::Stayed);
+            && !self.affinity.join(consumer, segments, spec.home == Home::Stayed);
         let member = Member {
             outbox,
             ended,
@@ -174,8 +174,8 @@ impl Dispatcher {
             outbox_waker: self.inbox.urgent_source(Source::Outbox(consumer)),
             is_paused: false,
             waits_for_ack: false,
-            is_stopped: open.stopped,
-            as_queue: open.as_queue,
+            is_stopped: spec.stopped,
+            as_queue: spec.as_queue,
             principal,
             read_while_full: 0,
             settles: 0,
@@ -222,12 +222,9 @@ impl Dispatcher {
     }
 
     /// Checks the claims of an open frame. An invalid handle refuses it; one from before the last seek is left out.
-    fn claims(&self, claims: &[Claim]) -> Result<Vec<Claimed>, Refusal> {
+    fn claims(&self, acks: &Acks) -> Result<Vec<Claimed>, Refusal> {
+        let Acks::ByHandle { claims, .. } = acks else { return Ok(Vec::new()) };
         let limits = &self.shared.config.limits;
-        if claims.len() > limits.claims_max {
-            let message = format!("an open frame may have at most {} claims", limits.claims_max);
-            return Err(Refusal::request(message).with("claims_max", limits.claims_max));
-        }
         let mut checked = Vec::with_capacity(claims.len());
         for claim in claims {
             let runs = dispatchers::runs(claim.ranges.clone(), limits.settle_ranges_max)?;

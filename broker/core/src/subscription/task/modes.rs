@@ -2,14 +2,14 @@
 
 use geminga_proto::{
     reason::Reason,
-    v1::{
-        GoAway, OffsetRange, OpenConsume, PayloadFormat, Revoked, Settle, consume_reply::Reply,
-        settle::Verb,
-    },
+    v1::{GoAway, OffsetRange, PayloadFormat, Revoked, Settle, consume_reply::Reply, settle::Verb},
 };
 
 use super::Dispatcher;
-use crate::{catalog::with_defaults, errors::Refusal};
+use crate::{
+    dispatchers::{Acks, ConsumerSpec, IfMissing},
+    errors::Refusal,
+};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mode {
@@ -26,13 +26,18 @@ impl Mode {
 
 impl Dispatcher {
     /// Checks that a consumer fits those that are connected. The first one decides.
-    pub(super) fn admit(&mut self, open: &OpenConsume) -> Result<(), Refusal> {
+    pub(super) fn admit(&mut self, spec: &ConsumerSpec) -> Result<(), Refusal> {
         // Another consumer may have changed the type since this one's was compared.
-        let asked = open.settings.as_ref().filter(|_| open.create_at.is_some());
-        if asked.is_some_and(|asked| with_defaults(asked).r#type != self.settings.r#type) {
+        if let IfMissing::Create { settings: Some(settings), .. } = &spec.if_missing
+            && settings.r#type != self.settings.r#type
+        {
             return Err(other_type());
         }
-        self.enter_mode(Mode { whole_batches: open.whole_batches(), compacted: open.compacted })
+        let whole_batches = match spec.acks {
+            Acks::ByHandle { .. } => PayloadFormat::Unspecified,
+            Acks::ByBatch { .. } => PayloadFormat::Pulsar,
+        };
+        self.enter_mode(Mode { whole_batches, compacted: spec.compacted })
     }
 
     pub(super) fn enter_mode(&mut self, mode: Mode) -> Result<(), Refusal> {
@@ -76,24 +81,14 @@ impl Dispatcher {
     ///
     /// # Errors
     /// CONSUMER_REPLACED if that one's stream has ended, or is ending.
-    pub(super) fn replaced_by(
-        &self,
-        open: &OpenConsume,
-        principal: &str,
-    ) -> Result<Option<u64>, Refusal> {
-        if open.replaces == 0 {
-            return Ok(None);
+    pub(super) fn replaced_by(&self, acks: &Acks, principal: &str) -> Result<Option<u64>, Refusal> {
+        let Acks::ByBatch { replaces: Some(id) } = *acks else { return Ok(None) };
+        if self.members.get(&id).is_some_and(|it| it.ending.is_none() && it.principal == principal)
+        {
+            return Ok(Some(id));
         }
-        match self.members.get(&open.replaces) {
-            Some(earlier) if earlier.ending.is_none() && earlier.principal == principal => {
-                Ok(Some(open.replaces))
-            }
-            _ => {
-                let message =
-                    "the stream to replace has ended: drop its messages, and open a new one";
-                Err(Refusal::new(Reason::ConsumerReplaced, message))
-            }
-        }
+        let message = "the stream to replace has ended: drop its messages, and open a new one";
+        Err(Refusal::new(Reason::ConsumerReplaced, message))
     }
 
     /// Turns a release without ranges into one of all that the consumer holds, and marks that place among its deliveries.

@@ -6,7 +6,7 @@ use geminga_dispatcher::{Batch, Delivery};
 use geminga_proto::{
     internal::v1::Waiting,
     reason::Reason,
-    v1::{OpenConsume, QueueSettings, Stopped, Taken, consume_reply::Reply},
+    v1::{QueueSettings, Stopped, Taken, consume_reply::Reply},
 };
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use super::{
     queued::{Marks, Queued},
 };
 use crate::{
-    dispatchers::{Answer, rules},
+    dispatchers::{Acks, Answer, ConsumerSpec, rules},
     errors::Refusal,
 };
 
@@ -89,19 +89,19 @@ impl Dispatcher {
     }
 
     /// Refuses a consumer that must be alone beside others, and others beside it. Stopped consumers do not count.
-    pub(super) fn check_alone(&self, open: &OpenConsume) -> Result<(), Refusal> {
-        if open.stopped || (!open.alone && self.alone.is_none()) {
+    pub(super) fn check_alone(&self, spec: &ConsumerSpec) -> Result<(), Refusal> {
+        if spec.stopped || (!spec.alone && self.alone.is_none()) {
             return Ok(());
         }
-        let earlier = self.core.named(&open.consumer_name);
+        let earlier = self.core.named(&spec.name);
         let is_other = |id: &u64| {
             Some(*id) != earlier
-                && *id != open.replaces
+                && spec.acks != Acks::ByBatch { replaces: Some(*id) }
                 && self.members.get(id).is_some_and(Member::is_consuming)
         };
         let others = if self.alone.as_ref().is_some_and(is_other) {
             "an exclusive consumer: wait until it has left"
-        } else if open.alone && self.members.keys().any(is_other) {
+        } else if spec.alone && self.members.keys().any(is_other) {
             "other consumers, so this one cannot be exclusive: close them first"
         } else {
             return Ok(());
@@ -111,14 +111,14 @@ impl Dispatcher {
     }
 
     /// Applies the options of a consumer that was just attached.
-    pub(super) fn open_as_asked(&mut self, consumer: u64, open: &OpenConsume) {
-        if open.as_queue {
+    pub(super) fn open_as_asked(&mut self, consumer: u64, spec: &ConsumerSpec) {
+        if spec.as_queue {
             self.has_queue_consumers = true;
             self.core.on_as_queue(consumer);
         }
-        if open.stopped {
+        if spec.stopped {
             self.core.on_stop(consumer);
-        } else if open.alone {
+        } else if spec.alone {
             self.alone = Some(consumer);
         }
     }
