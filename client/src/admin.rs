@@ -21,6 +21,9 @@ use crate::{
 /// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open timeout; a change
 /// whose call timed out may still take effect, and may be retried. A call that a broker refuses because it lacks the metadata
 /// store, stops or has stepped aside is repeated at the other configured servers.
+///
+/// A call that would take effect twice is sent once: a split without `at`, a purge, and the creation of a token. If it fails, check
+/// its outcome before you retry it.
 #[derive(Clone, Debug)]
 pub struct Admin {
     connections: Connections,
@@ -49,6 +52,12 @@ impl Attempts {
         let mut request = self.without_timeout(message);
         request.set_timeout(self.deadline.saturating_duration_since(self.began_at));
         request
+    }
+
+    /// For a call that would take effect twice: even a refusal may come after its effect.
+    fn once<T>(&mut self, message: T) -> Request<T> {
+        self.left = 1;
+        self.request(message)
     }
 
     fn without_timeout<T>(&mut self, message: T) -> Request<T> {
@@ -237,6 +246,9 @@ impl Admin {
         &self,
         request: pb::SplitSegmentRequest,
     ) -> Result<pb::SplitSegmentResponse, Error> {
+        if request.at.is_none() && !request.dry_run {
+            return call!(self.client, split_segment, request, once);
+        }
         call!(self, split_segment, request)
     }
 
@@ -360,7 +372,7 @@ impl Admin {
     ) -> Result<u64, Error> {
         let request =
             pb::PurgeSubscriptionRequest { topic: topic.to_string(), name: name.to_string() };
-        Ok(call!(self, purge_subscription, request)?.purged)
+        Ok(call!(self.client, purge_subscription, request, once)?.purged)
     }
 
     /// Lets an ordered subscription deliver from the child of a split, or from all children, although messages from before the split

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"geminga.io/sdks/go/adminv1"
 	pb "geminga.io/sdks/go/gemingav1"
 )
 
@@ -81,6 +82,17 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, method string,
 	return unsure, c.blame(ctx, err.plain())
 }
 
+// actsTwice reports whether a repeat of the request would take effect again. Even a refusal may come after its effect.
+func actsTwice(request proto.Message) bool {
+	switch r := request.(type) {
+	case *adminv1.SplitSegmentRequest:
+		return r.At == nil && !r.DryRun
+	case *adminv1.PurgeSubscriptionRequest:
+		return true
+	}
+	return false
+}
+
 // callOnce makes a call at the first configured server that can be reached and can work.
 func (c *Client) callOnce(ctx context.Context, method string, request, reply proto.Message) error {
 	limited, cancel := c.within(ctx, c.openTimeout)
@@ -90,7 +102,7 @@ func (c *Client) callOnce(ctx context.Context, method string, request, reply pro
 		reached, err := c.pool.invoke(limited, method, request, reply)
 		// With a pause, SHUTTING_DOWN says that the broker stops or has stepped aside.
 		isSentOn := err != nil && err.Reason == ReasonShuttingDown && err.RetryAfter > 0
-		isFinal := err == nil || (reached && !isSentOn && err.Reason != ReasonMetadataUnavailable)
+		isFinal := err == nil || (reached && (actsTwice(request) || (!isSentOn && err.Reason != ReasonMetadataUnavailable)))
 		// The next server needs as much time as this one took, or its timeout would hide this answer.
 		if deadline, _ := limited.Deadline(); reached && time.Until(deadline) < monotonic().since(began) {
 			isFinal = true

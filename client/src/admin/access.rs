@@ -55,11 +55,8 @@ impl Admin {
     ) -> Result<pb::CreateTokenResponse, Error> {
         let valid_ms =
             valid.map_or(0, |valid| u64::try_from(valid.as_millis()).unwrap_or(u64::MAX).max(1));
-        call!(
-            self.access,
-            create_token,
-            pb::CreateTokenRequest { principal: user.to_string(), valid_ms }
-        )
+        let request = pb::CreateTokenRequest { principal: user.to_string(), valid_ms };
+        call!(self.access, create_token, request, once)
     }
 
     /// Revokes a token and ends its streams. Returns false if it did not exist.

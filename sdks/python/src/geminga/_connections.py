@@ -20,6 +20,7 @@ from ._names import Address, address
 from ._runtime import runtime
 from ._servers import Servers
 from ._status import Distrusted, error_of, retry_after
+from .admin.v1.admin_pb2 import PurgeSubscriptionRequest, SplitSegmentRequest
 from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Unauthenticated
 
 R = TypeVar("R", bound=Proto)
@@ -50,6 +51,13 @@ def _present_task() -> asyncio.Task[Any]:
     task = asyncio.current_task()
     assert task is not None
     return task
+
+
+def _acts_twice(request: Proto) -> bool:
+    """Whether a repeat would take effect again. Even a refusal may come after its effect."""
+    if isinstance(request, SplitSegmentRequest):
+        return not (request.HasField("at") or request.dry_run)
+    return isinstance(request, PurgeSubscriptionRequest)
 
 
 class Interrupted(Unavailable):
@@ -331,11 +339,15 @@ class Connections:
         """Makes a call at a configured server until it is answered for good. One of unknown outcome is made again.
 
         If it `settles`, no failure after that says that nothing happened: a repeat is refused where the first worked.
+        One that would take effect twice is sent once, after a server has answered.
         """
         deadline, backoff, unsure = monotonic() + timeout, Backoff(), False
+        once, final = _acts_twice(request), False
         while True:
-            limit = min(deadline - monotonic(), attempt_max)
-            answer = await self._attempt(method, request.SerializeToString(), limit)
+            answer = await self._attempt(_HEALTH_CHECK, b"", deadline - monotonic()) if once else b""
+            if not isinstance(answer, Unavailable):
+                limit, final = min(deadline - monotonic(), attempt_max), once
+                answer = await self._attempt(method, request.SerializeToString(), limit)
             if isinstance(answer, bytes):
                 try:
                     return reply.FromString(answer)
@@ -345,7 +357,7 @@ class Connections:
             pause = backoff.pause(retry_after(answer))
             unsure |= isinstance(answer, Unavailable) or answer.retry is Retry.SAME_SEQUENCE
             # A repeat would move a running Kafka group in the moment when its member restarts.
-            final = isinstance(answer, ConsumerExists) and method.endswith("/Seek")
+            final |= isinstance(answer, ConsumerExists) and method.endswith("/Seek")
             if final or answer.retry is Retry.NEVER or monotonic() + pause >= deadline:
                 raise Indeterminate(f"the settle was not confirmed: {answer}") if settles and unsure else answer
             await asyncio.sleep(pause)
