@@ -55,6 +55,8 @@ use crate::{
 /// A connection is given up when a ping is not answered for this long. A silent connection to an owner is pinged as often.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+/// In field 1 of its answer: the broker stops or has stepped aside.
+const NOT_SERVING: i32 = 2;
 /// The largest gRPC message in either direction, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest answer of the schema registry: the JSON of one key and one value, 16 MiB each, behind 1 MiB of others.
@@ -127,7 +129,13 @@ impl Pooled {
     /// Makes a health check. Any answer will do, unless it says that the server cannot work.
     pub(crate) async fn answers(&self) -> bool {
         let empty = stream::iter([ConsumeFrame::default()]);
-        let _any = framing::call::<()>(self.channel.clone(), HEALTH_CHECK, empty).await;
+        let answer = framing::call::<i32>(self.channel.clone(), HEALTH_CHECK, empty).await;
+        if let Ok((_, mut replies)) = answer
+            && matches!(replies.message().await, Ok(Some(NOT_SERVING)))
+        {
+            self.contact.shun();
+            self.contact.retire();
+        }
         self.contact.works()
     }
 }

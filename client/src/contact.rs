@@ -92,7 +92,7 @@ impl Contact {
         self.is_retired.load(Ordering::Relaxed)
     }
 
-    fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::Relaxed);
     }
 

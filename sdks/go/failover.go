@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	pb "geminga.io/sdks/go/gemingav1"
 )
@@ -31,6 +32,9 @@ const (
 	slackLasts = time.Minute
 	slackMax   = 8
 )
+
+// notServing is in field 1 of the answer to a health check if the broker stops or has stepped aside.
+const notServing = 2
 
 // monitor runs for as long as the connection is used.
 func (p *pool) monitor(c *conn) {
@@ -107,8 +111,10 @@ func (p *pool) findOther(ctx context.Context, limit time.Duration, slack int, is
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if other, err := p.connect(target{}, slack); err == nil {
+		var health wrapperspb.Int32Value
 		// Leave is a message without fields.
-		if err := other.Invoke(ctx, "/grpc.health.v1.Health/Check", &pb.Leave{}, &pb.Leave{}); err != nil && (other.readAt() == 0 || fromStatus(err).cannotWork()) {
+		err := other.Invoke(ctx, "/grpc.health.v1.Health/Check", &pb.Leave{}, &health)
+		if health.Value == notServing || (err != nil && (other.readAt() == 0 || fromStatus(err).cannotWork())) {
 			p.shun(other)
 		} else if isNeeded() && p.adopt(other) {
 			return true

@@ -30,6 +30,7 @@ _STREAMS_LEAST = 16
 _CONNECT_TIMEOUT = 4.0
 _DIALS_APART = 0.25
 _HEALTH_CHECK = "/grpc.health.v1.Health/Check"
+_NOT_SERVING = b"\x08\x02"  # its answer if the broker stops or has stepped aside
 _NO_METHOD = "/grpc.health.v1.Health/Ping"
 _OPTIONS = {
     "grpc.max_receive_message_length": 16 << 20,
@@ -111,7 +112,8 @@ class Connection:
         if self.channel is None:
             return False
         try:
-            await call(self.channel)  # if that is cancelled, so is the call
+            if await call(self.channel) == _NOT_SERVING:  # if that is cancelled, so is the call
+                return False
         except grpc.aio.AioRpcError as status:
             if isinstance(error_of(status), Unavailable | MetadataUnavailable | ShuttingDown):
                 return False
