@@ -35,9 +35,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     Code, Response, Status, Streaming,
     service::interceptor::InterceptedService,
-    transport::{self, Endpoint},
+    transport::{self, Endpoint, Uri},
 };
-use tower::service_fn;
+use tower::{Service, service_fn};
 
 use crate::{
     address::Address,
@@ -255,9 +255,18 @@ impl Connections {
             To::Owner(address) => self.0.dialer.owner(address.clone()),
         };
         let contact = Contact::new(dialer, slack);
-        let (pool, dialed) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(&contact));
-        let connector = service_fn(move |_| pool.dial(&dialed));
+        let connector = self.connector(&contact);
         self.share(endpoint(contact.dialer()).connect_with_connector_lazy(connector), contact)
+    }
+
+    fn connector(
+        &self,
+        contact: &Arc<Contact>,
+    ) -> impl Service<Uri, Response = TokioIo<ObservedWire>, Error = io::Error, Future: Send>
+    + Send
+    + use<> {
+        let (pool, contact) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(contact));
+        service_fn(move |_: Uri| pool.dial(&contact))
     }
 
     fn share(&self, channel: transport::Channel, contact: Arc<Contact>) -> Pooled {
@@ -390,10 +399,8 @@ impl Connections {
         let dialer = &self.0.dialer;
         loop {
             let contact = Contact::new(dialer.clone(), 1);
-            let (pool, dialed) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(&contact));
-            let connector = service_fn(move |_| pool.dial(&dialed));
             let endpoint = endpoint(dialer);
-            let connect = endpoint.connect_with_connector(connector);
+            let connect = endpoint.connect_with_connector(self.connector(&contact));
             let words = match timeout_at(deadline, connect).await {
                 Ok(Ok(channel)) => {
                     let first = || vec![self.share(channel, contact)];

@@ -148,8 +148,7 @@ class Connection:
 
 class Connections:
     def __init__(self, servers: Sequence[Address], credentials: Credentials) -> None:
-        self._servers, self.credentials = servers, credentials
-        self.servers = Servers(servers)
+        self.servers, self.credentials = Servers(servers), credentials
         self._streams_max = _STREAMS_MAX
         self._crowded = _STREAMS_MAX, -inf  # the users of a lost connection, and until when new ones get fewer
         self._own_names = False  # whether owners show certificates of their own names, not that of the first server
@@ -166,7 +165,7 @@ class Connections:
         """A place for the present task's stream or call; `give_back` returns it."""
         if self.closed:
             raise Closed("the client is closed")
-        to = address(owner)._replace(tls=self._servers[0].tls) if owner else server
+        to = address(owner)._replace(tls=self.servers.configured[0].tls) if owner else server
         most = self._streams_max
         if not owner:
             crowded, until = self._crowded
@@ -192,7 +191,7 @@ class Connections:
     def _connect(self, to: Address | None, for_owner: bool = False, slack: int = 1) -> Connection:
         to = to or self.servers.next(self._verified_owners(), monotonic())
         runtime.on_dialled(self)
-        return Connection(to, for_owner, self._dial(to, to not in self._servers), self.servers, slack)
+        return Connection(to, for_owner, self._dial(to, to not in self.servers.configured), self.servers, slack)
 
     async def find_other(self, timeout: float, slack: int, is_needed: Callable[[], bool]) -> bool:
         """Asks the next server on a new connection, which becomes the first choice if it answers while it is needed."""
@@ -227,7 +226,7 @@ class Connections:
         if not to.tls:
             return grpc.aio.insecure_channel(f"dns:///{to}", list(options.items()))
         if not (is_owner and self._own_names):
-            host = self._servers[0].host if is_owner else to.host
+            host = self.servers.configured[0].host if is_owner else to.host
             options["grpc.ssl_target_name_override"] = self.credentials.server_name or host
         return grpc.aio.secure_channel(f"dns:///{to}", self.credentials.tls(), list(options.items()))
 
@@ -243,14 +242,14 @@ class Connections:
         elif not isinstance(error, Unavailable | AccessEnded | ShuttingDown):
             return
         connection.retired = True
-        if isinstance(error, Distrusted) and connection.to not in self._servers:
+        if isinstance(error, Distrusted) and connection.to not in self.servers.configured:
             self._own_names = not self._own_names
         if not isinstance(error, AccessEnded):
             self.servers.shun(connection.to, monotonic())
 
     def verdict(self, error: GemingaError) -> GemingaError:
         """On an error of a configured server: where the only one is not trusted, no retry helps."""
-        if isinstance(error, Distrusted) and len(self._servers) == 1:
+        if isinstance(error, Distrusted) and len(self.servers.configured) == 1:
             return Unauthenticated(f"the server's certificate is invalid: {error}")
         return error
 
@@ -264,7 +263,7 @@ class Connections:
 
     def _sweep(self) -> None:
         """Closes the unused connections, except those that later calls may take."""
-        known = [*self._servers, *self._verified_owners()]
+        known = [*self.servers.configured, *self._verified_owners()]
         for one in list(self._pool):
             if not one.users and (one.retired or one.for_owner or one.to not in known):
                 self._pool.remove(one)
@@ -366,11 +365,11 @@ class Connections:
 
     async def reach(self, timeout: float) -> None:
         """Finds a configured server that answers. One that is silent does not hold up the others."""
-        deadline = monotonic() + timeout
+        deadline, servers = monotonic() + timeout, self.servers.configured
         troubles: dict[Address, GemingaError] = {}
 
         async def knock(turn: int, server: Address) -> int | None:
-            await asyncio.sleep(turn * min(_DIALS_APART, timeout / 2 / len(self._servers)))
+            await asyncio.sleep(turn * min(_DIALS_APART, timeout / 2 / len(servers)))
             backoff = Backoff()
             while (left := deadline - monotonic()) > 0:
                 answer = await self._attempt(_HEALTH_CHECK, b"", left, server=server)
@@ -384,17 +383,17 @@ class Connections:
                 await asyncio.sleep(min(backoff.pause(), deadline - monotonic()))
             return None
 
-        knocks = [runtime.spawn(knock(turn, server)) for turn, server in enumerate(self._servers)]
+        knocks = [runtime.spawn(knock(turn, server)) for turn, server in enumerate(servers)]
         try:
             for next_done in asyncio.as_completed(knocks):
                 if (reached := await next_done) is not None:
                     for other in self._pool:
-                        other.retired |= not other.for_owner and other.to != self._servers[reached]
+                        other.retired |= not other.for_owner and other.to != servers[reached]
                     return
         finally:
             for task in knocks:
                 task.cancel()
-        words = "; ".join(f"{server}: {troubles.get(server, 'it does not answer')}" for server in self._servers)
+        words = "; ".join(f"{server}: {troubles.get(server, 'it does not answer')}" for server in servers)
         if any(isinstance(trouble, Distrusted) for trouble in troubles.values()):
             raise Unauthenticated(f"the server's certificate is invalid: {words}")
         raise Unavailable(f"no connection to a server: {words}")
