@@ -22,7 +22,7 @@ use crate::{
 /// whose call timed out may still take effect, and may be retried. A call that a broker refuses because it lacks the metadata
 /// store, stops or has stepped aside is repeated at the other configured servers.
 ///
-/// A call that would take effect twice is sent once: a split without `at`, a purge, and the creation of a token. If it fails, check
+/// A call that would take effect twice is sent once: a split without `at`, and the creation of a token. If it fails, check
 /// its outcome before you retry it.
 #[derive(Clone, Debug)]
 pub struct Admin {
@@ -372,7 +372,7 @@ impl Admin {
     ) -> Result<u64, Error> {
         let request =
             pb::PurgeSubscriptionRequest { topic: topic.to_string(), name: name.to_string() };
-        Ok(call!(self.client, purge_subscription, request, once)?.purged)
+        Ok(call!(self, purge_subscription, request)?.purged)
     }
 
     /// Lets an ordered subscription deliver from the child of a split, or from all children, although messages from before the split

@@ -84,13 +84,8 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, method string,
 
 // actsTwice reports whether a repeat of the request would take effect again. Even a refusal may come after its effect.
 func actsTwice(request proto.Message) bool {
-	switch r := request.(type) {
-	case *adminv1.SplitSegmentRequest:
-		return r.At == nil && !r.DryRun
-	case *adminv1.PurgeSubscriptionRequest:
-		return true
-	}
-	return false
+	split, ok := request.(*adminv1.SplitSegmentRequest)
+	return ok && split.At == nil && !split.DryRun
 }
 
 // callOnce makes a call at the first configured server that can be reached and can work.

@@ -127,14 +127,11 @@ pub(super) async fn a_call_that_would_take_effect_twice_is_sent_once(language: L
         let service = Refusing(reason, Arc::default());
         let (first, second) = (listen(service.clone()).await, listen(service.clone()).await);
         let closing = Host::start().await;
-        for (op, fields) in [
-            ("split_segment", json!({"topic": TOPIC, "segment": 0})),
-            ("purge", json!({"topic": TOPIC, "subscription": "s"})),
-        ] {
-            let sdk = connect(language, &[&closing.address, &first, &second]).await;
-            assert_eq!(sdk.ask(op, fields).reason().await, reason.as_str());
-            assert_eq!(service.1.swap(0, Ordering::SeqCst), 1, "{op} after {reason:?}");
-        }
+
+        let sdk = connect(language, &[&closing.address, &first, &second]).await;
+        let split = sdk.ask("split_segment", json!({"topic": TOPIC, "segment": 0}));
+        assert_eq!(split.reason().await, reason.as_str());
+        assert_eq!(service.1.swap(0, Ordering::SeqCst), 1, "after {reason:?}");
     }
 }
 

@@ -20,7 +20,7 @@ from ._names import Address, address
 from ._runtime import runtime
 from ._servers import Servers
 from ._status import Distrusted, error_of, retry_after
-from .admin.v1.admin_pb2 import PurgeSubscriptionRequest, SplitSegmentRequest
+from .admin.v1.admin_pb2 import SplitSegmentRequest
 from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Unauthenticated
 
 R = TypeVar("R", bound=Proto)
@@ -56,9 +56,7 @@ def _present_task() -> asyncio.Task[Any]:
 
 def _acts_twice(request: Proto) -> bool:
     """Whether a repeat would take effect again. Even a refusal may come after its effect."""
-    if isinstance(request, SplitSegmentRequest):
-        return not (request.HasField("at") or request.dry_run)
-    return isinstance(request, PurgeSubscriptionRequest)
+    return isinstance(request, SplitSegmentRequest) and not (request.HasField("at") or request.dry_run)
 
 
 class Interrupted(Unavailable):
