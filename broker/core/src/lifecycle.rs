@@ -3,15 +3,11 @@
 //! Each step is resumable: work that a crash interrupts is finished by the next call of the same kind, or by the next load of a
 //! segment.
 
-use futures::{StreamExt, TryStreamExt, stream};
 use geminga_proto::{
     access::{Action, Scope},
     admin::v1::{CreateTopicRequest, UpdateTopicRequest},
     ids::{SegmentId, TopicId},
-    internal::v1::{
-        SegmentReply,
-        segment_request::{Delete, EnsureCursor, RemoveCursor, SettingsChanged, Verb},
-    },
+    internal::v1::segment_request::{Delete, EnsureCursor, RemoveCursor, SettingsChanged},
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
     storage::v1::kafka_topic::KeyPlacement,
@@ -33,41 +29,6 @@ use crate::{
 
 /// Attempts to make a subscription ready; each failure means that the layout or the key changed meanwhile.
 const TRIES_MAX: u32 = 16;
-/// Segments of one topic that are asked at a time.
-const SEGMENTS_AT_ONCE: usize = 16;
-
-/// Asks the owner of each segment; true if every owner confirms.
-async fn ask_all(context: &SharedContext, topic: &Topic, verb: Verb) -> Result<bool, Refusal> {
-    Ok(ask_each(context, topic, verb).await?.iter().all(|reply| reply.stands))
-}
-
-/// The replies of the owners of all segments, in any order.
-///
-/// # Errors
-/// The first refusal of an owner.
-#[boxed]
-pub(crate) async fn ask_each(
-    context: &SharedContext,
-    topic: &Topic,
-    verb: Verb,
-) -> Result<Vec<SegmentReply>, Refusal> {
-    ask_segments(context, topic.segment_ids().collect(), verb).await
-}
-
-/// As [`ask_each`], for these segments.
-///
-/// # Errors
-/// The first refusal of an owner.
-#[boxed]
-pub(crate) async fn ask_segments(
-    context: &SharedContext,
-    ids: Vec<SegmentId>,
-    verb: Verb,
-) -> Result<Vec<SegmentReply>, Refusal> {
-    let ask = |id| relay::ask(context, id, verb.clone());
-    let asked: Vec<_> = ids.into_iter().map(ask).collect();
-    stream::iter(asked).buffer_unordered(SEGMENTS_AT_ONCE).try_collect().await
-}
 
 /// Creates a topic if its namespace is below the topic limit.
 ///
@@ -336,7 +297,7 @@ pub(crate) async fn finish_delete(context: &SharedContext, topic: &Topic) -> Res
 
 #[boxed]
 async fn remove(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
-    ask_all(context, topic, Verb::Delete(Delete { name: topic.name.to_string() })).await?;
+    relay::ask_each(context, topic, Delete { name: topic.name.to_string() }).await?;
     context.catalog.remove_topic(topic).await
 }
 
@@ -527,8 +488,8 @@ async fn make_cursors(
 ) -> Result<bool, Refusal> {
     let ids = subscription.segments(topic);
     let (name, subscription) = (subscription.name.to_string(), subscription.id.0);
-    let verb = Verb::EnsureCursor(EnsureCursor { name, subscription });
-    Ok(ask_segments(context, ids, verb).await?.iter().all(|reply| reply.stands))
+    let call = EnsureCursor { name, subscription };
+    Ok(relay::ask_segments(context, ids, call).await?.iter().all(|reply| reply.exists))
 }
 
 /// Changes a subscription's settings. Running dispatchers get them from the metadata cache; reachable owners also read them at
@@ -556,8 +517,8 @@ pub(crate) async fn update_subscription(
     let updated = context.catalog.update_subscription(topic, name, checked).await?;
     for id in topic.segment_ids() {
         let (subscription, settings) = (updated.id.0, Some(updated.settings.clone()));
-        let verb = Verb::SettingsChanged(SettingsChanged { subscription, settings, revision: 0 });
-        let _not_served_now = relay::ask_if_claimed(context, id, verb).await;
+        let call = SettingsChanged { subscription, settings, revision: 0 };
+        let _not_served_now = relay::ask_if_claimed(context, id, call).await;
     }
     Ok(updated)
 }
@@ -642,8 +603,8 @@ async fn remove_cursors(
     topic: &Topic,
     subscription: &Subscription,
 ) -> Result<(), Refusal> {
-    let verb = Verb::RemoveCursor(RemoveCursor { subscription: subscription.id.0 });
-    ask_all(context, topic, verb).await.map(drop)
+    let call = RemoveCursor { subscription: subscription.id.0 };
+    relay::ask_each(context, topic, call).await.map(drop)
 }
 
 /// The owner of segment 0 finishes creations and deletions that have been incomplete for too long, because the broker that began

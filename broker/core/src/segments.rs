@@ -34,7 +34,7 @@ use crate::{
     listener::Connection,
     ownership::make_cursor,
     publish,
-    relay::{Steps, in_steps, walk_here},
+    relay::{OwnerCall, Steps, calls, in_steps, walk_here},
     schemas, storage_errors, subscription, tier,
 };
 
@@ -60,214 +60,124 @@ async fn performed(
 ) -> Result<SegmentReply, Refusal> {
     let ownership = &context.ownership;
     let mut reply = SegmentReply::default();
-    match verb {
-        Verb::Expect(expect) => {
-            ownership.expect(id, Duration::from_millis(u64::from(expect.within_ms)))?;
-            ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
-        }
-        Verb::Take(_) => ownership.take(id),
-        Verb::Transaction(call) => {
-            reply.transaction =
-                Some(Box::pin(crate::transactions::serve(context, id, call)).await?);
-        }
-        Verb::Half(call) => {
-            let segment = ownership.segment(id).await?;
-            reply.half = Some(Box::pin(crate::half::serve(context, &segment, call)).await?);
-        }
-        Verb::ReadSchemas(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.schemas =
-                Some(Box::pin(schemas::read_here(context, &segment, asked.from)).await?);
-        }
-        Verb::AppendSchemas(asked) => {
-            let segment = ownership.segment(id).await?;
-            Box::pin(schemas::append_here(context, &segment, asked)).await?;
-        }
-        Verb::FindNativeKeys(asked) => {
-            let segment = ownership.segment(id).await?;
-            let found = Box::pin(publish::search_keys(context, &segment, asked.layout_epoch));
-            reply.found_keys = Some(found.await?);
-        }
-        Verb::Describe(_) => {
-            reply.state = Some(match ownership.loaded(id) {
-                Some(segment) => describe::segment_state(&segment),
-                None => SegmentState { segment: id.segment, ..SegmentState::default() },
-            });
-        }
-        Verb::DescribeCursor(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.cursor = describe::cursor(&segment, SubscriptionId(asked.subscription));
-            reply.kafka_group =
-                segment.dispatchers().external_group(SubscriptionId(asked.subscription));
-            let idle = segment.dispatchers().idle_for(SubscriptionId(asked.subscription));
-            reply.idle_ms = idle.as_millis() as u64;
-        }
-        Verb::EnsureCursor(asked) => reply.stands = ensure_cursor(context, id, asked).await?,
-        Verb::RemoveCursor(asked) => {
-            // The cursor is removed first: a consumer that arrives in between finds none, or is ended with the others.
-            let (segment, subscription) =
-                (ownership.segment(id).await?, SubscriptionId(asked.subscription));
-            let removed = segment.ledger().remove_cursor(subscription).await;
-            removed.map_err(|error| storage_errors::of_settle(&error))?;
-            segment.forget_subscription(subscription);
-        }
-        Verb::Cover(asked) => {
-            let segment = ownership.segment(id).await?;
-            subscription::cover_here(context, &segment, asked).await?;
-        }
-        Verb::Uncover(asked) => {
-            let segment = ownership.segment(id).await?;
-            subscription::uncover_here(context, &segment, asked).await?;
-        }
-        Verb::Seek(asked) => {
-            let segment = ownership.segment(id).await?;
-            let sought = subscription::seek_here(context, &segment, &asked.name, asked.to).await?;
-            (reply.mark_delete_next, reply.split_epoch) = (sought, segment.split_epoch_max());
-        }
-        Verb::SkipOffsets(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.mark_delete_next =
-                Box::pin(subscription::skip_here(context, &segment, asked)).await?;
-        }
-        Verb::CommitOffset(asked) => {
-            let segment = ownership.segment(id).await?;
-            return subscription::commit_here(context, &segment, asked).await;
-        }
-        Verb::ReadCommit(asked) => {
-            let segment = ownership.segment(id).await?;
-            return subscription::read_commit_here(context, &segment, asked).await;
-        }
-        Verb::Attend(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.stands = segment.dispatchers().attend(asked);
-            if !asked.member.is_empty() {
-                let time = std::time::Duration::from_millis(asked.for_ms.into());
-                segment.ledger().attend_external(asked.subscription.into(), time);
-                subscription::note_group_start(context, &segment, asked).await;
+    // Each handler gives the type of reply that `relay::calls` pairs with its request. The second group loads the segment first.
+    macro_rules! handlers {
+        (|$call:ident| $($direct:ident => $plain:expr,)* |_, $segment:ident| $($loaded:ident => $handler:expr,)*) => {
+            match verb {
+                $(Verb::$direct($call) => $call.write_reply($plain, &mut reply),)*
+                $(Verb::$loaded(_))|* => {
+                    let $segment = &ownership.segment(id).await?;
+                    match verb {
+                        $(Verb::$loaded($call) => $call.write_reply($handler, &mut reply),)*
+                        _ => unreachable!("the outer arm lists the same verbs"),
+                    }
+                }
+                Verb::OffloadTier(_) | Verb::VerifyTier(_) | Verb::Compact(_) => {
+                    return Err(Refusal::request("this verb reports progress: send it as a stream"));
+                }
             }
-        }
-        Verb::PreviewSeek(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.seek_effect = Some(Box::pin(preview_here(&segment, *asked)).await?);
-        }
-        Verb::Explain(asked) => {
-            let segment = ownership.segment(id).await?;
-            let explained = subscription::explain_here(context, &segment, &asked.name).await?;
-            reply.explained = Some(explained);
-        }
-        Verb::CountDue(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.due_messages =
-                Box::pin(subscription::count_due_here(context, &segment, &asked.name)).await?;
-        }
-        Verb::Purge(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.purged =
-                Box::pin(subscription::purge_here(context, &segment, &asked.name)).await?;
-        }
-        Verb::AwaitCut(asked) => {
-            let segment = ownership.segment(id).await?;
-            return Box::pin(subscription::await_cut_here(context, &segment, asked)).await;
-        }
-        Verb::OpenBarrier(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.stands =
-                Box::pin(subscription::skip_barrier_here(context, &segment, &asked.name)).await?;
-        }
-        Verb::CountWaiting(asked) => {
-            let segment = ownership.segment(id).await?;
-            let counted = Box::pin(subscription::count_waiting_here(context, &segment, asked));
-            reply.waiting = Some(counted.await?);
-        }
-        Verb::DeleteIfUnused(asked) => {
-            Box::pin(subscription::delete_unused_here(context, id.topic, asked)).await?;
-        }
-        Verb::AwaitMessages(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.stands = subscription::await_messages_here(context, &segment, asked).await?;
-        }
-        Verb::PullForKafka(asked) => {
-            let segment = ownership.segment(id).await?;
-            (reply.leased, reply.kafka_batches) =
-                subscription::pull_leased_here(context, &segment, asked).await?;
-        }
-        Verb::ListDelayed(asked) => {
-            let segment = ownership.segment(id).await?;
-            let listed = subscription::list_delayed_here(context, &segment, asked).await?;
-            reply.delayed = Some(listed);
-        }
-        Verb::CancelDelayed(asked) => {
-            let segment = ownership.segment(id).await?;
-            let (name, ranges) = (&asked.name, &asked.ranges);
-            reply.cancelled =
-                subscription::cancel_delayed_here(context, &segment, name, ranges).await?;
-        }
-        Verb::Recall(asked) => {
-            let segment = ownership.segment(id).await?;
-            Box::pin(subscription::recall_here(context, &segment, *asked)).await?;
-        }
-        Verb::TakeOffLetters(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.letters = Some(take_off_here(context, &segment, asked).await?);
-        }
-        Verb::ReadProducers(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.producers = read_producers_here(&segment, &asked.names).await?;
-        }
-        Verb::StoreReplayed(asked) => {
-            let segment = ownership.segment(id).await?;
-            Box::pin(publish::store_replayed(context, &segment, asked.clone())).await?;
-        }
-        Verb::StoreRouted(asked) => {
-            let segment = ownership.segment(id).await?;
-            Box::pin(publish::store_routed(context, &segment, asked.clone())).await?;
-        }
+        };
+    }
+    handlers! {
+        |call|
+        Expect => {
+            ownership.expect(id, Duration::from_millis(u64::from(call.within_ms)))?;
+            ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
+        },
+        Take => ownership.take(id),
+        Unload => ownership.unload(id).await?,
+        Transaction => Box::pin(crate::transactions::serve(context, id, call)).await?,
+        Describe => Some(match ownership.loaded(id) {
+            Some(segment) => describe::segment_state(&segment),
+            None => SegmentState { segment: id.segment, ..SegmentState::default() },
+        }),
+        EnsureCursor => calls::EnsureCursorReply { exists: ensure_cursor(context, id, call).await? },
+        DeleteIfUnused => Box::pin(subscription::delete_unused_here(context, id.topic, call)).await?,
         // The request is a hint: the settings themselves are read from the store (MD2).
-        Verb::SettingsChanged(asked) => {
+        SettingsChanged => {
             if let Some(segment) = ownership.loaded(id)
-                && let Some(name) = segment.subscription_name(SubscriptionId(asked.subscription))
+                && let Some(name) = segment.subscription_name(SubscriptionId(call.subscription))
             {
                 let key = (id.topic, name);
                 let cached = context.metadata_cache.subscription_revision(&key);
-                if asked.revision == 0 || cached.is_none_or(|cached| cached.0 < asked.revision) {
+                if call.revision == 0 || cached.is_none_or(|cached| cached.0 < call.revision) {
                     subscription::reread_settings(context, &segment, &key.1).await?;
                 }
             }
-        }
-        Verb::Statistics(_) => {
-            let (segment, now_ms) = (ownership.segment(id).await?, context.catalog.now_ms());
-            reply.statistics = Some(context.attached::<Tracker>().statistics(&segment, now_ms));
-        }
-        Verb::ListUnsettled(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.unsettled = unsettled_here(&segment, asked.subscription)?;
-        }
-        Verb::SplitAt(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.unordered = Box::pin(splits::split_here(context, &segment, *asked)).await?;
-        }
-        Verb::CheckRetention(asked) => {
-            let segment = ownership.segment(id).await?;
-            reply.retention = Some(tier::check::check_here(context, &segment, asked).await?);
-        }
-        Verb::Unload(_) => ownership.unload(id).await?,
-        Verb::TierStatus(_) => {
-            let segment = ownership.segment(id).await?;
-            reply.tier = Some(describe::tier(&segment));
-        }
-        Verb::OffloadTier(_) | Verb::VerifyTier(_) | Verb::Compact(_) => {
-            return Err(Refusal::request("this verb reports progress: send it as a stream"));
-        }
-        Verb::Delete(asked) => {
+        },
+        Delete => {
             let topic = context.catalog.topic_to_load(id.topic).await?;
             if id.topic == TopicId::TRANSACTIONS || topic.is_some_and(|topic| !topic.deleting) {
                 return Err(Refusal::request(
                     "a segment can be deleted only while its topic is being deleted",
                 ));
             }
-            let message = format!("topic {} was deleted", asked.name);
+            let message = format!("topic {} was deleted", call.name);
             ownership.delete_segment(id, Refusal::new(Reason::TopicNotFound, message)).await?;
-        }
+        },
+
+        |_, segment|
+        Half => Box::pin(crate::half::serve(context, segment, call)).await?,
+        ReadSchemas => Box::pin(schemas::read_here(context, segment, call.from)).await?,
+        AppendSchemas => Box::pin(schemas::append_here(context, segment, call)).await?,
+        FindNativeKeys => Box::pin(publish::search_keys(context, segment, call.layout_epoch)).await?,
+        DescribeCursor => calls::DescribeCursorReply {
+            cursor: describe::cursor(segment, SubscriptionId(call.subscription)),
+            kafka_group: segment.dispatchers().external_group(SubscriptionId(call.subscription)),
+            idle_ms: segment.dispatchers().idle_for(SubscriptionId(call.subscription)).as_millis() as u64,
+        },
+        RemoveCursor => {
+            // The cursor is removed first: a consumer that arrives in between finds none, or is ended with the others.
+            let removed = segment.ledger().remove_cursor(SubscriptionId(call.subscription)).await;
+            removed.map_err(|error| storage_errors::of_settle(&error))?;
+            segment.forget_subscription(SubscriptionId(call.subscription));
+        },
+        Cover => subscription::cover_here(context, segment, call).await?,
+        Uncover => subscription::uncover_here(context, segment, call).await?,
+        Seek => calls::SeekReply {
+            mark_delete_next: subscription::seek_here(context, segment, &call.name, call.to).await?,
+            split_epoch: segment.split_epoch_max(),
+        },
+        SkipOffsets => Box::pin(subscription::skip_here(context, segment, call)).await?,
+        CommitOffset => subscription::commit_here(context, segment, call).await?,
+        ReadCommit => subscription::read_commit_here(context, segment, call).await?,
+        Attend => {
+            let has_no_native_consumer = segment.dispatchers().attend(call);
+            if !call.member.is_empty() {
+                let time = Duration::from_millis(call.for_ms.into());
+                segment.ledger().attend_external(call.subscription.into(), time);
+                subscription::note_group_start(context, segment, call).await;
+            }
+            calls::HeartbeatReply { has_no_native_consumer }
+        },
+        PreviewSeek => Box::pin(preview_here(segment, *call)).await?,
+        Explain => Some(subscription::explain_here(context, segment, &call.name).await?),
+        CountDue => Box::pin(subscription::count_due_here(context, segment, &call.name)).await?,
+        Purge => Box::pin(subscription::purge_here(context, segment, &call.name)).await?,
+        AwaitCut => Box::pin(subscription::await_cut_here(context, segment, call)).await?,
+        OpenBarrier => calls::OpenBarrierReply {
+            was_skipped: Box::pin(subscription::skip_barrier_here(context, segment, &call.name)).await?,
+        },
+        CountWaiting => Some(Box::pin(subscription::count_waiting_here(context, segment, call)).await?),
+        AwaitMessages => calls::AwaitMessagesReply {
+            has_messages: subscription::await_messages_here(context, segment, call).await?,
+        },
+        PullForKafka => {
+            let (deliveries, batches) = subscription::pull_leased_here(context, segment, call).await?;
+            calls::LeasedPullReply { deliveries, batches }
+        },
+        ListDelayed => subscription::list_delayed_here(context, segment, call).await?,
+        CancelDelayed => subscription::cancel_delayed_here(context, segment, &call.name, &call.ranges).await?,
+        Recall => Box::pin(subscription::recall_here(context, segment, *call)).await?,
+        TakeOffLetters => take_off_here(context, segment, call).await?,
+        ReadProducers => read_producers_here(segment, &call.names).await?,
+        StoreReplayed => Box::pin(publish::store_replayed(context, segment, call.clone())).await?,
+        StoreRouted => Box::pin(publish::store_routed(context, segment, call.clone())).await?,
+        Statistics => Some(context.attached::<Tracker>().statistics(segment, context.catalog.now_ms())),
+        ListUnsettled => unsettled_here(segment, call.subscription)?,
+        SplitAt => Box::pin(splits::split_here(context, segment, *call)).await?,
+        CheckRetention => tier::check::check_here(context, segment, call).await?,
+        TierStatus => Some(describe::tier(segment)),
     }
     Ok(reply)
 }
@@ -282,13 +192,13 @@ async fn ensure_cursor(
     let name = SubscriptionName::parse(&asked.name)?;
     let segment = context.ownership.segment(id).await?;
     let found = context.catalog.find_subscription(id.topic, &name).await?;
-    let stands = found.filter(|found| {
+    let current = found.filter(|found| {
         found.id == SubscriptionId(asked.subscription) && found.state != State::Deleting
     });
-    let Some(subscription) = stands else { return Ok(false) };
-    let stands = make_cursor(&context.catalog, &segment, &subscription).await?;
+    let Some(subscription) = current else { return Ok(false) };
+    let exists = make_cursor(&context.catalog, &segment, &subscription).await?;
     Box::pin(subscription::follow_settings(context, &segment, &subscription)).await?;
-    Ok(stands)
+    Ok(exists)
 }
 
 /// The gRPC service that other brokers call.

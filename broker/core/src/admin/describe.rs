@@ -9,7 +9,7 @@ use geminga_proto::{
         CursorState, KafkaGroup, Namespace, SegmentState, SegmentTier, Subscription, Tenant, Topic,
     },
     ids::SubscriptionId,
-    internal::v1::segment_request::{Describe, Verb},
+    internal::v1::segment_request::Describe,
     v1::{self as pb, Policies, SubscriptionStart},
 };
 
@@ -56,9 +56,9 @@ pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
 /// The topic with the state of every segment, as reported by its owner. No segment is loaded for this.
 pub(crate) async fn topic_with_segments(context: &SharedContext, found: &catalog::Topic) -> Topic {
     let states = found.segment_ids().map(|id| async move {
-        let reply = relay::ask_if_claimed(context, id, Verb::Describe(Describe {})).await;
+        let reply = relay::ask_if_claimed(context, id, Describe {}).await;
         let unknown = SegmentState { segment: id.segment, ..SegmentState::default() };
-        reply.and_then(|reply| reply.state).unwrap_or(unknown)
+        reply.flatten().unwrap_or(unknown)
     });
     Topic { segments: futures::future::join_all(states).await, ..topic(found) }
 }

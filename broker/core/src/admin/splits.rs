@@ -6,7 +6,7 @@ use geminga_proto::{
     GROWTH_CHECK_SINCE, SPLITS_SINCE,
     admin::v1::{SplitSegmentRequest, SplitSegmentResponse, UnorderedClient},
     ids::{Offset, SegmentId, TopicId},
-    internal::v1::segment_request::{SplitAt, Verb},
+    internal::v1::segment_request::SplitAt,
     names::TopicName,
     reason::Reason,
     v1::Partitioner,
@@ -220,8 +220,7 @@ async fn ask(
     parent: u32,
     split: SplitAt,
 ) -> Result<Vec<UnorderedClient>, Refusal> {
-    let asked = relay::ask(context, topic.segment(parent)?, Verb::SplitAt(split));
-    Ok(asked.await?.unordered)
+    relay::ask(context, topic.segment(parent)?, split).await
 }
 
 /// The topic as the store has it, never from the cache.

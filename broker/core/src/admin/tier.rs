@@ -25,10 +25,8 @@ pub(crate) async fn status(
 ) -> Result<TierStatusResponse, Refusal> {
     let topic = context.catalog.topic(&TopicName::parse(&request.topic)?).await?;
     let asked = topic.segment_ids().map(|id| async move {
-        let reply = relay::ask(context, id, Verb::TierStatus(TierStatus {})).await?;
-        reply
-            .tier
-            .ok_or_else(|| Refusal::internal("a segment owner's reply has no tier information"))
+        let tier = relay::ask(context, id, TierStatus {}).await?;
+        tier.ok_or_else(|| Refusal::internal("a segment owner's reply has no tier information"))
     });
     let asked = stream::iter(asked.collect::<Vec<_>>()).buffered(SEGMENTS_AT_ONCE);
     Ok(TierStatusResponse { segments: asked.try_collect().await? })

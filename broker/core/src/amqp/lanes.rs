@@ -19,7 +19,7 @@ use futures::{FutureExt, future::join_all};
 use geminga_proto::{
     ids::{SegmentId, TopicId},
     index::Schedule,
-    internal::v1::segment_request::{StoreRouted, Verb},
+    internal::v1::segment_request::StoreRouted,
     key_hash::key_hash,
     names::TopicName,
     reason::{Reason, Retry},
@@ -479,8 +479,8 @@ async fn store(
     let batch = Some(batch_of(queue, messages, first, layout_epoch));
     let producer = lanes.producer.clone();
     if let Some(id) = segment {
-        let verb = Verb::StoreRouted(StoreRouted { producer, batch, of_clients: true });
-        return relay::ask(shared, id, verb).await.map(drop);
+        let call = StoreRouted { producer, batch, of_clients: true };
+        return relay::ask(shared, id, call).await;
     }
     let topic = queue.topic.to_string();
     let request = PublishRequest {

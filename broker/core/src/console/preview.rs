@@ -4,7 +4,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use geminga_proto::{
     admin::v1::{PreviewSeekRequest, PreviewSeekResponse, SeekEffect},
     ids::SubscriptionId,
-    internal::v1::segment_request::{PreviewSeek, Verb},
+    internal::v1::segment_request::PreviewSeek,
     offset_set::OffsetSet,
     reason::Reason,
     v1::{OffsetRange, read_from::From},
@@ -31,10 +31,7 @@ pub(crate) async fn preview(
         subscription_of(shared, &request.topic, &request.subscription).await?;
     let ids = subscription.segments_named(&topic, request.segment)?;
     let asked = PreviewSeek { subscription: subscription.id.0, to: request.to };
-    let effects = ids.into_iter().map(|id| async move {
-        let reply = relay::ask(shared, id, Verb::PreviewSeek(asked)).await?;
-        Ok::<_, Refusal>(reply.seek_effect.unwrap_or_default())
-    });
+    let effects = ids.into_iter().map(|id| relay::ask(shared, id, asked));
     let segments: Vec<SeekEffect> =
         stream::iter(effects).buffered(CONCURRENT).try_collect().await?;
     // As in the seek itself: an offset beyond the end of some segments means their end; beyond the end of all, it is an error.

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::{Buf, BufMut};
-use geminga_proto::internal::v1::segment_request::{Recall, Verb};
+use geminga_proto::internal::v1::segment_request::Recall;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
@@ -76,7 +76,7 @@ pub(crate) async fn recall(
     let RecallHandle { segment, offset, due_ms, label } = handle;
     let words = "a recall is not available until every node is upgraded";
     shared.feature_level.check(RECALLS_SINCE, words, shared.catalog.store()).await?;
-    let verb = Verb::Recall(Recall { offset, due_ms });
-    relay::ask(shared, topic.segment(segment)?, verb).await?;
+    let call = Recall { offset, due_ms };
+    relay::ask(shared, topic.segment(segment)?, call).await?;
     Ok(label)
 }

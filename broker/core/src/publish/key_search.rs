@@ -9,10 +9,7 @@ use futures::future::try_join_all;
 use geminga_managed_ledger::{CompactedReadError, ReadError, StoredBatch};
 use geminga_proto::{
     ids::{Offset, SegmentId},
-    internal::v1::{
-        FoundKeys,
-        segment_request::{FindNativeKeys, Verb},
-    },
+    internal::v1::{FoundKeys, segment_request::FindNativeKeys},
     key_hash::{kafka_segment, pulsar_segment},
     v1::{Partitioner, PayloadFormat},
 };
@@ -47,7 +44,7 @@ pub(super) async fn in_topic(
     own: SegmentId,
     writer: Writer,
 ) -> Result<FoundKeys, Refusal> {
-    let verb = Verb::FindNativeKeys(FindNativeKeys { layout_epoch: topic.layout_epoch });
+    let call = FindNativeKeys { layout_epoch: topic.layout_epoch };
     let others = topic.segment_ids().filter(|id| *id != own);
     let mut left: Vec<SegmentId> = [own].into_iter().chain(others).collect();
     let mut all = FoundKeys::default();
@@ -57,10 +54,9 @@ pub(super) async fn in_topic(
         let groups: Vec<&[SegmentId]> =
             [first].into_iter().chain(rest.chunks(SEGMENTS_AT_ONCE)).collect();
         for group in groups {
-            let ask = |id: &SegmentId| relay::ask(shared, *id, verb.clone());
+            let ask = |id: &SegmentId| relay::ask(shared, *id, call);
             let asked: Vec<_> = group.iter().map(ask).collect();
-            for (id, reply) in group.iter().zip(try_join_all(asked).await?) {
-                let mut found = reply.found_keys.unwrap_or_default();
+            for (id, mut found) in group.iter().zip(try_join_all(asked).await?) {
                 found.pulsar &= topic.kafka.strict_publish;
                 found.pulsar_misplaced &= topic.kafka.strict_publish;
                 add(&mut all, found);

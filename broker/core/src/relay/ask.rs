@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use geminga_proto::{
     ids::SegmentId,
     internal::v1::{SegmentReply, SegmentRequest, segment_request::Verb},
@@ -11,24 +12,62 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::OwnerCall;
 use crate::{
+    catalog::Topic,
     context::{Context, SharedContext},
     errors::Refusal,
 };
 
 /// Pause before the owner is looked up again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// Segments of one topic that are asked at a time.
+const SEGMENTS_AT_ONCE: usize = 16;
 
 /// Asks the owner of a segment, here or elsewhere; waits while the segment is being moved or recovered.
 ///
 /// # Errors
 /// The owner's refusal; SEGMENT_LOADING if the owner is not reached within the load deadline.
-#[boxed]
-pub(crate) async fn ask(
+pub(crate) fn ask<C: OwnerCall>(
     context: &SharedContext,
     id: SegmentId,
+    call: C,
+) -> impl Future<Output = Result<C::Reply, Refusal>> + Send {
+    // With a function pointer, calls that have the same type of reply share one future.
+    send(context, id, call.into_verb()).map_ok(C::read_reply as fn(_) -> _)
+}
+
+/// The replies of the owners of all segments, in any order, or the first refusal.
+pub(crate) fn ask_each<C: OwnerCall>(
+    context: &SharedContext,
+    topic: &Topic,
+    call: C,
+) -> impl Future<Output = Result<Vec<C::Reply>, Refusal>> + Send {
+    ask_segments(context, topic.segment_ids().collect(), call)
+}
+
+/// As [`ask_each`], for these segments.
+pub(crate) fn ask_segments<C: OwnerCall>(
+    context: &SharedContext,
+    ids: Vec<SegmentId>,
+    call: C,
+) -> impl Future<Output = Result<Vec<C::Reply>, Refusal>> + Send {
+    let replies = send_each(context, ids, call.into_verb());
+    replies.map_ok(|replies| replies.into_iter().map(C::read_reply).collect())
+}
+
+#[boxed]
+async fn send_each(
+    context: &SharedContext,
+    ids: Vec<SegmentId>,
     verb: Verb,
-) -> Result<SegmentReply, Refusal> {
+) -> Result<Vec<SegmentReply>, Refusal> {
+    let calls: Vec<_> = ids.into_iter().map(|id| send(context, id, verb.clone())).collect();
+    stream::iter(calls).buffer_unordered(SEGMENTS_AT_ONCE).try_collect().await
+}
+
+#[boxed]
+async fn send(context: &SharedContext, id: SegmentId, verb: Verb) -> Result<SegmentReply, Refusal> {
     at_owner(context, id, |owner| {
         let verb = verb.clone();
         async move {
@@ -83,8 +122,16 @@ where
 }
 
 /// Asks a segment without loading it; none when no broker has claimed it, or the owner does not answer.
+pub(crate) fn ask_if_claimed<C: OwnerCall>(
+    context: &SharedContext,
+    id: SegmentId,
+    call: C,
+) -> impl Future<Output = Option<C::Reply>> + Send {
+    send_if_claimed(context, id, call.into_verb()).map(|reply| reply.map(C::read_reply))
+}
+
 #[boxed]
-pub(crate) async fn ask_if_claimed(
+async fn send_if_claimed(
     context: &SharedContext,
     id: SegmentId,
     verb: Verb,

@@ -6,7 +6,7 @@ use geminga_proto::{
     ids::{Offset, SegmentId, TopicId},
     internal::v1::{
         SchemaEntries,
-        segment_request::{AppendSchemas, ReadSchemas, Verb},
+        segment_request::{AppendSchemas, ReadSchemas},
     },
     reason::Reason,
     storage::v1::SchemaChange,
@@ -177,8 +177,7 @@ pub(super) async fn read_to_end(
     replay: &mut Replay,
 ) -> Result<bool, Refusal> {
     loop {
-        let entries =
-            ask(context, log, Verb::ReadSchemas(ReadSchemas { from: replay.next })).await?;
+        let entries = ask(context, log, ReadSchemas { from: replay.next }).await?;
         replay.skip_to(entries.first);
         for entry in &entries.changes {
             replay.apply(decode(entry)?);
@@ -199,9 +198,9 @@ pub(super) async fn append(
     offset: u64,
     change: Bytes,
 ) -> Result<bool, Refusal> {
-    match ask(context, log, Verb::AppendSchemas(AppendSchemas { offset, change })).await {
+    match ask(context, log, AppendSchemas { offset, change }).await {
         Err(refusal) if refusal.reason == Reason::UnexpectedOffset => Ok(false),
-        answer => answer.map(|_| true),
+        answer => answer.map(|()| true),
     }
 }
 
@@ -223,11 +222,15 @@ pub(super) async fn append_snapshot(
     Ok(true)
 }
 
-/// Both verbs may be repeated, so they follow the log to its next owner.
-async fn ask(context: &SharedContext, log: TopicId, verb: Verb) -> Result<SchemaEntries, Refusal> {
+/// Both calls may be repeated, so they follow the log to its next owner.
+async fn ask<C: relay::OwnerCall>(
+    context: &SharedContext,
+    log: TopicId,
+    call: C,
+) -> Result<C::Reply, Refusal> {
     let mut owners = 1;
     loop {
-        match relay::ask(context, segment_of(log), verb.clone()).await {
+        match relay::ask(context, segment_of(log), call.clone()).await {
             Err(refusal)
                 if matches!(refusal.reason, Reason::SegmentFenced | Reason::ShuttingDown)
                     && owners < OWNERS_MAX =>
@@ -235,7 +238,7 @@ async fn ask(context: &SharedContext, log: TopicId, verb: Verb) -> Result<Schema
                 tokio::time::sleep(std::time::Duration::from_millis(100) * owners).await;
                 owners += 1;
             }
-            answer => return answer.map(|reply| reply.schemas.unwrap_or_default()),
+            answer => return answer,
         }
     }
 }

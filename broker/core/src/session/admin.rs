@@ -52,8 +52,8 @@ pub(super) async fn refuse_with_kafka_members(
     let found = found.filter(|found| found.state == catalog::State::Ready);
     let Some(found) = found else { return Ok(()) };
     // The coordinator describes its group to segment 0, which keeps that segment loaded.
-    let verb = Verb::DescribeCursor(DescribeCursor { subscription: found.id.0 });
-    let reply = relay::ask_if_claimed(context, topic.segment(0)?, verb).await;
+    let call = DescribeCursor { subscription: found.id.0 };
+    let reply = relay::ask_if_claimed(context, topic.segment(0)?, call).await;
     if reply.and_then(|reply| reply.kafka_group).is_none_or(|group| group.member_count == 0) {
         return Ok(());
     }
@@ -348,8 +348,8 @@ impl Session {
             let found = s.catalog.subscription(&topic, &SubscriptionName::parse(&r.name)?).await?;
             let mut described = describe::subscription(&topic, &found);
             for id in found.segments(&topic) {
-                let verb = Verb::DescribeCursor(DescribeCursor { subscription: found.id.0 });
-                let reply = relay::ask(&s, id, verb).await?;
+                let call = DescribeCursor { subscription: found.id.0 };
+                let reply = relay::ask(&s, id, call).await?;
                 described.cursors.extend(reply.cursor);
                 described.kafka_group = described.kafka_group.or(reply.kafka_group);
             }

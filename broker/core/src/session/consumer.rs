@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use geminga_proto::{
-    internal::v1::segment_request::{SkipOffsets, Verb},
+    internal::v1::segment_request::SkipOffsets,
     names::{SubscriptionName, TopicName},
     v1::{
         ConsumeFrame, ConsumeReply, DoneRequest, DoneResponse, ExplainRequest, ExplainResponse,
@@ -129,8 +129,8 @@ impl Session {
                 let (topic, _) =
                     subscription::subscription_of(&shared, &request.topic, &request.subscription)
                         .await?;
-                let verb = Verb::SkipOffsets(SkipOffsets { name: request.subscription, ranges });
-                Ok(relay::ask(&shared, topic.segment(segment)?, verb).await?.mark_delete_next)
+                let call = SkipOffsets { name: request.subscription, ranges };
+                relay::ask(&shared, topic.segment(segment)?, call).await
             },
         )
     }

@@ -2,7 +2,7 @@
 
 use geminga_proto::{
     admin::v1::{CreateSubscriptionRequest, DeleteSubscriptionRequest},
-    internal::v1::segment_request::{Cover, Uncover, Verb},
+    internal::v1::segment_request::{Cover, Uncover},
     names::{SubscriptionName, TopicName},
     v1::OpenConsume,
 };
@@ -41,7 +41,7 @@ impl Session {
                 lifecycle::create_subscription(&s, &topic, &name, beginning, None, &[]).await?;
             if let Some(id) = id.filter(|id| !found.coverage.covers(id.segment)) {
                 let cover = Cover { name: r.name, subscription: found.id.0, start: r.start };
-                relay::ask(&s, id, Verb::Cover(cover)).await?;
+                relay::ask(&s, id, cover).await?;
             }
             Ok(())
         })
@@ -91,7 +91,7 @@ async fn uncover(
     }
     refuse_with_kafka_members(shared, &topic, &found.name).await?;
     let uncover = Uncover { name: name.to_owned(), subscription: found.id.0, if_unused };
-    relay::ask(shared, topic.segment(segment)?, Verb::Uncover(uncover)).await?;
+    relay::ask(shared, topic.segment(segment)?, uncover).await?;
     lifecycle::finish_if_marked(shared, &topic, &found).await?;
     Ok(true)
 }

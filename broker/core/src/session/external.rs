@@ -7,7 +7,7 @@ use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
     access::{Action, Scope},
     admin::v1::{CreateSubscriptionRequest, DeleteSubscriptionRequest, SetPoliciesRequest},
-    internal::v1::segment_request::{SeekSegment, Verb},
+    internal::v1::segment_request::SeekSegment,
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
     v1::{ReadFrom, SubscriptionSettings, SubscriptionStart, read_from::From},
@@ -184,8 +184,8 @@ impl Session {
                     .await?;
             if begun.awaits_share_start() {
                 let to = Some(ReadFrom { from: Some(From::TimeMs(ms)) });
-                let verb = Verb::Seek(SeekSegment { name: name.to_string(), to });
-                let seek = |id| relay::ask(shared, id, verb.clone());
+                let call = SeekSegment { name: name.to_string(), to };
+                let seek = |id| relay::ask(shared, id, call.clone());
                 let seeks: Vec<_> = topic.segment_ids().map(seek).collect();
                 // Every seek ends before a failure is returned: a late one would undo the work of a member.
                 let sought: Vec<_> = stream::iter(seeks).buffered(SEGMENTS_AT_ONCE).collect().await;

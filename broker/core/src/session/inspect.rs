@@ -8,9 +8,9 @@ use geminga_proto::{
     admin::v1::{DescribeSubscriptionRequest, DescribeTopicRequest},
     ids::SegmentId,
     internal::v1::{
-        AttachedClient, SegmentReply,
+        AttachedClient,
         report_reply::Segment as SegmentStatistics,
-        segment_request::{ListUnsettled, Statistics, Unload, Verb},
+        segment_request::{ListUnsettled, Statistics, Unload},
     },
     names::{SubscriptionName, TopicName},
     v1::OffsetRange,
@@ -43,17 +43,17 @@ impl Authorized for UnloadTopic {
 }
 
 /// Asks one segment of a topic, or all of them.
-async fn ask(
+async fn ask<C: relay::OwnerCall>(
     shared: &SharedContext,
     topic: &Topic,
     segment: Option<u32>,
-    verb: Verb,
-) -> Result<Vec<SegmentReply>, Refusal> {
+    call: C,
+) -> Result<Vec<C::Reply>, Refusal> {
     let ids = match segment {
         Some(segment) => vec![topic.segment(segment)?],
         None => topic.segment_ids().collect(),
     };
-    let asked: Vec<_> = ids.into_iter().map(|id| relay::ask(shared, id, verb.clone())).collect();
+    let asked: Vec<_> = ids.into_iter().map(|id| relay::ask(shared, id, call.clone())).collect();
     stream::iter(asked).buffered(CONCURRENT).try_collect().await
 }
 
@@ -79,8 +79,8 @@ impl Session {
         segment: Option<u32>,
     ) -> Call<'a, Vec<SegmentStatistics>> {
         self.call(DescribeTopicRequest { name: topic.name.to_string() }, |s, _| async move {
-            let replies = ask(&s, topic, segment, Verb::Statistics(Statistics {})).await?;
-            Ok(replies.into_iter().filter_map(|reply| reply.statistics).collect())
+            let replies = ask(&s, topic, segment, Statistics {}).await?;
+            Ok(replies.into_iter().flatten().collect())
         })
     }
 
@@ -97,15 +97,15 @@ impl Session {
         };
         self.call(request, |s, r| async move {
             let found = s.catalog.subscription(topic, &SubscriptionName::parse(&r.name)?).await?;
-            let verb = Verb::ListUnsettled(ListUnsettled { subscription: found.id.0 });
-            Ok(relay::ask(&s, topic.segment(segment)?, verb).await?.unsettled)
+            let call = ListUnsettled { subscription: found.id.0 };
+            relay::ask(&s, topic.segment(segment)?, call).await
         })
     }
 
     /// Closes one segment or all, and ends their streams. Clients reconnect, which loads them again.
     pub fn unload_topic<'a>(&'a self, topic: &'a Topic, segment: Option<u32>) -> Call<'a, ()> {
         self.call(UnloadTopic(topic.name.clone()), |s, _| async move {
-            ask(&s, topic, segment, Verb::Unload(Unload {})).await.map(drop)
+            ask(&s, topic, segment, Unload {}).await.map(drop)
         })
     }
 }

@@ -9,7 +9,7 @@ use geminga_proto::{
     access::Action,
     admin::v1::CursorState,
     ids::SegmentId,
-    internal::v1::segment_request::{AwaitMessages, DescribeCursor, PullForKafka, Verb},
+    internal::v1::segment_request::{AwaitMessages, DescribeCursor, PullForKafka},
     names::SubscriptionName,
     v1::{Delivery, Extend, OffsetRange, Release, Settle, SettleRequest, settle},
 };
@@ -40,8 +40,8 @@ pub enum Departure {
     Lost,
 }
 
-fn describe_cursor(subscription: &Subscription) -> Verb {
-    Verb::DescribeCursor(DescribeCursor { subscription: subscription.id.0 })
+fn describe_cursor(subscription: &Subscription) -> DescribeCursor {
+    DescribeCursor { subscription: subscription.id.0 }
 }
 
 impl Session {
@@ -59,15 +59,15 @@ impl Session {
     ) -> Result<Leased, Refusal> {
         self.check_subscription(Action::Consume, &topic.name, &subscription.name)?;
         let budget = &self.shared.dispatch_bytes;
-        let verb = Verb::PullForKafka(PullForKafka {
+        let call = PullForKafka {
             name: subscription.name.to_string(),
             subscription: subscription.id.0,
             consumer,
             messages_max,
             bytes_max: (budget.total() - budget.in_use()).min(bytes_max).max(1),
-        });
-        let reply = relay::ask(&self.shared, topic.segment(segment)?, verb).await?;
-        Ok(Leased { deliveries: reply.leased, batches: reply.kafka_batches })
+        };
+        let reply = relay::ask(&self.shared, topic.segment(segment)?, call).await?;
+        Ok(Leased { deliveries: reply.deliveries, batches: reply.batches })
     }
 
     /// Counts bytes that are on their way to the caller against the broker's delivery budget, as far as that is free.
@@ -142,8 +142,8 @@ impl Session {
         segment: u32,
     ) -> Result<Option<CursorState>, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
-        let (id, verb) = (topic.segment(segment)?, describe_cursor(subscription));
-        Ok(relay::ask(&self.shared, id, verb).await?.cursor)
+        let (id, call) = (topic.segment(segment)?, describe_cursor(subscription));
+        Ok(relay::ask(&self.shared, id, call).await?.cursor)
     }
 
     /// Whether a consumer is attached, or has pulled a moment ago, on any segment. Loads no segment.

@@ -7,8 +7,8 @@ use geminga_proto::{
     admin::v1::KafkaGroup,
     ids::{SegmentId, SubscriptionId},
     internal::v1::{
-        Holder, SegmentReply, TransactionRef,
-        segment_request::{Attend, CommitOffset, ReadCommit, Verb},
+        Holder, TransactionRef,
+        segment_request::{Attend, CommitOffset, ReadCommit},
         transaction_ref::By,
     },
     storage::v1::Commit,
@@ -21,7 +21,10 @@ use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,
     ownership::ExternalRead,
-    relay,
+    relay::{
+        self,
+        calls::{CommitReply, ReadCommitReply},
+    },
     subscription::FENCE,
     transactions::{check_level, principal_of},
 };
@@ -127,7 +130,7 @@ impl Session {
             confirmed: is_confirmed,
             ..CommitOffset::default()
         };
-        let is_stored = self.ask_commit(of, segment, asked).await?.stands;
+        let is_stored = self.ask_commit(of, segment, asked).await?.is_stored;
         Ok(if is_stored { PendingCommit::Stored } else { PendingCommit::NeedsConfirmation })
     }
 
@@ -136,15 +139,15 @@ impl Session {
         (topic, subscription): (&Topic, &Subscription),
         segment: u32,
         asked: CommitOffset,
-    ) -> Result<SegmentReply, Refusal> {
+    ) -> Result<CommitReply, Refusal> {
         self.check_subscription(Action::Consume, &topic.name, &subscription.name)?;
         self.shared.knows_kafka().await?;
-        let verb = Verb::CommitOffset(CommitOffset {
+        let call = CommitOffset {
             name: subscription.name.to_string(),
             subscription: subscription.id.0,
             ..asked
-        });
-        relay::ask(&self.shared, topic.segment(segment)?, verb).await
+        };
+        relay::ask(&self.shared, topic.segment(segment)?, call).await
     }
 
     /// Removes the committed offset of a segment. The cursor stays where it is.
@@ -201,19 +204,19 @@ impl Session {
         (topic, subscription): (&Topic, &Subscription),
         segment: u32,
         stamp: Option<u64>,
-    ) -> Result<SegmentReply, Refusal> {
+    ) -> Result<ReadCommitReply, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
-        let verb = Verb::ReadCommit(ReadCommit {
+        let call = ReadCommit {
             name: subscription.name.to_string(),
             subscription: subscription.id.0,
             stable: stamp.is_some(),
             stamp: stamp.unwrap_or(0),
-        });
-        relay::ask(&self.shared, topic.segment(segment)?, verb).await
+        };
+        relay::ask(&self.shared, topic.segment(segment)?, call).await
     }
 }
 
-fn offset_in(reply: SegmentReply, subscription: &Subscription) -> Option<Commit> {
+fn offset_in(reply: ReadCommitReply, subscription: &Subscription) -> Option<Commit> {
     let position = Commit {
         offset: reply.mark_delete_next.cast_signed(),
         leader_epoch: -1,
@@ -239,7 +242,7 @@ impl CoreHandle {
     ) -> Result<bool, Refusal> {
         let subscription = subscription.0;
         let attend = Attend { subscription, member: consumer, for_ms: valid_ms, group, client };
-        Ok(relay::ask(&self.shared, segment, Verb::Attend(attend)).await?.stands)
+        Ok(relay::ask(&self.shared, segment, attend).await?.has_no_native_consumer)
     }
 
     /// Whether native consumers are attached on any segment. Loads no segment.
@@ -247,10 +250,10 @@ impl CoreHandle {
     pub async fn has_native_consumers(&self, topic: &Topic, subscription: &Subscription) -> bool {
         let ask = |id| {
             let attend = Attend { subscription: subscription.id.0, ..Attend::default() };
-            relay::ask_if_claimed(&self.shared, id, Verb::Attend(attend))
+            relay::ask_if_claimed(&self.shared, id, attend)
         };
         let asked: Vec<_> = topic.segment_ids().map(ask).collect();
         let replies: Vec<_> = stream::iter(asked).buffered(SEGMENTS_AT_ONCE).collect().await;
-        replies.into_iter().flatten().any(|reply| !reply.stands)
+        replies.into_iter().flatten().any(|reply| !reply.has_no_native_consumer)
     }
 }

@@ -9,7 +9,7 @@ use geminga_metadata::keys;
 use geminga_proto::{
     access::{Action, Scope},
     ids::{Offset, SegmentId},
-    internal::v1::segment_request::{Describe, Verb},
+    internal::v1::segment_request::Describe,
     names::TopicName,
     reason::Reason,
     records::Damaged,
@@ -216,8 +216,8 @@ impl Session {
         }
         let _turn = self.connection.tenant().take(Pool::Calls, 1).await;
         let id = topic.segment(segment)?;
-        let described = relay::ask_if_claimed(&self.shared, id, Verb::Describe(Describe {})).await;
-        if let Some(state) = described.and_then(|reply| reply.state).filter(|state| state.loaded) {
+        let described = relay::ask_if_claimed(&self.shared, id, Describe {}).await;
+        if let Some(state) = described.flatten().filter(|state| state.loaded) {
             return Ok(Some(state.stored_bytes));
         }
         let list = self.ledger_list(id).await?;

@@ -7,10 +7,7 @@ use geminga_dispatcher::Blocker as BlockedBy;
 use geminga_proto::{
     admin::v1::{SkipBarrierRequest, SkipBarrierResponse},
     ids::{SegmentId, SubscriptionId},
-    internal::v1::{
-        SegmentReply,
-        segment_request::{AwaitCut, OpenBarrier, Verb},
-    },
+    internal::v1::segment_request::{AwaitCut, OpenBarrier},
     names::SubscriptionName,
     reason::Reason,
     v1::{Blocker, HeldBy, SegmentExplained},
@@ -24,7 +21,7 @@ use crate::{
     dispatchers::{Command, deleted},
     errors::Refusal,
     ownership::Segment,
-    relay,
+    relay::{self, calls::AwaitCutReply},
 };
 
 /// The longest time for which a parent holds a question.
@@ -51,9 +48,9 @@ impl ParentLink {
         Some(Self { parent: SegmentId { segment: split.parent, ..child.id() }, question })
     }
 
-    async fn ask(&self, shared: &SharedContext, wait: Duration) -> Result<SegmentReply, Refusal> {
+    async fn ask(&self, shared: &SharedContext, wait: Duration) -> Result<AwaitCutReply, Refusal> {
         let question = AwaitCut { wait_ms: wait.as_millis() as u64, ..self.question.clone() };
-        let asked = relay::ask(shared, self.parent, Verb::AwaitCut(question));
+        let asked = relay::ask(shared, self.parent, question);
         timeout(wait + LATE_MAX, asked).await.unwrap_or_else(|_| {
             let message = "the owner of the parent segment did not answer in time";
             Err(Refusal::new(Reason::DeadlineExceeded, message))
@@ -74,7 +71,7 @@ impl ParentLink {
             sleep(POLL_PAUSE).await;
         }
         let wait = if may_wait && !is_crowded { WAIT_MAX } else { WAIT_MIN };
-        Ok(self.ask(shared, wait).await?.stands)
+        Ok(self.ask(shared, wait).await?.is_reached)
     }
 
     /// The message that the child waits for, if the parent names one within this time.
@@ -91,7 +88,7 @@ pub(crate) async fn await_cut_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &AwaitCut,
-) -> Result<SegmentReply, Refusal> {
+) -> Result<AwaitCutReply, Refusal> {
     let (name, id) = (SubscriptionName::parse(&asked.name)?, SubscriptionId(asked.subscription));
     let is_covered = |found: &Subscription| found.coverage.covers(segment.id().segment);
     // The answer comes from the cursor, so the metadata cache is good enough.
@@ -105,7 +102,7 @@ pub(crate) async fn await_cut_here(
     }
     if !is_covered(&subscription) {
         // It will never get the parent's messages (C9).
-        return Ok(SegmentReply { stands: true, ..SegmentReply::default() });
+        return Ok(AwaitCutReply { is_reached: true, blocker: None });
     }
     let (cut, wait) = (asked.cut, Duration::from_millis(asked.wait_ms).min(WAIT_MAX));
     let command = |answer| Command::AwaitCut(cut, wait, answer);
@@ -119,7 +116,7 @@ pub(crate) async fn await_cut_here(
         }
         _ => None,
     };
-    Ok(SegmentReply { stands: blocked_by.is_none(), blocker, ..SegmentReply::default() })
+    Ok(AwaitCutReply { is_reached: blocked_by.is_none(), blocker })
 }
 
 /// The part of an explanation's time limit that the search for the blocking message may use.
@@ -163,8 +160,8 @@ pub(crate) async fn skip_barrier(
     ids.sort_by_key(|id| id.segment);
     let mut segments = Vec::new();
     for id in ids {
-        let verb = Verb::OpenBarrier(OpenBarrier { name: subscription.name.to_string() });
-        if relay::ask(shared, id, verb).await?.stands {
+        let call = OpenBarrier { name: subscription.name.to_string() };
+        if relay::ask(shared, id, call).await?.was_skipped {
             tracing::info!(
                 topic = %topic.name, segment = id.segment, subscription = %subscription.name,
                 "the barrier of a split was skipped"

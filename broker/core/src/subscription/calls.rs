@@ -12,7 +12,7 @@ use std::{
 use futures::future::Either;
 use geminga_proto::{
     ids::SegmentId,
-    internal::v1::segment_request::{ExplainSegment, SeekSegment, SkipOffsets, Verb},
+    internal::v1::segment_request::{ExplainSegment, SeekSegment, SkipOffsets},
     names::{SubscriptionName, TopicName},
     reason::Reason,
     v1::{
@@ -207,8 +207,8 @@ async fn admitted_seek(
     let split_epoch = AtomicU64::new(0);
     let seek = async |id: SegmentId, to| {
         let name = subscription.name.to_string();
-        let verb = Verb::Seek(SeekSegment { name, to: Some(to) });
-        let reply = relay::ask(shared, id, verb).await?;
+        let call = SeekSegment { name, to: Some(to) };
+        let reply = relay::ask(shared, id, call).await?;
         split_epoch.fetch_max(reply.split_epoch, Relaxed);
         Ok::<_, Refusal>(Place { segment: id.segment, mark_delete_next: reply.mark_delete_next })
     };
@@ -305,10 +305,10 @@ pub(crate) async fn explain(
     let ids = subscription.segments_named(&topic, request.segment)?;
     let time_limit = shared.config.limits.busy_after;
     let asked = ids.into_iter().map(|id| {
-        let verb = Verb::Explain(ExplainSegment { name: subscription.name.to_string() });
+        let call = ExplainSegment { name: subscription.name.to_string() };
         async move {
-            match timeout(time_limit, relay::ask(shared, id, verb)).await {
-                Ok(Ok(reply)) => reply.explained.unwrap_or_else(|| explain_moving(id)),
+            match timeout(time_limit, relay::ask(shared, id, call)).await {
+                Ok(Ok(Some(explained))) => explained,
                 _ => explain_moving(id),
             }
         }

@@ -5,10 +5,7 @@ use std::{sync::Arc, time::Duration};
 use geminga_managed_ledger::{ManagedLedger, SettleError, Settlement, Stamp};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
-    internal::v1::{
-        SegmentReply,
-        segment_request::{CommitOffset, ReadCommit},
-    },
+    internal::v1::segment_request::{CommitOffset, ReadCommit},
     names::SubscriptionName,
     storage::v1::Commit,
     v1::{ReadFrom, read_from::From as Place},
@@ -22,6 +19,7 @@ use crate::{
     dispatchers::{Command, CommitAsked, deleted},
     errors::Refusal,
     ownership::{Segment, open_cursor},
+    relay::calls::{CommitReply, ReadCommitReply},
     storage_errors,
     transactions::participant,
 };
@@ -58,7 +56,7 @@ pub(crate) async fn commit_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &CommitOffset,
-) -> Result<SegmentReply, Refusal> {
+) -> Result<CommitReply, Refusal> {
     let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
     coverage::widen(shared, &subscription).await?;
     let (commit, mut txn) = (asked.commit.clone().unwrap_or_default(), None);
@@ -72,7 +70,7 @@ pub(crate) async fn commit_here(
             let stamp = Stamp { fence: if is_confirmed { commit.fence } else { 0 }, is_confirmed };
             log_stamp(segment.ledger(), subscription.id, stamp).await?;
             if !is_confirmed {
-                return Ok(SegmentReply::default());
+                return Ok(CommitReply::default());
             }
         }
     }
@@ -83,7 +81,7 @@ pub(crate) async fn commit_here(
     let command = |answer| Command::Commit(Box::new(CommitAsked { commit, txn, moves_to }), answer);
     let deadline = shared.config.limits.unary_deadline;
     let mark_delete_next = calls::ask(shared, segment, &subscription, command, deadline).await?;
-    Ok(SegmentReply { mark_delete_next, stands: true, ..SegmentReply::default() })
+    Ok(CommitReply { is_stored: true, mark_delete_next })
 }
 
 async fn log_stamp(
@@ -103,14 +101,14 @@ pub(crate) async fn read_commit_here(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     asked: &ReadCommit,
-) -> Result<SegmentReply, Refusal> {
+) -> Result<ReadCommitReply, Refusal> {
     let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
     let (ledger, id) = (segment.ledger(), subscription.id);
     if !subscription.coverage.covers(segment.id().segment) && ledger.mark_delete_next(id).is_none()
     {
         // The group's first commit creates the cursor here. A tool that only looks must not.
         let mark_delete_next = ledger.first_offset_with_view().0;
-        return Ok(SegmentReply { mark_delete_next, ..SegmentReply::default() });
+        return Ok(ReadCommitReply { mark_delete_next, ..ReadCommitReply::default() });
     }
     open_cursor(&shared.catalog, segment, &subscription).await?;
     let mut commit_is_pending = false;
@@ -131,7 +129,7 @@ pub(crate) async fn read_commit_here(
     if let Some(commit) = &mut commit {
         skip_messages_for_others(ledger, id, commit);
     }
-    Ok(SegmentReply { commit, mark_delete_next, commit_is_pending, ..SegmentReply::default() })
+    Ok(ReadCommitReply { commit, mark_delete_next, commit_is_pending })
 }
 
 /// Waits briefly for the outcomes of pending commits. Returns whether any is left.

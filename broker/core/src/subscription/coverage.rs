@@ -8,7 +8,7 @@ use std::sync::Arc;
 use geminga_managed_ledger::Start as CursorStart;
 use geminga_proto::{
     ids::SubscriptionId,
-    internal::v1::segment_request::{Cover, EnsureCursor, Uncover, Verb},
+    internal::v1::segment_request::{Cover, EnsureCursor, Uncover},
     reason::Reason,
     v1::{OpenConsume, SubscriptionStart},
 };
@@ -20,9 +20,8 @@ use crate::{
     context::{Context, SharedContext},
     dispatchers::deleted,
     errors::{Refusal, provisional},
-    lifecycle,
     ownership::{Segment, open_cursor},
-    storage_errors,
+    relay, storage_errors,
 };
 
 /// The feature level since which a subscription may cover only some segments.
@@ -111,8 +110,8 @@ async fn record_wider(
         tracing::info!(topic = %topic.name, subscription = %name, "a consumer of the whole topic has added the other partitions to a subscription");
     }
     let missing = topic.segment_ids().filter(|id| !before.covers(id.segment)).collect();
-    let verb = Verb::EnsureCursor(EnsureCursor { name, subscription: subscription.id.0 });
-    lifecycle::ask_segments(shared, missing, verb).await.map(drop)
+    let call = EnsureCursor { name, subscription: subscription.id.0 };
+    relay::ask_segments(shared, missing, call).await.map(drop)
 }
 
 /// Adds a local segment. Without `start`, its cursor begins at the oldest message.

@@ -9,7 +9,7 @@ use geminga_proto::{
         ListDelayedResponse,
     },
     ids::Offset,
-    internal::v1::segment_request::{CancelDelayed, ListDelayed, Verb},
+    internal::v1::segment_request::{CancelDelayed, ListDelayed},
     v1::OffsetRange,
 };
 
@@ -42,12 +42,12 @@ pub(crate) async fn list_delayed(
     if !subscription.coverage.covers(id.segment) {
         return Ok(ListDelayedResponse::default());
     }
-    let verb = Verb::ListDelayed(ListDelayed {
+    let call = ListDelayed {
         name: subscription.name.to_string(),
         page_size: request.page_size,
         page_token: request.page_token,
-    });
-    Ok(relay::ask(shared, id, verb).await?.delayed.unwrap_or_default())
+    };
+    relay::ask(shared, id, call).await
 }
 
 /// As [`list_delayed`], on a loaded segment: first the messages that the dispatcher knows, by time; then those further on in the
@@ -206,8 +206,8 @@ pub(crate) async fn cancel_delayed(
         subscription_of(shared, &request.topic, &request.subscription).await?;
     let id = topic.segment(request.segment)?;
     let name = subscription.name.to_string();
-    let verb = Verb::CancelDelayed(CancelDelayed { name, ranges: request.ranges });
-    let cancelled = relay::ask(shared, id, verb).await?.cancelled;
+    let call = CancelDelayed { name, ranges: request.ranges };
+    let cancelled = relay::ask(shared, id, call).await?;
     Ok(CancelDelayedResponse { cancelled })
 }
 

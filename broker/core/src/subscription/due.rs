@@ -8,7 +8,7 @@ use geminga_dispatcher::Kind;
 use geminga_managed_ledger::DeliveryRules;
 use geminga_proto::{
     admin::v1::{CountDueMessagesRequest, CountDueMessagesResponse},
-    internal::v1::segment_request::{CountDue, Verb},
+    internal::v1::segment_request::CountDue,
     reason::Reason,
 };
 use tokio::time::timeout;
@@ -33,10 +33,9 @@ pub(crate) async fn count_due(
     let (topic, subscription) =
         subscription_of(shared, &request.topic, &request.subscription).await?;
     let ids = subscription.segments(&topic);
-    let counts = ids.into_iter().map(|id| {
-        let verb = Verb::CountDue(CountDue { name: subscription.name.to_string() });
-        async move { relay::ask(shared, id, verb).await.map(|reply| reply.due_messages) }
-    });
+    let counts = ids
+        .into_iter()
+        .map(|id| relay::ask(shared, id, CountDue { name: subscription.name.to_string() }));
     let counts = stream::iter(counts).buffer_unordered(CONCURRENT).try_collect::<Vec<u64>>();
     let Ok(counts) = timeout(shared.config.limits.unary_deadline, counts).await else {
         let message = "the owner of a segment did not answer in time; it is safe to retry";

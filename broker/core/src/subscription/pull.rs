@@ -6,7 +6,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use geminga_dispatcher::Kind;
 use geminga_proto::{
     ids::SegmentId,
-    internal::v1::segment_request::{AwaitMessages, SettingsChanged, Verb},
+    internal::v1::segment_request::{AwaitMessages, SettingsChanged},
     names::{ConsumerName, SubscriptionName},
     reason::Reason,
     v1::{PullRequest, PullResponse},
@@ -164,8 +164,8 @@ pub(crate) async fn await_any(
         let remote = shared.ownership.claimed_elsewhere(id).is_some();
         let _permit =
             if remote { Some(shared.remote_waits.pulls.try_acquire().ok()?) } else { None };
-        let reply = relay::ask(shared, id, Verb::AwaitMessages(asked.clone())).await.ok()?;
-        reply.stands.then_some(place)
+        let reply = relay::ask(shared, id, asked.clone()).await.ok()?;
+        reply.has_messages.then_some(place)
     };
     let mut waits = FuturesUnordered::new();
     for (place, id) in ids.iter().enumerate() {
@@ -233,7 +233,7 @@ async fn pull_at(
                 // The owner's cache may still have a narrower filter (L11).
                 let (subscription, revision) = (subscription.id.0, subscription.revision.0);
                 let known = SettingsChanged { subscription, settings: None, revision };
-                relay::ask(shared, id, Verb::SettingsChanged(known)).await?;
+                relay::ask(shared, id, known).await?;
             }
             return relay::pull(shared, connection, (id, owner), request).await;
         }

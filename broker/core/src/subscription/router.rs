@@ -11,7 +11,7 @@ use geminga_proto::{
     ids::SegmentId,
     inbox::InboxAddress,
     index::Schedule,
-    internal::v1::segment_request::{ReadProducers, StoreRouted, Verb},
+    internal::v1::segment_request::{ReadProducers, StoreRouted},
     key_hash::key_hash,
     names::TopicName,
     reason::Reason,
@@ -177,9 +177,8 @@ async fn store_new(
     if InboxAddress::of(to).is_none() {
         let topic = shared.catalog.topic(to).await?;
         let id = topic.segment(key_hash(producer.as_bytes()) % topic.segments_without_splits())?;
-        let verb = Verb::ReadProducers(ReadProducers { names: vec![producer.to_owned()] });
-        let last =
-            relay::ask(shared, id, verb).await?.producers.first().map_or(0, |one| one.sequence);
+        let call = ReadProducers { names: vec![producer.to_owned()] };
+        let last = relay::ask(shared, id, call).await?.first().map_or(0, |one| one.sequence);
         (segment, left) = (Some(id), &left[left.partition_point(|copy| copy.number <= last)..]);
     }
     // An inbox is not asked for its last sequence, and would store all of a batch that overlaps an earlier one.
@@ -231,8 +230,8 @@ async fn publish(
 ) -> Result<(), Refusal> {
     let (producer, batch) = (producer.to_owned(), Some(batch));
     if let Some(id) = segment {
-        let verb = Verb::StoreRouted(StoreRouted { producer, batch, of_clients: false });
-        return relay::ask(shared, id, verb).await.map(drop);
+        let call = StoreRouted { producer, batch, of_clients: false };
+        return relay::ask(shared, id, call).await;
     }
     let request = PublishRequest {
         topic: to.to_string(),

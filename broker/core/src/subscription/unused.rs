@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 use geminga_proto::{
     OWNER_DELETES_UNUSED_SINCE,
     ids::{SegmentId, SubscriptionId, TopicId},
-    internal::v1::segment_request::{DeleteIfUnused, DescribeCursor, Verb},
+    internal::v1::segment_request::{DeleteIfUnused, DescribeCursor},
     names::{SubscriptionName, TopicName},
     reason::Reason,
     v1::SubscriptionType,
@@ -59,8 +59,8 @@ async fn idle_ms(
     topic: &Topic,
     id: SubscriptionId,
 ) -> Result<Option<u64>, Refusal> {
-    let verb = Verb::DescribeCursor(DescribeCursor { subscription: id.0 });
-    let replies = lifecycle::ask_each(shared, topic, verb).await?;
+    let call = DescribeCursor { subscription: id.0 };
+    let replies = relay::ask_each(shared, topic, call).await?;
     let mut cursors = replies.iter().filter_map(|reply| reply.cursor.as_ref());
     let is_used = cursors.any(|cursor| cursor.consumers > 0);
     Ok((!is_used).then(|| replies.iter().map(|reply| reply.idle_ms).min().unwrap_or(0)))
@@ -139,7 +139,7 @@ async fn delete_temporary(
         return lifecycle::delete_if_unchanged(shared, topic, found).await;
     }
     let asked = DeleteIfUnused { name: found.name.to_string(), subscription: found.id.0 };
-    relay::ask(shared, topic.segment(0)?, Verb::DeleteIfUnused(asked)).await.map(drop)
+    relay::ask(shared, topic.segment(0)?, asked).await
 }
 
 /// As [`delete_if_unused`], on the owner of segment 0.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use geminga_proto::{
     internal::v1::{
         Waiting,
-        segment_request::{CountWaiting, ExplainSegment, Purge, Verb},
+        segment_request::{CountWaiting, ExplainSegment, Purge},
     },
     v1::HeldBy,
 };
@@ -21,7 +21,6 @@ use crate::{
     context::SharedContext,
     dispatchers::Command,
     errors::Refusal,
-    lifecycle,
     ownership::{Segment, open_cursor},
     relay,
 };
@@ -35,9 +34,9 @@ const LETTERS_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) async fn purge(shared: &SharedContext, topic: &str, name: &str) -> Result<u64, Refusal> {
     shared.knows_queues().await?;
     let (topic, subscription) = subscription_of(shared, topic, name).await?;
-    let verb = Verb::Purge(Purge { name: subscription.name.to_string() });
-    let replies = lifecycle::ask_segments(shared, subscription.segments(&topic), verb).await?;
-    let purged: u64 = replies.iter().map(|reply| reply.purged).sum();
+    let call = Purge { name: subscription.name.to_string() };
+    let replies = relay::ask_segments(shared, subscription.segments(&topic), call).await?;
+    let purged: u64 = replies.iter().sum();
     tracing::info!(topic = %topic.name, subscription = %subscription.name, purged, "subscription purged");
     Ok(purged)
 }
@@ -69,10 +68,8 @@ pub(crate) async fn count_waiting(
 ) -> Result<Waiting, Refusal> {
     shared.knows_queues().await?;
     let (topic, subscription) = subscription_of(shared, topic, &asked.name).await?;
-    let replies =
-        lifecycle::ask_segments(shared, subscription.segments(&topic), Verb::CountWaiting(asked))
-            .await?;
-    let counts = replies.into_iter().filter_map(|reply| reply.waiting);
+    let replies = relay::ask_segments(shared, subscription.segments(&topic), asked).await?;
+    let counts = replies.into_iter().flatten();
     Ok(counts.fold(Waiting::default(), |sum, one| Waiting {
         messages: sum.messages + one.messages,
         held: sum.held + one.held,
@@ -114,8 +111,8 @@ pub(crate) async fn await_dead_letters(
     for id in subscription.segments(topic) {
         let mut first_end = None;
         loop {
-            let verb = Verb::Explain(ExplainSegment { name: subscription.name.to_string() });
-            let explained = relay::ask(shared, id, verb).await?.explained.unwrap_or_default();
+            let call = ExplainSegment { name: subscription.name.to_string() };
+            let explained = relay::ask(shared, id, call).await?.unwrap_or_default();
             let end = *first_end.get_or_insert(explained.next_offset);
             let letters = explained.held.iter().filter(|held| held.by() == HeldBy::DeadLetter);
             match letters.map(|held| held.first_offset).min() {

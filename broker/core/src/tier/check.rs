@@ -8,7 +8,7 @@ use geminga_metadata::TXN_OPS_MAX;
 use geminga_proto::{
     admin::v1::{CheckPoliciesRequest, CheckPoliciesResponse, SetPoliciesRequest, TopicRetention},
     ids::{SegmentId, TopicId},
-    internal::v1::segment_request::{CheckRetention, Verb},
+    internal::v1::segment_request::CheckRetention,
     reason::Reason,
     v1::Policies,
 };
@@ -54,7 +54,7 @@ pub(crate) async fn check(
     let changed = shared.catalog.policies_after(&names, &changes).await?;
     // An owner that does not answer becomes a problem of its topics, before the call times out.
     let deadline = Instant::now() + shared.config.limits.unary_deadline / 2;
-    let verb = Verb::CheckRetention(CheckRetention { changes: asked });
+    let call = CheckRetention { changes: asked };
     let mut reports = Vec::new();
     for ((topic, present), changed) in topics.iter().zip(present).zip(changed) {
         let (Some(present), Some(changed)) = (present, changed) else { continue };
@@ -67,7 +67,7 @@ pub(crate) async fn check(
         if is_listed {
             let report =
                 TopicRetention { topic: topic.name.to_string(), notes, ..Default::default() };
-            reports.push(count(shared, topic, &verb, deadline, report));
+            reports.push(count(shared, topic, &call, deadline, report));
         }
     }
     let mut topics: Vec<TopicRetention> = stream::iter(reports).buffered(AT_ONCE).collect().await;
@@ -130,7 +130,7 @@ fn deletion_rules(set: &SetPolicies, segment: u32) -> TierPolicy {
 async fn count(
     shared: &SharedContext,
     topic: &Topic,
-    verb: &Verb,
+    call: &CheckRetention,
     deadline: Instant,
     mut report: TopicRetention,
 ) -> TopicRetention {
@@ -142,13 +142,13 @@ async fn count(
             let has_messages = shared.ownership.managed().keep_messages(some).await?;
             for (id, has_messages) in some.iter().zip(has_messages) {
                 if has_messages {
-                    asked.push(relay::ask(shared, *id, verb.clone()));
+                    asked.push(relay::ask(shared, *id, call.clone()));
                 }
             }
         }
         let mut replies = stream::iter(asked).buffer_unordered(AT_ONCE);
         while let Some(reply) = replies.next().await {
-            add(&mut report, reply?.retention.unwrap_or_default());
+            add(&mut report, reply?);
         }
         Ok::<(), Refusal>(())
     });

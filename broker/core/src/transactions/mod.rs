@@ -20,7 +20,7 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     internal::v1::{
         CoordinatorAnswer, CoordinatorRequest, TransactionCall, TransactionRef, TransactionReply,
-        segment_request::Verb, transaction_call::Call, transaction_ref::By,
+        transaction_call::Call, transaction_ref::By,
     },
     key_hash::key_hash,
     txn::{COORDINATORS, InvalidTxnId, TxnId},
@@ -108,10 +108,7 @@ fn ask(
     segment: SegmentId,
     call: Call,
 ) -> BoxFuture<'_, Result<TransactionReply, Refusal>> {
-    let verb = Verb::Transaction(TransactionCall { call: Some(call) });
-    Box::pin(async move {
-        Ok(relay::ask(context, segment, verb).await?.transaction.unwrap_or_default())
-    })
+    Box::pin(relay::ask(context, segment, TransactionCall { call: Some(call) }))
 }
 
 impl From<InvalidTxnId> for Refusal {

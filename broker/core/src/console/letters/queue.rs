@@ -5,10 +5,7 @@ use std::{slice, time::Duration};
 use geminga_proto::{
     admin::v1::DeadLetterFilter,
     dead_letter::{self, REPLAY},
-    internal::v1::{
-        OpenLetters,
-        segment_request::{TakeOffLetters, Verb},
-    },
+    internal::v1::{OpenLetters, segment_request::TakeOffLetters},
     names::{TopicName, part},
     reason::Reason,
     v1::{OffsetRange, OpenConsume, PeekRequest, ReadFrom, SubscriptionStart, read_from::From},
@@ -162,9 +159,8 @@ impl<'a> Queue<'a> {
         take_off: Vec<OffsetRange>,
         within: Vec<OffsetRange>,
     ) -> Result<OpenLetters, Refusal> {
-        let verb = Verb::TakeOffLetters(TakeOffLetters { take_off, within });
-        let reply = relay::ask(self.shared, self.letters.segment(segment)?, verb).await?;
-        Ok(reply.letters.unwrap_or_default())
+        let call = TakeOffLetters { take_off, within };
+        relay::ask(self.shared, self.letters.segment(segment)?, call).await
     }
 
     /// Whether a dead letter belongs to this subscription. The copy of a very large message has no headers that say so.

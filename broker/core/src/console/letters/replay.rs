@@ -19,7 +19,7 @@ use geminga_proto::{
     admin::v1::{ReplayDeadLettersRequest, ReplayDeadLettersResponse},
     dead_letter,
     ids::SegmentId,
-    internal::v1::segment_request::{ReadProducers, StoreReplayed, Verb},
+    internal::v1::segment_request::{ReadProducers, StoreReplayed},
     outputs,
     reason::Reason,
     storage::v1::ReplayCheckpoint,
@@ -251,9 +251,8 @@ impl Replay<'_> {
     }
 
     async fn mark(&self, id: SegmentId, names: Vec<String>) -> Result<(u32, Mark), Refusal> {
-        let reply =
-            relay::ask(self.queue.shared, id, Verb::ReadProducers(ReadProducers { names })).await?;
-        let [own, in_order] = &reply.producers[..] else {
+        let producers = relay::ask(self.queue.shared, id, ReadProducers { names }).await?;
+        let [own, in_order] = &producers[..] else {
             return Err(Refusal::internal(
                 "a segment owner's reply lacks one of the two producers",
             ));
@@ -282,7 +281,7 @@ impl Replay<'_> {
         let checkpoint = ReplayCheckpoint { below, offsets };
         let sequences =
             (sequence.saturating_add(1), sequence.saturating_add(messages.len() as u64));
-        let verb = Verb::StoreReplayed(StoreReplayed {
+        let call = StoreReplayed {
             producer: self.producer(from),
             // A round under a later layout stores the same letters in the child, and must find this batch stored or refused (SP2).
             batch: Some(Batch {
@@ -291,8 +290,8 @@ impl Replay<'_> {
             }),
             addressee: self.addressee,
             checkpoint: checkpoint.encode_to_vec().into(),
-        });
-        relay::ask(self.queue.shared, self.queue.topic.segment(to)?, verb).await?;
+        };
+        relay::ask(self.queue.shared, self.queue.topic.segment(to)?, call).await?;
         Ok(checkpoint.offsets)
     }
 }

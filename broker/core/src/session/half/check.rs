@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use geminga_proto::{
     internal::v1::{
         half_call::{Call as Ask, Due},
-        segment_request::{AwaitMessages, Verb},
+        segment_request::AwaitMessages,
     },
     storage::v1::HalfRecord,
     v1::{CheckHalfRequest, CheckHalfResponse, HalfMessage},
@@ -111,8 +111,7 @@ impl Session {
             return sleep(TURN).await;
         };
         let wait_ms = TURN.as_millis() as u64;
-        let asked =
-            Verb::AwaitMessages(AwaitMessages { name: CHECK.to_owned(), wait_ms, named: false });
+        let asked = AwaitMessages { name: CHECK.to_owned(), wait_ms, named: false };
         let has_failed = tokio::select! {
             biased;
             reply = relay::ask(&self.shared, logs.prepared, asked.clone()) => reply.is_err(),

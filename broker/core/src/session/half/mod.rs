@@ -21,7 +21,6 @@ use geminga_proto::{
         HalfCall, HalfReply,
         half_call::{Call as Ask, List},
         half_reply::Found,
-        segment_request::Verb,
     },
     names::TopicName,
     reason::Reason,
@@ -239,9 +238,7 @@ impl Session {
 
     fn ask_half(&self, segment: SegmentId, call: Ask) -> Call<'_, HalfReply> {
         let principal = principal_of(&self.connection).to_owned();
-        let verb = Verb::Half(HalfCall { principal, call: Some(call) });
-        Box::pin(async move {
-            Ok(relay::ask(&self.shared, segment, verb).await?.half.unwrap_or_default())
-        })
+        let call = HalfCall { principal, call: Some(call) };
+        Box::pin(relay::ask(&self.shared, segment, call))
     }
 }

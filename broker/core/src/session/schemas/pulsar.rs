@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use geminga_proto::{
     SCHEMA_FRAMING_SINCE,
-    internal::v1::segment_request::{TierStatus, Verb},
+    internal::v1::segment_request::TierStatus,
     names::TopicName,
     reason::Reason,
     v1::{
@@ -17,7 +17,7 @@ use geminga_schemas::{SchemaKey, pulsar_type_name};
 use super::changes::incompatible;
 use crate::{
     errors::Refusal,
-    lifecycle,
+    relay,
     schemas::{self, PulsarReader, value_subject},
     session::Session,
 };
@@ -125,9 +125,8 @@ impl Session {
     /// Whether the topic never had a message, so that a reader's schema binds no writer that is at work.
     async fn is_unused(&self, name: &TopicName) -> Result<bool, Refusal> {
         let Some(topic) = self.shared.catalog.find_topic(name).await? else { return Ok(true) };
-        let replies =
-            lifecycle::ask_each(&self.shared, &topic, Verb::TierStatus(TierStatus {})).await?;
-        Ok(replies.iter().filter_map(|reply| reply.tier.as_ref()).all(|tier| tier.next_offset == 0))
+        let replies = relay::ask_each(&self.shared, &topic, TierStatus {}).await?;
+        Ok(replies.iter().flatten().all(|tier| tier.next_offset == 0))
     }
 
     /// Checks that a consumer's schema can read the topic's. It becomes the first version of an unused topic without one, if the
