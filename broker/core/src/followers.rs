@@ -1,6 +1,9 @@
 //! Change notifications by key: a change wakes only the followers of that key, however many others there are.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -49,6 +52,11 @@ impl<K: Clone + Ord> Followers<K> {
             state.updates.insert(key.clone(), Arc::clone(updates));
         }
         Following { followers: self.clone(), keys }
+    }
+
+    /// The keys that have followers.
+    pub(crate) fn keys(&self) -> BTreeSet<K> {
+        self.0.lock().updates.keys().map(|(key, _)| key.clone()).collect()
     }
 
     /// Wakes the followers of this key.

@@ -33,6 +33,7 @@ const ORDER: &[&str] = &[
     "spans",
     "rights",
     "relay",
+    "watched_topics",
     "default_retention",
     "lifecycle",
     "transactions",

@@ -89,6 +89,7 @@ mod store_watch;
 mod subscription;
 mod tier;
 mod transactions;
+mod watched_topics;
 
 pub use self::{
     auth::basic_credentials,

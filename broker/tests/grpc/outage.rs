@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::harness::{Client, Cluster, TIMEOUT, batch, eventually, open_consume, reason};
+use crate::harness::{Client, Cluster, Settings, TIMEOUT, batch, eventually, open_consume, reason};
 
 const TOPIC: &str = "public/default/t";
 
@@ -155,6 +155,38 @@ async fn segments_with(cluster: &Cluster, topic: TopicId, is_open: bool) -> usiz
     let wanted = ledgers.filter(|ledger| matches!(ledger.state, Some(State::Open(_))) == is_open);
     let owners = wanted.filter_map(|ledger| ledger.owner).filter(|owner| owner.topic == topic.0);
     owners.map(|owner| owner.segment).collect::<BTreeSet<_>>().len()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_segment_of_a_watched_topic_works_without_the_store_also_after_a_move() {
+    let quick = |settings: &mut Settings| {
+        settings.broker.sample_interval = Duration::from_millis(50);
+        settings.managed.tick = Duration::from_millis(50);
+    };
+    let cluster = Cluster::start_as(quick).await;
+    let (other, _segments) = cluster.another_broker("other", quick).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 8).await;
+    let watch = WatchRequest { topic: TOPIC.into(), ..Default::default() };
+    let _watch = client.discovery().watch(watch).await.expect("watched");
+    let topic = cluster.topic_id(TOPIC).await;
+    let all_are_open = async || segments_with(&cluster, topic, true).await == 8;
+    eventually("each segment has a ledger", all_are_open).await;
+    other.shutdown(TIMEOUT).await;
+    eventually("each segment has a ledger at its new owner", all_are_open).await;
+
+    cluster.store.set_partitioned(true);
+    provisional(&cluster).await;
+    for segment in 0..8 {
+        let batch = Some(batch(0, 1, "x"));
+        let request = PublishRequest {
+            topic: TOPIC.into(),
+            segment: Some(segment),
+            batch,
+            ..Default::default()
+        };
+        client.publisher().publish(request).await.expect("stored");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -370,6 +370,7 @@ async fn a_publish_whose_client_has_hung_up_is_neither_stored_nor_confirmed() {
     let request =
         format!("POST {path} HTTP/1.1\r\nhost: {address}\r\ncontent-length: 4\r\n\r\nlate\n");
     let mut stream = TcpStream::connect(address).await.expect("it listens");
+    assert_eq!(get(&cluster, SUB).await.0, 200, "it has accepted the earlier connection too");
     // The broker shares this thread, so it finds the request and the end together.
     stream.write_all(request.as_bytes()).await.expect("sent");
     stream.shutdown().await.expect("closed");

@@ -14,7 +14,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    ids::TopicId,
+    ids::{SegmentId, TopicId},
     names::{NamespaceName, SubscriptionName, TopicName},
     storage::v1::{SubscriptionValue, TopicValue},
 };
@@ -147,6 +147,12 @@ impl MetadataCache {
     /// From now on `announced` is notified of each change of the topic.
     pub(crate) fn follow_topic(&self, id: TopicId, announced: &Arc<Notify>) -> Following<TopicId> {
         self.of_topic.follow([id], announced)
+    }
+
+    /// The segments of all topics that a client follows here.
+    pub(crate) fn followed_segments(&self) -> Vec<SegmentId> {
+        let segments = |id| self.with_topic(id, |topic| topic.segment_ids().collect::<Vec<_>>());
+        self.of_topic.keys().into_iter().filter_map(segments).flatten().collect()
     }
 
     /// From now on `announced` is notified of each change of a topic in the namespace.

@@ -361,6 +361,11 @@ impl Ownership {
         stands.then(|| hint(id, address))
     }
 
+    /// The run of a broker that has the cached claim on the segment's bundle. A hint.
+    pub(crate) fn claiming_instance(&self, id: SegmentId) -> Option<Bytes> {
+        self.inner.members.claim_of(self.bundle(id)).map(|claim| claim.instance)
+    }
+
     /// Whether the cached claim on the segment's bundle is this broker's. A hint.
     pub(crate) fn is_claimed_here(&self, id: SegmentId) -> bool {
         let claim = self.inner.members.claim_of(self.bundle(id));
