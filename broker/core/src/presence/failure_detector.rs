@@ -168,7 +168,12 @@ impl FailureDetector {
                     on_broken(broker);
                 }
                 let is_heard = other.hearing.silence_max().is_some() && !is_broken;
-                other.registration.is_some() || is_heard
+                if other.registration.is_some() {
+                    other.registered_at = Instant::now();
+                }
+                // One that steps aside registers again with a new lease, and its link must still count as broken then.
+                let may_return = is_broken && other.registered_at.elapsed() < self.parts.lease.ttl();
+                other.registration.is_some() || is_heard || may_return
             });
             let silent = others.known.iter().filter(|(_, other)| other.hearing.is_silent());
             let silent: Vec<String> = silent.map(|(broker, _)| broker.clone()).collect();
@@ -227,7 +232,10 @@ impl FailureDetector {
         let watch = watched.clone().run_until_cancelled_owned(watch);
         self.parts.tasks.spawn("line", async { watch.await.map(drop).unwrap_or_default() });
         let (registration, _watched) = (Some(broker), watched.drop_guard());
-        others.known.insert(name, Other { run, registration, line: Line::None, hearing, _watched });
+        let (line, registered_at) = (Line::None, Instant::now());
+        others
+            .known
+            .insert(name, Other { run, registration, registered_at, line, hearing, _watched });
     }
 
     fn set_line(&self, run: &Run, line: Line) {
@@ -390,6 +398,7 @@ mod tests {
     use crate::presence::{Addresses, Identity, Registration};
 
     const TTL: Duration = Duration::from_secs(5);
+    const BEAT: Duration = Duration::from_millis(200);
 
     /// A broker that answers one dial, and crashes a second later.
     #[derive(Debug, Default)]
@@ -406,44 +415,91 @@ mod tests {
         }
     }
 
+    /// A broker behind a firewall that drops packets.
+    #[derive(Debug)]
+    struct Unreachable;
+
+    #[tonic::async_trait]
+    impl Dial for Unreachable {
+        async fn dial(&self, _: &str) -> Dialed {
+            Dialed::Unknown
+        }
+    }
+
+    fn registration(
+        store: &SharedStore,
+        name: &'static str,
+        port: u16,
+        heartbeat: Duration,
+    ) -> Registration {
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let me = Identity {
+            broker: name.into(),
+            instance: name.into(),
+            address: address.to_string(),
+            own_address: Some(address),
+            addresses: Addresses::new(),
+            started_at_ms: 1,
+            feature_level: 1,
+            heartbeat,
+        };
+        Registration::new(store.clone(), me, TTL)
+    }
+
+    fn start(
+        store: SharedStore,
+        lease: LeaseKeeper,
+        dial: Arc<dyn Dial>,
+        tasks: &Tasks,
+    ) -> FailureDetector {
+        FailureDetector::start(FailureDetectorParts {
+            broker: "detector".into(),
+            instance: "detector".into(),
+            heartbeat: BEAT,
+            broken_after: TTL,
+            on_broken: Box::new(|_| {}),
+            store,
+            lease,
+            dial,
+            metrics: Metrics::default(),
+            tasks: tasks.clone(),
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_stays_broken_while_the_other_broker_replaces_its_lease() {
+        let (store, tasks) = (Arc::new(MemoryStore::new()) as SharedStore, Tasks::new("test"));
+        let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
+        let detector = start(store.clone(), lease, Arc::new(Unreachable), &tasks);
+        let other = registration(&store, "other", 1, BEAT);
+        for registered_for in [2 * TTL, BEAT] {
+            let lease = store.grant_lease(100 * TTL).await.expect("granted");
+            other.register(lease, false, true).await.expect("registered");
+            sleep(registered_for).await;
+            assert_eq!(detector.neighbors(false, false).links.unreached, ["other"]);
+            store.revoke_lease(lease).await.expect("revoked");
+            sleep(TTL / 2).await;
+        }
+        sleep(TTL).await;
+        assert_eq!(detector.another_fails(), None, "one that does not return is forgotten");
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_crashed_broker_is_revoked_although_the_detector_s_registration_changes_meanwhile() {
         let (store, tasks) = (Arc::new(MemoryStore::new()) as SharedStore, Tasks::new("test"));
-        let registration = |name: &'static str, port: u16| {
-            let address = SocketAddr::from(([127, 0, 0, 1], port));
-            let me = Identity {
-                broker: name.into(),
-                instance: name.into(),
-                address: address.to_string(),
-                own_address: Some(address),
-                addresses: Addresses::new(),
-                started_at_ms: 1,
-                feature_level: 1,
-                heartbeat: Duration::ZERO,
-            };
-            Registration::new(store.clone(), me, TTL)
-        };
         let long_lease = store.grant_lease(100 * TTL).await.expect("granted");
-        registration("crashing", 1).register(long_lease, false, true).await.expect("registered");
+        registration(&store, "crashing", 1, Duration::ZERO)
+            .register(long_lease, false, true)
+            .await
+            .expect("registered");
         let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
         let held = lease.held().await.expect("granted");
-        let own = registration("detector", 2);
+        let own = registration(&store, "detector", 2, Duration::ZERO);
         own.register(held, true, true).await.expect("registered");
         let slow =
             FaultyStore::new(store.clone(), Random::from_seed(1), FaultPlan::default(), &tasks);
         slow.inject(Fault::Slow(Duration::from_secs(1)));
-        let _runs_by_itself = FailureDetector::start(FailureDetectorParts {
-            broker: "detector".into(),
-            instance: "detector".into(),
-            heartbeat: TTL,
-            broken_after: TTL,
-            on_broken: Box::new(|_| {}),
-            store: Arc::new(slow),
-            lease,
-            dial: Arc::new(Crashing::default()),
-            metrics: Metrics::default(),
-            tasks: tasks.clone(),
-        });
+        let _runs_by_itself = start(Arc::new(slow), lease, Arc::new(Crashing::default()), &tasks);
         let is_registered =
             async || store.get(&keys::broker("crashing")).await.expect("read").1.is_some();
         sleep(Duration::from_millis(1_500)).await;

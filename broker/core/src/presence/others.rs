@@ -22,6 +22,8 @@ pub(super) struct Other {
     pub run: Run,
     /// None once it has ended. The broker is still followed while it is heard: it may be cut off from the store.
     pub registration: Option<Broker>,
+    /// The last beat at which it was registered.
+    pub registered_at: Instant,
     pub line: Line,
     pub hearing: Hearing,
     pub _watched: DropGuard,
