@@ -1,6 +1,6 @@
 //! Starts a broker, and stops it gracefully or abruptly.
 
-use std::{collections::BTreeMap, fmt, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{
     Stream, StreamExt,
@@ -150,7 +150,7 @@ impl Core {
         let BrokerParts { store, managed, lease_status: updates, clock, random, config, metrics } =
             parts;
         let cluster = ensure_cluster(&store, &random, clock.now(), BUNDLES).await?;
-        let main = bind(config.grpc(), None).await?;
+        let mut main = bind(config.grpc(), None).await?;
         let (advertised, address) = (main.advertised(), main.address().expect("it is bound"));
         let mut ports = BTreeMap::new();
         for listener in &config.listeners[1..] {
@@ -308,7 +308,7 @@ impl Core {
             lease,
             tracker,
             listeners,
-            main: main.into_socket().await,
+            main: main.listen().await,
             ports,
             protocols: Vec::new(),
             server,
@@ -329,18 +329,7 @@ impl Core {
         let closing = CancellationToken::new();
         self.protocols.push((Arc::clone(&protocol), closing.clone()));
         self.handle.shared.tasks.spawn("listener", async move {
-            let listener = tokio::select! {
-                biased;
-                listener = port.into_socket() => listener,
-                () = closing.cancelled() => None,
-            };
-            let Some(listener) = listener else { return };
-            Arc::clone(&protocol).start();
-            let mut sockets =
-                pin!(sockets(Arc::clone(&shared), listener, parts).take_until(closing.cancelled()));
-            while let Some(socket) = sockets.next().await {
-                spawn_connection(Arc::clone(&protocol), socket);
-            }
+            closing.run_until_cancelled(Box::pin(serve_port(shared, protocol, port, parts))).await;
         });
     }
 
@@ -512,7 +501,36 @@ fn sockets(
     })
 }
 
-/// A connection is drained like a stream. A broker that has stepped aside closes it at once, so that its client tries another.
+/// The port is closed while the broker has stepped aside (O8): some clients try their next address only if they cannot connect.
+async fn serve_port(
+    shared: SharedContext,
+    protocol: Arc<dyn Protocol>,
+    mut port: Port,
+    parts: ListenerParts,
+) {
+    let mut listener = port.listen().await;
+    if listener.is_some() {
+        Arc::clone(&protocol).start();
+    }
+    let mut cut_off = shared.ownership.cut_off();
+    while let Some(open) = listener {
+        let accept = sockets(Arc::clone(&shared), open, parts.clone()).for_each(|socket| {
+            spawn_connection(Arc::clone(&protocol), socket);
+            std::future::ready(())
+        });
+        tokio::select! {
+            biased;
+            _ = cut_off.wait_for(Option::is_some) => {}
+            () = accept => return,
+        }
+        let reserved = port.reserve();
+        drop(cut_off.wait_for(Option::is_none).await);
+        drop(reserved);
+        listener = port.listen().await;
+    }
+}
+
+/// A connection is drained like a stream. A broker that has stepped aside closes it at once.
 fn spawn_connection(protocol: Arc<dyn Protocol>, socket: Socket) {
     let (accepted, streams) = (socket.accepted.clone(), socket.accepted.shared.streams.clone());
     if accepted.shared.ownership.check_present().is_err() {

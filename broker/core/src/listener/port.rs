@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, time::Duration};
 
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpSocket},
     time::{Instant, sleep},
 };
 
@@ -61,20 +61,29 @@ impl Port {
     }
 
     /// The socket, as soon as its port is free; none if the port stays in use.
-    pub(crate) async fn into_socket(self) -> Option<TcpListener> {
-        let advertised = self.advertised();
-        let Self { protocol, mut socket, address, .. } = self;
+    pub(crate) async fn listen(&mut self) -> Option<TcpListener> {
+        let Self { protocol, address, .. } = *self;
         let deadline = Instant::now() + RETRY_FOR;
-        while socket.is_none() {
-            if Instant::now() >= deadline {
-                tracing::warn!(protocol, %address, "the port is still in use: continuing without this listener; choose another with --{protocol}-listen");
-                return None;
+        while self.socket.is_none() {
+            match TcpListener::bind(address).await {
+                Ok(socket) => self.socket = Some(socket),
+                Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+                Err(_) => {
+                    tracing::warn!(protocol, %address, "the port is still in use: continuing without this listener; choose another with --{protocol}-listen");
+                    return None;
+                }
             }
-            sleep(RETRY_PAUSE).await;
-            socket = TcpListener::bind(address).await.ok();
         }
-        tracing::info!(protocol, %address, advertised, "listening");
-        socket
+        tracing::info!(protocol, %address, advertised = self.advertised(), "listening");
+        self.socket.take()
+    }
+
+    /// Refuses connections to a port whose listener has closed, and keeps the system from giving the port to an outgoing one.
+    pub(crate) fn reserve(&self) -> io::Result<TcpSocket> {
+        let socket =
+            if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(self.address).map(|()| socket)
     }
 }
 

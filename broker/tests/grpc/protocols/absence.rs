@@ -50,6 +50,11 @@ pub(super) async fn a_broker_without_the_store_steps_aside_for_another_and_retur
     assert!(reason(&refused) == Reason::ShuttingDown && refused.message().contains(why));
     let late = client.publish(segment, "late").await;
     assert!(matches!(late, Err(Refused::Retriable | Refused::Closed)), "{late:?}");
+    for port in
+        [cut.kafka_address(), cut.pulsar_address(), cut.amqp_address()].into_iter().flatten()
+    {
+        tokio::net::TcpStream::connect(port).await.expect_err("its clients try their next address");
+    }
     let mut elsewhere = admin::<A>(cluster.broker()).await;
     assert_eq!(retried(async || elsewhere.publish(segment, "during").await).await, 1);
 
