@@ -23,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The broker notes that it runs this many times within the shortest pause that counts.
 const NOTES_PER_PAUSE: u32 = 8;
+/// This fraction of that pause is enough for a failover (O5), at which a client may leave before its timeout.
+const FAILOVERS_PER_PAUSE: u32 = 4;
 /// Another broker's absence is remembered for longer than TCP retransmits.
 const REMEMBERED: Duration = Duration::from_secs(30 * 60);
 
@@ -34,6 +36,8 @@ pub(crate) struct Absences {
     started: Instant,
     /// The last time at which this process was seen to run, in milliseconds since `started`.
     awake_ms: AtomicU64,
+    /// The end of the last pause that was long enough for a failover.
+    woke_at: Mutex<Option<Instant>>,
     period: Mutex<Period>,
     peers: Mutex<BTreeMap<String, Peer>>,
     connections: AtomicU64,
@@ -78,6 +82,7 @@ impl Absences {
             pause_min,
             started: Instant::now(),
             awake_ms: AtomicU64::new(0),
+            woke_at: Mutex::default(),
             period: Mutex::new(Period::new()),
             peers: Mutex::default(),
             connections: AtomicU64::new(0),
@@ -103,11 +108,20 @@ impl Absences {
             return;
         }
         let mut period = self.period.lock();
+        if pause() >= pause_min / FAILOVERS_PER_PAUSE {
+            *self.woke_at.lock() = Some(Instant::now());
+        }
         if pause() >= pause_min {
             tracing::warn!(pause = ?pause(), "the broker was paused: closing its connections, whose requests may be stale");
             self.end(&mut period);
         }
         self.awake_ms.fetch_max(now_ms, Ordering::Release);
+    }
+
+    /// Whether a pause that was long enough for a failover has ended within this time.
+    pub(crate) fn woke_within(&self, time: Duration) -> bool {
+        self.notice_pause();
+        self.woke_at.lock().is_some_and(|at| at.elapsed() < time)
     }
 
     pub(crate) fn close_all(&self) {

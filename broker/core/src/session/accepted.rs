@@ -69,12 +69,15 @@ impl Accepted {
         self.connection.over().await;
     }
 
-    /// Resolves when the client has given up a request that arrived at this time: it has hung up, and the request is old enough to
-    /// have been repeated elsewhere (O9). A protocol then drops the request, if it has an answer. Cancel-safe.
+    /// Resolves when the client has given up a request that arrived at this time: it has hung up, and the request may have been
+    /// repeated elsewhere, since it is old or the broker was paused (O9). A protocol then drops it, if it has an answer. Cancel-safe.
     pub async fn given_up(&self, arrived: Instant) {
         let Some(lifetime) = self.connection.lifetime() else { return pending().await };
         lifetime.hung_up.cancelled().await;
-        sleep_until(arrived + self.shared.config.limits.stale_after).await;
+        let stale_after = self.shared.config.limits.stale_after;
+        if !self.shared.absences.woke_within(stale_after) {
+            sleep_until(arrived + stale_after).await;
+        }
     }
 
     /// For a protocol that deletes acknowledged messages by default: its clients do not raise a topic's default retention.

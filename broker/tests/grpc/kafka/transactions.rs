@@ -809,3 +809,23 @@ async fn batches_without_acks_are_stored_however_long_ago_their_client_has_left(
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_request_that_was_given_up_in_a_pause_too_short_for_an_absence_changes_nothing() {
+    let (cluster, mut late_batch) = started(&[]).await;
+    let mut producer = Transactional::init(cluster.broker(), "id").await;
+    producer.send(&["debit"]).await;
+    let abort = producer.ending(false);
+    producer.wire.send_in(KAFKA_3_0.2, &abort).await;
+    late_batch.send(&produce("t", 0, plain(&["late"]))).await;
+    for wire in [&mut producer.wire, &mut late_batch] {
+        wire.0.shutdown().await.expect("closed");
+    }
+    // The broker shares this thread.
+    std::thread::sleep(STALE_AFTER / 3);
+    assert_eq!((producer.wire.answer().await, late_batch.answer().await), (None, None));
+    producer.wire = Wire::to(cluster.broker()).await;
+    producer.transact(&["credit"], true).await;
+    let read = producer.wire.read_all(COMMITTED, "t", 0).await;
+    assert_eq!(read, records(&[(0, "debit"), (1, "credit")]));
+}
