@@ -15,7 +15,6 @@ use geminga_proto::{
     reason::Reason,
     v1::{GoAway, OwnerHint},
 };
-use geminga_records::filter::Filter;
 use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks, waits::Seldom};
 use parking_lot::Mutex;
 use tokio::{
@@ -30,7 +29,7 @@ use crate::{
     catalog::{Catalog, MetadataCache},
     config::{BrokerConfig, Mode},
     errors::Refusal,
-    feature_level::FeatureLevel,
+    feature_level::{Feature, FeatureLevel},
     limits::{LargeReads, RemoteWaits, Shares, Tenant},
     listener::{
         Absences, Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite,
@@ -119,43 +118,13 @@ impl Context {
         connection.count_for(self.tenant(connection.pass(), Some(&about)))
     }
 
-    /// Checks that the feature level allows storing data of Kafka clients (U2).
+    /// Checks that the feature level allows storing the data of this feature (U2).
     ///
     /// # Errors
     /// INVALID_REQUEST; an error of the metadata store.
-    pub(crate) async fn knows_kafka(&self) -> Result<(), Refusal> {
-        let words =
-            "Kafka clients and Kafka's partitioner are not available until every node is upgraded";
-        self.feature_level.check(geminga_proto::KAFKA_SINCE, words, self.catalog.store()).await
-    }
-
-    /// As [`Self::knows_kafka`], for Pulsar clients.
-    ///
-    /// # Errors
-    /// INVALID_REQUEST; an error of the metadata store.
-    pub(crate) async fn knows_pulsar(&self) -> Result<(), Refusal> {
-        let words =
-            "Pulsar clients and their settings are not available until every node is upgraded";
-        self.feature_level.check(geminga_proto::PULSAR_SINCE, words, self.catalog.store()).await
-    }
-
-    /// As [`Self::knows_kafka`], for filters, priorities, expiry, length limits and what builds on them.
-    ///
-    /// # Errors
-    /// INVALID_REQUEST; an error of the metadata store.
-    pub(crate) async fn knows_queues(&self) -> Result<(), Refusal> {
-        let words = "filters, priorities, expiry, length limits, inboxes and AMQP clients are not available until every node is upgraded";
-        self.feature_level.check(geminga_proto::QUEUES_SINCE, words, self.catalog.store()).await
-    }
-
-    /// As [`Self::knows_kafka`], for a filter that older brokers may not be able to parse.
-    ///
-    /// # Errors
-    /// INVALID_REQUEST; an error of the metadata store.
-    pub(crate) async fn knows_filter(&self, filter: Option<&Filter>) -> Result<(), Refusal> {
-        let level = filter.map_or(0, Filter::feature_level);
-        let words = "this filter is not available until every node is upgraded";
-        self.feature_level.check(level, words, self.catalog.store()).await
+    pub(crate) async fn require(&self, feature: Feature<'_>) -> Result<(), Refusal> {
+        let (level, message) = feature.requirement();
+        self.feature_level.check(level, message, self.catalog.store()).await
     }
 
     /// The tenant whose share a request uses. Without authentication any caller could use any tenant's share.

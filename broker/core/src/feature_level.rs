@@ -15,10 +15,12 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    FEATURE_LEVEL,
+    FEATURE_LEVEL, KAFKA_SINCE, PULSAR_SINCE, QUEUES_SINCE, SCHEMAS_SINCE, SPLITS_SINCE,
+    TRANSACTIONS_SINCE,
     ids::Incarnation,
     storage::v1::{Available, Broker, Cookie},
 };
+use geminga_records::filter::Filter;
 use geminga_runtime::boxed;
 use prost::Message;
 use tokio::time::sleep;
@@ -29,6 +31,50 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Pause between two checks while the level is lower than this version's.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// A feature whose data an older node would misread.
+#[derive(Clone, Copy)]
+pub(crate) enum Feature<'a> {
+    Kafka,
+    Pulsar,
+    Queues,
+    Schemas,
+    Splits,
+    Transactions,
+    /// The syntax that this filter uses.
+    Filter(Option<&'a Filter>),
+}
+
+impl Feature<'_> {
+    /// The level that it needs, and the error message below that level.
+    pub(crate) fn requirement(self) -> (u32, &'static str) {
+        match self {
+            Self::Kafka => (
+                KAFKA_SINCE,
+                "Kafka clients and Kafka's partitioner are not available until every node is upgraded",
+            ),
+            Self::Pulsar => (
+                PULSAR_SINCE,
+                "Pulsar clients and their settings are not available until every node is upgraded",
+            ),
+            Self::Queues => (
+                QUEUES_SINCE,
+                "filters, priorities, expiry, length limits, inboxes and AMQP clients are not available until every node is upgraded",
+            ),
+            Self::Schemas => {
+                (SCHEMAS_SINCE, "schemas are not available until every node is upgraded")
+            }
+            Self::Splits => (SPLITS_SINCE, "segments cannot be split until every node is upgraded"),
+            Self::Transactions => {
+                (TRANSACTIONS_SINCE, "transactions are not available until every node is upgraded")
+            }
+            Self::Filter(filter) => (
+                filter.map_or(0, Filter::feature_level),
+                "this filter is not available until every node is upgraded",
+            ),
+        }
+    }
+}
 
 /// The cluster's feature level as this broker knows it: it says what may be stored. It never falls.
 #[derive(Clone, Debug)]

@@ -22,6 +22,7 @@ use crate::{
     config::Mode,
     context::SharedContext,
     errors::Refusal,
+    feature_level::Feature,
     limits::Pool,
     listener::Connection,
     relay,
@@ -117,10 +118,10 @@ pub(crate) async fn create_topic_unlimited(
     }
     new.kafka.strict_publish = context.feature_level.get() >= geminga_proto::STRICT_PUBLISH_SINCE;
     if new.partitioner == Partitioner::Kafka {
-        context.knows_kafka().await?;
+        context.require(Feature::Kafka).await?;
     }
     if new.partitioner == Partitioner::Pulsar || new.trims_settled {
-        context.knows_pulsar().await?;
+        context.require(Feature::Pulsar).await?;
     }
     if new.trims_settled && context.feature_level.get() >= geminga_proto::RETENTION_RULE_SINCE {
         new.default_retention_ms = Some(0);
@@ -391,8 +392,8 @@ pub(crate) async fn check_queue(
         return Ok(());
     };
     queue_settings::check(queue, kind)?;
-    context.knows_queues().await?;
-    context.knows_filter(queue_settings::parse_filter(&queue.filter)?.as_ref()).await
+    context.require(Feature::Queues).await?;
+    context.require(Feature::Filter(queue_settings::parse_filter(&queue.filter)?.as_ref())).await
 }
 
 /// Checks that a caller may set a length limit that refuses messages. It stops the producers of the whole topic, so it needs the

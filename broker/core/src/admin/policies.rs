@@ -6,7 +6,8 @@ use crate::{
     catalog::{Effective, PolicyChange, Scope},
     context::Context,
     errors::Refusal,
-    transactions::{self, LimitCache},
+    feature_level::Feature,
+    transactions::LimitCache,
 };
 
 pub(crate) async fn get(
@@ -24,13 +25,13 @@ pub(crate) async fn set(
     let set = request.policies.unwrap_or_default();
     let change = PolicyChange::new(set, &request.unset)?;
     if set.transaction_timeout_ms_max.or(set.transactions_max).is_some() {
-        transactions::check_level(context).await?;
+        context.require(Feature::Transactions).await?;
     }
     if set.schema_validation.is_some() {
-        crate::schemas::check_level(context).await?;
+        context.require(Feature::Schemas).await?;
     }
     if set.deduplication.is_some() {
-        context.knows_pulsar().await?;
+        context.require(Feature::Pulsar).await?;
     }
     if set.retention_expires_groups.or(set.delete_acknowledged).is_some() {
         let message = "this policy can be set once every broker and bookie is upgraded";

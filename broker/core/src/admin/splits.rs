@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use geminga_proto::{
-    GROWTH_CHECK_SINCE, SPLITS_SINCE,
+    GROWTH_CHECK_SINCE,
     admin::v1::{SplitSegmentRequest, SplitSegmentResponse, UnorderedClient},
     ids::{Offset, SegmentId, TopicId},
     internal::v1::segment_request::SplitAt,
@@ -17,6 +17,7 @@ use crate::{
     catalog::Topic,
     context::SharedContext,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
     ownership::{Segment, UnorderedClients},
     relay, storage_errors,
@@ -37,7 +38,7 @@ pub(crate) async fn split_segment(
 ) -> Result<SplitSegmentResponse, Refusal> {
     let SplitSegmentRequest { name, segment: parent, at, dry_run, unordered } = request;
     let topic = context.catalog.topic(&TopicName::parse(&name)?).await?;
-    check_level(context).await?;
+    context.require(Feature::Splits).await?;
     if let Some(child) = at.and_then(|at| topic.child_at(parent, at)) {
         let topic = Some(describe::topic(&topic));
         return Ok(SplitSegmentResponse { topic, child, unordered: Vec::new() });
@@ -69,7 +70,7 @@ pub(crate) async fn grow_topic(
         return add_partitions(context, &topic, segments, unordered).await;
     }
     lifecycle::check_segments(context, segments)?;
-    check_level(context).await?;
+    context.require(Feature::Splits).await?;
     // Every parent is asked first, so that a refusal leaves the topic as it is.
     for (parent, at) in first_splits(topic.clone(), segments)? {
         let clients =
@@ -207,11 +208,6 @@ fn split_point(
     let at = topic.split_point(parent, at)?;
     lifecycle::check_segments(context, topic.segments.len() as u32 + 1)?;
     Ok(at)
-}
-
-async fn check_level(context: &SharedContext) -> Result<(), Refusal> {
-    let words = "segments cannot be split until every node is upgraded";
-    context.feature_level.check(SPLITS_SINCE, words, context.catalog.store()).await
 }
 
 async fn ask(

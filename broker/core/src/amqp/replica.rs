@@ -39,6 +39,7 @@ use super::{
 use crate::{
     context::SharedContext,
     errors::{Refusal, newer},
+    feature_level::Feature,
     store_watch::{self, Seen},
 };
 
@@ -324,7 +325,7 @@ pub(crate) async fn read_under<T>(
 }
 
 async fn await_lease(shared: &SharedContext) -> Result<Lease, Refusal> {
-    shared.knows_queues().await?;
+    shared.require(Feature::Queues).await?;
     Replica::start(shared);
     let replica = Replica::of(shared);
     let granted = replica.until(|state| replica.lease_in(state).is_some());

@@ -29,6 +29,7 @@ use crate::{
     context::SharedContext,
     default_retention,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
     limits::limits_of,
     listener::{
@@ -61,7 +62,7 @@ pub(crate) async fn serve(
         check_heartbeat(open.heartbeat_ms)?;
         check_route(open.route)?;
         if !open.unique_name.is_empty() || open.access() == AccessMode::WaitForExclusive {
-            shared.knows_pulsar().await?;
+            shared.require(Feature::Pulsar).await?;
         }
         let inbound = known_frames(inbound, open.feature_level);
         let name = TopicName::parse(&open.topic)?;

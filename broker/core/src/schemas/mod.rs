@@ -32,7 +32,6 @@ mod validate;
 use std::sync::LazyLock;
 
 use geminga_proto::{
-    SCHEMAS_SINCE,
     names::{NamespaceName, TopicName},
     reason::Reason,
 };
@@ -47,7 +46,7 @@ pub(crate) use self::{
     validate::{validate, validates},
 };
 pub use self::{pulsar_reader::PulsarReader, reader::SchemaReader};
-use crate::{context::Context, errors::Refusal, limits::TenantThreads};
+use crate::{errors::Refusal, limits::TenantThreads};
 
 /// Threads for a caller's own schema, whose comparison can take seconds.
 static NEW_SCHEMAS: LazyLock<TenantThreads> = LazyLock::new(|| TenantThreads::new("schemas"));
@@ -64,15 +63,6 @@ pub fn value_subject(topic: &TopicName) -> String {
 pub(crate) fn topic_of(namespace: &NamespaceName, subject: &str) -> Option<TopicName> {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))?;
     TopicName::parse(&format!("{namespace}/{topic}")).ok()
-}
-
-/// Checks that the feature level allows storing schemas and their policy (U2).
-///
-/// # Errors
-/// INVALID_REQUEST; an error of the metadata store.
-pub(crate) async fn check_level(context: &Context) -> Result<(), Refusal> {
-    let words = "schemas are not available until every node is upgraded";
-    context.feature_level.check(SCHEMAS_SINCE, words, context.catalog.store()).await
 }
 
 impl View {

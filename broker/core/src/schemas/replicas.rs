@@ -22,10 +22,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
-use super::{check_level, log, maintain, parsed::Parsed, replay::Replay, state::State};
+use super::{log, maintain, parsed::Parsed, replay::Replay, state::State};
 use crate::{
     context::{Context, SharedContext},
     errors::Refusal,
+    feature_level::Feature,
 };
 
 const UNUSED_MAX: Duration = Duration::from_secs(3_600);
@@ -260,7 +261,7 @@ where
             if decide(empty.clone()).await?.is_none() {
                 return Ok((empty, None));
             }
-            check_level(context).await?;
+            context.require(Feature::Schemas).await?;
             Box::pin(context.catalog.create_schema_log(namespace)).await?
         }
     };

@@ -16,6 +16,7 @@ use super::{Call, Session, topics::WithDetail};
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,
+    feature_level::Feature,
     listener::{Inbound, OutboxStream},
     messages, relay, subscription,
 };
@@ -125,7 +126,7 @@ impl Session {
         self.call(
             WithDetail(request, ranges),
             move |shared, WithDetail(request, ranges)| async move {
-                shared.knows_pulsar().await?;
+                shared.require(Feature::Pulsar).await?;
                 let (topic, _) =
                     subscription::subscription_of(&shared, &request.topic, &request.subscription)
                         .await?;

@@ -22,6 +22,7 @@ use super::CoreHandle;
 use crate::{
     catalog::Topic,
     errors::{Refusal, newer},
+    feature_level::Feature,
 };
 
 /// The size limit of one stored state.
@@ -140,7 +141,7 @@ impl CoreHandle {
     /// INVALID_REQUEST while some broker cannot parse the filter.
     #[boxed]
     pub async fn require_filter(&self, filter: Option<&Filter>) -> Result<(), Refusal> {
-        self.shared.knows_filter(filter).await
+        self.shared.require(Feature::Filter(filter)).await
     }
 
     /// All topics of a namespace, from the metadata cache.

@@ -12,6 +12,7 @@ use crate::{
     catalog::{Beginning, Flags, start_of},
     context::SharedContext,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle, relay,
     subscription::{first_coverage, has_partial_subscriptions, subscription_of},
 };
@@ -30,7 +31,7 @@ impl Session {
     ) -> Call<'_, ()> {
         let request = WithDetail(request, OnSegment(segment));
         self.call(request, |s, WithDetail(r, OnSegment(segment))| async move {
-            s.knows_pulsar().await?;
+            s.require(Feature::Pulsar).await?;
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let id = segment.map(|segment| topic.segment(segment)).transpose()?;
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);

@@ -21,6 +21,7 @@ use crate::{
     catalog::{self, Beginning, Start, State, Subscription, Topic},
     config::Mode,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
     limits::Pool,
     relay,
@@ -166,7 +167,7 @@ impl Session {
         let beginning = Beginning { of_group: true, ..(stored_start, true).into() };
         let settings = request.settings.as_ref();
         let create = async {
-            shared.knows_kafka().await?;
+            shared.require(Feature::Kafka).await?;
             let GroupStart::TimeMs(ms) = start else {
                 return lifecycle::create_subscription(
                     shared,

@@ -20,13 +20,14 @@ use super::{CoreHandle, Session, external::SEGMENTS_AT_ONCE};
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,
+    feature_level::Feature,
     ownership::ExternalRead,
     relay::{
         self,
         calls::{CommitReply, ReadCommitReply},
     },
     subscription::FENCE,
-    transactions::{check_level, principal_of},
+    transactions::principal_of,
 };
 
 /// A commit with this offset removes the committed offset.
@@ -122,7 +123,7 @@ impl Session {
         is_confirmed: bool,
     ) -> Result<PendingCommit, Refusal> {
         // An older owner would take it for a plain commit.
-        check_level(&self.shared).await?;
+        self.shared.require(Feature::Transactions).await?;
         let asked = CommitOffset {
             commit: Some(commit),
             transaction: Some(TransactionRef { by: Some(By::Holder(holder)) }),
@@ -141,7 +142,7 @@ impl Session {
         asked: CommitOffset,
     ) -> Result<CommitReply, Refusal> {
         self.check_subscription(Action::Consume, &topic.name, &subscription.name)?;
-        self.shared.knows_kafka().await?;
+        self.shared.require(Feature::Kafka).await?;
         let call = CommitOffset {
             name: subscription.name.to_string(),
             subscription: subscription.id.0,

@@ -30,6 +30,7 @@ use crate::{
     context::SharedContext,
     default_retention,
     errors::Refusal,
+    feature_level::Feature,
     limits::{Pool, ProducerSlot, Share},
     ownership::Segment,
     publish::{self, Admission, Appending, Overload, Writer},
@@ -250,7 +251,7 @@ impl Producer<'_> {
         let EncodedBatch { format, payload, count, producer, holder, follows, rules, traceparent } =
             batch;
         let shared = &session.shared;
-        shared.knows_kafka().await?;
+        shared.require(Feature::Kafka).await?;
         if schemas::validates(&segment) {
             let batch = Batch {
                 format: format.into(),

@@ -17,6 +17,7 @@ use crate::{
     catalog::{self, Beginning, Flags, NewTopic, Start, State, Subscription, Topic},
     context::SharedContext,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
     subscription::{self, DeadLetterRouter, RouterSlot},
 };
@@ -51,7 +52,7 @@ impl NewQueue {
         shared: &SharedContext,
         pass: &Pass,
     ) -> Result<(Self, Vec<String>), Refusal> {
-        shared.knows_queues().await?;
+        shared.require(Feature::Queues).await?;
         self.settings = catalog::settings(&self.settings)?;
         lifecycle::check_queue(shared, Some(&self.queue), self.settings.r#type()).await?;
         if self.settings.retry.as_ref().is_some_and(|retry| !retry.dead_letter_topic.is_empty()) {

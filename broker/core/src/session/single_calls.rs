@@ -13,6 +13,7 @@ use crate::{
     catalog::{Subscription, Topic, queue_settings::parse_filter},
     context::Slot,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
     messages::{self, RecallHandle},
 };
@@ -82,7 +83,7 @@ impl Session {
         };
         self.call(WithDetail(consume, filter), move |shared, WithDetail(_, filter)| async move {
             parse_filter(&filter)?;
-            shared.knows_queues().await?;
+            shared.require(Feature::Queues).await?;
             let edit = move |found: &mut Subscription| {
                 if found.revision != revision {
                     return Err(Refusal::new(Reason::Busy, "the subscription has just changed"));

@@ -17,6 +17,7 @@ use crate::{
     auth::{Authorized, DeleteRecords},
     catalog::Topic,
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
 };
 
@@ -144,7 +145,7 @@ impl Session {
         edit: impl Fn(&mut Topic) -> Result<(), Refusal> + Send + Sync,
     ) -> Result<Topic, Refusal> {
         let change = async {
-            self.shared.knows_kafka().await?;
+            self.shared.require(Feature::Kafka).await?;
             self.shared.catalog.change_topic(topic, edit).await
         };
         let changed = self.administer(request, change).await?;

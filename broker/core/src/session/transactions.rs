@@ -37,6 +37,7 @@ use crate::{
     auth::{Change, EndForeignTransaction, Needs, scope_or_cluster},
     catalog::Limit,
     errors::Refusal,
+    feature_level::Feature,
     spans,
     transactions::{
         self, Hosting, LimitCache, TransactionLimits, coordinator_of_id, coordinator_segment,
@@ -123,7 +124,7 @@ impl Session {
             let granted = |action: Action| Some((action, self.scopes(action).into_iter().next()?));
             let need = granted(Action::Publish).or_else(|| granted(Action::Consume));
             self.admit_needs(vec![need.unwrap_or((Action::Publish, Scope::Cluster))])?;
-            self.shared.knows_pulsar().await?;
+            self.shared.require(Feature::Pulsar).await?;
             self.begin_in(None, Begin { timeout_ms, ..Begin::default() }).await
         })
     }

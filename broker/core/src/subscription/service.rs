@@ -31,6 +31,7 @@ use crate::{
     default_retention,
     dispatchers::{Acks, Attach, Command, ConsumerSpec, Frames, IfMissing},
     errors::Refusal,
+    feature_level::Feature,
     lifecycle,
     limits::Pool,
     listener::{Connection, Outbox, check_heartbeat, first_frame, known_frames, not_opened},
@@ -184,7 +185,7 @@ async fn parse(
     Box::pin(check_queue(shared, open)).await?;
     let reads_view = open.compacted && open.reader.is_none();
     if open.whole_batches != 0 || open.priority != 0 || open.temporary || reads_view {
-        shared.knows_pulsar().await?;
+        shared.require(Feature::Pulsar).await?;
     }
     let topic = shared.catalog.topic(&topic_name).await?;
     check_layout(&topic, open.layout_epoch)?;
@@ -225,7 +226,7 @@ async fn check_queue(shared: &SharedContext, open: &OpenConsume) -> Result<(), R
         return Err(Refusal::request(message));
     }
     if has_filter || open.alone || open.stopped || open.as_queue {
-        shared.knows_queues().await?;
+        shared.require(Feature::Queues).await?;
     }
     // Shared subscriptions allow every setting. The real type is checked if the subscription is created.
     lifecycle::check_queue(shared, open.queue.as_ref(), SubscriptionType::Shared).await

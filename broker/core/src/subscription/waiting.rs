@@ -21,6 +21,7 @@ use crate::{
     context::SharedContext,
     dispatchers::Command,
     errors::Refusal,
+    feature_level::Feature,
     ownership::{Segment, open_cursor},
     relay,
 };
@@ -32,7 +33,7 @@ const LETTERS_PAUSE: Duration = Duration::from_millis(20);
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND; CONSUMER_EXISTS while a Kafka group has members; INVALID_REQUEST during an upgrade.
 pub(crate) async fn purge(shared: &SharedContext, topic: &str, name: &str) -> Result<u64, Refusal> {
-    shared.knows_queues().await?;
+    shared.require(Feature::Queues).await?;
     let (topic, subscription) = subscription_of(shared, topic, name).await?;
     let call = Purge { name: subscription.name.to_string() };
     let replies = relay::ask_segments(shared, subscription.segments(&topic), call).await?;
@@ -66,7 +67,7 @@ pub(crate) async fn count_waiting(
     topic: &str,
     asked: CountWaiting,
 ) -> Result<Waiting, Refusal> {
-    shared.knows_queues().await?;
+    shared.require(Feature::Queues).await?;
     let (topic, subscription) = subscription_of(shared, topic, &asked.name).await?;
     let replies = relay::ask_segments(shared, subscription.segments(&topic), asked).await?;
     let counts = replies.into_iter().flatten();

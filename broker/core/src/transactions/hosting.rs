@@ -18,12 +18,13 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    LimitCache, check_level, connections::Connections, coordinator::Coordinator,
-    coordinator_segment, participant, request,
+    LimitCache, connections::Connections, coordinator::Coordinator, coordinator_segment,
+    participant, request,
 };
 use crate::{
     context::{Context, SharedContext},
     errors::Refusal,
+    feature_level::Feature,
 };
 
 /// The pause between two checks for coordinators that should run here and do not.
@@ -73,10 +74,10 @@ pub(crate) async fn exist(context: &Context) -> Result<bool, Refusal> {
 /// Creates the coordinators' topic on first use.
 ///
 /// # Errors
-/// As [`check_level`].
+/// As [`Context::require`].
 pub(crate) async fn create(context: &Context) -> Result<(), Refusal> {
     if !exist(context).await? {
-        check_level(context).await?;
+        context.require(Feature::Transactions).await?;
         context.catalog.create_coordinators().await?;
     }
     Ok(())

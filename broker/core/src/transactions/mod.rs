@@ -16,7 +16,6 @@ pub(crate) mod participant;
 
 use futures::future::BoxFuture;
 use geminga_proto::{
-    TRANSACTIONS_SINCE,
     ids::{SegmentId, TopicId},
     internal::v1::{
         CoordinatorAnswer, CoordinatorRequest, TransactionCall, TransactionRef, TransactionReply,
@@ -34,21 +33,7 @@ pub(crate) use self::{
     hosting::{Hosting, create, exist, forget_namespace, keep_loaded, serve},
     limits::{LimitCache, TransactionLimits},
 };
-use crate::{
-    context::{Context, SharedContext},
-    errors::Refusal,
-    listener::Connection,
-    relay,
-};
-
-/// Checks that the feature level allows storing transactions (U2).
-///
-/// # Errors
-/// INVALID_REQUEST; an error of the metadata store.
-pub(crate) async fn check_level(context: &Context) -> Result<(), Refusal> {
-    let words = "transactions are not available until every node is upgraded";
-    context.feature_level.check(TRANSACTIONS_SINCE, words, context.catalog.store()).await
-}
+use crate::{context::SharedContext, errors::Refusal, listener::Connection, relay};
 
 /// The name under which a caller owns its transactions.
 pub(crate) fn principal_of(connection: &Connection) -> &str {

@@ -18,8 +18,11 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
-use super::{LimitCache, ask_coordinator, check_level, coordinator_of, create};
-use crate::{context::SharedContext, errors::Refusal, ownership::Segment, storage_errors};
+use super::{LimitCache, ask_coordinator, coordinator_of, create};
+use crate::{
+    context::SharedContext, errors::Refusal, feature_level::Feature, ownership::Segment,
+    storage_errors,
+};
 
 /// The interval at which a segment asks about its unresolved transactions.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,7 +69,7 @@ pub(crate) async fn join(
     if let Some(id) = joined(segment, transaction, principal, subscription) {
         return Ok(id);
     }
-    check_level(context).await?;
+    context.require(Feature::Transactions).await?;
     let coordinator = coordinator_of(transaction)?;
     // A marker cancels this Join, or else its term is in it.
     let joining = segment.ledger().begin_join();

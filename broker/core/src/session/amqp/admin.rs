@@ -28,6 +28,7 @@ use crate::{
     },
     auth::Needs,
     errors::Refusal,
+    feature_level::Feature,
     relay::relayed,
     session::admin::page,
     subscription::{
@@ -121,7 +122,7 @@ impl Session {
         must_exist: bool,
     ) -> Result<(), Refusal> {
         let check = async {
-            self.shared.knows_queues().await?;
+            self.shared.require(Feature::Queues).await?;
             if must_exist {
                 self.shared.catalog.namespace(host.namespace()).await?;
             }

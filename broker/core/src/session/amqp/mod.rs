@@ -27,6 +27,7 @@ use crate::{
     catalog::MetadataCache,
     context::SharedContext,
     errors::Refusal,
+    feature_level::Feature,
     limits::Tenant,
 };
 
@@ -82,7 +83,7 @@ impl Session {
                 &[Action::Lookup],
             );
             let exists = async {
-                shared.knows_queues().await?;
+                shared.require(Feature::Queues).await?;
                 let find = async { shared.catalog.namespace(&namespace).await.map(drop) };
                 let seen = |cache: &MetadataCache| (cache.topics_in(&namespace)? > 0).then_some(());
                 shared.catalog.found_or_seen(find, seen).await

@@ -42,8 +42,8 @@ use self::{
     spill::{Space, Writer},
 };
 use crate::{
-    auth::Needs, catalog, config::BrokerConfig, context::SharedContext, errors::Refusal, lifecycle,
-    listener::Connection,
+    auth::Needs, catalog, config::BrokerConfig, context::SharedContext, errors::Refusal,
+    feature_level::Feature, lifecycle, listener::Connection,
 };
 
 /// The start of the producer name under which a broker stores the messages that it has routed.
@@ -229,7 +229,7 @@ pub(crate) async fn open(
     namespace: &NamespaceName,
     mut new: NewInbox,
 ) -> Result<Opened, Refusal> {
-    shared.knows_queues().await?;
+    shared.require(Feature::Queues).await?;
     if new.settings.r#type == 0 {
         new.settings.r#type = SubscriptionType::Shared.into();
     }
