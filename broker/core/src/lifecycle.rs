@@ -78,7 +78,7 @@ async fn check_topic_limit(
     context: &SharedContext,
     namespace: &NamespaceName,
 ) -> Result<(), Refusal> {
-    let set = context.catalog.set_policies_in(namespace).await?;
+    let set = context.catalog.configured_policies_in(namespace).await?;
     let Some(limit) = set.limit("topics_max") else { return Ok(()) };
     if context.metadata_cache.topics_in(namespace).is_some_and(|seen| far_below(seen, limit)) {
         return Ok(());
@@ -466,7 +466,7 @@ pub(crate) fn letters_by(context: &SharedContext, pass: &Pass) -> Vec<String> {
 
 /// Enforces the subscription limit. Exact, except for concurrent creations.
 async fn check_subscription_limit(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
-    let set = context.catalog.set_policies(topic).await?;
+    let set = context.catalog.configured_policies(topic).await?;
     let limit = set.limit("subscriptions_max");
     let limit = limit.unwrap_or(Limit::of_server(context.config.limits.subscriptions_max));
     if context.metadata_cache.subscriptions_of(topic.id).is_some_and(|seen| far_below(seen, limit))

@@ -48,7 +48,7 @@ pub use coverage::Coverage;
 pub(crate) use leftovers::Leftover;
 pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
 pub use policies::inheriting;
-pub(crate) use policies::{BUILT_IN, Effective, Limit, PolicyChange, Scope, SetPolicies};
+pub(crate) use policies::{BUILT_IN, ConfiguredPolicies, Effective, Limit, PolicyChange, Scope};
 pub(crate) use policies::{TOPICS_PER_READ, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX};
 pub(crate) use records::Record;
 pub(crate) use retention::has_storage_policy;

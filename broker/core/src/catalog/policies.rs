@@ -84,7 +84,7 @@ pub(crate) struct Effective {
 
 /// The merged policies of all levels: each field comes from the nearest level that sets it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct SetPolicies {
+pub(crate) struct ConfiguredPolicies {
     pub policies: Policies,
     /// As in [`Effective`].
     pub sources: Vec<(&'static str, &'static str)>,
@@ -124,7 +124,7 @@ impl Limit {
     }
 }
 
-impl SetPolicies {
+impl ConfiguredPolicies {
     /// Whether Kafka's groups expire with this retention policy. `retention_expires_groups` does not reach up: whoever set a
     /// retention at a higher level did not ask for it.
     pub(crate) fn expires_groups(&self, retention: &str) -> bool {
@@ -288,7 +288,7 @@ impl PolicyChange {
     }
 }
 
-/// See [`SetPolicies::is_log`].
+/// See [`ConfiguredPolicies::is_log`].
 fn is_log(topic: &TopicValue) -> bool {
     topic.partitioner() == geminga_proto::v1::Partitioner::Kafka
         && topic.kafka.as_ref().is_none_or(|kafka| !kafka.was_native)
@@ -329,7 +329,7 @@ fn laid_over(
     (policies, sources)
 }
 
-/// Topics that [`Catalog::set_policies_of`] takes at a time.
+/// Topics that [`Catalog::configured_policies_of`] takes at a time.
 pub(crate) const TOPICS_PER_READ: usize = (TXN_OPS_MAX - 1) / 3;
 
 impl Catalog {
@@ -341,20 +341,20 @@ impl Catalog {
     /// # Errors
     /// An error of the metadata store.
     #[boxed]
-    pub(crate) async fn set_policies_of(
+    pub(crate) async fn configured_policies_of(
         &self,
         topics: &[(TopicId, TopicName)],
-    ) -> Result<Vec<Option<SetPolicies>>, Refusal> {
+    ) -> Result<Vec<Option<ConfiguredPolicies>>, Refusal> {
         self.policies_after(topics, &[]).await
     }
 
-    /// As [`Self::set_policies_of`], as if these changes were made. Each scope must contain all of the topics.
+    /// As [`Self::configured_policies_of`], as if these changes were made. Each scope must contain all of the topics.
     #[boxed]
     pub(crate) async fn policies_after(
         &self,
         topics: &[(TopicId, TopicName)],
         changes: &[(Scope, PolicyChange)],
-    ) -> Result<Vec<Option<SetPolicies>>, Refusal> {
+    ) -> Result<Vec<Option<ConfiguredPolicies>>, Refusal> {
         let namespaces: BTreeSet<&NamespaceName> =
             topics.iter().map(|(_, name)| name.namespace()).collect();
         let tenants: BTreeSet<&TenantName> = namespaces.iter().map(|name| name.tenant()).collect();
@@ -404,8 +404,13 @@ impl Catalog {
                 let own = super::half::policies(id, &laid_over(Policies::default(), &levels).0);
                 let (policies, sources) = laid_over(Policies::default(), &[("default", own)]);
                 // One segment takes every `Prepare`, so it has the whole rate.
-                let set = SetPolicies { policies, sources, segments: 1, ..SetPolicies::default() };
-                return Some(SetPolicies { read_from, ..set });
+                let set = ConfiguredPolicies {
+                    policies,
+                    sources,
+                    segments: 1,
+                    ..ConfiguredPolicies::default()
+                };
+                return Some(ConfiguredPolicies { read_from, ..set });
             }
             let lowest = lowest_level(&topic, &levels);
             levels.extend(lowest);
@@ -419,7 +424,7 @@ impl Catalog {
                 ..compaction_policy(&kafka)
             };
             let deleted_below = kafka.deleted_below;
-            let set = SetPolicies {
+            let set = ConfiguredPolicies {
                 policies,
                 sources,
                 segments,
@@ -438,8 +443,11 @@ impl Catalog {
     /// # Errors
     /// TOPIC_NOT_FOUND when it is gone.
     #[boxed]
-    pub(crate) async fn set_policies(&self, topic: &Topic) -> Result<SetPolicies, Refusal> {
-        let mut set = self.set_policies_of(&[(topic.id, topic.name.clone())]).await?;
+    pub(crate) async fn configured_policies(
+        &self,
+        topic: &Topic,
+    ) -> Result<ConfiguredPolicies, Refusal> {
+        let mut set = self.configured_policies_of(&[(topic.id, topic.name.clone())]).await?;
         set.pop().flatten().ok_or_else(|| topic_not_found(&topic.name))
     }
 
@@ -448,24 +456,26 @@ impl Catalog {
     /// # Errors
     /// NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
     #[boxed]
-    pub(crate) async fn set_policies_in(
+    pub(crate) async fn configured_policies_in(
         &self,
         namespace: &NamespaceName,
-    ) -> Result<SetPolicies, Refusal> {
-        self.set_policies_at(&Scope::Namespace(namespace.clone())).await
+    ) -> Result<ConfiguredPolicies, Refusal> {
+        self.configured_policies_at(&Scope::Namespace(namespace.clone())).await
     }
 
     /// # Errors
     /// An error of the metadata store.
     #[boxed]
-    pub(crate) async fn set_policies_of_cluster(&self) -> Result<SetPolicies, Refusal> {
-        self.set_policies_at(&Scope::Cluster).await
+    pub(crate) async fn configured_policies_of_cluster(
+        &self,
+    ) -> Result<ConfiguredPolicies, Refusal> {
+        self.configured_policies_at(&Scope::Cluster).await
     }
 
-    async fn set_policies_at(&self, scope: &Scope) -> Result<SetPolicies, Refusal> {
+    async fn configured_policies_at(&self, scope: &Scope) -> Result<ConfiguredPolicies, Refusal> {
         let levels = self.levels(scope).await?;
         let (policies, sources) = laid_over(Policies::default(), &levels);
-        Ok(SetPolicies { policies, sources, ..SetPolicies::default() })
+        Ok(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
     }
 
     /// The effective policies of a scope.
@@ -574,7 +584,7 @@ impl Catalog {
                     if value.deleting {
                         return Err(topic_not_found(name));
                     }
-                    let above = self.set_policies_in(name.namespace()).await?.policies;
+                    let above = self.configured_policies_in(name.namespace()).await?.policies;
                     value.policies = Some(to_stored(change.apply_to_topic(&value, &above)));
                     (key.clone(), Some(revision), put(key, &value))
                 }
@@ -649,7 +659,7 @@ mod tests {
         for (topic, namespace, by_size) in [(expiring, sized, false), (sized, expiring, true)] {
             let (policies, sources) =
                 laid_over(Policies::default(), &[("topic", topic), ("namespace", namespace)]);
-            let set = SetPolicies { policies, sources, ..SetPolicies::default() };
+            let set = ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() };
             assert_eq!(
                 ["retention_ms", "retention_bytes"].map(|name| set.expires_groups(name)),
                 [true, by_size]

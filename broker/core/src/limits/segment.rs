@@ -1,6 +1,6 @@
 //! The limits of one segment.
 
-use crate::catalog::{Limit, SetPolicies};
+use crate::catalog::{ConfiguredPolicies, Limit};
 use geminga_dispatcher::{Rate, Rates};
 use geminga_proto::v1::SchemaValidation;
 
@@ -18,7 +18,7 @@ pub(crate) struct SegmentLimits {
 }
 
 /// One segment's share of its topic's limits.
-pub(crate) fn limits_of(set: &SetPolicies) -> SegmentLimits {
+pub(crate) fn limits_of(set: &ConfiguredPolicies) -> SegmentLimits {
     let share = |per_s: Option<u64>| Some(Rate { per_s: per_s?, parts: set.segments.max(1) });
     let policies = &set.policies;
     SegmentLimits {
@@ -52,12 +52,16 @@ mod tests {
             ..Policies::default()
         };
         let sources = vec![("producers_max", "tenant")];
-        let limits =
-            limits_of(&SetPolicies { policies, sources, segments: 4, ..SetPolicies::default() });
+        let limits = limits_of(&ConfiguredPolicies {
+            policies,
+            sources,
+            segments: 4,
+            ..ConfiguredPolicies::default()
+        });
         assert_eq!(limits.publish.messages, Some(Rate { per_s: 100, parts: 4 }));
         assert_eq!(limits.deliver.bytes, Some(Rate { per_s: 7, parts: 4 }));
         assert_eq!((limits.publish.bytes, limits.deliver.messages), (None, None));
         assert_eq!(limits.producers_max, Some(Limit { most: 3, level: "tenant" }));
-        assert_eq!(limits_of(&SetPolicies::default()), SegmentLimits::default());
+        assert_eq!(limits_of(&ConfiguredPolicies::default()), SegmentLimits::default());
     }
 }

@@ -632,7 +632,7 @@ impl Ownership {
             let named = [(topic.id, topic.name.clone())];
             let policies = async {
                 match has_policies(id, &topic.name) {
-                    true => parts.catalog.set_policies_of(&named).await,
+                    true => parts.catalog.configured_policies_of(&named).await,
                     false => Ok(Vec::new()),
                 }
             };

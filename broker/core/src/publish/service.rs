@@ -210,7 +210,7 @@ async fn open_stream<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin>(
 
 /// Reads the store, so that a producer that connects right after a change of the policy follows it.
 async fn deduplication_is_on(shared: &SharedContext, topic: &Topic, segment: &Segment) -> bool {
-    match timeout(POLICIES_WITHIN, shared.catalog.set_policies(topic)).await {
+    match timeout(POLICIES_WITHIN, shared.catalog.configured_policies(topic)).await {
         Ok(Ok(set)) => limits_of(&set).deduplicates,
         _ => segment.limits().borrow().deduplicates,
     }

@@ -115,7 +115,7 @@ pub(crate) async fn walk_here(
 /// drop its tombstones early.
 async fn await_compaction_rules(context: &Context, segment: &Segment) -> Result<(), Refusal> {
     let topic = [(segment.id().topic, segment.topic().clone())];
-    let set = context.catalog.set_policies_of(&topic).await?.pop().flatten();
+    let set = context.catalog.configured_policies_of(&topic).await?.pop().flatten();
     let Some(set) = set.filter(|set| set.compaction.roll_ms.is_some()) else { return Ok(()) };
     let reported = segment.ledger().until_compacts_by(set.compaction);
     timeout(context.config.limits.load_deadline, reported).await.map_err(|_| {

@@ -84,7 +84,7 @@ impl Session {
     #[boxed]
     pub async fn inherited_policies(&self, name: &TopicName) -> Result<Policies, Refusal> {
         self.check_lookup(name)?;
-        Ok(self.shared.catalog.set_policies_in(name.namespace()).await?.policies)
+        Ok(self.shared.catalog.configured_policies_in(name.namespace()).await?.policies)
     }
 
     /// Whether the topic has a subscription that does not belong to a group.

@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{notes::notes, policies::policy_of};
 use crate::{
-    catalog::{PolicyChange, Scope, SetPolicies, TOPICS_PER_READ, Topic, bad_token},
+    catalog::{ConfiguredPolicies, PolicyChange, Scope, TOPICS_PER_READ, Topic, bad_token},
     context::{Context, SharedContext},
     errors::Refusal,
     ownership::Segment,
@@ -50,7 +50,7 @@ pub(crate) async fn check(
     let (topics, next_page_token) = page(shared, &scope, &page_token).await?;
 
     let names = Vec::from_iter(topics.iter().map(|topic| (topic.id, topic.name.clone())));
-    let present = shared.catalog.set_policies_of(&names).await?;
+    let present = shared.catalog.configured_policies_of(&names).await?;
     let changed = shared.catalog.policies_after(&names, &changes).await?;
     // An owner that does not answer becomes a problem of its topics, before the call times out.
     let deadline = Instant::now() + shared.config.limits.unary_deadline / 2;
@@ -116,7 +116,7 @@ async fn page(
 }
 
 /// A segment's policy without its rules for offloading.
-fn deletion_rules(set: &SetPolicies, segment: u32) -> TierPolicy {
+fn deletion_rules(set: &ConfiguredPolicies, segment: u32) -> TierPolicy {
     TierPolicy {
         offload_after: None,
         offload_above_bytes: None,

@@ -6,9 +6,9 @@ use geminga_proto::{
     v1::BacklogAction,
 };
 
-use crate::catalog::{SetPolicies, Topic};
+use crate::catalog::{ConfiguredPolicies, Topic};
 
-pub(super) fn notes(topic: &Topic, set: &SetPolicies, is_unsubscribed: bool) -> Vec<Note> {
+pub(super) fn notes(topic: &Topic, set: &ConfiguredPolicies, is_unsubscribed: bool) -> Vec<Note> {
     let (name, own, mut notes) = (&topic.name, topic.policies.unwrap_or_default(), Vec::new());
     let mut note =
         |text: &str, command: String| notes.push(Note { text: text.to_owned(), command });

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    catalog::{BUILT_IN, READ_DEADLINE, SetPolicies, TOPICS_PER_READ, has_storage_policy},
+    catalog::{BUILT_IN, ConfiguredPolicies, READ_DEADLINE, TOPICS_PER_READ, has_storage_policy},
     context::SharedContext,
     errors::Refusal,
     limits::limits_of,
@@ -245,13 +245,13 @@ impl Keeper {
     async fn read(
         &self,
         topics: &[Vec<(Arc<Segment>, Hint)>],
-    ) -> Result<Vec<Option<SetPolicies>>, Refusal> {
+    ) -> Result<Vec<Option<ConfiguredPolicies>>, Refusal> {
         let first = |segments: &Vec<(Arc<Segment>, Hint)>| {
             let (segment, _) = segments.first()?;
             Some((segment.id().topic, segment.topic().clone()))
         };
         let names: Vec<(TopicId, TopicName)> = topics.iter().filter_map(first).collect();
-        let reading = self.shared.catalog.set_policies_of(&names);
+        let reading = self.shared.catalog.configured_policies_of(&names);
         let late = |_| {
             Refusal::new(
                 geminga_proto::reason::Reason::MetadataUnavailable,
@@ -264,7 +264,7 @@ impl Keeper {
 
 /// Sends a segment its policy. Only an explicitly set policy may trim or offload anything; without one the segment has none. Limits
 /// stay unchanged if nothing could be read.
-fn tell(segment: &Segment, set: Option<&SetPolicies>, keeps_all: bool) {
+fn tell(segment: &Segment, set: Option<&ConfiguredPolicies>, keeps_all: bool) {
     if let Some(set) = set {
         segment.set_limits(limits_of(set));
     }
@@ -289,7 +289,7 @@ fn tell(segment: &Segment, set: Option<&SetPolicies>, keeps_all: bool) {
 }
 
 /// A segment's rules for trimming and offloading.
-pub(super) fn policy_of(set: &SetPolicies, segment: u32) -> Option<TierPolicy> {
+pub(super) fn policy_of(set: &ConfiguredPolicies, segment: u32) -> Option<TierPolicy> {
     // Without this policy, retention would trim keys of a compacted Kafka topic that no view has.
     let of_kafka = set.compaction.roll_ms.map(|_| COMPACT_AFTER_BYTES);
     let compact_after_bytes = set.policies.compact_after_bytes.or(of_kafka);
@@ -363,7 +363,7 @@ mod tests {
     fn a_compacted_kafka_topic_is_compacted_also_when_its_native_policy_was_unset() {
         let compaction = CompactionPolicy { roll_ms: Some(1), ..CompactionPolicy::default() };
         let policies = Policies { retention_ms: Some(5), ttl_ms: Some(5), ..Policies::default() };
-        let set = SetPolicies { policies, compaction, ..SetPolicies::default() };
+        let set = ConfiguredPolicies { policies, compaction, ..ConfiguredPolicies::default() };
         assert!(policy_of(&set, 0).expect("a policy").compact_after_bytes.is_some());
     }
 

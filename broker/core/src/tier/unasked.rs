@@ -191,7 +191,7 @@ async fn load(
     needless: &mut Needless,
 ) -> Result<(), Refusal> {
     let topics: Vec<_> = some.iter().map(|one| (one.id.topic, one.topic.clone())).collect();
-    let policies = context.catalog.set_policies_of(&topics).await?;
+    let policies = context.catalog.configured_policies_of(&topics).await?;
     let mut with_policy = Vec::new();
     for (one, set) in some.iter().zip(policies) {
         if set.is_some_and(|set| policy_of(&set, one.id.segment).is_some()) {

@@ -76,8 +76,8 @@ impl LimitCache {
         };
         let read = Box::pin(async {
             match namespace {
-                Some(namespace) => context.catalog.set_policies_in(namespace).await,
-                None => context.catalog.set_policies_of_cluster().await,
+                Some(namespace) => context.catalog.configured_policies_in(namespace).await,
+                None => context.catalog.configured_policies_of_cluster().await,
             }
         });
         let read = match cached {

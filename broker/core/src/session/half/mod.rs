@@ -199,7 +199,7 @@ impl Session {
         if let Some((_, validates)) = cached.filter(|(at, _)| at.elapsed() < POLICY_FRESH_FOR) {
             return validates;
         }
-        let read = timeout(POLICY_READ_MAX, self.shared.catalog.set_policies(topic)).await;
+        let read = timeout(POLICY_READ_MAX, self.shared.catalog.configured_policies(topic)).await;
         let validates = !matches!(read, Ok(Ok(set)) if set.policies.schema_validation.is_none());
         let mut known = cache.lock();
         known.retain(|_, (at, _)| at.elapsed() < POLICY_FRESH_FOR);
