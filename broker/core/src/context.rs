@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{Extensions, Status};
+use tonic::Status;
 
 use crate::{
     auth::{Authorized, Authorizer, Pass},
@@ -37,6 +37,7 @@ use crate::{
     metrics::Metrics,
     ownership::{Ownership, Segment},
     peers::{Peers, RelayBytes},
+    services::Services,
 };
 
 /// A stream is asked to reconnect this much earlier than necessary for it to finish before its token expires.
@@ -91,18 +92,13 @@ pub(crate) struct Context {
     pub round_robin: AtomicU64,
     /// The cluster's feature level, which says what may be stored.
     pub feature_level: FeatureLevel,
-    /// State of the layers above this one, by its type.
-    pub attachments: Extensions,
+    /// State of the layers above this one.
+    pub services: Services,
     /// Topics whose default retention is being raised, each with the signal that their uses wait for.
     pub retention_raises: Mutex<BTreeMap<TopicId, CancellationToken>>,
 }
 
 impl Context {
-    /// The state of this type that was attached at the start.
-    pub(crate) fn attached<T: Send + Sync + 'static>(&self) -> &T {
-        self.attachments.get().expect("the start attaches it")
-    }
-
     /// The first step of every handler: checks that the broker is serving and that the caller is authorized (S1).
     pub(crate) fn admit(
         &self,

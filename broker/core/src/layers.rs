@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The modules from the lowest up. Each uses only those before it.
+/// The modules from the lowest up. Each uses only those before it, except that `context` holds `services`.
 const ORDER: &[&str] = &[
     "errors",
     "escapes",
@@ -53,6 +53,7 @@ const ORDER: &[&str] = &[
     "segments",
     "session",
     "pulsar",
+    "services",
     "start",
 ];
 
@@ -73,6 +74,23 @@ fn named(source: &str) -> BTreeSet<String> {
         None => vec![rest],
     });
     paths.map(|path| first_name(path).to_owned()).collect()
+}
+
+/// The modules whose state a file reaches through a field of `Services`.
+fn services_used(source: &str) -> Vec<String> {
+    let module_of = |rest: &str| {
+        let field = rest.trim_start().strip_prefix('.').expect("a field follows `.services`");
+        let declaration = format!("pub {}: ", first_name(field));
+        let (_, path) = include_str!("services.rs").split_once(&declaration).expect("declared");
+        first_name(path.trim_start_matches("Arc<")).to_owned()
+    };
+    source.split(".services").skip(1).map(module_of).collect()
+}
+
+#[test]
+fn the_use_of_a_service_counts_as_a_use_of_its_module() {
+    let source = "f(&shared.services.snapshots, shared\n.services\n.inboxes.find(address))";
+    assert_eq!(services_used(source), ["console", "subscription"]);
 }
 
 /// The items of a `use` list up to its closing brace.
@@ -114,9 +132,12 @@ fn check_layers(folder: &str, layer_of: impl Fn(&str) -> Option<usize>) {
             continue;
         };
         let source = fs::read_to_string(&path).expect("text");
-        for other in named(&source).into_iter().filter(|other| other != module) {
+        for other in
+            named(&source).into_iter().chain(services_used(&source)).filter(|other| other != module)
+        {
             let is_lower = layer_of(&other).is_none_or(|used| used < layer);
-            assert!(is_lower, "{} uses {other}", relative.display());
+            let is_exception = module == "context" && other == "services";
+            assert!(is_lower || is_exception, "{} uses {other}", relative.display());
         }
     }
 }

@@ -27,7 +27,7 @@
 //! # Layers
 //! A module uses only those below it. `layers.rs` has the exact order and tests it, along with the dependencies between the crates.
 //! ```text
-//! start                                         builds the parts, runs the listeners, stops
+//! start   services                              builds the parts, runs the listeners, stops
 //! pulsar                                        names and ids that Pulsar's listener and its admin API share
 //! session                                       the interface
 //! segments                                      a segment's owner answers other brokers
@@ -81,6 +81,7 @@ mod restore;
 mod rights;
 mod schemas;
 mod segments;
+mod services;
 mod session;
 mod spans;
 mod start;

@@ -25,9 +25,8 @@ use tonic::{Request, Response, Status};
 use crate::{
     admin::{describe, splits},
     amqp,
-    balancer::Balancer,
     catalog::State,
-    console::{Tracker, preview_here, read_producers_here, take_off_here, unsettled_here},
+    console::{preview_here, read_producers_here, take_off_here, unsettled_here},
     context::SharedContext,
     errors::Refusal,
     limits::Tenant,
@@ -174,7 +173,7 @@ async fn performed(
         ReadProducers => read_producers_here(segment, &call.names).await?,
         StoreReplayed => Box::pin(publish::store_replayed(context, segment, call.clone())).await?,
         StoreRouted => Box::pin(publish::store_routed(context, segment, call.clone())).await?,
-        Statistics => Some(context.attached::<Tracker>().statistics(segment, context.catalog.now_ms())),
+        Statistics => Some(context.services.tracker.statistics(segment, context.catalog.now_ms())),
         ListUnsettled => unsettled_here(segment, call.subscription)?,
         SplitAt => Box::pin(splits::split_here(context, segment, *call)).await?,
         CheckRetention => tier::check::check_here(context, segment, call).await?,
@@ -204,7 +203,7 @@ async fn ensure_cursor(
 
 /// The gRPC service that other brokers call.
 #[derive(Clone, Debug)]
-pub(crate) struct SegmentsService(pub SharedContext, pub Tracker);
+pub(crate) struct SegmentsService(pub SharedContext);
 
 #[tonic::async_trait]
 impl Segments for SegmentsService {
@@ -230,10 +229,12 @@ impl Segments for SegmentsService {
         let shared = &self.0;
         let connection = Connection::of(&request, &shared.config.limits);
         shared.admit(&connection, request.get_ref()).map_err(|refusal| shared.refused(refusal))?;
-        let of_load = shared.attached::<Balancer>().report(shared, request.get_ref()).await;
+        let of_load = shared.services.balancer.report(shared, request.get_ref()).await;
         match of_load.map_err(|refusal| shared.refused(refusal))? {
             Some(reply) => Ok(Response::new(reply)),
-            None => Ok(Response::new(self.1.report(shared, request.get_ref()).await)),
+            None => {
+                Ok(Response::new(shared.services.tracker.report(shared, request.get_ref()).await))
+            }
         }
     }
 

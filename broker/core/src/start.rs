@@ -23,16 +23,14 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{Extensions, service::Routes};
+use tonic::service::Routes;
 
 use crate::{
     amqp,
     auth::{Authorizer, AuthorizerParts, RelayKey},
     backups,
-    balancer::Balancer,
     catalog::{Catalog, MetadataCache},
     config::{BrokerConfig, ListenerConfig},
-    console::{Clients, Snapshots, Tracker},
     context::{Context, Draining, SharedContext, shutting_down},
     feature_level::FeatureLevel,
     lifecycle,
@@ -44,6 +42,7 @@ use crate::{
     presence::own_address,
     schemas,
     segments::{self, SegmentsService},
+    services::Services,
     session::{Accepted, CoreHandle, Protocol, Socket, Transport},
     subscription, tier, transactions,
 };
@@ -112,7 +111,6 @@ pub struct Core {
     addresses: BTreeMap<&'static str, SocketAddr>,
     handle: CoreHandle,
     lease: LeaseKeeper,
-    tracker: Tracker,
     listeners: ListenerParts,
     /// The gRPC port, until it is served.
     main: Option<TcpListener>,
@@ -225,20 +223,7 @@ impl Core {
             return Err(StartError::Lease);
         }
         let limits = config.limits.clone();
-        let (tracker, mut attachments) = (Tracker::default(), Extensions::new());
-        attachments.insert(Arc::new(Snapshots::new(tracker.clone())));
-        attachments.insert(tracker.clone());
-        attachments.insert(Clients::default());
-        attachments.insert(Balancer::new());
-        attachments.insert(subscription::RouterSlot::default());
-        attachments
-            .insert(subscription::inboxes::Inboxes::new(&config, metrics.inboxes.spilled.clone()));
-        attachments.insert(amqp::Replica::new(ownership.instance()));
-        attachments.insert(amqp::Lanes::new(&ownership.instance(), &limits));
-        attachments.insert(transactions::Hosting::default());
-        attachments.insert(transactions::LimitCache::default());
-        attachments.insert(crate::session::HalfState::default());
-        attachments.insert(Arc::new(schemas::Registries::new(limits.schemas_bytes_max)));
+        let services = Services::new(&config, &metrics, ownership.instance());
         let shared = Arc::new(Context {
             catalog,
             ownership,
@@ -264,7 +249,7 @@ impl Core {
             remote_waits: Default::default(),
             round_robin: Default::default(),
             retention_raises: Default::default(),
-            attachments,
+            services,
             config,
         });
         let handle = CoreHandle { shared: Arc::clone(&shared) };
@@ -277,8 +262,8 @@ impl Core {
         tasks.spawn("idle subscriptions", subscription::expire_idle(Arc::clone(&shared)));
         tasks.spawn("always-on dispatchers", subscription::keep_running(Arc::clone(&shared)));
         tasks.spawn("always-on segments", subscription::keep_loaded(Arc::clone(&shared)));
-        tasks.spawn("tracker", tracker.clone().keep(Arc::clone(&shared)));
-        let balancer = shared.attached::<Balancer>().clone();
+        tasks.spawn("tracker", shared.services.tracker.clone().keep(Arc::clone(&shared)));
+        let balancer = shared.services.balancer.clone();
         tasks.spawn("load balancer", balancer.keep(Arc::clone(&shared)));
         let resolver = transactions::participant::resolve_after_loads(Arc::clone(&shared));
         tasks.spawn("loaded transactions", resolver);
@@ -306,7 +291,6 @@ impl Core {
             addresses: bound.collect(),
             handle,
             lease,
-            tracker,
             listeners,
             main: main.listen().await,
             ports,
@@ -356,7 +340,7 @@ impl Core {
     #[must_use]
     pub fn broker_services(&self) -> Routes {
         let limits = &self.handle.config().limits;
-        let segments = SegmentsService(Arc::clone(&self.handle.shared), self.tracker.clone());
+        let segments = SegmentsService(Arc::clone(&self.handle.shared));
         let bytes_max = limits.settle_frame_bytes_max().max(limits.frame_bytes_max());
         Routes::new(SegmentsServer::new(segments).max_decoding_message_size(bytes_max))
     }

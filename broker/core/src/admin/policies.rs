@@ -7,7 +7,6 @@ use crate::{
     context::Context,
     errors::Refusal,
     feature_level::Feature,
-    transactions::LimitCache,
 };
 
 pub(crate) async fn get(
@@ -39,7 +38,7 @@ pub(crate) async fn set(
         context.feature_level.check(level, message, context.catalog.store()).await?;
     }
     context.catalog.change_policies(&scope, &change).await?;
-    context.attached::<LimitCache>().clear();
+    context.services.transaction_limits.clear();
     Ok(described(&context.catalog.policies(&scope).await?))
 }
 

@@ -179,15 +179,15 @@ pub(crate) struct Lanes {
 }
 
 impl Lanes {
-    pub(crate) fn new(instance: &[u8], limits: &Limits) -> Arc<Self> {
+    pub(crate) fn new(instance: &[u8], limits: &Limits) -> Self {
         let instance: String = instance.iter().map(|byte| format!("{byte:02x}")).collect();
-        Arc::new(Self {
+        Self {
             waiting: Mutex::default(),
             producer: format!("{LANE_PRODUCER}{instance}"),
             next_sequence: AtomicU64::new(1),
             messages: ByteBudget::new(limits.broker_bytes_max),
             batches: ByteBudget::new(limits.broker_bytes_max / 2),
-        })
+        }
     }
 }
 
@@ -227,7 +227,7 @@ pub(crate) async fn enqueue(
         };
         return Ok(Confirm { answer: Err(outcome), refused: None });
     }
-    let lanes = shared.attached::<Arc<Lanes>>();
+    let lanes = &shared.services.amqp_lanes;
     let key_bytes = key.as_ref().map_or(0, |key| key.len() as u64);
     let held = bytes + key_bytes + MESSAGE_BYTES + PLACE_BYTES * queues.len() as u64;
     let memory = (
@@ -271,7 +271,7 @@ pub(crate) async fn enqueue(
 }
 
 async fn run(shared: SharedContext, queue: Arc<Destination>) {
-    let (lanes, limits) = (shared.attached::<Arc<Lanes>>(), &shared.config.limits);
+    let (lanes, limits) = (&shared.services.amqp_lanes, &shared.config.limits);
     let key = (queue.id, queue.topic.clone());
     let bytes_max = if queue.id.is_some() { BATCH_BYTES_MAX } else { LANE_BATCH_BYTES_MAX };
     loop {
@@ -366,8 +366,7 @@ async fn store_all(
 ) -> Vec<Arc<Pending>> {
     let queue = to.queue;
     let metrics = &shared.metrics.exchanges;
-    let first =
-        shared.attached::<Arc<Lanes>>().next_sequence.fetch_add(messages.len() as u64, Relaxed);
+    let first = shared.services.amqp_lanes.next_sequence.fetch_add(messages.len() as u64, Relaxed);
     let (mut done, mut count, mut backoff) = (0, messages.len(), BACKOFF);
     while done < messages.len() {
         let rest = &messages[done..];
@@ -473,7 +472,7 @@ async fn store(
     messages: &[Arc<Pending>],
     first: u64,
 ) -> Result<(), Refusal> {
-    let lanes = shared.attached::<Arc<Lanes>>();
+    let lanes = &shared.services.amqp_lanes;
     let bytes: u64 = messages.iter().map(|message| message.payload.len() as u64).sum();
     let _memory = lanes.batches.acquire(bytes).await;
     let batch = Some(batch_of(queue, messages, first, layout_epoch));

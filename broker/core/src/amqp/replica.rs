@@ -160,8 +160,8 @@ impl State {
 }
 
 impl Replica {
-    pub(crate) fn new(instance: Bytes) -> Arc<Self> {
-        Arc::new(Self {
+    pub(crate) fn new(instance: Bytes) -> Self {
+        Self {
             instance,
             created_at: Instant::now(),
             state: RwLock::default(),
@@ -171,11 +171,11 @@ impl Replica {
             writing: tokio::sync::Mutex::default(),
             ended: Mutex::default(),
             has_work: Notify::new(),
-        })
+        }
     }
 
     pub(crate) fn of(shared: &SharedContext) -> &Self {
-        shared.attached::<Arc<Self>>()
+        &shared.services.amqp_replica
     }
 
     /// Starts to follow the store, unless that has begun.

@@ -216,7 +216,7 @@ pub(crate) async fn apply(context: &Context) -> Result<Balance, Refusal> {
 async fn ask_leader(context: &Context, applies: bool) -> Result<Balance, Refusal> {
     let (leader, address) = leader(context)?;
     let balance = if leader == context.config.id {
-        context.attached::<Balancer>().answer(context, applies).await?
+        context.services.balancer.answer(context, applies).await?
     } else {
         let request = ReportRequest { balance: Some(applies), ..ReportRequest::default() };
         let deadline = if applies { ANSWER_MAX } else { STATUS_MAX };

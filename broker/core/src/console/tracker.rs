@@ -19,10 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    clients::Clients,
-    time_series::{Behind, TimeSeries, add},
-};
+use super::time_series::{Behind, TimeSeries, add};
 use crate::{
     context::{Context, SharedContext},
     ownership::Segment,
@@ -72,7 +69,7 @@ impl Tracker {
     pub(crate) async fn report(&self, context: &Context, request: &ReportRequest) -> ReportReply {
         let mut reply = ReportReply::default();
         if let Some(topic) = request.clients_of {
-            reply.clients = context.attached::<Clients>().of(TopicId(topic));
+            reply.clients = context.services.clients.of(TopicId(topic));
             return reply;
         }
         for of in &request.courses {

@@ -100,7 +100,7 @@ impl Registries {
     }
 
     pub(super) fn of(context: &Context) -> &Self {
-        context.attached::<Arc<Self>>()
+        &context.services.registries
     }
 
     pub(super) fn replica(&self, log: TopicId, namespace: &NamespaceName) -> Arc<Replica> {

@@ -21,15 +21,14 @@ impl Session {
         request: ListTopicActivityRequest,
     ) -> Call<'_, ListTopicActivityResponse> {
         self.call_with(request, |s, by, r| async move {
-            console::topics(&s, &by, s.attached(), r).await
+            console::topics(&s, &by, &s.services.snapshots, r).await
         })
     }
 
     pub fn list_lag(&self, request: ListLagRequest) -> Call<'_, ListLagResponse> {
-        self.call_with(
-            request,
-            |s, by, r| async move { console::lag(&s, &by, s.attached(), r).await },
-        )
+        self.call_with(request, |s, by, r| async move {
+            console::lag(&s, &by, &s.services.snapshots, r).await
+        })
     }
 
     pub fn search_messages(

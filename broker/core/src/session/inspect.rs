@@ -1,7 +1,5 @@
 //! The state of one topic's segments and clients at this moment, and unloading them.
 
-use std::sync::Arc;
-
 use futures::{StreamExt, TryStreamExt, stream};
 use geminga_proto::{
     access::{Action, Scope},
@@ -18,11 +16,7 @@ use geminga_proto::{
 
 use super::{Call, Session};
 use crate::{
-    auth::Authorized,
-    catalog::Topic,
-    console::{Announced, Clients, Snapshots},
-    context::SharedContext,
-    errors::Refusal,
+    auth::Authorized, catalog::Topic, console::Announced, context::SharedContext, errors::Refusal,
     relay,
 };
 
@@ -62,13 +56,13 @@ impl Session {
     #[must_use]
     pub fn announce_client(&self, id: SegmentId, client: AttachedClient) -> Announced {
         let client = AttachedClient { since_ms: self.shared.catalog.now_ms(), ..client };
-        self.shared.attached::<Clients>().announce(id, client)
+        self.shared.services.clients.announce(id, client)
     }
 
     /// The announced clients of a topic, on every broker that answers.
     pub fn clients_of<'a>(&'a self, topic: &'a Topic) -> Call<'a, Vec<AttachedClient>> {
         self.call(DescribeTopicRequest { name: topic.name.to_string() }, |s, _| async move {
-            Ok(s.attached::<Arc<Snapshots>>().clients(&s, topic.id).await)
+            Ok(s.services.snapshots.clients(&s, topic.id).await)
         })
     }
 

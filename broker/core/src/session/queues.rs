@@ -19,7 +19,7 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     lifecycle,
-    subscription::{self, DeadLetterRouter, RouterSlot},
+    subscription::{self, DeadLetterRouter},
 };
 
 /// Attempts to create a queue; each failure means that another caller created or deleted it meanwhile.
@@ -233,6 +233,6 @@ async fn try_create(
 impl CoreHandle {
     /// Sets the router for dead letters; only the first call counts. Until then they wait.
     pub fn set_dead_letter_router(&self, router: Arc<dyn DeadLetterRouter>) {
-        self.shared.attached::<RouterSlot>().0.get_or_init(|| router);
+        self.shared.services.dead_letter_router.get_or_init(|| router);
     }
 }

@@ -39,10 +39,7 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     spans,
-    transactions::{
-        self, Hosting, LimitCache, TransactionLimits, coordinator_of_id, coordinator_segment,
-        unknown,
-    },
+    transactions::{self, TransactionLimits, coordinator_of_id, coordinator_segment, unknown},
 };
 
 const TRANSACTIONAL_ID_BYTES_MAX: usize = 512;
@@ -134,11 +131,11 @@ impl Session {
         namespace: Option<&NamespaceName>,
         begin: Begin,
     ) -> Result<BeginTransactionResponse, Refusal> {
-        let limits = self.shared.attached::<LimitCache>().get(&self.shared, namespace).await?;
+        let limits = self.shared.services.transaction_limits.get(&self.shared, namespace).await?;
         let timeout_ms = limits.timeout_ms(begin.timeout_ms)?;
         transactions::create(&self.shared).await?;
         let coordinator = match begin.transactional_id.as_str() {
-            "" => self.shared.attached::<Hosting>().pick(&self.shared),
+            "" => self.shared.services.coordinators.pick(&self.shared),
             id => coordinator_of_id(&begin.namespace, id),
         };
         let begin = Kind::Begin(Begin { timeout_ms, ..begin });
@@ -476,7 +473,7 @@ impl Session {
         &self,
         of: &NamespaceName,
     ) -> Result<TransactionLimits, Refusal> {
-        self.shared.attached::<LimitCache>().get(&self.shared, Some(of)).await
+        self.shared.services.transaction_limits.get(&self.shared, Some(of)).await
     }
 
     async fn ask(&self, coordinator: u8, kind: Kind) -> Result<CoordinatorAnswer, Refusal> {

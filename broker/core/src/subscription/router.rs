@@ -75,15 +75,14 @@ pub trait DeadLetterRouter: Send + Sync + 'static {
 }
 
 /// The broker's router, once it is set.
-#[derive(Clone, Default)]
-pub(crate) struct RouterSlot(pub(crate) Arc<OnceLock<Arc<dyn DeadLetterRouter>>>);
+pub(crate) type RouterSlot = OnceLock<Arc<dyn DeadLetterRouter>>;
 
 /// Routes the letters and stores their copies. It may be repeated.
 ///
 /// # Errors
 /// An error of the router, or of a queue. Other queues may have stored their copies.
 pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<(), Refusal> {
-    let router = shared.attached::<RouterSlot>().0.get().cloned();
+    let router = shared.services.dead_letter_router.get().cloned();
     let router =
         router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
     let producer = letters.producer.clone();

@@ -18,8 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    LimitCache, connections::Connections, coordinator::Coordinator, coordinator_segment,
-    participant, request,
+    connections::Connections, coordinator::Coordinator, coordinator_segment, participant, request,
 };
 use crate::{
     context::{Context, SharedContext},
@@ -100,7 +99,7 @@ pub(crate) async fn serve(
             Ok(TransactionReply::default())
         }
         (Some(call), Some(number)) if exist(context).await? => {
-            let hosting = context.attached::<Hosting>();
+            let hosting = &context.services.coordinators;
             let coordinator = hosting.get(context, number).await?;
             if let Call::Request(request) = call {
                 let stale_after = context.config.limits.stale_after;
@@ -117,7 +116,7 @@ pub(crate) async fn serve(
 
 /// Aborts a deleted namespace's transactions and forgets its transactional ids. If a coordinator does not answer, they expire.
 pub(crate) async fn forget_namespace(context: &SharedContext, namespace: &NamespaceName) {
-    context.attached::<LimitCache>().clear();
+    context.services.transaction_limits.clear();
     if exist(context).await == Ok(false) {
         return;
     }
@@ -150,7 +149,7 @@ async fn keep_one_loaded(context: &SharedContext, number: u8) {
     loop {
         if context.catalog.may_change() && context.ownership.is_ours(coordinator_segment(number)) {
             // A failed load logs its own error.
-            drop(context.attached::<Hosting>().get(context, number).await);
+            drop(context.services.coordinators.get(context, number).await);
         }
         sleep(LOOK_EVERY).await;
     }

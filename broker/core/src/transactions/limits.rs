@@ -1,6 +1,6 @@
 //! The policies that limit transactions. They are cached, so that a Begin does not wait for the metadata store.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use geminga_proto::{names::NamespaceName, reason::Reason};
 use parking_lot::Mutex;
@@ -51,8 +51,8 @@ impl TransactionLimits {
 /// The limits of each namespace that has used transactions here, with the time of the last attempt to read them.
 type Cached = BTreeMap<Option<NamespaceName>, (Instant, TransactionLimits)>;
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LimitCache(Arc<Mutex<Cached>>);
+#[derive(Debug, Default)]
+pub(crate) struct LimitCache(Mutex<Cached>);
 
 impl LimitCache {
     /// While the store is unavailable, the last known limits apply.

@@ -18,7 +18,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
-use super::{LimitCache, ask_coordinator, coordinator_of, create};
+use super::{ask_coordinator, coordinator_of, create};
 use crate::{
     context::SharedContext, errors::Refusal, feature_level::Feature, ownership::Segment,
     storage_errors,
@@ -90,7 +90,7 @@ pub(crate) async fn join(
     segment.participation().note_term(id.coordinator, answer.term, true);
     if answer.has_no_namespace {
         let limits =
-            context.attached::<LimitCache>().get(context, Some(segment.topic().namespace()));
+            context.services.transaction_limits.get(context, Some(segment.topic().namespace()));
         let timeout_ms = answer.deadline_ms.saturating_sub(answer.begun_at_ms);
         limits.await.map_err(for_client)?.timeout_ms(timeout_ms)?;
     }

@@ -31,10 +31,7 @@ use crate::{
     feature_level::Feature,
     relay::relayed,
     session::admin::page,
-    subscription::{
-        self,
-        inboxes::{Inboxes, broker_of},
-    },
+    subscription::{self, inboxes::broker_of},
 };
 
 /// The queues of a listing that are counted at a time, and the time for all of them.
@@ -243,7 +240,7 @@ impl Session {
                 if self.shared.ownership.instance()[..] != inbox.instance() {
                     brokers.extend(broker_of(&self.shared, inbox.instance()));
                 } else if let Some((ready, held, consumers)) =
-                    self.shared.attached::<Inboxes>().counts(&inbox)
+                    self.shared.services.inboxes.counts(&inbox)
                 {
                     (queue.ready, queue.unacked, queue.consumers) = (Some(ready), held, consumers);
                 }

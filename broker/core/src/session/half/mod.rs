@@ -194,7 +194,7 @@ impl Session {
 
     /// False if the topic has no schema policy, so that `Prepare` needs none of its segments.
     async fn may_validate(&self, topic: &Topic) -> bool {
-        let cache = &self.shared.attached::<HalfState>().validating;
+        let cache = &self.shared.services.half_messages.validating;
         let cached = cache.lock().get(&topic.id).copied();
         if let Some((_, validates)) = cached.filter(|(at, _)| at.elapsed() < POLICY_FRESH_FOR) {
             return validates;

@@ -10,16 +10,13 @@ use geminga_proto::{
 };
 use tokio::time::sleep;
 
-use super::{
-    HalfState,
-    decide::{BACKOFF, Ending, Open, is_worth_repeating},
-};
+use super::decide::{BACKOFF, Ending, Open, is_worth_repeating};
 use crate::{errors::Refusal, half::Logs, session::Session};
 
 impl Session {
     /// Makes the message a dead letter in the background. If that fails or too many are under way, it is due again later.
     pub(super) fn dead_letter_half(&self, open: Open) {
-        let letters = Arc::clone(&self.shared.attached::<HalfState>().letters);
+        let letters = Arc::clone(&self.shared.services.half_messages.letters);
         let Ok(permit) = letters.try_acquire_owned() else { return };
         let session = self.clone();
         self.shared.tasks.spawn("half dead letter", async move {

@@ -200,7 +200,7 @@ impl Opened {
 
 impl Drop for Opened {
     fn drop(&mut self) {
-        let _removed = self.shared.attached::<Inboxes>().open.lock().remove(&self.inbox.address);
+        let _removed = self.shared.services.inboxes.open.lock().remove(&self.inbox.address);
         self.shared.metrics.inboxes.open.dec();
         self.inbox.change(Queue::end);
     }
@@ -246,12 +246,12 @@ pub(crate) async fn open(
         let by = lifecycle::letters_by(shared, owner.pass());
         Route::new(&address, &new, by, shared.random.u64())
     });
-    let space = new.spills.then(|| Arc::clone(&shared.attached::<Inboxes>().spill));
+    let space = new.spills.then(|| Arc::clone(&shared.services.inboxes.spill));
     let spill = space.map(|space| Writer::new(space, owner.tenant()).into());
     let queue = Mutex::new(Queue::new(shared, owner.tenant(), new, &key)?);
     let inbox =
         Arc::new(Inbox { address, owner: owner.clone(), queue, spill, wake: Notify::new() });
-    shared.attached::<Inboxes>().open.lock().insert(inbox.address.clone(), Arc::clone(&inbox));
+    shared.services.inboxes.open.lock().insert(inbox.address.clone(), Arc::clone(&inbox));
     shared.metrics.inboxes.open.inc();
     // As a stream's task it keeps the port open during a drain, so that replies still arrive.
     shared.streams.spawn("inbox", keep(Arc::clone(shared), Arc::clone(&inbox), route));

@@ -21,7 +21,7 @@ use super::{
         read_budget::is_scarce,
         task::{Marks, Queued, core_limits, queued},
     },
-    Inboxes, LANE_PRODUCER, Loss, NewInbox,
+    LANE_PRODUCER, Loss, NewInbox,
     frames::Consumer,
     gone,
     log::Log,
@@ -113,7 +113,7 @@ impl Memory {
     fn take(shared: &SharedContext, tenant: &Tenant, bytes: u64) -> Result<Self, Refusal> {
         let share = tenant.take_now(Pool::InboxBytes, bytes);
         let share = share.map_err(|refusal| Refusal { reason: Reason::InboxFull, ..refusal })?;
-        let budget = &shared.attached::<Inboxes>().memory;
+        let budget = &shared.services.inboxes.memory;
         let Some(permit) = budget.try_acquire(bytes) else {
             let words =
                 format!("this broker's inboxes are at their limit of {} bytes", budget.total());
@@ -197,7 +197,7 @@ impl Queue {
     /// Whether a batch should be spilled even if it fits, so that backlogs leave memory for new and nearly empty inboxes.
     pub(super) fn should_spill(&self, batch: &Arrival) -> bool {
         self.log.bytes() + memory_of(&batch.stored) > INBOX_BYTES
-            && is_scarce(&self.shared.attached::<Inboxes>().memory)
+            && is_scarce(&self.shared.services.inboxes.memory)
     }
 
     /// Adds a batch: in memory, unless it has been `spilled`.

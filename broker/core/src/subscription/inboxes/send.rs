@@ -14,7 +14,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
-use super::{Inboxes, gone};
+use super::gone;
 use crate::{
     catalog::Record,
     context::SharedContext,
@@ -57,7 +57,7 @@ async fn store(
     address: &InboxAddress,
     request: PublishRequest,
 ) -> Result<PublishResponse, Refusal> {
-    let inbox = shared.attached::<Inboxes>().find(address)?;
+    let inbox = shared.services.inboxes.find(address)?;
     let PublishRequest { producer_name, batch, .. } = request;
     let Some(mut batch) = batch else { return Ok(PublishResponse::default()) };
     if producer_name.is_empty() {

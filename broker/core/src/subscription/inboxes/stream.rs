@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{super::service::check_claims, Inbox, Inboxes, NewInbox, Opened, gone, needs};
+use super::{super::service::check_claims, Inbox, NewInbox, Opened, gone, needs};
 use crate::{
     context::{SharedContext, shutting_down},
     dispatchers::Frames,
@@ -109,7 +109,7 @@ fn own(
     address: &InboxAddress,
 ) -> Result<Arc<Inbox>, Refusal> {
     let is_here = shared.ownership.instance()[..] == address.instance();
-    let found = is_here.then(|| shared.attached::<Inboxes>().find(address)).transpose()?;
+    let found = is_here.then(|| shared.services.inboxes.find(address)).transpose()?;
     found.filter(|inbox| inbox.owner.is_same_client(client)).ok_or_else(|| {
         let words = "only the connection that opened an inbox can consume it";
         Refusal::new(Reason::PermissionDenied, words)

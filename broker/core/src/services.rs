@@ -1,0 +1,53 @@
+//! The state of the modules above `context`. The context holds it, which is the one exception to the order of layers. `layers.rs`
+//! counts the use of a field as a use of the module that its type is from.
+
+use std::{fmt, sync::Arc};
+
+use bytes::Bytes;
+
+use crate::{
+    amqp, balancer, config::BrokerConfig, console, metrics::Metrics, schemas, session,
+    subscription, transactions,
+};
+
+pub(crate) struct Services {
+    pub coordinators: transactions::Hosting,
+    pub transaction_limits: transactions::LimitCache,
+    pub registries: schemas::Registries,
+    pub inboxes: subscription::inboxes::Inboxes,
+    pub dead_letter_router: subscription::RouterSlot,
+    pub amqp_replica: amqp::Replica,
+    pub amqp_lanes: amqp::Lanes,
+    pub clients: console::Clients,
+    pub snapshots: Arc<console::Snapshots>,
+    pub tracker: console::Tracker,
+    pub balancer: balancer::Balancer,
+    pub half_messages: session::HalfState,
+}
+
+impl Services {
+    /// `instance` identifies this run of the broker.
+    pub(crate) fn new(config: &BrokerConfig, metrics: &Metrics, instance: Bytes) -> Self {
+        let tracker = console::Tracker::default();
+        Self {
+            coordinators: transactions::Hosting::default(),
+            transaction_limits: transactions::LimitCache::default(),
+            registries: schemas::Registries::new(config.limits.schemas_bytes_max),
+            inboxes: subscription::inboxes::Inboxes::new(config, metrics.inboxes.spilled.clone()),
+            dead_letter_router: subscription::RouterSlot::new(),
+            amqp_lanes: amqp::Lanes::new(&instance, &config.limits),
+            amqp_replica: amqp::Replica::new(instance),
+            clients: console::Clients::default(),
+            snapshots: Arc::new(console::Snapshots::new(tracker.clone())),
+            tracker,
+            balancer: balancer::Balancer::new(),
+            half_messages: session::HalfState::default(),
+        }
+    }
+}
+
+impl fmt::Debug for Services {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Services").finish_non_exhaustive()
+    }
+}
