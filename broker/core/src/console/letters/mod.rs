@@ -9,7 +9,6 @@
 mod owner;
 mod queue;
 mod replay;
-mod runs;
 mod selection;
 
 use geminga_proto::{
@@ -18,6 +17,8 @@ use geminga_proto::{
         ListDeadLettersRequest, ListDeadLettersResponse,
     },
     dead_letter,
+    offset_set::{OffsetSet, merge_runs},
+    v1::OffsetRange,
 };
 use prost::Message;
 
@@ -124,8 +125,10 @@ pub(crate) async fn discard(
         };
         stretch.next = queue.scan(*stretch, add).await?;
         if !offsets.is_empty() {
-            let taken =
-                queue.take_off(stretch.segment, runs::of(offsets), Vec::new()).await?.taken_off;
+            let taken = queue
+                .take_off(stretch.segment, ranges_of_offsets(offsets), Vec::new())
+                .await?
+                .taken_off;
             shared.metrics.dead_letters_discarded.inc_by(taken);
             discarded += taken;
         }
@@ -136,4 +139,22 @@ pub(crate) async fn discard(
     }
     let left = queue.left(&pass).await;
     Ok(DiscardDeadLettersResponse { discarded, left, next_page_token: token(&pass) })
+}
+
+/// The offsets of these ranges, which may overlap and come in any order.
+fn set_of(ranges: &[OffsetRange]) -> OffsetSet {
+    let mut set = OffsetSet::default();
+    set.extend(ranges.iter().map(|range| (range.first, range.last.saturating_add(1))));
+    set
+}
+
+/// Half-open runs as ascending, disjoint ranges of the wire.
+fn ranges_of(runs: impl IntoIterator<Item = (u64, u64)>) -> Vec<OffsetRange> {
+    let mut runs: Vec<_> = runs.into_iter().filter(|(first, end)| first < end).collect();
+    merge_runs(&mut runs);
+    runs.into_iter().map(|(first, end)| OffsetRange { first, last: end - 1 }).collect()
+}
+
+fn ranges_of_offsets(offsets: impl IntoIterator<Item = u64>) -> Vec<OffsetRange> {
+    ranges_of(offsets.into_iter().map(|offset| (offset, offset.saturating_add(1))))
 }

@@ -8,10 +8,11 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     internal::v1::{OpenLetters, ProducerStored, segment_request::TakeOffLetters},
     names::SubscriptionName,
+    offset_set::OffsetSet,
     v1::OffsetRange,
 };
 
-use super::{LETTERS_MAX, runs};
+use super::{LETTERS_MAX, ranges_of, set_of};
 use crate::{
     context::SharedContext,
     errors::Refusal,
@@ -34,44 +35,49 @@ pub(crate) async fn take_off_here(
     let mut taken_off = 0;
     if let Some(replay) = &replay {
         open_cursor(&shared.catalog, segment, replay).await?;
-        let wanted = runs::joined(asked.take_off.iter().copied());
-        for some in runs::common(&wanted, &open(segment, Some(replay.id)).0).chunks(LETTERS_MAX) {
+        let wanted = common(&asked.take_off, &open(segment, Some(replay.id)).0);
+        for some in ranges_of(wanted.iter()).chunks(LETTERS_MAX) {
             let accept = some.iter().map(|run| (Offset(run.first), Offset(run.last))).collect();
             let settled = segment.ledger().settle(replay.id, Settlement::Accept(accept)).await;
             settled.map_err(|error| storage_errors::of_settle(&error))?;
-            taken_off += runs::count(some);
         }
+        taken_off = wanted.len();
     }
     let id = replay.map(|replay| replay.id);
     let (all, next_offset) = open(segment, id);
-    let mut found = runs::common(&runs::joined(asked.within.iter().copied()), &all);
-    let count = runs::count(&found);
-    found.truncate(LETTERS_MAX);
+    let found = common(&asked.within, &all);
     let seen = id.and_then(|id| segment.dispatchers().seen(id));
     Ok(OpenLetters {
         taken_off,
-        runs: found,
-        count,
-        mark_delete_next: all.first().map_or(next_offset, |run| run.first),
+        runs: ranges_of(found.iter().take(LETTERS_MAX)),
+        count: found.len(),
+        mark_delete_next: all.next_inside(0).unwrap_or(next_offset),
         next_offset,
         consumed: seen.is_some_and(|seen| seen.consumers > 0),
     })
 }
 
+/// The offsets of these ranges that are in the set.
+fn common(ranges: &[OffsetRange], set: &OffsetSet) -> OffsetSet {
+    let mut both = OffsetSet::default();
+    both.extend(set_of(ranges).iter().flat_map(|(first, end)| set.within(first, end)));
+    both
+}
+
 /// The offsets that are stored and not settled, and the segment's last stable offset.
-fn open(segment: &Segment, replay: Option<SubscriptionId>) -> (Vec<OffsetRange>, u64) {
+fn open(segment: &Segment, replay: Option<SubscriptionId>) -> (OffsetSet, u64) {
     let ledger = segment.ledger();
     let cursor = replay.and_then(|id| ledger.cursor(id));
     let end = ledger.stable_offset().0;
-    let (mut open, mut next) = (Vec::new(), ledger.first_offset().0);
+    let (mut open, mut next) = (OffsetSet::default(), ledger.first_offset().0);
     if let Some(cursor) = cursor {
         next = next.max(cursor.mark_delete_next.0);
         for (first, last) in cursor.holes {
-            open.extend(runs::between(next, first.0));
+            open.insert(next, first.0);
             next = next.max(last.0 + 1);
         }
     }
-    open.extend(runs::between(next, end));
+    open.insert(next, end);
     (open, end)
 }
 

@@ -13,8 +13,9 @@ use geminga_proto::{
 use tokio::{task::yield_now, time::Instant};
 
 use super::{
-    LETTERS_MAX, runs,
+    LETTERS_MAX,
     selection::{self, Selection, Stretch, note},
+    set_of,
 };
 use crate::{
     catalog::{Subscription, Topic},
@@ -177,11 +178,12 @@ impl<'a> Queue<'a> {
         stretch: Stretch,
         mut take: impl FnMut(Seen<'_>) -> bool + Send,
     ) -> Result<u64, Refusal> {
-        let OpenLetters { runs: open, count, .. } = self.open_in(stretch).await?;
-        let Some(end) = open.last().map(|run| run.last + 1) else { return Ok(stretch.end) };
+        let OpenLetters { runs, count, .. } = self.open_in(stretch).await?;
+        let open = set_of(&runs);
+        let Some((_, end)) = open.last() else { return Ok(stretch.end) };
         let (mut at, mut bytes) = (stretch.next, 0);
-        while let Some(run) = runs::from(&open, at).first() {
-            at = at.max(run.first);
+        while let Some(first) = open.next_inside(at) {
+            at = first;
             let peek = PeekRequest {
                 topic: self.letters.name.to_string(),
                 segment: stretch.segment,
@@ -201,7 +203,7 @@ impl<'a> Queue<'a> {
                 each_seen(stretch.segment, slice::from_ref(delivery), |letter| {
                     let offset = letter.offset;
                     let is_offered = declined.is_none()
-                        && runs::contains(&open, offset)
+                        && open.contains(offset)
                         && self.selection.matches(&letter);
                     if is_offered && !take(letter) {
                         declined = Some(offset);
@@ -217,6 +219,6 @@ impl<'a> Queue<'a> {
             }
         }
         // The owner returns only the first runs.
-        Ok(if runs::count(&open) < count { end } else { stretch.end })
+        Ok(if open.len() < count { end } else { stretch.end })
     }
 }

@@ -23,15 +23,16 @@ use geminga_proto::{
     outputs,
     reason::Reason,
     storage::v1::ReplayCheckpoint,
-    v1::{Batch, OffsetRange, Record},
+    v1::{Batch, Record},
 };
 use prost::Message;
 
 use super::{
     LETTERS_MAX,
     queue::{Queue, Use},
-    runs,
+    ranges_of, ranges_of_offsets,
     selection::{Stretch, token},
+    set_of,
 };
 use crate::{
     context::SharedContext,
@@ -53,7 +54,7 @@ type Letter = (u64, Outgoing);
 #[derive(Debug, Default)]
 struct Mark {
     sequence: u64,
-    done: Vec<OffsetRange>,
+    done: Vec<(u64, u64)>,
     /// The last sequence of a replay below feature level 10, which replayed dead letters in order and numbered them by offset.
     in_order_sequence: u64,
 }
@@ -131,9 +132,10 @@ impl Replay<'_> {
             return Ok(next);
         }
         let marks = self.marks(from).await?;
-        let stored = runs::joined(marks.values().flat_map(|mark| mark.done.iter().copied()));
-        let open =
-            queue.take_off(from, stored, runs::of(letters.iter().map(|letter| letter.0))).await?;
+        let stored = ranges_of(marks.values().flat_map(|mark| mark.done.iter().copied()));
+        let open = queue
+            .take_off(from, stored, ranges_of_offsets(letters.iter().map(|letter| letter.0)))
+            .await?;
         done.passed_over += open.taken_off;
         if open.consumed {
             let words = format!(
@@ -144,10 +146,8 @@ impl Replay<'_> {
             return Err(Refusal::new(Reason::Busy, words));
         }
         let (mut batches, mut finished) = (BTreeMap::<u32, Vec<Letter>>::new(), Vec::new());
-        let mut refused = None;
-        for (offset, message) in
-            letters.into_iter().filter(|letter| runs::contains(&open.runs, letter.0))
-        {
+        let (mut refused, listed) = (None, set_of(&open.runs));
+        for (offset, message) in letters.into_iter().filter(|letter| listed.contains(letter.0)) {
             let to = match message.record.key.as_deref() {
                 Some(key) => queue.topic.segment_of_key(key),
                 None => queue.topic.segment_of(outputs::hash(None, from, offset)),
@@ -182,7 +182,7 @@ impl Replay<'_> {
                 Err(refusal) => refused = Some(refusal),
             }
         }
-        queue.take_off(from, runs::of(finished), Vec::new()).await?;
+        queue.take_off(from, ranges_of_offsets(finished), Vec::new()).await?;
         done.passed_over += passed_over;
         refused.map_or(Ok(next), Err)
     }
@@ -260,8 +260,8 @@ impl Replay<'_> {
         let checkpoint = ReplayCheckpoint::decode(own.checkpoint.clone()).map_err(|error| {
             Refusal::internal(format!("a replay's checkpoint cannot be decoded: {error}"))
         })?;
-        let mut done = runs::of(checkpoint.offsets);
-        done.extend(runs::between(0, checkpoint.below));
+        let singles = checkpoint.offsets.iter().map(|offset| (*offset, offset.saturating_add(1)));
+        let done = singles.chain([(0, checkpoint.below)]).collect();
         Ok((
             id.segment,
             Mark { sequence: own.sequence, done, in_order_sequence: in_order.sequence },

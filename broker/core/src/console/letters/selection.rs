@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use geminga_proto::{
     admin::v1::{DeadLetterFilter, SearchMessagesRequest},
     dead_letter,
+    offset_set::OffsetSet,
     v1::{DecodedRecord, OffsetRange},
 };
 
-use super::runs;
+use super::{ranges_of, set_of};
 use crate::{console::filter::Filter, errors::Refusal, messages::Seen};
 
 const IDS_MAX: usize = 1_000;
@@ -17,7 +18,7 @@ const IDS_MAX: usize = 1_000;
 #[derive(Debug)]
 pub(super) struct Selection {
     /// By segment; empty: any id.
-    ids: BTreeMap<u32, Vec<OffsetRange>>,
+    ids: BTreeMap<u32, OffsetSet>,
     /// The conditions on key and header, which are those of a search.
     search: SearchMessagesRequest,
     reason: String,
@@ -46,8 +47,7 @@ impl Selection {
             })?;
             ids.entry(segment).or_default().push(range);
         }
-        let ids =
-            ids.into_iter().map(|(segment, ranges)| (segment, runs::joined(ranges))).collect();
+        let ids = ids.into_iter().map(|(segment, ranges)| (segment, set_of(&ranges))).collect();
         let search =
             SearchMessagesRequest { key, header, header_value, ..SearchMessagesRequest::default() };
         Filter::new(&search).map_err(Refusal::request)?;
@@ -60,10 +60,9 @@ impl Selection {
 
     /// The offsets of a stretch that the ids allow.
     pub(super) fn within(&self, stretch: Stretch) -> Vec<OffsetRange> {
-        let all = Vec::from_iter(runs::between(stretch.next, stretch.end));
         match self.ids.get(&stretch.segment) {
-            Some(ids) => runs::common(ids, &all),
-            None if self.ids.is_empty() => all,
+            Some(ids) => ranges_of(ids.within(stretch.next, stretch.end)),
+            None if self.ids.is_empty() => ranges_of([(stretch.next, stretch.end)]),
             None => Vec::new(),
         }
     }
