@@ -12,6 +12,7 @@ use std::{
 /// The modules from the lowest up. Each uses only those before it, except that `context` holds `services`.
 const ORDER: &[&str] = &[
     "errors",
+    "retry",
     "escapes",
     "metrics",
     "config",

@@ -78,6 +78,7 @@ mod publish;
 pub mod pulsar;
 mod relay;
 mod restore;
+mod retry;
 mod rights;
 mod schemas;
 mod segments;
@@ -106,6 +107,7 @@ pub use self::{
     metrics::Metrics,
     ownership::ExternalRead,
     relay::Steps,
+    retry::retrying,
     schemas::{PulsarReader, SchemaReader, value_subject},
     session::*,
     start::{BrokerParts, Connections, Core, Held, StartError},

@@ -2,10 +2,10 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use geminga_core::{Refusal, Session};
+use geminga_core::{Refusal, Session, retrying};
 use geminga_proto::internal::v1::AttachedClient;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     Pulsar,
@@ -96,20 +96,9 @@ impl Client {
     where
         F: Future<Output = Result<T, Refusal>>,
     {
-        let deadline = Instant::now() + RETRY_FOR;
-        loop {
-            let refusal = match Box::pin(attempt()).await {
-                Ok(done) => return Ok(done),
-                Err(refusal) => refusal,
-            };
-            let pause = refusal.retry_after.unwrap_or(RETRY_PAUSE);
-            if !refusal.is_transient()
-                || self.pulsar.core.is_draining()
-                || Instant::now() + pause > deadline
-            {
-                return Err(refusal);
-            }
-            sleep(pause).await;
-        }
+        let pause = |refusal: &Refusal| {
+            (!self.pulsar.core.is_draining()).then_some(refusal.retry_after.unwrap_or(RETRY_PAUSE))
+        };
+        retrying(Some(Instant::now() + RETRY_FOR), pause, || Box::pin(attempt())).await
     }
 }

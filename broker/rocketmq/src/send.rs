@@ -5,6 +5,7 @@ use std::time::Duration;
 use geminga_core::{
     Refusal,
     messages::{Outgoing, RecallHandle},
+    retrying,
 };
 use geminga_proto::{
     access::{Action, Scope},
@@ -12,7 +13,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{self, CommitHalfRequest, PrepareHalfRequest, RollbackHalfRequest},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     caller::Caller,
@@ -26,22 +27,15 @@ const REPEAT_FOR: Duration = Duration::from_secs(2);
 const REPEAT_EVERY: Duration = Duration::from_millis(100);
 
 /// A limit (BUSY) is no outage: repeats would add to the load.
-fn is_outage(refusal: &Refusal) -> bool {
-    refusal.is_transient() && refusal.retry_safe() && refusal.reason != Reason::Busy
+fn pause_after(refusal: &Refusal) -> Option<Duration> {
+    (refusal.retry_safe() && refusal.reason != Reason::Busy).then_some(REPEAT_EVERY)
 }
 
 /// Repeats a call that a move or a failover has refused. The clients' own attempts follow each other without a pause.
 async fn through_outage<T, F: Future<Output = Result<T, Refusal>>>(
     call: impl Fn() -> F,
 ) -> Result<T, Refusal> {
-    let deadline = Instant::now() + REPEAT_FOR;
-    loop {
-        match call().await {
-            Err(refusal) if is_outage(&refusal) && Instant::now() < deadline => {}
-            ended => return ended,
-        }
-        sleep(REPEAT_EVERY).await;
-    }
+    retrying(Some(Instant::now() + REPEAT_FOR), pause_after, call).await
 }
 
 pub(crate) async fn send(

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_core::{LocalConsume, Queue, Refusal};
+use geminga_core::{LocalConsume, Queue, Refusal, retrying};
 use geminga_proto::{
     index::Schedule,
     reason::Reason,
@@ -20,7 +20,7 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::{backoff::Backoff, budget::Permit, waits::Alarm};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     batch::Batch,
@@ -39,18 +39,9 @@ async fn open_stream(
     deadline: Option<Instant>,
 ) -> Result<(Stream, ConsumeOpened), Refusal> {
     let mut backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(1));
-    loop {
-        let refusal = match Stream::open_consume(&client.host.session(), open).await {
-            Ok(opened) => return Ok(opened),
-            Err(refusal) => refusal,
-        };
-        let pause = backoff.next_pause();
-        let is_late = deadline.is_some_and(|deadline| Instant::now() + pause > deadline);
-        if !refusal.is_transient() || is_late || client.amqp.core.is_draining() {
-            return Err(refusal);
-        }
-        sleep(pause).await;
-    }
+    let pause = |_: &Refusal| (!client.amqp.core.is_draining()).then(|| backoff.next_pause());
+    let attempt = move || async move { Stream::open_consume(&client.host.session(), open).await };
+    retrying(deadline, pause, attempt).await
 }
 
 /// The reason why a consumer cannot go on as it did.
