@@ -28,7 +28,7 @@
 //! A module uses only those below it. `layers.rs` has the exact order and tests it, along with the dependencies between the crates.
 //! ```text
 //! start   services                              builds the parts, runs the listeners, stops
-//! pulsar                                        names and ids that Pulsar's listener and its admin API share
+//! pulsar                                        names, ids and calls that Pulsar's listener and its admin API share
 //! session                                       the interface
 //! segments                                      a segment's owner answers other brokers
 //! admin   discovery   tier   backups            administration and background tasks

@@ -1,4 +1,4 @@
-//! The names and ids that Pulsar's listener and Pulsar's admin API share.
+//! The names, ids and calls that Pulsar's listener and Pulsar's admin API share.
 //!
 //! ```text
 //! persistent://T/NS/x-partition-3     segment 3 of the topic T/NS/x; if that has no such partition, the topic T/NS/x-partition-3
@@ -16,12 +16,17 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-pub use crate::escapes::{escape, unescape};
 use crate::{
     catalog::{NewTopic, Topic},
     config::{Addressing, PULSAR},
     errors::Refusal,
     session::{CoreHandle, Session},
+};
+pub use crate::{
+    escapes::{escape, unescape},
+    session::pulsar_schemas::{
+        check_reader_schema, find_schema, register_schema, schema_framing, schema_reader,
+    },
 };
 
 /// The namespace of short topic names.
@@ -162,98 +167,50 @@ fn urls_of(core: &CoreHandle, wanted: &str) -> Option<(String, String)> {
     Some((format!("pulsar://{endpoint}"), format!("pulsar+ssl://{endpoint}")))
 }
 
-impl Session {
-    /// The topic or the partition that a client means by `x`, `T/NS/x` or `persistent://T/NS/x`. Other protocols may create a topic
-    /// `x-partition-3`, and the name means that one unless `x` has such a partition.
-    ///
-    /// # Errors
-    /// INVALID_NAME; INVALID_REQUEST for another domain than `persistent`; an error of the metadata store.
-    #[boxed]
-    pub async fn pulsar_topic(&self, text: &str) -> Result<PulsarTopic, Refusal> {
-        let name = PulsarTopic::parse(text)?;
-        let Some(partition) = name.partition.filter(|_| !name.is_coordinator()) else {
-            return Ok(name);
-        };
-        let has_partition = |topic: Topic| partition < partitions_of(&topic);
-        let cache = &self.shared.metadata_cache;
-        if cache.topic_named(&name.topic).is_some_and(has_partition) {
-            return Ok(name);
-        }
-        let whole = TopicName::parse(&format!("{}-partition-{partition}", name.topic))?;
-        let is_whole = self.may(Action::Lookup, &Scope::Topic(whole.clone()))
-            && (cache.topic_named(&whole).is_some()
-                || (self.topic_if_any(&whole).await?.is_some()
-                    && !self.topic_if_any(&name.topic).await?.is_some_and(has_partition)));
-        Ok(if is_whole { PulsarTopic { topic: whole, partition: None } } else { name })
+/// The topic or the partition that a client means by `x`, `T/NS/x` or `persistent://T/NS/x`. Other protocols may create a topic
+/// `x-partition-3`, and the name means that one unless `x` has such a partition.
+///
+/// # Errors
+/// INVALID_NAME; INVALID_REQUEST for another domain than `persistent`; an error of the metadata store.
+#[boxed]
+pub async fn resolve_topic(session: &Session, text: &str) -> Result<PulsarTopic, Refusal> {
+    let name = PulsarTopic::parse(text)?;
+    let Some(partition) = name.partition.filter(|_| !name.is_coordinator()) else {
+        return Ok(name);
+    };
+    let has_partition = |topic: Topic| partition < partitions_of(&topic);
+    let cache = &session.shared.metadata_cache;
+    if cache.topic_named(&name.topic).is_some_and(has_partition) {
+        return Ok(name);
     }
+    let whole = TopicName::parse(&format!("{}-partition-{partition}", name.topic))?;
+    let is_whole = session.may(Action::Lookup, &Scope::Topic(whole.clone()))
+        && (cache.topic_named(&whole).is_some()
+            || (topic_if_any(session, &whole).await?.is_some()
+                && !topic_if_any(session, &name.topic).await?.is_some_and(has_partition)));
+    Ok(if is_whole { PulsarTopic { topic: whole, partition: None } } else { name })
+}
 
-    async fn topic_if_any(&self, name: &TopicName) -> Result<Option<Topic>, Refusal> {
-        match self.shared.catalog.topic(name).await {
-            Err(refusal) if refusal.reason == Reason::TopicNotFound => Ok(None),
-            found => found.map(Some),
-        }
+async fn topic_if_any(session: &Session, name: &TopicName) -> Result<Option<Topic>, Refusal> {
+    match session.shared.catalog.topic(name).await {
+        Err(refusal) if refusal.reason == Reason::TopicNotFound => Ok(None),
+        found => found.map(Some),
     }
+}
 
-    /// Creates a topic with Pulsar's defaults; with 0 partitions it is not partitioned.
-    ///
-    /// # Errors
-    /// As [`Self::create_topic`].
-    #[boxed]
-    pub async fn create_pulsar_topic(
-        &self,
-        name: &TopicName,
-        partitions: u32,
-    ) -> Result<Topic, Refusal> {
-        let topic = self.create_topic_as(name, NewTopic::of_pulsar(partitions)).await?;
-        self.until_cached(&topic).await;
-        Ok(topic)
-    }
-
-    /// Whether the subscription exists, and covers this segment.
-    ///
-    /// # Errors
-    /// As [`Self::lookup`].
-    #[boxed]
-    pub async fn has_subscription(
-        &self,
-        topic: &TopicName,
-        name: &SubscriptionName,
-        segment: u32,
-    ) -> Result<bool, Refusal> {
-        let topic = self.lookup(topic, 0).await?;
-        let found = self.shared.catalog.subscription_of(topic.id, name).await?;
-        Ok(found.is_some_and(|found| found.coverage.covers(segment)))
-    }
-
-    /// The client libraries that have ever acknowledged a part of a batch on the subscription, one bit each.
-    ///
-    /// # Errors
-    /// As [`Self::lookup`].
-    #[boxed]
-    pub async fn batch_index_clients(
-        &self,
-        topic: &TopicName,
-        name: &SubscriptionName,
-    ) -> Result<u32, Refusal> {
-        let topic = self.lookup(topic, 0).await?;
-        let found = self.shared.catalog.subscription_of(topic.id, name).await?;
-        Ok(found.map_or(0, |found| found.flags.batch_index_clients))
-    }
-
-    /// Adds the library of a consumer that the caller has open.
-    ///
-    /// # Errors
-    /// As [`Self::lookup`].
-    #[boxed]
-    pub async fn note_batch_index_acks(
-        &self,
-        topic: &TopicName,
-        name: &SubscriptionName,
-        library: u32,
-    ) -> Result<(), Refusal> {
-        let topic = self.lookup(topic, 0).await?;
-        self.shared.catalog.note_batch_index_acks(topic.id, name, library).await
-    }
+/// Creates a topic with Pulsar's defaults; with 0 partitions it is not partitioned.
+///
+/// # Errors
+/// As [`Session::create_topic`].
+#[boxed]
+pub async fn create_topic(
+    session: &Session,
+    name: &TopicName,
+    partitions: u32,
+) -> Result<Topic, Refusal> {
+    let topic = session.create_topic_as(name, NewTopic::of_pulsar(partitions)).await?;
+    session.until_cached(&topic).await;
+    Ok(topic)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use geminga_core::{PulsarVersion, Refusal};
+use geminga_core::{PulsarVersion, Refusal, pulsar};
 use geminga_proto::{names::TopicName, reason::Reason, v1::PulsarSchema};
 
 use crate::{
@@ -51,14 +51,14 @@ pub(crate) async fn registered(
 ) -> Result<Option<PulsarVersion>, Refusal> {
     let Some(schema) = of_client(schema) else { return Ok(None) };
     let session = client.session();
-    client.retrying(|| session.register_pulsar_schema(topic, schema.clone())).await.map(Some)
+    client.retrying(|| pulsar::register_schema(&session, topic, schema.clone())).await.map(Some)
 }
 
 pub(crate) async fn register(client: Arc<Client>, request: pb::RegisterSchema) {
     let mut response =
         pb::RegisterSchemaResponse { request_id: request.request_id, ..Default::default() };
     let session = client.session();
-    let name = client.retrying(|| session.pulsar_topic(&request.topic)).await;
+    let name = client.retrying(|| pulsar::resolve_topic(&session, &request.topic)).await;
     let found = match name {
         Ok(name) => registered(&client, &name.topic, request.schema.as_ref()).await,
         Err(refusal) => Err(refusal),
@@ -108,6 +108,6 @@ async fn find(client: &Client, request: &pb::GetSchema) -> Result<Option<PulsarV
     // -1 is the latest version.
     let version = version.filter(|version| *version != u64::MAX);
     let session = client.session();
-    let name = session.pulsar_topic(&request.topic).await?;
-    session.pulsar_schema(&name.topic, version).await
+    let name = pulsar::resolve_topic(&session, &request.topic).await?;
+    pulsar::find_schema(&session, &name.topic, version).await
 }

@@ -6,7 +6,7 @@ use geminga_core::{
     Refusal, Topic,
     config::{Addressing, PULSAR},
     pulsar::{
-        COORDINATOR_PARTITIONS, PulsarTopic, connection_urls, ledger_of, partitions_of,
+        self, COORDINATOR_PARTITIONS, PulsarTopic, connection_urls, ledger_of, partitions_of,
         service_urls,
     },
 };
@@ -37,14 +37,14 @@ impl Partition {
     /// After a split the plain name still means segment 0, so that running producers can reconnect.
     pub(crate) async fn find(client: &Client, name: &str, creates: bool) -> Result<Self, Refusal> {
         let session = client.session();
-        let name = session.pulsar_topic(name).await?;
+        let name = pulsar::resolve_topic(&session, name).await?;
         let topic = match session.lookup(&name.topic, name.segment()).await {
             Err(missing) if missing.reason == Reason::TopicNotFound => {
                 let is_wanted = creates && name.partition.is_none();
                 if !is_wanted || !session.may_auto_create(&name.topic).await? {
                     return Err(missing);
                 }
-                match session.create_pulsar_topic(&name.topic, 0).await {
+                match pulsar::create_topic(&session, &name.topic, 0).await {
                     Err(refusal) if refusal.reason == Reason::AlreadyExists => {
                         session.stored_topic(&name.topic).await?
                     }
@@ -117,7 +117,7 @@ pub(crate) async fn partitions(client: Arc<Client>, request: pb::Partitions) {
 }
 
 async fn count_partitions(client: &Client, request: &pb::Partitions) -> Result<u32, Refusal> {
-    let name = client.session().pulsar_topic(&request.topic).await?;
+    let name = pulsar::resolve_topic(&client.session(), &request.topic).await?;
     let partitions = match name.is_coordinator() {
         true => COORDINATOR_PARTITIONS,
         false => {
@@ -149,7 +149,7 @@ pub(crate) async fn lookup(client: Arc<Client>, request: pb::Lookup) {
 }
 
 async fn locate(client: &Client, name: &str) -> Result<(String, String), Refusal> {
-    let name = client.session().pulsar_topic(name).await?;
+    let name = pulsar::resolve_topic(&client.session(), name).await?;
     let topic = match name.is_coordinator() {
         true => None,
         false => if_exists(client.session().lookup(&name.topic, name.segment()).await)?,

@@ -6,6 +6,7 @@ use geminga_proto::{
     names::{SubscriptionName, TopicName},
     v1::OpenConsume,
 };
+use geminga_runtime::boxed;
 
 use super::{Call, Session, admin::refuse_with_kafka_members, topics::WithDetail};
 use crate::{
@@ -76,6 +77,52 @@ impl Session {
         self.call(request, |s, r| async move {
             uncover(&s, &r.topic, &r.subscription, r.segment, true).await
         })
+    }
+
+    /// Whether the subscription exists, and covers this segment.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    #[boxed]
+    pub async fn has_subscription(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        segment: u32,
+    ) -> Result<bool, Refusal> {
+        let topic = self.lookup(topic, 0).await?;
+        let found = self.shared.catalog.subscription_of(topic.id, name).await?;
+        Ok(found.is_some_and(|found| found.coverage.covers(segment)))
+    }
+
+    /// The client libraries that have ever acknowledged a part of a batch on the subscription, one bit each.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    #[boxed]
+    pub async fn batch_index_clients(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+    ) -> Result<u32, Refusal> {
+        let topic = self.lookup(topic, 0).await?;
+        let found = self.shared.catalog.subscription_of(topic.id, name).await?;
+        Ok(found.map_or(0, |found| found.flags.batch_index_clients))
+    }
+
+    /// Adds the library of a consumer that the caller has open.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    #[boxed]
+    pub async fn note_batch_index_acks(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        library: u32,
+    ) -> Result<(), Refusal> {
+        let topic = self.lookup(topic, 0).await?;
+        self.shared.catalog.note_batch_index_acks(topic.id, name, library).await
     }
 }
 

@@ -65,7 +65,7 @@ pub use self::{
     transactions::*,
     write_buffer::WriteBuffer,
 };
-pub(crate) use self::{half::HalfState, socket::Transport};
+pub(crate) use self::{half::HalfState, schemas::pulsar as pulsar_schemas, socket::Transport};
 use crate::{
     auth::ReadMetrics,
     config::BrokerConfig,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{Json, http::StatusCode, response::IntoResponse};
-use geminga_core::{PulsarVersion, Refusal, pulsar_type, pulsar_type_name, value_subject};
+use geminga_core::{PulsarVersion, Refusal, pulsar, pulsar_type, pulsar_type_name, value_subject};
 use geminga_proto::{
     names::TopicName,
     reason::Reason,
@@ -44,14 +44,14 @@ pub(super) async fn serve(asked: &Asked<'_>, topic: &TopicName, path: &[&str]) -
     match (asked.method, path) {
         ("GET", ["schema"] | ["schema", _]) => {
             let version = path.get(1).map(|version| number::<u64>(version)).transpose()?;
-            let version = session.pulsar_schema(topic, version).await?;
+            let version = pulsar::find_schema(session, topic, version).await?;
             found(shown(
                 &version.ok_or_else(|| refusal(StatusCode::NOT_FOUND, "Schema not found"))?,
             ))
         }
         ("GET", ["schemas"]) => found(json!({"getSchemaResponses": all(asked, topic).await?})),
         ("POST", ["schema"]) => {
-            let registered = session.register_pulsar_schema(topic, uploaded(asked, topic)?).await;
+            let registered = pulsar::register_schema(session, topic, uploaded(asked, topic)?).await;
             let version = registered.map_err(conflict_if_incompatible)?.version;
             Ok((StatusCode::ACCEPTED, Json(json!({"version": {"version": version}})))
                 .into_response())

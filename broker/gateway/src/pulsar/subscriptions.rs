@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use geminga_core::{
     Refusal, Topic,
-    pulsar::{PulsarTopic, escape, ledger_of, means_next_batch, position_of, unescape},
+    pulsar::{self, PulsarTopic, escape, ledger_of, means_next_batch, position_of, unescape},
 };
 use geminga_proto::{
     admin::v1::{
@@ -114,7 +114,7 @@ pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -
         .await
         .is_err_and(|refusal| refusal.reason == Reason::TopicNotFound);
     if is_missing && topic.partition.is_none() && session.may_auto_create(&topic.topic).await? {
-        session.create_pulsar_topic(&topic.topic, 0).await?;
+        pulsar::create_topic(session, &topic.topic, 0).await?;
     }
     let target = &Target::find(asked, topic).await?;
     let request =

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use futures::StreamExt;
 use geminga_core::{
     Steps, Topic,
-    pulsar::{COORDINATOR_PARTITIONS, PulsarTopic, partitions_of},
+    pulsar::{self, COORDINATOR_PARTITIONS, PulsarTopic, partitions_of},
 };
 use geminga_proto::{
     admin::v1::{CompactTopicRequest, DeleteTopicRequest, DescribeNamespaceRequest},
@@ -74,7 +74,7 @@ pub(super) async fn name_of(asked: &Asked<'_>, parts: [&str; 4]) -> Result<Pulsa
     }
     let [domain, tenant, namespace, topic] = parts;
     let text = format!("{domain}://{tenant}/{namespace}/{topic}");
-    Ok(asked.session.pulsar_topic(&text).await?)
+    Ok(pulsar::resolve_topic(asked.session, &text).await?)
 }
 
 /// `path` begins with the domain.
@@ -193,7 +193,7 @@ async fn create(asked: &Asked<'_>, name: &PulsarTopic, partitions: u32) -> Answe
         );
         return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
     }
-    asked.session.create_pulsar_topic(&name.topic, partitions).await?;
+    pulsar::create_topic(asked.session, &name.topic, partitions).await?;
     done()
 }
 
@@ -246,7 +246,7 @@ async fn delete(asked: &Asked<'_>, target: &Target, is_partitioned: bool) -> Ans
     session.delete_topic(DeleteTopicRequest { name: topic.name.to_string() }).await?;
     session.until_cached(&Topic { deleting: true, ..topic.clone() }).await;
     // As in Pulsar, the next topic of this name may have any schema. A subject that others refer to stays as it is.
-    if let Ok(Some(_)) = session.pulsar_schema(&topic.name, None).await {
+    if let Ok(Some(_)) = pulsar::find_schema(session, &topic.name, None).await {
         let _or_kept = schemas::delete(asked, &topic.name).await;
     }
     done()

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use geminga_core::{
     LocalConsume, Refusal,
     config::{Addressing, PULSAR},
-    pulsar::escape,
+    pulsar::{self, escape},
 };
 use geminga_proto::{
     FEATURE_LEVEL,
@@ -54,7 +54,7 @@ pub(super) async fn open(
     partition.check_readable()?;
     let (session, topic) = (client.session(), partition.name.topic.clone());
     if let Some(schema) = schemas::of_client(request.schema.as_ref()) {
-        client.retrying(|| session.check_pulsar_reader(&topic, schema.clone())).await?;
+        client.retrying(|| pulsar::check_reader_schema(&session, &topic, schema.clone())).await?;
     }
     let (subscription, segment) = (escape(&request.subscription), partition.segment.segment);
     // A non-durable consumer names a start only when it reconnects, and then its subscription usually still exists.
@@ -126,7 +126,11 @@ pub(super) async fn open(
     };
     Ok(Consumer {
         _announced: session.announce_client(log.partition.segment, attached),
-        schemas: session.pulsar_reader(&topic, schemas::as_sent(request.schema.as_ref()))?,
+        schemas: pulsar::schema_reader(
+            &session,
+            &topic,
+            schemas::as_sent(request.schema.as_ref()),
+        )?,
         log,
         id: request.consumer_id,
         named: subscription,

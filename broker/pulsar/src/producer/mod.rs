@@ -12,6 +12,7 @@ use bytes::Bytes;
 use geminga_core::{
     Announced, Refusal,
     config::{Addressing, PULSAR},
+    pulsar::{find_schema, schema_framing},
 };
 use geminga_proto::{
     reason::Reason,
@@ -268,8 +269,8 @@ impl Producer {
             return Ok(framing.clone());
         }
         let (session, topic) = (self.client.session(), &self.partition.name.topic);
-        let framing = match session.pulsar_schema(topic, Some(version)).await? {
-            Some(found) => session.pulsar_framing(topic, found).await?,
+        let framing = match find_schema(&session, topic, Some(version)).await? {
+            Some(found) => schema_framing(&session, topic, found).await?,
             None => (Bytes::new(), SchemaFraming::Unspecified),
         };
         if self.framings.len() >= SCHEMAS_MAX {

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use geminga_core::{LocalPublish, Refusal, pulsar::escape};
+use geminga_core::{
+    LocalPublish, Refusal,
+    pulsar::{self, escape},
+};
 use geminga_proto::{
     FEATURE_LEVEL,
     admin::v1::CreateSubscriptionRequest,
@@ -36,7 +39,8 @@ pub(super) async fn open(
     let schema = schemas::registered(client, topic, request.schema.as_ref()).await?;
     let mut framings = BTreeMap::new();
     if let Some(schema) = &schema {
-        let framing = client.retrying(|| session.pulsar_framing(topic, schema.clone())).await?;
+        let framing =
+            client.retrying(|| pulsar::schema_framing(&session, topic, schema.clone())).await?;
         framings.insert(schema.version, framing);
     }
     if !request.initial_subscription().is_empty() {

@@ -4,7 +4,7 @@
 //! TOPIC-key and TOPIC-value go by that topic. Other subjects are read with any grant, and changed with one on the namespace.
 
 mod changes;
-mod pulsar;
+pub(crate) mod pulsar;
 
 use geminga_proto::{
     access::{Action, Scope},
