@@ -12,7 +12,7 @@ use geminga_proto::{
 };
 use geminga_runtime::watch;
 
-use super::{CoreHandle, Session};
+use super::{Call, CoreHandle, Session};
 use crate::{
     catalog::Topic,
     config::Addressing,
@@ -147,28 +147,15 @@ impl CoreHandle {
 }
 
 impl Session {
-    /// Whether the caller may do this. Nothing is counted or audited.
-    #[must_use]
-    pub fn may(&self, action: Action, scope: &Scope) -> bool {
-        self.shared.authorizer.may(self.connection.pass(), action, scope)
-    }
-
-    /// The scopes within which the caller may do this.
-    #[must_use]
-    pub fn scopes(&self, action: Action) -> Vec<Scope> {
-        self.shared.authorizer.scopes(&self.connection.pass().caller, action)
-    }
-
-    /// Whether the caller may do this in any scope.
-    #[must_use]
-    pub fn may_somewhere(&self, action: Action) -> bool {
-        !self.scopes(action).is_empty()
-    }
-
-    /// Whether another broker asks in the caller's name. Such a request is never relayed again.
-    #[must_use]
-    pub fn is_relayed(&self) -> bool {
-        self.connection.is_relayed()
+    /// A topic, from the metadata cache if it is there. A missing one is created, as by a first publish.
+    pub fn topic_on_first_use(&self, name: &TopicName) -> Call<'_, Topic> {
+        let (request, name) = (LocateTopicRequest { name: name.to_string() }, name.clone());
+        self.call_with(request, move |shared, connection, _| async move {
+            match shared.metadata_cache.topic_named(&name) {
+                Some(cached) => Ok(cached),
+                None => lifecycle::topic_for(&shared, &connection, &name, true).await,
+            }
+        })
     }
 
     /// The topic, with a layout that has the segment `highest` if that exists by now.

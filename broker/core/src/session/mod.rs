@@ -4,35 +4,33 @@
 //! listener ─► Protocol::serve(Socket, Accepted) ─► Accepted::authenticate ─► Session ─► one method per operation
 //! ```
 //! Each method of [`Session`] authorizes, limits, counts and traces by itself, so a protocol cannot forget to.
+//!
+//! | job | module | main methods |
+//! |---|---|---|
+//! | check the caller | `caller` | [`Session::authorize`], [`Session::may`] |
+//! | find topics and owners | `lookup`, `watch`, `relay` | [`Session::lookup`], [`Session::locate`], [`Session::watch`] |
+//! | publish | `publish` | [`Session::publish_stream`], [`Session::send`], [`Session::publisher`] |
+//! | consume | `consume` | [`Session::consume`], [`Session::pull`], [`Session::settle`], [`Session::readable`] |
+//! | store a group's offsets | `offsets` | [`Session::commit_offset`], [`Session::committed_offset`] |
+//! | transactions | `transactions`, `half` | [`Session::begin_transaction`], [`Session::end_transaction`], [`Session::prepare_half`] |
+//! | schemas | `schemas` | [`Session::register_schema`], [`Session::get_schema`] |
+//! | administration | `admin` | one for each RPC, such as [`Session::create_topic`] |
 
 mod accepted;
-mod access;
-mod acls;
 mod admin;
 mod amqp;
 mod call;
-mod console;
-mod consumer;
+mod caller;
+mod consume;
 mod coordinator;
-mod coverage;
-mod expiry;
-mod external;
 mod half;
-mod inboxes;
-mod inspect;
-mod leases;
 mod local_stream;
 mod lookup;
 mod offsets;
-mod producer;
 mod publish;
-mod queues;
-mod reader;
 mod relay;
 mod schemas;
-mod single_calls;
 mod socket;
-mod topics;
 mod transactions;
 mod watch;
 mod write_buffer;
@@ -48,19 +46,23 @@ pub use self::{
     accepted::{Accepted, Credentials, Sasl, SaslStep},
     amqp::{Declared, Queue, VirtualHost},
     call::Call,
+    caller::StreamPermit,
+    consume::{
+        inboxes::Inbox,
+        leases::{Departure, Leased},
+        queues::{NewQueue, QueueCounts},
+        reader::*,
+    },
     coordinator::*,
-    external::{GroupConfig, GroupStart},
-    inboxes::Inbox,
-    leases::{Departure, Leased},
     local_stream::{LocalConsume, LocalPublish, LocalStream},
     lookup::*,
-    offsets::*,
-    producer::*,
-    queues::{NewQueue, QueueCounts},
-    reader::*,
+    offsets::{
+        external::{GroupConfig, GroupStart},
+        *,
+    },
+    publish::producer::*,
     relay::*,
     schemas::{PulsarVersion, trace_schema_call},
-    single_calls::StreamPermit,
     socket::Socket,
     transactions::*,
     write_buffer::WriteBuffer,

@@ -23,7 +23,6 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Routed, Session};
 use crate::{
     catalog::{Record, Topic},
     ciphertext::check_not_encrypted,
@@ -31,7 +30,9 @@ use crate::{
     errors::Refusal,
     limits::Pool,
     ownership::Segment,
-    relay, spans, storage_errors,
+    relay,
+    session::{Routed, Session},
+    spans, storage_errors,
     subscription::read_budget,
 };
 
@@ -260,7 +261,11 @@ impl<'a> ReadableTopic<'a> {
     }
 }
 
-pub(super) fn log_start(segment: &Segment, deleted_below: Offset, view: LogView) -> u64 {
+pub(in crate::session) fn log_start(
+    segment: &Segment,
+    deleted_below: Offset,
+    view: LogView,
+) -> u64 {
     let ledger = segment.ledger();
     // The segment's policy follows the topic's record only a moment later.
     ledger.delete_below(deleted_below);

@@ -9,11 +9,11 @@ use geminga_proto::{
     v1::{PublishRequest, RequestCall, RequestReply, SendRequest},
 };
 
-use super::{Call, NewQueue, QueueCounts, Session};
 use crate::{
     errors::Refusal,
     listener::Connection,
     messages,
+    session::{Call, NewQueue, QueueCounts, Session},
     subscription::inboxes::{self, Loss, NewInbox, Opened},
 };
 
@@ -40,22 +40,22 @@ impl Inbox {
     }
 
     /// Resolves when none of its dead letters is on the way to its queues.
-    pub(super) async fn dead_letters_routed(&self) {
+    pub(in crate::session) async fn dead_letters_routed(&self) {
         self.0.dead_letters_routed().await;
     }
 
     /// The reason why it has lost a message, and the time for which it has been full without an ack.
-    pub(super) fn fullness(&self) -> (Option<Loss>, Duration) {
+    pub(in crate::session) fn fullness(&self) -> (Option<Loss>, Duration) {
         self.0.fullness()
     }
 
     /// Whether one of its dead letters is not stored yet.
-    pub(super) fn has_dead_letters_due(&self) -> bool {
+    pub(in crate::session) fn has_dead_letters_due(&self) -> bool {
         self.0.has_dead_letters_due()
     }
 
     /// Ends it if it has been unused for this long, in one step with that check.
-    pub(super) fn end_if_idle(&self, after: Duration) -> bool {
+    pub(in crate::session) fn end_if_idle(&self, after: Duration) -> bool {
         self.0.end_if_idle(after)
     }
 
@@ -107,7 +107,7 @@ impl Session {
     }
 
     /// Authorizes a publish to an inbox. A stopping broker still takes it, since its callers wait for their replies.
-    pub(super) fn admit_to_inbox(
+    pub(in crate::session) fn admit_to_inbox(
         &self,
         connection: &Connection,
         address: &InboxAddress,

@@ -11,11 +11,11 @@ use geminga_proto::{
 use geminga_runtime::secret::unguessable;
 use tokio::time::sleep;
 
-use super::{Call, Session, admin::page};
 use crate::{
     auth::{Allowed, Caller, scope_or_cluster},
     errors::Refusal,
     rights,
+    session::{Call, Session, admin::page},
 };
 
 fn named(text: &str) -> Result<Option<Principal>, Refusal> {

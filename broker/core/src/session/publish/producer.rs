@@ -23,7 +23,6 @@ use geminga_records::{Record, WrappingSequence};
 use geminga_runtime::{boxed, budget::Permit};
 use tokio::time::timeout;
 
-use super::{CoreHandle, LogView, Routed, Session, reader::log_start};
 pub use crate::publish::{INFLATE_INLINE_BYTES_MAX, RuleCheck, inflate_elsewhere};
 use crate::{
     catalog::Topic,
@@ -34,7 +33,9 @@ use crate::{
     limits::{Pool, ProducerSlot, Share},
     ownership::Segment,
     publish::{self, Admission, Appending, Overload, Writer},
-    schemas, storage_errors,
+    schemas,
+    session::{CoreHandle, LogView, Routed, Session, consume::reader::log_start},
+    storage_errors,
     transactions::{participant, principal_of},
 };
 

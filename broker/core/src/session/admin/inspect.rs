@@ -14,10 +14,14 @@ use geminga_proto::{
     v1::OffsetRange,
 };
 
-use super::{Call, Session};
 use crate::{
-    auth::Authorized, catalog::Topic, console::Announced, context::SharedContext, errors::Refusal,
+    auth::Authorized,
+    catalog::Topic,
+    console::Announced,
+    context::SharedContext,
+    errors::Refusal,
     relay,
+    session::{Call, Session},
 };
 
 /// Segments that are asked at once.

@@ -1,6 +1,9 @@
 //! Committed offsets of *external consumers*. Such a consumer reads segments by itself, as a Kafka consumer group does, and uses a
 //! subscription only to store its position. A subscription serves either external or native consumers at a time.
 
+mod expiry;
+pub(super) mod external;
+
 use futures::{StreamExt, stream};
 use geminga_proto::{
     access::Action,
@@ -16,7 +19,8 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::{CoreHandle, Session, external::SEGMENTS_AT_ONCE};
+use self::external::SEGMENTS_AT_ONCE;
+use super::{CoreHandle, Session};
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,

@@ -1,5 +1,8 @@
 //! Publishing in the native format: a stream of batches, one batch, or single messages.
 
+pub(super) mod producer;
+mod recall;
+
 use futures::FutureExt;
 use geminga_proto::{
     inbox::InboxAddress,

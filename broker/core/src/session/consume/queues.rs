@@ -11,7 +11,6 @@ use geminga_proto::{
     v1::{OpenConsume, QueueSettings, SubscriptionSettings, SubscriptionStart},
 };
 
-use super::{Call, CoreHandle, Session};
 use crate::{
     auth::Pass,
     catalog::{self, Beginning, Flags, NewTopic, Start, State, Subscription, Topic},
@@ -19,6 +18,7 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     lifecycle,
+    session::{Call, CoreHandle, Session},
     subscription::{self, DeadLetterRouter},
 };
 

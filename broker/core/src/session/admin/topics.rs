@@ -12,18 +12,18 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::timeout;
 
-use super::{Session, external::CACHE_TIMEOUT};
 use crate::{
     auth::{Authorized, DeleteRecords},
     catalog::Topic,
     errors::Refusal,
     feature_level::Feature,
     lifecycle,
+    session::{Session, offsets::external::CACHE_TIMEOUT},
 };
 
 /// A change that needs the same grant as the request `R`. The audit log also gets the detail `D`.
 #[derive(Debug)]
-pub(super) struct WithDetail<R, D>(pub(super) R, pub(super) D);
+pub(in crate::session) struct WithDetail<R, D>(pub(in crate::session) R, pub(in crate::session) D);
 
 impl<R: Authorized, D: Debug> Authorized for WithDetail<R, D> {
     fn is_change(&self) -> bool {

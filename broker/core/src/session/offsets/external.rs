@@ -1,6 +1,6 @@
 //! The subscriptions and the configuration of groups that a protocol coordinates itself.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_proto::{
@@ -15,21 +15,17 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::timeout;
 
-use super::{CoreHandle, Session, topics::WithDetail};
 use crate::{
-    auth::Authorized,
     catalog::{self, Beginning, Start, State, Subscription, Topic},
-    config::Mode,
     errors::Refusal,
     feature_level::Feature,
-    lifecycle,
-    limits::Pool,
-    relay,
+    lifecycle, relay,
+    session::{CoreHandle, Session, admin::topics::WithDetail},
 };
 
-pub(super) const SEGMENTS_AT_ONCE: usize = 32;
+pub(in crate::session) const SEGMENTS_AT_ONCE: usize = 32;
 /// The longest wait for the metadata cache to show a change that this broker has made.
-pub(super) const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(in crate::session) const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names that were set for a group, with their values.
 pub type GroupConfig = BTreeMap<String, String>;
@@ -43,61 +39,11 @@ pub enum GroupStart {
     TimeMs(u64),
 }
 
-#[derive(Debug)]
-struct Need(Action, Scope);
-
-impl Authorized for Need {
-    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
-        Ok(vec![(self.0, self.1.clone())])
-    }
-}
-
 fn has_changed() -> Refusal {
     Refusal::new(Reason::Busy, "the subscription has just changed")
 }
 
 impl Session {
-    #[must_use]
-    pub fn client_address(&self) -> IpAddr {
-        self.connection.pass().address.ip().to_canonical()
-    }
-
-    /// The session for one request of several operations. The mode `observe` counts each of its missing grants once.
-    #[must_use]
-    pub fn begin_request(&self) -> Self {
-        if self.config().auth.mode != Mode::Observe {
-            return self.clone();
-        }
-        Self { shared: self.shared.clone(), connection: self.connection.observing_once() }
-    }
-
-    /// Lets a protocol refuse a request before it looks at anything else. Each operation still checks for itself.
-    ///
-    /// # Errors
-    /// PERMISSION_DENIED, which is counted and audited.
-    pub fn authorize(&self, action: Action, scope: Scope) -> Result<(), Refusal> {
-        self.shared.authorizer.check(self.connection.pass(), &Need(action, scope))
-    }
-
-    /// [`Self::authorize`] for a subscription.
-    ///
-    /// # Errors
-    /// PERMISSION_DENIED, which is counted and audited.
-    pub fn check_subscription(
-        &self,
-        action: Action,
-        topic: &TopicName,
-        name: &SubscriptionName,
-    ) -> Result<(), Refusal> {
-        self.authorize(action, Scope::Subscription(topic.clone(), name.clone()))
-    }
-
-    /// Runs a read of the metadata store that a coordinator makes for the caller within the tenant's limit for lookups.
-    pub async fn in_lookup_turn<T>(&self, read: impl Future<Output = T>) -> T {
-        let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
-        read.await
-    }
-
     /// A subscription from the metadata cache, in any state. None if the caller may not describe it.
     #[must_use]
     pub fn cached_subscription(

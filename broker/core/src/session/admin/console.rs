@@ -8,8 +8,10 @@ use geminga_proto::admin::v1::{
     SearchMessagesResponse,
 };
 
-use super::{Call, Session};
-use crate::console;
+use crate::{
+    console,
+    session::{Call, Session},
+};
 
 impl Session {
     pub fn list_actions(&self, request: ListActionsRequest) -> Call<'_, ListActionsResponse> {

@@ -8,13 +8,16 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::{Call, Session, admin::refuse_with_kafka_members, topics::WithDetail};
 use crate::{
     catalog::{Beginning, Flags, start_of},
     context::SharedContext,
     errors::Refusal,
     feature_level::Feature,
     lifecycle, relay,
+    session::{
+        Call, Session,
+        admin::{refuse_with_kafka_members, topics::WithDetail},
+    },
     subscription::{first_coverage, has_partial_subscriptions, subscription_of},
 };
 

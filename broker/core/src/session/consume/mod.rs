@@ -1,5 +1,12 @@
 //! Consuming from subscriptions: streams, pulls, and the calls that settle, seek and inspect.
 
+mod coverage;
+pub(super) mod inboxes;
+pub(super) mod leases;
+pub(super) mod queues;
+pub(super) mod reader;
+mod single_calls;
+
 use futures::FutureExt;
 use geminga_proto::{
     internal::v1::segment_request::SkipOffsets,
@@ -12,7 +19,7 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::{Call, Session, topics::WithDetail};
+use super::{Call, Session, admin::topics::WithDetail};
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,

@@ -1,6 +1,12 @@
 //! Administration of tenants, namespaces, topics, subscriptions, policies, tiers and the cluster. Each method is the RPC of its name
 //! in `admin.proto`, which documents it.
 
+mod access;
+mod acls;
+mod console;
+mod inspect;
+pub(super) mod topics;
+
 use geminga_proto::{
     admin::v1::{
         CancelDelayedRequest, CancelDelayedResponse, CheckPoliciesRequest, CheckPoliciesResponse,

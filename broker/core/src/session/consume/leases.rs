@@ -15,11 +15,12 @@ use geminga_proto::{
 };
 use geminga_runtime::{boxed, budget::Permit};
 
-use super::{Session, external::SEGMENTS_AT_ONCE};
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,
-    relay, subscription,
+    relay,
+    session::{Session, offsets::external::SEGMENTS_AT_ONCE},
+    subscription,
 };
 
 /// The result of a leased pull.

@@ -8,8 +8,7 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::Session;
-use crate::{auth::SetKafkaAcl, errors::Refusal, limits::Pool, rights};
+use crate::{auth::SetKafkaAcl, errors::Refusal, limits::Pool, rights, session::Session};
 
 impl Session {
     /// The grants within all scopes that the caller administers, and the inert entries of `namespace` if the caller administers that.

@@ -8,8 +8,9 @@ use geminga_proto::ids::{SegmentId, SubscriptionId};
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
-use super::CoreHandle;
-use crate::{catalog::Subscription, context::SharedContext, errors::Refusal, lifecycle};
+use crate::{
+    catalog::Subscription, context::SharedContext, errors::Refusal, lifecycle, session::CoreHandle,
+};
 
 /// The time of the last activity is stored this many times within the retention.
 const NOTES_PER_RETENTION: u32 = 8;
