@@ -4,21 +4,16 @@ use std::{io, sync::Arc, time::Duration};
 
 use geminga_metadata::{LeaseKeeper, SharedStore, keys};
 use geminga_proto::ids::Incarnation;
-use geminga_runtime::{boxed, clock::SharedClock, disk::SharedDisk, io::Io, random::Random, watch};
+use geminga_runtime::{boxed, random::Random, watch};
 
 use crate::{
-    config::BookieConfig,
     cookie,
-    crash_points::CrashPoints,
     disk_guard::{self, DiskGuard},
-    gc,
-    journal::writer::JournalWriter,
-    journal_mark,
+    gc, journal_mark,
+    journal_writer::{Current, JournalWriter},
     ledger_storage::checkpointer,
-    limbo, maintenance,
-    metrics::BookieMetrics,
-    registration,
-    start::{self, StartError},
+    limbo, maintenance, registration,
+    start::{self, BookieParts, StartError},
     state::BookieState,
     store_changes, unconfirmed,
 };
@@ -27,25 +22,6 @@ use crate::{
 pub const READ_THREADS: usize = 4;
 /// Threads for checkpoints and for moving entries, so that neither waits for the other.
 pub const MAINTENANCE_THREADS: usize = 2;
-
-/// The dependencies and settings of a bookie. The disk is one directory, which belongs to this bookie alone.
-#[derive(Debug)]
-pub struct BookieParts {
-    pub disk: SharedDisk,
-    /// The dedicated thread that writes the journal.
-    pub journal_io: Io,
-    /// The threads that read entries.
-    pub read_io: Io,
-    /// The threads that write checkpoints and move entries.
-    pub maintenance_io: Io,
-    pub store: SharedStore,
-    pub clock: SharedClock,
-    pub random: Random,
-    pub config: BookieConfig,
-    pub metrics: BookieMetrics,
-    /// Test hooks; none by default.
-    pub crash_points: CrashPoints,
-}
 
 /// A running bookie; clones are handles to the same one. It implements
 /// [`BookieRpc`](geminga_ledger::bookie_rpc::BookieRpc). Dropping handles does not stop it.
@@ -93,7 +69,7 @@ impl Bookie {
 
     async fn serve(
         shared: &Arc<BookieState>,
-        current: Option<crate::journal::writer::Current>,
+        current: Option<Current>,
         next: u64,
         checkpoint_first: bool,
         store: &SharedStore,

@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     crash_points::{CrashPoint, CrashPoints},
     journal::format::{Nonce, crc32c},
-    ledger_storage::checkpoint::remove_if_there,
     newer::Newer,
+    storage_files::checkpoint::remove_if_there,
 };
 
 /// A mismatch between a directory and the metadata store. Nothing was changed, and an operator must decide (D7).

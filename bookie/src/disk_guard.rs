@@ -11,8 +11,7 @@ use crate::{
     config::DiskLimits,
     fencing::DiskLevel,
     journal::queue::Item,
-    rpc::answer_add,
-    state::{BookieState, Core},
+    state::{BookieState, Core, answer_add},
 };
 
 /// The thresholds with their hysteresis. Pure.

@@ -36,6 +36,18 @@ pub struct Row {
     pub digest: u32,
 }
 
+impl Validity {
+    /// Whether the row is valid.
+    #[must_use]
+    pub fn admits(self, row: &Row) -> bool {
+        match self {
+            Self::All => true,
+            Self::From(place) => (row.file, row.position) >= place,
+            Self::Nothing => false,
+        }
+    }
+}
+
 /// Rows that are not on disk yet.
 pub type MemoryTable = BTreeMap<(LedgerId, EntryId), Row>;
 

@@ -7,7 +7,6 @@
 //! Closed, 24 h unnamed, unlisted --> mark leaving --+--> read again --> fenced set, or un-mark
 //! ```
 
-mod judge;
 mod news;
 
 use std::{
@@ -23,18 +22,14 @@ use geminga_metadata::{Cluster, KeyValue, Revision, StoreError, keys, newest_bac
 use geminga_proto::ids::LedgerId;
 use tokio::{sync::oneshot, time::Instant};
 
-use self::{
-    judge::{Found, Limits, Verdict, has_left, is_modest},
-    news::News,
-};
+use self::news::News;
 use crate::{
     fencing::DiskLevel,
+    gc_judge::{Found, Limits, Memory, Verdict, has_left, is_modest},
     journal::queue::Item,
     state::{BookieState, INTERNAL_TIMEOUT, until},
     store_revision,
 };
-
-pub(crate) use judge::Memory;
 
 /// The pause between passes while the disk is read-only for lack of space (D10).
 const INTERVAL_WHEN_SHORT: Duration = Duration::from_secs(5);

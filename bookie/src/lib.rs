@@ -8,7 +8,7 @@
 //! ```text
 //! rpc.rs            checks the incarnation and the deadline
 //! fencing.rs        one step: fence checked, entry pending, place in the journal's order taken (D2)
-//! journal/writer.rs group, one write, one sync, and only then OK (D1, D4)
+//! journal_writer.rs group, one write, one sync, and only then OK (D1, D4)
 //! ledger_storage/   the entry's row: in memory tables, then in tables on disk at a checkpoint (D5)
 //! `maintenance/`         moves entries that outlive their journal file to runs, sorted by ledger; verifies checksums
 //! ```
@@ -19,39 +19,69 @@
 //!
 //! The bookie itself deliberately knows nothing of topics, offsets, cursors or quorums. It never talks to another bookie.
 
-pub mod auto_recovery;
-mod bookie;
+// The layers, from the bottom up. A module may use only modules of lower layers, which `broker/core/src/layers.rs` checks.
+
+// Values, settings, metrics and test hooks.
 pub mod config;
-mod cookie;
 pub mod crash_points;
-pub mod disk_guard;
-pub mod fencing;
-mod gc;
-pub mod journal;
-mod journal_mark;
+mod gc_judge;
+#[cfg(test)]
+mod hooked_disk;
 pub mod ledger_set;
-mod ledger_storage;
-mod limbo;
-mod maintenance;
 pub mod metrics;
 mod newer;
-mod registration;
-mod rpc;
-mod start;
-mod state;
-mod store_changes;
-mod store_revision;
 mod throttle;
-mod unconfirmed;
 pub mod validity;
 
+// The journal's format, queue and replay plan.
+pub mod journal;
+
+// Decisions about this bookie's ledgers; the repair of the cluster's ledgers.
+pub mod auto_recovery;
+pub mod fencing;
+
+// Journal files, runs, tables and checkpoints.
+mod storage_files;
+
+// The directory's identity, and the store revision that it has seen.
+mod cookie;
+mod store_revision;
+
+// The state that all tasks share.
+mod state;
+
+// Tasks on that state, independent of each other.
+pub mod disk_guard;
+mod gc;
+mod journal_mark;
+mod registration;
+mod store_changes;
+
+// Group commit, and ledgers that the metadata store must confirm.
+mod journal_writer;
+mod limbo;
+mod unconfirmed;
+
+// Reading entries and writing checkpoints.
+mod ledger_storage;
+
+// Compaction and scrubbing; startup.
+mod maintenance;
+mod start;
+
+// A running bookie.
+mod bookie;
+
+// Its requests.
+mod rpc;
+
 pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
-pub use bookie::{Bookie, BookieParts, MAINTENANCE_THREADS, READ_THREADS};
+pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
 pub use config::{BookieConfig, DiskLimits};
 pub use cookie::{CookieError, INCARNATION_COUNTER, is_new};
 pub use metrics::{AutoRecoveryMetrics, BookieMetrics};
 pub use newer::Newer;
-pub use start::StartError;
+pub use start::{BookieParts, StartError};
 
 #[cfg(test)]
 mod tests;

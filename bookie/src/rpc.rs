@@ -24,7 +24,7 @@ use crate::{
         read::{self, Got, Wanted},
     },
     limbo::{Judged, judge},
-    state::{BookieState, Core, until},
+    state::{BookieState, Core, answer_add, until},
     unconfirmed,
 };
 
@@ -292,20 +292,6 @@ fn lookup(shared: &BookieState) -> Option<OwnedSemaphorePermit> {
         shared.metrics.busy.inc();
     }
     permit
-}
-
-/// Answers an add, and counts the answer unless it is OK.
-pub(crate) fn answer_add(shared: &BookieState, reply: AddReply, answer: AddAnswer) {
-    match answer {
-        AddAnswer::Ok => {}
-        AddAnswer::Unknown(Unknown::Busy) => {
-            shared.metrics.busy.inc();
-        }
-        _ => {
-            shared.metrics.adds_failed.inc();
-        }
-    }
-    reply.send(answer);
 }
 
 /// Decides an add, makes it visible and assigns its position in the journal's order, in one step under one lock (D2). Returns the

@@ -8,6 +8,7 @@
 mod error;
 mod identity;
 mod load;
+mod parts;
 mod retry;
 mod tail;
 
@@ -22,7 +23,7 @@ use geminga_metadata::{
 use geminga_runtime::tasks::Tasks;
 use tokio::time::Instant;
 
-pub use self::error::StartError;
+pub use self::{error::StartError, parts::BookieParts};
 use self::{
     identity::{identify, join},
     load::{Loaded, load},
@@ -30,13 +31,12 @@ use self::{
     tail::{Taken, take_over},
 };
 use crate::{
-    bookie::BookieParts,
     cookie::{self, Identity},
     fencing::DiskLevel,
-    journal::{format::Bound, queue::Queue, writer::Current},
+    journal::{format::Bound, queue::Queue},
     journal_mark,
-    maintenance::Counted,
-    state::{BookieState, Core, Kept, LockGuard, Parts, ROWS_BY_FILE_SINCE},
+    journal_writer::Current,
+    state::{BookieState, Core, Counted, Kept, LockGuard, Parts, ROWS_BY_FILE_SINCE},
     store_changes, unconfirmed,
 };
 

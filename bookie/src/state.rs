@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use geminga_ledger::bookie_rpc::Unknown;
+use geminga_ledger::bookie_rpc::{AddAnswer, AddReply, Unknown};
 use geminga_metadata::{ChangeCounter, SharedStore};
 use geminga_runtime::{
     clock::SharedClock,
@@ -33,18 +33,15 @@ use crate::{
     cookie::Identity,
     crash_points::CrashPoints,
     fencing::{DiskLevel, Ledgers},
-    gc,
-    journal::{
-        files::Files,
-        queue::{Item, Queue},
-    },
-    ledger_storage::{
+    gc_judge,
+    journal::queue::{Item, Queue},
+    metrics::BookieMetrics,
+    storage_files::{
         checkpoint::{Checkpoint, FileInfo, Mark},
+        files::Files,
         rows::{Extent, IndexRow},
         table::Table,
     },
-    maintenance::{Counted, Move},
-    metrics::BookieMetrics,
 };
 
 /// The index files, newest first. Replaced whole.
@@ -80,6 +77,31 @@ impl Kept {
             bytes,
             doubts: 0,
         }
+    }
+}
+
+/// Entries that were moved to runs.
+#[derive(Debug, Default)]
+pub(crate) struct Move {
+    pub(crate) runs: Vec<(u64, FileInfo)>,
+    pub(crate) extents: Vec<Extent>,
+    /// The files that they were copied from, which have no live entries left.
+    pub(crate) sources: Vec<u64>,
+}
+
+/// The time and inputs of the last count.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counted {
+    /// The numbers of dropped ledgers and of table changes at the last count.
+    pub(crate) seen: Option<(u64, u64)>,
+    pub(crate) at: Option<Instant>,
+    pub(crate) took: Duration,
+}
+
+impl Counted {
+    /// Whether live bytes are known at all. After a start they are unknown until the first count has finished.
+    pub(crate) fn is_known(&self) -> bool {
+        self.at.is_some()
     }
 }
 
@@ -176,7 +198,7 @@ pub(crate) struct BookieState {
     /// The value saved in the directory. The lock is held while it is written.
     pub(crate) changes_saved: tokio::sync::Mutex<u64>,
     /// The observations of earlier GC passes. The lock allows one pass at a time.
-    pub(crate) gc: tokio::sync::Mutex<gc::Memory>,
+    pub(crate) gc: tokio::sync::Mutex<gc_judge::Memory>,
     pub(crate) failure: watch::Sender<Option<String>>,
     /// Whether the bookie stopped because it was decommissioned (DC1), and not because of a failure.
     decommissioned: AtomicBool,
@@ -345,6 +367,20 @@ impl BookieState {
         };
         until(deadline, synced).await
     }
+}
+
+/// Answers an add, and counts the answer unless it is OK.
+pub(crate) fn answer_add(shared: &BookieState, reply: AddReply, answer: AddAnswer) {
+    match answer {
+        AddAnswer::Ok => {}
+        AddAnswer::Unknown(Unknown::Busy) => {
+            shared.metrics.busy.inc();
+        }
+        _ => {
+            shared.metrics.adds_failed.inc();
+        }
+    }
+    reply.send(answer);
 }
 
 /// Awaits an answer of the journal's task, until the deadline.

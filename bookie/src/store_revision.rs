@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut};
 use geminga_metadata::{Cluster, Revision};
 use geminga_runtime::disk::{Disk, OpenMode};
 
-use crate::{journal::format::crc32c, ledger_storage::checkpoint::remove_if_there};
+use crate::{journal::format::crc32c, storage_files::checkpoint::remove_if_there};
 
 const NAME: &str = "store-revision";
 const BYTES: usize = 16 + 8 + 4;

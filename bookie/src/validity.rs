@@ -1,8 +1,6 @@
 //! Determines which rows of a ledger are valid after it moved away and came back (D13). Rows of the dropped copy may remain in
 //! index files and journal files, and are ignored.
 
-use crate::fencing::Row;
-
 /// A record's location: journal file, then position. Later records have higher locations, even after a copy forward.
 pub type Place = (u64, u64);
 
@@ -25,16 +23,6 @@ impl Validity {
         match self {
             Self::All => true,
             Self::From((begin, _)) => copied_at.map_or(file >= begin, |at| at > begin),
-            Self::Nothing => false,
-        }
-    }
-
-    /// Whether the row is valid.
-    #[must_use]
-    pub fn admits(self, row: &Row) -> bool {
-        match self {
-            Self::All => true,
-            Self::From(place) => (row.file, row.position) >= place,
             Self::Nothing => false,
         }
     }

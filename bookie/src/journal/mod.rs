@@ -1,8 +1,6 @@
-//! The journal: groups of records, each with one write and one sync, and their replay at a start.
+//! The journal: groups of records, each with one write and one sync, and their replay at a start. `journal_writer.rs` writes them.
 
-pub(crate) mod files;
 pub mod format;
 pub(crate) mod queue;
 pub mod replay;
 pub(crate) mod scan;
-pub(crate) mod writer;

@@ -13,25 +13,24 @@ use std::{
     time::Duration,
 };
 
-use geminga_proto::ids::{EntryId, LedgerId};
-use geminga_runtime::disk::{OpenMode, SharedDisk, is_refusal};
+use geminga_proto::ids::LedgerId;
+use geminga_runtime::disk::is_refusal;
 use tokio::time::Instant;
 
 use super::{
-    checkpoint::{
-        self, BY_FILE, Checkpoint, FileInfo, INDEXED, extents_names, remove_if_there, unread,
-    },
     index,
-    rows::{EntryRow, Extent, Extents},
-    table::{Source, Table, TableRow, TableWriter},
+    live::find_dead,
+    table_io::{small_tables, write_counting, write_entry_rows, write_extents},
 };
 use crate::{
-    crash_points::{CrashPoint, CrashPoints},
-    fencing::{DiskLevel, FrozenRows, Ledgers, MemoryTable},
+    fencing::{DiskLevel, FrozenRows, MemoryTable},
     journal::format::Kind,
-    ledger_set::LedgerSet,
-    maintenance::{self, Move},
-    state::{BookieState, Core, ExtentTables, Indexes, Kept},
+    state::{BookieState, Core, ExtentTables, Indexes, Kept, Move},
+    storage_files::{
+        checkpoint::{self, BY_FILE, Checkpoint, FileInfo, INDEXED},
+        rows::{EntryRow, Extent, Extents},
+        table::{Source, Table, TableRow},
+    },
     unconfirmed,
 };
 
@@ -96,9 +95,9 @@ async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
     if by_file && is_last_of_first_format(shared) && !shared.seal().await {
         return Ok(false);
     }
-    let counted = shared.run(&shared.maintenance_io, maintenance::find_dead);
+    let counted = shared.run(&shared.maintenance_io, find_dead);
     if let Err(error) = counted.await {
-        if !maintenance::goes_on_later(&error) {
+        if !goes_on_later(&error) {
             return Err(error);
         }
         tracing::warn!(bookie_id = shared.config.id, %error, "live bytes cannot be counted now");
@@ -125,6 +124,11 @@ async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// Whether this failure is worth a retry: the disk refused the operation, or damage is about to be repaired.
+pub(crate) fn goes_on_later(error: &io::Error) -> bool {
+    is_refusal(error) || error.kind() == io::ErrorKind::InvalidData
 }
 
 /// Whether the last checkpoint has the first format, and its newest journal file is still being written.
@@ -193,14 +197,6 @@ fn awaits_release(core: &Core) -> bool {
     core.files.values().any(|info| info.dead && info.dead_at.is_none_or(|at| at > known))
 }
 
-/// Whether the index files have no live row for this journal file. A ledger that came back has entries only in later files.
-pub(crate) fn is_dead(file: u64, there: &LedgerSet, ledgers: &Ledgers) -> bool {
-    there.is_within(ledgers.dropped().0)
-        || there.runs().iter().all(|&(first, last)| {
-            (first..=last).all(|id| !ledgers.validity(id.into()).reaches(file, None))
-        })
-}
-
 /// A checkpoint that is durable on disk.
 struct Written {
     checkpoint: Checkpoint,
@@ -243,8 +239,7 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
         found.0.extend(moves.iter().flat_map(|moved| &moved.extents));
         found.0.sort_by_key(TableRow::key);
         if !found.0.is_empty() {
-            merged =
-                maintenance::small_tables(found.0.len(), &tables, shared.config.small_table_rows);
+            merged = small_tables(found.0.len(), &tables, shared.config.small_table_rows);
             let runs = moves.iter().flat_map(|moved| moved.runs.iter().map(|run| run.0)).collect();
             let write = |old: &[Arc<Table<Extent>>]| {
                 let new = found.0.iter().map(|extent| Ok(*extent));
@@ -253,7 +248,7 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
                     sources.push(Box::new(table.iter()));
                 }
                 write_extents(&shared.disk, &shared.crash, shared.next_table(), |writer| {
-                    maintenance::write_counting(shared, sources, &runs, writer)
+                    write_counting(shared, sources, &runs, writer)
                 })
             };
             let mut written = write(&tables[..merged]);
@@ -364,62 +359,6 @@ pub(crate) fn write_rows(
     Ok(true)
 }
 
-/// Writes the table of a file's rows, which are in ascending order.
-pub(crate) fn write_entry_rows(
-    shared: &BookieState,
-    file: u64,
-    rows: &[EntryRow],
-) -> io::Result<()> {
-    let write = || {
-        let target = shared.files.new_rows(file)?;
-        let mut writer = TableWriter::new(vec![Arc::clone(&target)]);
-        rows.iter().try_for_each(|row| writer.push(row))?;
-        writer.finish()?;
-        shared.crash.pass(CrashPoint::RowsWritten)?;
-        target.sync()?;
-        shared.disk.sync_dir()?;
-        shared.crash.pass(CrashPoint::RowsSynced)?;
-        let written = Table::<EntryRow>::open(file, vec![target]);
-        written.and_then(|table| table.verify()).map_err(|_| unread("the rows of a file"))
-    };
-    let written = write();
-    if written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
-        remove_if_there(&*shared.disk, &crate::journal::files::rows_name(file))?;
-    }
-    written
-}
-
-/// Writes a table of extents in both copies.
-pub(crate) fn write_extents(
-    disk: &SharedDisk,
-    crash: &CrashPoints,
-    sequence: u64,
-    fill: impl FnOnce(&mut TableWriter<Extent>) -> io::Result<()>,
-) -> io::Result<Table<Extent>> {
-    let names = extents_names(sequence);
-    let write = || {
-        let copies = names
-            .iter()
-            .map(|name| disk.open(name, OpenMode::CreateNew))
-            .collect::<io::Result<Vec<_>>>()?;
-        let mut writer = TableWriter::new(copies.clone());
-        fill(&mut writer)?;
-        writer.finish()?;
-        crash.pass(CrashPoint::TableWritten)?;
-        copies.iter().try_for_each(|copy| copy.sync())?;
-        disk.sync_dir()?;
-        crash.pass(CrashPoint::TableSynced)?;
-        let table = Table::open(sequence, copies)?;
-        table.verify().map_err(|_| unread("a table of extents"))?;
-        Ok(table)
-    };
-    let written = write();
-    if written.as_ref().is_err_and(is_refusal) {
-        names.iter().try_for_each(|name| remove_if_there(&**disk, name))?;
-    }
-    written
-}
-
 fn install(shared: &BookieState, written: Written) {
     let Written { checkpoint, bytes, indexes, extents, with_rows, dead, moves, .. } = written;
     for part in written.stored.into_iter().collect::<Vec<_>>().chunks(PER_LOCK) {
@@ -494,17 +433,4 @@ fn tidy(shared: &BookieState) -> io::Result<()> {
         shared.files.fill_reserve()?;
     }
     Ok(())
-}
-
-/// The extents of a ledger that begin at or below `last`.
-pub(crate) fn extents_up_to(
-    tables: &[Arc<Table<Extent>>],
-    ledger: LedgerId,
-    last: EntryId,
-) -> io::Result<Vec<Extent>> {
-    let mut found = Vec::new();
-    for table in tables {
-        found.extend(table.range(ledger, EntryId(0), last)?);
-    }
-    Ok(found)
 }

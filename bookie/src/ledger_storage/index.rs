@@ -5,15 +5,15 @@ use std::{io, sync::Arc};
 
 use geminga_runtime::disk::OpenMode;
 
-use super::{
-    checkpoint::{index_name, remove_if_there, unread},
-    rows::IndexRow,
-    table::{RowKey, Source, Table, TableWriter, merge, mergeable},
-};
 use crate::{
     crash_points::CrashPoint,
     fencing::{FrozenRows, Row},
     state::{BookieState, Indexes},
+    storage_files::{
+        checkpoint::{index_name, remove_if_there, unread},
+        rows::IndexRow,
+        table::{RowKey, Source, Table, TableWriter, merge, mergeable},
+    },
 };
 
 /// Writes the rows, merged with the smaller of the newest index files. Returns the index files that are then current. Blocking.

@@ -8,11 +8,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::disk::{DiskFile, is_refusal};
 
-use super::{
-    checkpoint::FileInfo,
-    checkpointer::extents_up_to,
-    rows::{EntryRow, Extents},
-};
+use super::table_io::{extents_up_to, write_entry_rows};
 use crate::{
     fencing::Row,
     journal::{
@@ -21,6 +17,11 @@ use crate::{
     },
     newer::is_newer,
     state::{BookieState, Core, ExtentTables, Indexes},
+    storage_files::{
+        checkpoint::FileInfo,
+        rows::{EntryRow, Extents},
+        table::Table,
+    },
     validity::Validity,
 };
 
@@ -117,7 +118,7 @@ fn attempt(
 pub(crate) fn rows_of<T>(
     shared: &BookieState,
     file: u64,
-    mut ask: impl FnMut(&super::table::Table<EntryRow>) -> io::Result<T>,
+    mut ask: impl FnMut(&Table<EntryRow>) -> io::Result<T>,
 ) -> io::Result<Option<T>> {
     let mut read = || shared.files.rows(file).and_then(|rows| ask(&rows));
     let is_lost = |error: &io::Error| {
@@ -183,7 +184,7 @@ fn rebuild(shared: &BookieState, file: u64) -> io::Result<bool> {
             ));
         }
     }
-    super::checkpointer::write_entry_rows(shared, file, &rows)?;
+    write_entry_rows(shared, file, &rows)?;
     Ok(true)
 }
 

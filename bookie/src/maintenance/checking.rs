@@ -2,14 +2,13 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use geminga_proto::ids::LedgerId;
 use geminga_runtime::disk::is_refusal;
 
 use super::{
     Memory,
-    moving::{Read, counting_rows, read_all},
+    moving::{Read, counting_rows, list_for_repair, read_all},
 };
-use crate::{auto_recovery::list_ledgers, ledger_storage::look_up::rows_of, state::BookieState};
+use crate::{ledger_storage::look_up::rows_of, state::BookieState};
 
 /// The interval at which tables are read from disk and checkpoints are rewritten.
 const TABLES_EVERY: Duration = Duration::from_secs(24 * 3_600);
@@ -68,19 +67,4 @@ fn due(shared: &BookieState) -> Option<u64> {
         (settled && since >= after).then(|| (since - after, number))
     });
     overdue.max().map(|(_, number)| number)
-}
-
-/// Lists ledgers with damaged entries on this bookie, so that replicators copy them again (A2). Ledgers that cannot be listed now
-/// are found by the periodic check of all copies (A1).
-pub(super) async fn list_for_repair(shared: &Arc<BookieState>, damaged: &[LedgerId]) {
-    if damaged.is_empty() {
-        return;
-    }
-    let mut ledgers = damaged.to_vec();
-    ledgers.sort();
-    ledgers.dedup();
-    let reason = "stored bytes failed their check";
-    if let Err(error) = list_ledgers(&shared.store, &shared.clock, &ledgers, reason).await {
-        tracing::warn!(bookie_id = shared.config.id, %error, "damaged ledgers are not listed for repair yet");
-    }
 }

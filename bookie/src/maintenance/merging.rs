@@ -3,42 +3,27 @@
 //! A checkpoint merges the preceding small tables into its own. Large ones are merged here in the background, since that may take
 //! long.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, io, sync::Arc};
 
 use geminga_runtime::disk::{OpenMode, is_refusal};
 
 use crate::{
     crash_points::CrashPoint,
     ledger_storage::{
-        checkpoint::{extents_names, remove_if_there, unread},
-        checkpointer::write_extents,
         look_up::rows_of,
-        rows::{Extent, Extents},
-        table::{Source, Table, TableRow, TableWriter, merge as merge_rows, mergeable},
+        table_io::{write_counting, write_extents},
     },
     state::BookieState,
+    storage_files::{
+        checkpoint::{extents_names, remove_if_there, unread},
+        rows::{Extent, Extents},
+        table::{Source, Table, TableRow, TableWriter, mergeable},
+    },
 };
 
 /// The temporary names under which a merged table is written. A checkpoint removes any table that has a final name and is in no
 /// list.
 const PARTS: [&str; 2] = ["part-extents-a", "part-extents-b"];
-/// The number of extents that are checked per lock acquisition.
-const PER_LOCK: usize = 1_000;
-
-/// The number of newest tables that a checkpoint with this many new extents merges into its own.
-pub(crate) fn small_tables(new: usize, tables: &[Arc<Table<Extent>>], small_rows: u64) -> usize {
-    let mut rows = new as u64;
-    let small = tables.iter().take_while(|table| {
-        rows += table.rows;
-        rows <= small_rows
-    });
-    let small = small.count();
-    mergeable(new as u64, tables[..small].iter().map(|table| table.rows))
-}
 
 /// Merges large tables of about one size. One with a damaged copy is written anew.
 pub(super) async fn merge(shared: &Arc<BookieState>) -> io::Result<()> {
@@ -120,45 +105,6 @@ fn write(shared: &BookieState, tables: &[Arc<Table<Extent>>]) -> io::Result<Tabl
         PARTS.iter().try_for_each(|part| remove_if_there(&*shared.disk, part))?;
     }
     written
-}
-
-/// Writes the extents of several tables that are still live. A dead extent never becomes live again. `new` are files that memory
-/// does not know yet.
-pub(crate) fn write_counting(
-    shared: &BookieState,
-    sources: Vec<Source<'_, Extent>>,
-    new: &BTreeSet<u64>,
-    writer: &mut TableWriter<Extent>,
-) -> io::Result<()> {
-    let mut batch = Vec::with_capacity(PER_LOCK);
-    merge_rows(sources, |extent| {
-        batch.push(extent);
-        if batch.len() == PER_LOCK { pass_on(shared, &mut batch, new, writer) } else { Ok(()) }
-    })?;
-    pass_on(shared, &mut batch, new, writer)
-}
-
-fn pass_on(
-    shared: &BookieState,
-    batch: &mut Vec<Extent>,
-    new: &BTreeSet<u64>,
-    writer: &mut TableWriter<Extent>,
-) -> io::Result<()> {
-    let mut reaches = BTreeMap::new();
-    {
-        let core = shared.core();
-        for extent in &*batch {
-            let info = core.files.get(&extent.file).filter(|info| !info.dead);
-            let counts = info.is_some_and(|info| {
-                core.ledgers.validity(extent.ledger).reaches(extent.file, info.copied_at)
-            });
-            reaches.insert((extent.ledger, extent.file), counts || new.contains(&extent.file));
-        }
-    }
-    batch
-        .drain(..)
-        .filter(|extent| reaches[&(extent.ledger, extent.file)])
-        .try_for_each(|extent| writer.push(&extent))
 }
 
 /// Renames the merged table and puts it into the list in place of its source tables. The next checkpoint refers to it. Blocking.

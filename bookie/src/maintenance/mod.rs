@@ -2,7 +2,6 @@
 //! byte.
 //!
 //! ```text
-//! live.rs     counts the live bytes in each file, and finds files without any
 //! choose.rs   chooses the files to move (pure)
 //! moving.rs   entries that outlive their journal file -> runs, sorted by ledger
 //! merging.rs  tables of extents -> fewer, without the rows of files that are gone
@@ -14,23 +13,20 @@
 mod checking;
 mod choose;
 mod former;
-mod live;
 mod merging;
 mod moving;
 
 use std::{io, sync::Arc, time::Duration};
 
-use geminga_runtime::disk::is_refusal;
 use tokio::time::{Instant, sleep};
 
 use self::choose::{Aim, Choice};
-pub(crate) use self::{
-    live::{Counted, find_dead},
-    merging::{small_tables, write_counting},
-    moving::Move,
-};
 use crate::{
-    disk_guard, fencing::DiskLevel, ledger_storage::checkpoint::BY_FILE, state::BookieState,
+    disk_guard,
+    fencing::DiskLevel,
+    ledger_storage::{checkpointer::goes_on_later, live::find_dead},
+    state::BookieState,
+    storage_files::checkpoint::BY_FILE,
     throttle::Throttle,
 };
 
@@ -79,11 +75,6 @@ pub(crate) async fn turn(shared: &Arc<BookieState>, memory: &mut Memory) -> io::
         }
         done => done,
     }
-}
-
-/// Whether this failure is worth a retry: the disk refused the operation, or damage is about to be repaired.
-pub(crate) fn goes_on_later(error: &io::Error) -> bool {
-    is_refusal(error) || error.kind() == io::ErrorKind::InvalidData
 }
 
 async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> {

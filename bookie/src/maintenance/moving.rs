@@ -13,35 +13,30 @@ use geminga_ledger::entry::Entry;
 use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::disk::{BlockBuffer, DiskFile, is_refusal};
 
-use super::{checking::list_for_repair, choose::Aim, goes_on_later};
+use super::choose::Aim;
 use crate::{
+    auto_recovery::list_ledgers,
     crash_points::CrashPoint,
     fencing::Row,
     journal::{
-        files::Purpose,
         format::{GroupBuilder, Kind, RECORD_HEADER_BYTES},
         scan,
     },
     ledger_storage::{
-        checkpoint::{FileInfo, unread},
-        checkpointer::{self, write_entry_rows},
+        checkpointer::{self, goes_on_later},
         look_up::{rows_of, scan_rows},
-        rows::{EntryRow, Extent, Extents},
         spans,
+        table_io::write_entry_rows,
+    },
+    state::{BookieState, Move},
+    storage_files::{
+        checkpoint::{FileInfo, unread},
+        files::Purpose,
+        rows::{EntryRow, Extents},
         table::{RowKey, Table, TableRow},
     },
-    state::BookieState,
     throttle::Throttle,
 };
-
-/// Entries that were moved to runs.
-#[derive(Debug, Default)]
-pub(crate) struct Move {
-    pub(crate) runs: Vec<(u64, FileInfo)>,
-    pub(crate) extents: Vec<Extent>,
-    /// The files that they were copied from, which have no live entries left.
-    pub(crate) sources: Vec<u64>,
-}
 
 /// Bytes that one job of the I/O thread reads.
 const JOB_BYTES: u64 = 4 << 20;
@@ -181,6 +176,21 @@ pub(super) async fn read_all(
         throttle.spend(bytes).await;
     }
     Ok(())
+}
+
+/// Lists ledgers with damaged entries on this bookie, so that replicators copy them again (A2). Ledgers that cannot be listed now
+/// are found by the periodic check of all copies (A1).
+pub(super) async fn list_for_repair(shared: &Arc<BookieState>, damaged: &[LedgerId]) {
+    if damaged.is_empty() {
+        return;
+    }
+    let mut ledgers = damaged.to_vec();
+    ledgers.sort();
+    ledgers.dedup();
+    let reason = "stored bytes failed their check";
+    if let Err(error) = list_ledgers(&shared.store, &shared.clock, &ledgers, reason).await {
+        tracing::warn!(bookie_id = shared.config.id, %error, "damaged ledgers are not listed for repair yet");
+    }
 }
 
 /// The number of these rows that one job reads.

@@ -8,18 +8,17 @@ use geminga_runtime::disk::{BlockBuffer, SharedDisk};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{StartError, retry::with_retries};
+use super::{BookieParts, StartError, retry::with_retries};
 use crate::{
-    bookie::BookieParts,
     config::BookieConfig,
     cookie::{self, CookieError, Identity, Local, Replace},
     crash_points::{CrashPoint, CrashPoints},
-    journal::{
-        files::{Files, Purpose},
-        format::GroupBuilder,
-    },
-    ledger_storage::checkpoint::{self, BY_FILE, Checkpoint, FileInfo, INDEXED, Mark},
+    journal::format::GroupBuilder,
     state::ROWS_BY_FILE_SINCE,
+    storage_files::{
+        checkpoint::{self, BY_FILE, Checkpoint, FileInfo, INDEXED, Mark},
+        files::{Files, Purpose},
+    },
     store_revision,
 };
 

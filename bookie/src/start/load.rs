@@ -13,20 +13,20 @@ use crate::{
     config::BookieConfig,
     crash_points::CrashPoints,
     journal::{
-        files::Files,
         format::{Bound, Kind, Nonce, Record},
         replay::{self, Plan},
         scan::{self, Scanned},
     },
     ledger_set::LedgerSet,
-    ledger_storage::{
+    ledger_storage::table_io::write_extents,
+    newer::is_newer,
+    state::{Kept, ROWS_BY_FILE_SINCE},
+    storage_files::{
         checkpoint::{self, Checkpoint, INDEXED, Mark},
-        checkpointer::write_extents,
+        files::Files,
         rows::{Extent, Extents, IndexRow},
         table::{Table, TableRow},
     },
-    newer::is_newer,
-    state::{Kept, ROWS_BY_FILE_SINCE},
 };
 
 /// The state that was read from the directory.

@@ -8,13 +8,13 @@ use super::load::Loaded;
 use crate::{
     crash_points::{CrashPoint, CrashPoints},
     fencing::{Ledgers, Row},
-    journal::{
-        files::Purpose,
-        format::{self, GroupBuilder, Nonce, Record},
-        writer::Current,
-    },
-    ledger_storage::checkpoint::{FileInfo, Mark},
+    journal::format::{self, GroupBuilder, Nonce, Record},
+    journal_writer::Current,
     state::ROWS_BY_FILE_SINCE,
+    storage_files::{
+        checkpoint::{FileInfo, Mark},
+        files::Purpose,
+    },
 };
 
 /// The state after the journal was taken over.

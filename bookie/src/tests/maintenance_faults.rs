@@ -8,8 +8,8 @@ use geminga_proto::ids::Incarnation;
 use geminga_runtime::{disk::Fault, io::Io, tasks::Tasks};
 use parking_lot::{Condvar, Mutex};
 
-use super::{harness::*, hooked_disk::HookedDisk};
-use crate::{Bookie, BookieParts, StartError};
+use super::harness::*;
+use crate::{Bookie, BookieParts, StartError, hooked_disk::HookedDisk};
 
 const NEVER: Duration = Duration::from_secs(1 << 30);
 

@@ -18,10 +18,11 @@ use geminga_runtime::{
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::{harness::*, hooked_disk::HookedDisk};
+use super::harness::*;
 use crate::{
     Bookie, BookieParts,
     crash_points::{CrashHook, CrashPoint, CrashPoints},
+    hooked_disk::HookedDisk,
 };
 
 /// Like [`World::start`], with a slow thread for checkpoints, and a clock that goes on.

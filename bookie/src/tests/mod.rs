@@ -16,7 +16,6 @@ mod failures;
 mod full_disk;
 mod garbage;
 mod harness;
-pub(crate) mod hooked_disk;
 mod large_repairs;
 mod maintenance;
 mod maintenance_faults;

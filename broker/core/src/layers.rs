@@ -1,4 +1,4 @@
-//! Tests of the broker's architecture: the order of the modules in this crate and in the managed ledger, and the dependencies
+//! Tests of the architecture: the order of the modules in this crate, the managed ledger and the bookie, and the dependencies
 //! between the broker's crates.
 
 mod neutral_words;
@@ -148,14 +148,23 @@ fn no_module_uses_a_higher_one() {
     check_layers("core", |module| ORDER.iter().position(|name| *name == module));
 }
 
-/// Its `lib.rs` lists the modules from the lowest layer up, with an empty line between two layers.
-#[test]
-fn a_module_of_the_managed_ledger_uses_only_lower_layers() {
-    let lib = fs::read_to_string(broker().join("managed-ledger/src/lib.rs")).expect("text");
-    check_layers("managed-ledger", |module| {
+/// Checks a crate whose `lib.rs` lists the modules from the lowest layer up, with an empty line between two layers.
+fn check_declared_layers(folder: &str) {
+    let lib = fs::read_to_string(broker().join(folder).join("src/lib.rs")).expect("text");
+    check_layers(folder, |module| {
         let declaration = format!("mod {module};");
         lib.split("\n\n").position(|layer| layer.contains(&declaration))
     });
+}
+
+#[test]
+fn a_module_of_the_managed_ledger_uses_only_lower_layers() {
+    check_declared_layers("managed-ledger");
+}
+
+#[test]
+fn a_module_of_the_bookie_uses_only_lower_layers() {
+    check_declared_layers("../bookie");
 }
 
 /// The folder of the broker's crates.

@@ -4,31 +4,17 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::Arc,
-    time::Duration,
 };
 
 use tokio::time::Instant;
 
+use super::look_up::any_counts;
 use crate::{
-    ledger_storage::{checkpointer::is_dead, look_up::any_counts, rows::Extent},
+    fencing::Ledgers,
+    ledger_set::LedgerSet,
     state::{BookieState, ExtentTables},
+    storage_files::rows::Extent,
 };
-
-/// The time and inputs of the last count.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counted {
-    /// The numbers of dropped ledgers and of table changes at the last count.
-    seen: Option<(u64, u64)>,
-    pub(crate) at: Option<Instant>,
-    pub(crate) took: Duration,
-}
-
-impl Counted {
-    /// Whether live bytes are known at all. After a start they are unknown until the first count has finished.
-    pub(crate) fn is_known(&self) -> bool {
-        self.at.is_some()
-    }
-}
 
 /// Counting takes at most this fraction of the time (as a divisor).
 const SHARE: u32 = 20;
@@ -85,6 +71,14 @@ pub(crate) fn find_dead(shared: &BookieState) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether the index files have no live row for this journal file. A ledger that came back has entries only in later files.
+fn is_dead(file: u64, there: &LedgerSet, ledgers: &Ledgers) -> bool {
+    there.is_within(ledgers.dropped().0)
+        || there.runs().iter().all(|&(first, last)| {
+            (first..=last).all(|id| !ledgers.validity(id.into()).reaches(file, None))
+        })
 }
 
 /// A ledger that is expected to be deleted within this time is not moved.

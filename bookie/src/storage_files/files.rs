@@ -19,10 +19,10 @@ use std::{
 use geminga_runtime::disk::{DiskFile, OpenMode, SharedDisk, is_refusal};
 use parking_lot::Mutex;
 
-use super::format::{GROUP_HEADER_BYTES, Kind, Nonce, file_of};
+use super::{checkpoint::remove_if_there, rows::EntryRow, table::Table};
 use crate::{
     crash_points::{CrashPoint, CrashPoints},
-    ledger_storage::{checkpoint::remove_if_there, rows::EntryRow, table::Table},
+    journal::format::{GROUP_HEADER_BYTES, Kind, Nonce, file_of},
 };
 
 /// Reserve files of a directory (D10).
@@ -539,8 +539,8 @@ mod tests {
         random::Random,
     };
 
-    use super::{super::format::GroupBuilder, *};
-    use crate::tests::hooked_disk::HookedDisk;
+    use super::*;
+    use crate::{hooked_disk::HookedDisk, journal::format::GroupBuilder};
 
     #[test]
     fn the_number_of_a_file_that_became_a_reserve_does_not_come_again() {

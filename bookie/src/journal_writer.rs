@@ -13,18 +13,19 @@ use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
 use geminga_runtime::disk::{BlockBuffer, DiskFile, is_refusal};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    files::Purpose,
-    format::{GROUP_BYTES_MAX, GROUP_HEADER_BYTES, GroupBuilder, RECORD_HEADER_BYTES},
-    queue::Item,
-};
 use crate::{
     crash_points::CrashPoint,
     disk_guard,
     fencing::{DiskLevel, Row},
-    ledger_storage::checkpoint::{INDEXED, Mark},
-    rpc::answer_add,
-    state::{BookieState, Core},
+    journal::{
+        format::{GROUP_BYTES_MAX, GROUP_HEADER_BYTES, GroupBuilder, RECORD_HEADER_BYTES},
+        queue::Item,
+    },
+    state::{BookieState, Core, answer_add},
+    storage_files::{
+        checkpoint::{INDEXED, Mark},
+        files::Purpose,
+    },
 };
 
 /// The file that groups are written to.
