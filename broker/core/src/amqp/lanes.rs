@@ -19,11 +19,10 @@ use futures::{FutureExt, future::join_all};
 use geminga_proto::{
     ids::{SegmentId, TopicId},
     index::Schedule,
-    internal::v1::segment_request::StoreRouted,
     key_hash::key_hash,
     names::TopicName,
     reason::{Reason, Retry},
-    v1::{Batch, PayloadFormat, PublishRequest, RecordBatch, RecordIndex},
+    v1::{Batch, PayloadFormat, RecordBatch, RecordIndex},
 };
 use geminga_runtime::{
     backoff::Backoff,
@@ -51,10 +50,9 @@ use crate::{
     limits::{Pool, Share, Tenant},
     listener::Connection,
     publish::RuleCheck,
-    relay,
     subscription::{
+        Forwarder,
         inboxes::{LANE_BATCH_BYTES_MAX, LANE_PRODUCER},
-        publish_anywhere,
     },
 };
 
@@ -465,7 +463,7 @@ fn segment_of(shared: &SharedContext, queue: &Destination) -> Option<SegmentId> 
     Some(SegmentId { topic, segment: segment.unwrap_or(0) })
 }
 
-/// One attempt. A topic is named by its id, so that a late batch neither creates it again nor reaches its successor.
+/// One attempt.
 async fn store(
     shared: &SharedContext,
     Target { queue, segment, layout_epoch }: Target<'_>,
@@ -475,25 +473,16 @@ async fn store(
     let lanes = &shared.services.amqp_lanes;
     let bytes: u64 = messages.iter().map(|message| message.payload.len() as u64).sum();
     let _memory = lanes.batches.acquire(bytes).await;
-    let batch = Some(batch_of(queue, messages, first, layout_epoch));
-    let producer = lanes.producer.clone();
-    if let Some(id) = segment {
-        let call = StoreRouted { producer, batch, of_clients: true };
-        return relay::ask(shared, id, call).await;
+    let batch = batch_of(queue, messages, first, layout_epoch);
+    let (producer, topic) = (lanes.producer.as_str(), &queue.topic);
+    let forwarder = Forwarder { producer, topic, segment, of_clients: true };
+    if segment.is_some() {
+        return forwarder.store(shared, batch).await;
     }
-    let topic = queue.topic.to_string();
-    let request = PublishRequest {
-        topic,
-        segment: None,
-        producer_name: producer,
-        batch,
-        sequences_have_gaps: true,
-    };
-    let own = Connection::internal(&shared.config.limits);
     tokio::select! {
         biased;
-        stored = publish_anywhere(shared, &own, request) => stored.map(drop),
-        () = until_gone(shared, &queue.topic) => Err(Refusal::new(Reason::InboxGone, "the inbox's broker is gone")),
+        stored = forwarder.store(shared, batch) => stored,
+        () = until_gone(shared, topic) => Err(Refusal::new(Reason::InboxGone, "the inbox's broker is gone")),
     }
 }
 

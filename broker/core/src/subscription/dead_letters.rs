@@ -143,9 +143,8 @@ impl DeadLetters {
                     continue;
                 }
                 // The topic was recreated, or lost dead letters that were settled: the sequence chain continues from what it has.
-                let pushed = refusal.facts.iter().find(|(name, _)| name == "pushed_sequence");
                 if refusal.reason == Reason::OutOfSequence
-                    && let Some(pushed) = pushed.and_then(|(_, pushed)| pushed.parse().ok())
+                    && let Some(Ok(pushed)) = refusal.fact("pushed_sequence").map(str::parse::<u64>)
                     && pushed < letter.number
                     && pushed != prev
                 {

@@ -8,20 +8,17 @@ use std::{
 
 use futures::{StreamExt, future::BoxFuture, stream};
 use geminga_proto::{
-    ids::SegmentId,
     inbox::InboxAddress,
     index::Schedule,
-    internal::v1::segment_request::{ReadProducers, StoreRouted},
+    internal::v1::segment_request::ReadProducers,
     key_hash::key_hash,
     names::TopicName,
     reason::Reason,
-    v1::{Batch, PublishRequest, Record},
+    v1::{Batch, Record},
 };
 
-use super::{copies, publish_anywhere};
-use crate::{
-    catalog::Subscription, context::SharedContext, errors::Refusal, listener::Connection, relay,
-};
+use super::{Forwarder, copies};
+use crate::{catalog::Subscription, context::SharedContext, errors::Refusal, relay};
 
 /// Queues that are sent to at a time.
 const TARGETS_AT_ONCE: usize = 16;
@@ -180,17 +177,14 @@ async fn store_new(
         let last = relay::ask(shared, id, call).await?.first().map_or(0, |one| one.sequence);
         (segment, left) = (Some(id), &left[left.partition_point(|copy| copy.number <= last)..]);
     }
+    let forwarder = Forwarder { producer, topic: to, segment, of_clients: false };
     // An inbox is not asked for its last sequence, and would store all of a batch that overlaps an earlier one.
     let mut count = if segment.is_some() { left.len() } else { 1 };
     while !left.is_empty() {
         count = count.min(left.len());
-        let refusal = match publish(shared, producer, (to, segment), batch_of(&left[..count])).await
-        {
-            Ok(()) => {
-                left = &left[count..];
-                continue;
-            }
-            Err(refusal) => refusal,
+        let Err(refusal) = forwarder.store(shared, batch_of(&left[..count])).await else {
+            left = &left[count..];
+            continue;
         };
         let is_full = refusal.stays_full();
         if !is_full && refusal.reason != Reason::MessageTooLarge {
@@ -218,27 +212,4 @@ fn batch_of(letters: &[RoutedLetter]) -> Batch {
         (letter.record.clone(), hash, letter.schedule)
     });
     copies::batch(messages.collect(), (number(letters.first()), number(letters.last())))
-}
-
-/// `segment` is none for an inbox.
-async fn publish(
-    shared: &SharedContext,
-    producer: &str,
-    (to, segment): (&TopicName, Option<SegmentId>),
-    batch: Batch,
-) -> Result<(), Refusal> {
-    let (producer, batch) = (producer.to_owned(), Some(batch));
-    if let Some(id) = segment {
-        let call = StoreRouted { producer, batch, of_clients: false };
-        return relay::ask(shared, id, call).await;
-    }
-    let request = PublishRequest {
-        topic: to.to_string(),
-        segment: None,
-        producer_name: producer,
-        batch,
-        sequences_have_gaps: true,
-    };
-    let own = Connection::internal(&shared.config.limits);
-    publish_anywhere(shared, &own, request).await.map(drop)
 }
