@@ -61,7 +61,7 @@ pub(crate) struct Attach {
     pub ended: Answer<()>,
 }
 
-/// A subscription's consumer, parsed from its open frame. The plain fields are those of `OpenConsume`.
+/// A consumer of a subscription or an inbox, parsed from its open frame. The plain fields are those of `OpenConsume`.
 pub(crate) struct ConsumerSpec {
     pub name: String,
     pub acks: Acks,

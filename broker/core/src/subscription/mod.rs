@@ -18,6 +18,7 @@ mod barrier;
 pub(crate) mod by_offset;
 mod calls;
 mod commits;
+mod consumers;
 mod copies;
 mod coverage;
 mod dead_letter_topic;

@@ -255,7 +255,7 @@ impl Reader {
     ) -> Result<(), Refusal> {
         let served = self.serve(frames, outbox).await;
         let Some(go_away) = self.segment.moved() else { return served };
-        outbox.push(ConsumeReply { reply: Some(Reply::GoAway(go_away)) }, 0);
+        outbox.reply(Reply::GoAway(go_away));
         Ok(())
     }
 
@@ -290,7 +290,7 @@ impl Reader {
                 biased;
                 why = &mut ended => return Err(why),
                 go_away = &mut asked_to_leave => {
-                    outbox.push(ConsumeReply { reply: Some(Reply::GoAway(go_away)) }, 0);
+                    outbox.reply(Reply::GoAway(go_away));
                     return Ok(());
                 }
                 () = outbox.changed() => Event::Woken,
@@ -468,15 +468,15 @@ impl Reader {
                 // The reader's position, including messages that the view omits, so that a client that reads a table knows when it
                 // is complete.
                 let at = ReaderAt { next_offset: self.next };
-                outbox.push(ConsumeReply { reply: Some(Reply::ReaderAt(at)) }, 0);
-                outbox.push(ConsumeReply { reply: Some(Reply::Pong(ping)) }, 0);
+                outbox.reply(Reply::ReaderAt(at));
+                outbox.reply(Reply::Pong(ping));
             }
             Some(Frame::Settle(settle)) => {
                 let _nothing_to_settle: Option<Verb> = settle.verb;
                 let refused: SettleRefused =
                     invalid("a reader holds nothing that could be settled")
                         .settle_refused(settle.token);
-                outbox.push(ConsumeReply { reply: Some(Reply::SettleRefused(refused)) }, 0);
+                outbox.reply(Reply::SettleRefused(refused));
             }
             // A reader holds nothing that could be given back.
             Some(Frame::Leave(_) | Frame::Flush(_)) => {}

@@ -121,7 +121,7 @@ impl ReaderThrottle {
                     break;
                 }
             };
-            outbox.push(ConsumeReply { reply: Some(reply) }, 0);
+            outbox.reply(reply);
         }
         Ok(self.over)
     }

@@ -203,7 +203,11 @@ async fn parse(
         Some(start) => start_of(start).map(|_| IfMissing::Create { start, settings })?,
         None => shared.catalog.subscription(&topic, &name).await.map(|_| IfMissing::Refuse)?,
     };
-    let spec = ConsumerSpec {
+    Ok((topic, id, Source::Subscription(name, consumer_spec(open, acks, if_missing))))
+}
+
+pub(super) fn consumer_spec(open: &OpenConsume, acks: Acks, if_missing: IfMissing) -> ConsumerSpec {
+    ConsumerSpec {
         name: open.consumer_name.clone(),
         acks,
         if_missing,
@@ -214,8 +218,7 @@ async fn parse(
         alone: open.alone,
         stopped: open.stopped,
         as_queue: open.as_queue,
-    };
-    Ok((topic, id, Source::Subscription(name, spec)))
+    }
 }
 
 /// Checks the fields that need feature level 14.

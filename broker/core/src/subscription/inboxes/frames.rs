@@ -3,31 +3,31 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_dispatcher::{Action, AttachRefused, Claimed, Decision, Presented, Verb};
+use geminga_dispatcher::{Action, AttachRefused, Decision, Presented, Verb};
 use geminga_proto::{
-    FEATURE_LEVEL,
     ids::Epoch,
     inbox::InboxAddress,
     reason::Reason,
     v1::{
-        Assigned, Claim, ConsumeOpened, ConsumeReply, Credit, Delivery, OpenConsume, Revoked,
-        Settle, Settled, Stopped, Taken, consume_frame::Frame, consume_reply::Reply,
+        Assigned, ConsumeOpened, ConsumeReply, Credit, Delivery, Revoked, Settle, Settled, Stopped,
+        Taken, consume_frame::Frame, consume_reply::Reply,
     },
 };
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     super::{
+        consumers::{opened, ranges},
         handle::{Handle, invalid},
         reader::delivery_of,
-        task::{Queued, ranges, refusal, runs},
+        task::{Queued, refusal},
     },
     gone,
     queue::{ID, Queue},
 };
 use crate::{
     catalog::queue_settings::if_set,
-    dispatchers::{self, SettleWanted},
+    dispatchers::{ConsumerSpec, SettleWanted},
     errors::Refusal,
     listener::Outbox,
 };
@@ -50,21 +50,20 @@ impl Queue {
     /// INBOX_GONE, CONSUMER_EXISTS, TOO_MANY_CONSUMERS, INVALID_HANDLE.
     pub(super) fn attach(
         &mut self,
-        (address, open): (&InboxAddress, &OpenConsume),
+        address: &InboxAddress,
+        spec: &ConsumerSpec,
         outbox: Arc<Outbox<ConsumeReply>>,
     ) -> Result<(u64, oneshot::Receiver<Refusal>), Refusal> {
         if self.has_ended {
             return Err(gone());
         }
-        let (id, claims) = (self.shared.random.u64(), self.claims(&open.claims)?);
-        let name = match open.consumer_name.as_str() {
-            "" => format!("consumer-{id:016x}"),
-            name => name.to_owned(),
-        };
+        let (id, limits) = (self.shared.random.u64(), &self.shared.config.limits);
+        let claims = spec.claims(limits, |handle| self.presented(handle).map(Some))?;
+        let name = spec.name_in(&self.core, id);
         let earlier = self.core.named(&name);
         let mut others = self.consumers.iter().filter(|(id, _)| Some(**id) != earlier);
-        if !open.stopped
-            && others.any(|(_, other)| !other.is_stopped && (open.alone || other.is_alone))
+        if !spec.stopped
+            && others.any(|(_, other)| !other.is_stopped && (spec.alone || other.is_alone))
         {
             let words =
                 "an exclusive consumer cannot share the inbox with another: close that one first";
@@ -73,40 +72,21 @@ impl Queue {
         if let Some(earlier) = earlier {
             self.take_back_unsent(earlier);
         }
-        let attached = match open.resumes {
-            true => self.core.resume(id, &name, &claims),
-            false => self.core.attach(id, &name, &claims),
-        };
-        let attached = attached.map_err(|refused| {
+        let attached = spec.attach(&mut self.core, id, &name, &claims).map_err(|refused| {
             let is_taken = matches!(refused, AttachRefused::Taken(_));
             let reason = if is_taken { Reason::ConsumerExists } else { Reason::TooManyConsumers };
             Refusal::new(reason, refused.to_string())
         })?;
-        self.core.on_priority(id, open.priority);
-        if open.as_queue {
-            self.core.on_as_queue(id);
-        }
-        if open.stopped {
-            self.core.on_stop(id);
-        }
-        let granted = attached.granted.into_iter().map(|(attempt, runs)| Claim {
-            handle: self.handle(id, attempt),
-            ranges: ranges(runs),
-        });
-        let unacked_max = self.shared.config.limits.unacked_messages_max;
         let opened = ConsumeOpened {
             mark_delete_next: self.core.mark_delete(),
             epoch: EPOCH.0,
-            max_outstanding_messages: u32::try_from(unacked_max).unwrap_or(u32::MAX),
             settings: Some(self.settings.clone()),
             queue: if_set(&self.rules),
-            granted: granted.collect(),
-            feature_level: FEATURE_LEVEL,
             inbox: address.to_string(),
-            ..ConsumeOpened::default()
+            ..opened(attached, &self.shared.config.limits, |attempt| self.handle(id, attempt))
         };
         let (end, ended) = oneshot::channel();
-        let (is_stopped, is_alone, as_queue) = (open.stopped, open.alone, open.as_queue);
+        let (is_stopped, is_alone, as_queue) = (spec.stopped, spec.alone, spec.as_queue);
         self.consumers.insert(id, Consumer { outbox, end, is_stopped, is_alone, as_queue });
         self.push(id, Reply::Opened(opened));
         Ok((id, ended))
@@ -256,19 +236,13 @@ impl Queue {
 
     fn push(&self, id: u64, reply: Reply) {
         if let Some(consumer) = self.consumers.get(&id) {
-            consumer.outbox.push(ConsumeReply { reply: Some(reply) }, 0);
+            consumer.outbox.reply(reply);
         }
     }
 
-    /// Takes back the deliveries that the consumer's connection never took, so that no attempt fails for them.
     fn take_back_unsent(&mut self, id: u64) {
         let Some(consumer) = self.consumers.get(&id) else { return };
-        let is_delivery = |reply: &ConsumeReply| matches!(reply.reply, Some(Reply::Delivery(_)));
-        for unsent in consumer.outbox.take_back(is_delivery) {
-            if let Some(Reply::Delivery(delivery)) = unsent.reply {
-                self.core.take_back(id, delivery.attempt, &runs(&delivery.deliver));
-            }
-        }
+        consumer.outbox.take_back_unsent(&mut self.core, id);
     }
 
     fn handle(&self, consumer: u64, attempt: u32) -> Bytes {
@@ -278,14 +252,5 @@ impl Queue {
     fn presented(&self, handle: &[u8]) -> Result<Presented, Refusal> {
         let Handle { consumer, attempt, .. } = self.signer.decode(handle)?;
         Ok(Presented { consumer, attempt, earlier: false })
-    }
-
-    fn claims(&self, claims: &[Claim]) -> Result<Vec<Claimed>, Refusal> {
-        let ranges_max = self.shared.config.limits.settle_ranges_max;
-        let checked = claims.iter().map(|claim| {
-            let runs = dispatchers::runs(claim.ranges.clone(), ranges_max)?;
-            Ok(Claimed { presented: self.presented(&claim.handle)?, runs })
-        });
-        checked.collect()
     }
 }

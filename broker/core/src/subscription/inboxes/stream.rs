@@ -18,10 +18,13 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{super::service::check_claims, Inbox, NewInbox, Opened, gone, needs};
+use super::{
+    super::service::{check_claims, consumer_spec},
+    Inbox, NewInbox, Opened, gone, needs,
+};
 use crate::{
     context::{SharedContext, shutting_down},
-    dispatchers::Frames,
+    dispatchers::{Acks, ConsumerSpec, Frames, IfMissing},
     errors::Refusal,
     limits::Pool,
     listener::{
@@ -49,7 +52,7 @@ pub(in crate::subscription) async fn serve(
         None => NamespaceName::parse(&open.topic)?,
     };
     shared.admit(connection, &needs(shared, connection, &namespace))?;
-    check(shared, &open)?;
+    let spec = parse(shared, &open)?;
     let (inbox, opened) = match address {
         Some(address) => (own(shared, connection, &address)?, None),
         None => {
@@ -72,7 +75,7 @@ pub(in crate::subscription) async fn serve(
         }
         shared.draining.started().await;
         let drain_by_ms = u32::try_from(shared.config.move_drain.as_millis()).unwrap_or(u32::MAX);
-        push(&outbox, Reply::GoAway(GoAway { drain_by_ms, owner: None }));
+        outbox.reply(Reply::GoAway(GoAway { drain_by_ms, owner: None }));
         tokio::select! {
             biased;
             () = sleep(shared.config.move_drain) => {}
@@ -82,13 +85,14 @@ pub(in crate::subscription) async fn serve(
     let result = tokio::select! {
         biased;
         () = stops => Err(shutting_down()),
-        result = run(shared, inbox, &open, frames, &outbox) => result,
+        result = run(shared, inbox, &spec, open.heartbeat_ms, frames, &outbox) => result,
     };
     *slot = Arc::into_inner(outbox);
     result
 }
 
-fn check(shared: &SharedContext, open: &OpenConsume) -> Result<(), Refusal> {
+/// An inbox ignores `replaces` and `reports_starts`.
+fn parse(shared: &SharedContext, open: &OpenConsume) -> Result<ConsumerSpec, Refusal> {
     check_heartbeat(open.heartbeat_ms)?;
     check_claims(&open.claims, &shared.config.limits)?;
     if !open.consumer_name.is_empty() {
@@ -99,7 +103,8 @@ fn check(shared: &SharedContext, open: &OpenConsume) -> Result<(), Refusal> {
         let words = "an inbox has no reader: leave out reader, filter, compacted and whole_batches";
         return Err(Refusal::request(words));
     }
-    Ok(())
+    let acks = Acks::ByHandle { claims: open.claims.clone(), resumes: open.resumes };
+    Ok(ConsumerSpec { reports_starts: false, ..consumer_spec(open, acks, IfMissing::Refuse) })
 }
 
 /// The inbox at this address, if this client has opened it.
@@ -126,10 +131,10 @@ struct Attached {
 impl Attached {
     fn to(
         inbox: Arc<Inbox>,
-        open: &OpenConsume,
+        spec: &ConsumerSpec,
         outbox: Arc<Outbox<ConsumeReply>>,
     ) -> Result<(Self, oneshot::Receiver<Refusal>), Refusal> {
-        let (id, ended) = inbox.change(|queue| queue.attach((&inbox.address, open), outbox))?;
+        let (id, ended) = inbox.change(|queue| queue.attach(&inbox.address, spec, outbox))?;
         Ok((Self { inbox, id, has_left: false }, ended))
     }
 
@@ -162,14 +167,15 @@ impl Drop for Attached {
 async fn run(
     shared: &SharedContext,
     inbox: Arc<Inbox>,
-    open: &OpenConsume,
+    spec: &ConsumerSpec,
+    heartbeat_ms: u32,
     mut frames: Frames,
     outbox: &Arc<Outbox<ConsumeReply>>,
 ) -> Result<(), Refusal> {
-    let (mut consumer, mut ended) = Attached::to(inbox, open, Arc::clone(outbox))?;
+    let (mut consumer, mut ended) = Attached::to(inbox, spec, Arc::clone(outbox))?;
     // It is never asked to reconnect for its age: an inbox ends with the stream that opened it.
     let ages = (Duration::MAX, Duration::ZERO);
-    let mut life = Life::new(Instant::now(), open.heartbeat_ms, ages, shared.lease_status.clone());
+    let mut life = Life::new(Instant::now(), heartbeat_ms, ages, shared.lease_status.clone());
     // A client that does not read its replies is not heard beyond this many frames.
     let (unread_max, mut read_while_full) = (shared.config.limits.settles_in_flight_max, 0);
     while !consumer.has_left {
@@ -188,7 +194,7 @@ async fn run(
             () = life.due() => {
                 let hearing = if outbox.is_open() { Hearing::Listens } else { Hearing::Full };
                 match life.look(Instant::now(), outbox.traffic(), hearing) {
-                    Some(Due::Say) => push(outbox, Reply::Pong(Ping { token: 0 })),
+                    Some(Due::Say) => outbox.reply(Reply::Pong(Ping { token: 0 })),
                     Some(Due::Silent) => return Err(silent()),
                     _ => {}
                 }
@@ -207,10 +213,6 @@ async fn run(
     Ok(())
 }
 
-fn push(outbox: &Outbox<ConsumeReply>, reply: Reply) {
-    outbox.push(ConsumeReply { reply: Some(reply) }, 0);
-}
-
 /// The first deliveries of an inbox, for a caller that settles nothing.
 pub(crate) struct Deliveries {
     replies: OutboxStream<ConsumeReply>,
@@ -221,8 +223,8 @@ impl Opened {
     pub(crate) fn deliveries(&self) -> Result<Deliveries, Refusal> {
         const MESSAGES_MAX: u64 = 1_000;
         let (sender, replies) = outbox(usize::MAX);
-        let (inbox, open) = (Arc::clone(&self.inbox), OpenConsume::default());
-        let (consumer, _) = Attached::to(inbox, &open, Arc::new(sender))?;
+        let spec = parse(&self.shared, &OpenConsume::default())?;
+        let (consumer, _) = Attached::to(Arc::clone(&self.inbox), &spec, Arc::new(sender))?;
         let bytes = self.shared.config.limits.inbox_bytes_max;
         self.inbox.change(|queue| queue.core.on_credit(consumer.id, MESSAGES_MAX, bytes));
         Ok(Deliveries { replies, _consumer: consumer })

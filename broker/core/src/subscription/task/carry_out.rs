@@ -8,7 +8,12 @@ use geminga_proto::v1::{
 };
 use tokio::time::Instant;
 
-use super::{super::durable, Dispatcher, Done, explain::held_by, members::ranges, queued::Queued};
+use super::{
+    super::{consumers::ranges, durable},
+    Dispatcher, Done,
+    explain::held_by,
+    queued::Queued,
+};
 use crate::{dispatchers::Answer, errors::Refusal, spans};
 use geminga_dispatcher::{Action, Blocker, Change, Delivery, HeldBy, Kind, Tally};
 

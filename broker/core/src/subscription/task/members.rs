@@ -6,25 +6,25 @@ use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture};
 use geminga_proto::{
     reason::Reason,
-    v1::{
-        Claim, ConsumeFrame, ConsumeOpened, ConsumeReply, GoAway, Home, OffsetRange, Roam,
-        consume_reply::Reply,
-    },
+    v1::{ConsumeFrame, ConsumeOpened, ConsumeReply, GoAway, Home, Roam, consume_reply::Reply},
 };
 
 use super::{
-    super::handle::{Handle, Signer},
+    super::{
+        consumers::opened,
+        handle::{Handle, Signer},
+    },
     Dispatcher,
     inbox::{Source, SourceWaker},
     lives::Ending,
 };
 use crate::{
     catalog::queue_settings::if_set,
-    dispatchers::{self, Acks, Answer, Attach, Frames},
+    dispatchers::{Answer, Attach, Frames},
     errors::Refusal,
     listener::{Life, Outbox},
 };
-use geminga_dispatcher::{AttachRefused, Attached, Claimed, Kind};
+use geminga_dispatcher::{AttachRefused, Kind};
 
 /// A consumer's stream.
 pub(super) struct Member {
@@ -57,7 +57,7 @@ const HANDLES_MAX: usize = 16;
 
 impl Member {
     pub(super) fn push(&self, reply: Reply) {
-        self.outbox.push(ConsumeReply { reply: Some(reply) }, 0);
+        self.outbox.reply(reply);
     }
 
     fn encoded(&mut self, signer: &Signer, handle: Handle) -> Bytes {
@@ -125,22 +125,21 @@ impl Dispatcher {
             .refuse_beside_external()
             .and_then(|()| self.check_alone(&spec))
             .and_then(|()| self.admit(&spec))
-            .and_then(|()| self.claims(&spec.acks))
+            .and_then(|()| {
+                let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());
+                spec.claims(&self.shared.config.limits, |handle| {
+                    self.signer.check(handle, self.id, epoch, seeks)
+                })
+            })
             .and_then(|claims| {
-                let name = self.name_for(consumer, &spec.name);
+                let name = spec.name_in(&self.core, consumer);
                 self.core.on_segments(segments);
                 let replaced = self.replaced_by(&spec.acks, &principal)?;
                 if let Some(earlier) = replaced.or_else(|| self.core.named(&name)) {
                     self.take_back_unsent(earlier);
                     self.affinity.leave(earlier);
                 }
-                let attached = if let Some(earlier) = replaced {
-                    self.core.take_over(consumer, earlier).map(|()| Attached::default())
-                } else if let Acks::ByHandle { resumes: true, .. } = spec.acks {
-                    self.core.resume(consumer, &name, &claims)
-                } else {
-                    self.core.attach(consumer, &name, &claims)
-                };
+                let attached = spec.attach(&mut self.core, consumer, &name, &claims);
                 attached.map_err(|refused| match refused {
                     AttachRefused::Taken(by) => {
                         let message = format!("the subscription is consumed by {by:?}");
@@ -157,11 +156,10 @@ impl Dispatcher {
                 return;
             }
         };
-        if spec.reports_starts {
-            self.core.on_reports_starts(consumer);
+        self.has_queue_consumers |= spec.as_queue;
+        if spec.alone && !spec.stopped {
+            self.alone = Some(consumer);
         }
-        self.core.on_priority(consumer, spec.priority);
-        self.open_as_asked(consumer, &spec);
         self.adopt();
         let stays_home = spec.home != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
@@ -184,24 +182,17 @@ impl Dispatcher {
             handles: BTreeMap::new(),
         };
         member.outbox.register(member.outbox_waker.waker().clone());
-        let granted = attached.granted.into_iter().map(|(attempt, runs)| Claim {
-            handle: self.signer.encode(self.handle(consumer, attempt, self.core.seeks())),
-            ranges: ranges(runs),
-        });
-        let unacked_max = self.shared.config.limits.unacked_messages_max;
+        let handle =
+            |attempt| self.signer.encode(self.handle(consumer, attempt, self.core.seeks()));
         member.push(Reply::Opened(ConsumeOpened {
             mark_delete_next: self.core.mark_delete(),
             layout_epoch,
             epoch: self.segment.epoch().0,
-            max_outstanding_messages: u32::try_from(unacked_max).unwrap_or(u32::MAX),
             settings: Some(self.settings.clone()),
             queue: if_set(&self.queue),
-            inbox: String::new(),
-            granted: granted.collect(),
-            compacted_to: 0,
-            feature_level: geminga_proto::FEATURE_LEVEL,
             stays_home,
             instance: if self.mode.takes_whole_batches() { consumer } else { 0 },
+            ..opened(attached, &self.shared.config.limits, handle)
         }));
         self.lives.extend(member.life.next().map(|at| (at, consumer)));
         self.members.insert(consumer, member);
@@ -219,20 +210,6 @@ impl Dispatcher {
     pub(super) fn too_many_consumers(&self) -> Refusal {
         let message = "the subscription has consumers on this segment";
         self.consumers_max.reached(Reason::TooManyConsumers, "consumers_max", message)
-    }
-
-    /// Checks the claims of an open frame. An invalid handle refuses it; one from before the last seek is left out.
-    fn claims(&self, acks: &Acks) -> Result<Vec<Claimed>, Refusal> {
-        let Acks::ByHandle { claims, .. } = acks else { return Ok(Vec::new()) };
-        let limits = &self.shared.config.limits;
-        let mut checked = Vec::with_capacity(claims.len());
-        for claim in claims {
-            let runs = dispatchers::runs(claim.ranges.clone(), limits.settle_ranges_max)?;
-            let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());
-            let presented = self.signer.check(&claim.handle, self.id, epoch, seeks)?;
-            checked.extend(presented.map(|presented| Claimed { presented, runs }));
-        }
-        Ok(checked)
     }
 
     fn handle(&self, consumer: u64, attempt: u32, seeks: u8) -> Handle {
@@ -284,15 +261,9 @@ impl Dispatcher {
         self.core.detach(consumer, false);
     }
 
-    /// Takes back deliveries that the consumer's connection never took: nobody saw them, so no attempt has failed.
     pub(super) fn take_back_unsent(&mut self, consumer: u64) {
         let Some(member) = self.members.get(&consumer) else { return };
-        let is_delivery = |reply: &ConsumeReply| matches!(reply.reply, Some(Reply::Delivery(_)));
-        for unsent in member.outbox.take_back(is_delivery) {
-            if let Some(Reply::Delivery(delivery)) = unsent.reply {
-                self.core.take_back(consumer, delivery.attempt, &runs(&delivery.deliver));
-            }
-        }
+        member.outbox.take_back_unsent(&mut self.core, consumer);
     }
 
     /// Ends a consumer's stream with this result.
@@ -322,14 +293,4 @@ impl Dispatcher {
             self.answer(to, Err(why.clone()));
         }
     }
-}
-
-/// Half-open runs as ranges of the wire.
-pub(in crate::subscription) fn ranges(runs: Vec<(u64, u64)>) -> Vec<OffsetRange> {
-    runs.into_iter().map(|(start, end)| OffsetRange { first: start, last: end - 1 }).collect()
-}
-
-/// Ranges of the wire as half-open runs.
-pub(in crate::subscription) fn runs(ranges: &[OffsetRange]) -> Vec<(u64, u64)> {
-    ranges.iter().map(|range| (range.first, range.last + 1)).collect()
 }

@@ -78,7 +78,6 @@ pub(super) use frames::refusal;
 use inbox::{InFlight, Inbox, Source};
 use lives::Ending;
 use members::Member;
-pub(super) use members::{ranges, runs};
 use modes::Mode;
 use pulls::Pull;
 use queue::Waiters;

@@ -66,17 +66,6 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// The name of a new consumer. Those of whole batches may repeat a name, and replace nobody.
-    pub(super) fn name_for(&self, consumer: u64, asked: &str) -> String {
-        match asked {
-            "" => format!("consumer-{consumer:016x}"),
-            name if self.mode.takes_whole_batches() && self.core.named(name).is_some() => {
-                format!("{name}~{consumer:016x}")
-            }
-            name => name.to_owned(),
-        }
-    }
-
     /// The consumer that this stream continues, if it names one.
     ///
     /// # Errors

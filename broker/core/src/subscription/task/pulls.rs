@@ -5,7 +5,7 @@ use std::time::Duration;
 use geminga_proto::{reason::Reason, v1::Delivery};
 use tokio::time::Instant;
 
-use super::{Dispatcher, members::runs, modes::Mode};
+use super::{super::consumers::runs, Dispatcher, modes::Mode};
 use crate::{
     dispatchers::{Answer, PullAsked},
     errors::Refusal,

@@ -110,19 +110,6 @@ impl Dispatcher {
         Err(Refusal::new(Reason::ConsumerExists, message))
     }
 
-    /// Applies the options of a consumer that was just attached.
-    pub(super) fn open_as_asked(&mut self, consumer: u64, spec: &ConsumerSpec) {
-        if spec.as_queue {
-            self.has_queue_consumers = true;
-            self.core.on_as_queue(consumer);
-        }
-        if spec.stopped {
-            self.core.on_stop(consumer);
-        } else if spec.alone {
-            self.alone = Some(consumer);
-        }
-    }
-
     /// Whether a consumer may have seen these messages before. An attempt does not count after a crash (L4) or for a suspect (L7).
     pub(super) fn is_redelivered(&self, delivery: &Delivery<Queued>) -> bool {
         self.members.get(&delivery.consumer).is_some_and(|member| member.as_queue)
