@@ -138,7 +138,7 @@ async fn a_stale_owner_gives_no_receipt_settles_nothing_and_ends_its_streams() {
     assert_eq!(settle_up_to(&mut consumer, 1).await, Err(Reason::SegmentFenced));
     producer.send(1, "late").await;
     assert_eq!(reason(&producer.raw.reply().await.expect_err("ended")), Reason::SegmentFenced);
-    assert_eq!(rival.end().borrow().0, 2, "nothing came after the takeover");
+    assert_eq!(rival.next_offset().0, 2, "nothing came after the takeover");
     let cursor = rival.cursor(SubscriptionId(id)).expect("it came along");
     assert_eq!(cursor.mark_delete_next.0, 1);
 }

@@ -71,7 +71,7 @@ pub(crate) fn segment_state(segment: &Segment) -> SegmentState {
         segment: segment.id().segment,
         loaded: true,
         epoch: segment.epoch().0,
-        next_offset: segment.ledger().end().borrow().0,
+        next_offset: segment.ledger().next_offset().0,
         first_offset: segment.ledger().first_offset().0,
         stored_bytes: stats.stored_bytes,
         ledgers: u32::try_from(stats.ledgers).unwrap_or(u32::MAX),

@@ -52,7 +52,7 @@ pub(crate) async fn preview_here(
 ) -> Result<SeekEffect, Refusal> {
     let to = offset_of(segment, asked.to).await?;
     let (next, settled) = cursor_of(segment, asked.subscription)?;
-    let end = segment.ledger().end().borrow().0;
+    let end = segment.ledger().next_offset().0;
     Ok(SeekEffect { segment: segment.id().segment, ..effect((next, &settled), end, to) })
 }
 

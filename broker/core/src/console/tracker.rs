@@ -148,7 +148,7 @@ impl Tracked {
         Self {
             epoch: segment.epoch(),
             looked_at: Instant::now(),
-            end: *segment.ledger().end().borrow(),
+            end: segment.ledger().next_offset(),
             messages_per_s: 0.0,
             bytes_per_s: 0.0,
             cursors: Vec::new(),
@@ -164,7 +164,7 @@ impl Tracked {
             *self = Self::new(segment);
         }
         let seconds = self.looked_at.elapsed().max(interval).as_secs_f64();
-        let end = *segment.ledger().end().borrow();
+        let end = segment.ledger().next_offset();
         self.messages_per_s = end.0.saturating_sub(self.end.0) as f64 / seconds;
         let bytes = if end > self.end { segment.ledger().backlog(self.end).bytes } else { 0 };
         self.bytes_per_s = bytes as f64 / seconds;

@@ -154,7 +154,7 @@ async fn look_ahead(
     let is_gone = |offset: u64| {
         offset < next.0 || above.contains(offset) || ledger.recalls().contains(offset)
     };
-    let (now, end) = (shared.catalog.now_ms(), ledger.end().borrow().0.min(end));
+    let (now, end) = (shared.catalog.now_ms(), ledger.next_offset().0.min(end));
     let (mut at, mut looked) = (from, 0);
     while at < end {
         if looked >= LOOK_MESSAGES_MAX {

@@ -150,7 +150,7 @@ pub(crate) async fn offset_of(segment: &Segment, from: Option<ReadFrom>) -> Resu
 /// # Errors
 /// The same, and INVALID_REQUEST with [`NEXT_OFFSET`] for an offset beyond the end.
 pub(super) async fn sought(segment: &Segment, to: Option<ReadFrom>) -> Result<u64, Refusal> {
-    let end = segment.ledger().end().borrow().0;
+    let end = segment.ledger().next_offset().0;
     if let Some(Place::Offset(offset)) = to.and_then(|to| to.from)
         && offset > end
     {

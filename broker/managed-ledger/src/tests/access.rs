@@ -61,7 +61,7 @@ async fn an_epoch_is_durable_behind_what_was_on_its_way_before_its_stream_opens(
     };
     let all = log.read(offset(0), 1 << 20, 100).await.expect("readable");
     assert_eq!(epochs(all), [1, 1, 2]);
-    assert_eq!(*log.end().borrow(), offset(5), "grants consume no offset");
+    assert_eq!(log.next_offset(), offset(5), "grants consume no offset");
     // The next owner knows epoch and stream by the log alone.
     node.kill();
     let log = world.node().load().await;
@@ -195,5 +195,5 @@ async fn a_batch_with_an_expected_offset_is_stored_there_or_not_at_all() {
     let late = log.publish(expecting(a.batch(3, 4, 4), 3)).await;
     assert_eq!(late, Err(PublishError::UnexpectedOffset { next: offset(4) }));
     a.send(&log, 1).await.expect("without a condition");
-    assert_eq!(*log.end().borrow(), offset(5));
+    assert_eq!(log.next_offset(), offset(5));
 }

@@ -31,7 +31,7 @@ async fn several_readers_of_the_same_old_range_ask_bookies_once_and_push_out_not
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
     producer.store(&log, 300).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let tail = Offset(end.0 - 20);
     let of_tail = read_from(&log, tail, end).await;
     let (hits, misses) = (&node.metrics.catch_up_hits, &node.metrics.catch_up_misses);
@@ -93,7 +93,7 @@ async fn a_read_gives_no_cached_batch_beyond_the_end_that_its_reader_has_seen() 
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
     producer.store(&log, 2).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     // A second view of the segment, whose cache is ahead of the end that the reader has seen.
     producer.store(&log, 2).await;
     let view = crate::read::View::new(node.ledgers.0.clone(), SEGMENT, world.list().await);

@@ -132,7 +132,7 @@ async fn serve(log: &ManagedLedger, known: &mut Known, random: &Random, first_st
 }
 
 async fn settle(log: &ManagedLedger, known: &mut Known, random: &Random) {
-    let end = log.end().borrow().0;
+    let end = log.next_offset().0;
     let Some(view) = log.cursor(SUB) else { return };
     for _ in 0..3 {
         let first = view.mark_delete_next.0 + random.below(20);
@@ -160,7 +160,7 @@ async fn check(world: &World, known: &Known, seed: u64) {
     }
     // These payloads are no records: a compaction keeps all of them.
     let mut compacted = Vec::new();
-    let (mut next, end) = (Offset(0), *log.end().borrow());
+    let (mut next, end) = (Offset(0), log.next_offset());
     while next < end {
         let read = log.read_compacted(next, None, 1 << 20, 1_000).await.expect("readable");
         compacted
@@ -178,7 +178,7 @@ async fn check(world: &World, known: &Known, seed: u64) {
         let mut runs = known.settles.iter().filter(|run| run.2 || !sure);
         runs.any(|(first, last, _)| (*first..=*last).contains(&offset))
     };
-    for offset in 0..log.end().borrow().0 {
+    for offset in 0..log.next_offset().0 {
         assert!(
             is_settled(offset) || !asked(offset, true),
             "seed {seed}: {offset} came back (I14)"

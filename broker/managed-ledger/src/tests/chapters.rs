@@ -55,7 +55,7 @@ async fn a_segment_with_hundreds_of_ledgers_has_a_short_list_and_all_its_message
     assert!(node.metrics.chapters.get() > 50);
     let before = read_all(&log).await;
     assert_eq!(before.len(), 900);
-    for at in (0..log.end().borrow().0).step_by(97) {
+    for at in (0..log.next_offset().0).step_by(97) {
         let found = log.read(offset(at), 100, 10).await.expect("readable");
         assert!(found[0].base_offset <= offset(at) && offset(at) < found[0].end());
         let time = found[0].header.publish_time_ms;
@@ -72,7 +72,7 @@ async fn a_segment_with_hundreds_of_ledgers_has_a_short_list_and_all_its_message
     log.set_policy(TierPolicy { retention_bytes: Some(2_000), ..TierPolicy::default() });
     pass(10.0).await;
     assert_eq!(log.first_offset(), Offset(0), "a subscription holds them");
-    let last = Offset(log.end().borrow().0 - 1);
+    let last = Offset(log.next_offset().0 - 1);
     log.settle(SUB, Settlement::UpTo(last)).await.expect("settled");
     pass(300.0).await;
     let stats = log.stats();

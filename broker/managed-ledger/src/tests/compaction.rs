@@ -79,7 +79,7 @@ fn apply(table: &mut Table, batches: &[StoredBatch]) {
 
 /// From all that is stored.
 async fn table_of_log(log: &ManagedLedger) -> Table {
-    let (mut table, mut next, end) = (Table::new(), log.first_offset(), *log.end().borrow());
+    let (mut table, mut next, end) = (Table::new(), log.first_offset(), log.next_offset());
     while next < end {
         let batches = log.read(next, 500, 1_000).await.expect("readable");
         next = batches.last().expect("there is more").end();
@@ -112,7 +112,7 @@ impl TableReader {
     }
 
     async fn read_to_end(mut self, log: &ManagedLedger) -> (Table, u64) {
-        while self.next < *log.end().borrow() {
+        while self.next < log.next_offset() {
             self.step(log).await;
         }
         (self.table, self.messages)
@@ -160,7 +160,7 @@ async fn a_compacted_read_gives_the_latest_of_each_key_and_then_everything() {
         steps.is_sorted_by(|a, b| a.bytes_done <= b.bytes_done && b.bytes_done <= b.bytes_total)
     );
     let status = log.compaction();
-    assert_eq!(status.compacted_to, *log.end().borrow());
+    assert_eq!(status.compacted_to, log.next_offset());
     assert_eq!(status.messages, all.len() as u64);
     let list = world.list().await;
     assert!(list.compacting.is_empty() && !list.compacted.is_empty());
@@ -208,7 +208,7 @@ async fn keys_that_do_not_fit_make_more_rounds_and_a_large_view_several_ledgers(
     assert!(compact(&log).await.iter().all(|step| step.problem.is_empty()));
     assert!(node.metrics.compactions.get() > 20, "{}", node.metrics.compactions.get());
     let list = world.list().await;
-    assert_eq!(list.compacted_to, *log.end().borrow());
+    assert_eq!(list.compacted_to, log.next_offset());
     assert!(list.compacted.len() > 60, "{}", list.compacted.len());
     assert!(list.compacting.is_empty(), "more than fifty went, in several changes");
     assert_eq!(log.compaction().messages, 131);
@@ -226,7 +226,7 @@ async fn by_policy_a_segment_is_compacted_and_nothing_is_trimmed_before() {
     let random = Random::from_seed(5);
     fill_keys(&log, &mut producer, &random, 60).await;
     let all = table_of_log(&log).await;
-    let last = Offset(log.end().borrow().0 - 1);
+    let last = Offset(log.next_offset().0 - 1);
     log.settle(SUB, Settlement::UpTo(last)).await.expect("settled");
     let after = |bytes| TierPolicy { compact_after_bytes: Some(bytes), ..TierPolicy::default() };
     log.set_policy(after(1 << 20));
@@ -235,7 +235,7 @@ async fn by_policy_a_segment_is_compacted_and_nothing_is_trimmed_before() {
     assert_eq!(log.first_offset(), Offset(0), "all is settled, and not compacted");
     log.set_policy(after(1_000));
     pass(60.0).await;
-    assert_eq!(log.compaction().compacted_to, *log.end().borrow());
+    assert_eq!(log.compaction().compacted_to, log.next_offset());
     assert!(log.first_offset() > Offset(60), "{:?}", log.first_offset());
     assert_eq!(compacted_table(&log).await, all, "the view has what the log lost");
     // And again, once as much was published behind the horizon; by another owner.
@@ -254,7 +254,7 @@ async fn by_policy_a_segment_is_compacted_and_nothing_is_trimmed_before() {
     expected = rest.read_to_end(&log).await.0;
     assert!(expected.len() >= late.len());
     pass(60.0).await;
-    assert_eq!(log.compaction().compacted_to, *log.end().borrow());
+    assert_eq!(log.compaction().compacted_to, log.next_offset());
     assert_eq!(compacted_table(&log).await, expected);
     world.check_metadata().await;
 }
@@ -290,7 +290,7 @@ async fn a_reader_in_the_middle_of_a_view_that_is_replaced_still_ends_with_the_r
             readers.push(TableReader::new(&log));
             for reader in &mut readers {
                 for _ in 0..random.below(4) {
-                    if reader.next < *log.end().borrow() {
+                    if reader.next < log.next_offset() {
                         reader.step(&log).await;
                     }
                 }
@@ -431,7 +431,7 @@ async fn a_compaction_that_fails_says_why_leaves_nothing_and_is_repeated_by_poli
         world.register(bookie, true).await;
     }
     pass(400.0).await;
-    assert_eq!(log.compaction().compacted_to, *log.end().borrow());
+    assert_eq!(log.compaction().compacted_to, log.next_offset());
     assert_eq!(log.compaction().last_error, "");
     assert_eq!(compacted_table(&log).await, all);
     assert_eq!(*log.status().borrow(), Status::Serving);

@@ -286,7 +286,7 @@ async fn a_full_window_gives_up_the_names_idle_for_longest_and_every_owner_has_f
     assert_eq!(visit(&log, "first", 2).await, 1);
     assert_eq!(visit(&log, "third", 6).await, 1, "it was not idle for longest");
     assert_eq!(Producer::named(&log, "connected", 1).await.id, stays.id);
-    assert_eq!(*log.end().borrow(), offset(7), "every message is stored");
+    assert_eq!(log.next_offset(), offset(7), "every message is stored");
 }
 
 #[tokio::test(start_paused = true)]

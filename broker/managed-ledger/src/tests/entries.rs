@@ -78,7 +78,7 @@ fn batch(producer: &Producer, shape: &Shape) -> PublishBatch {
 
 /// Offset and payload's size of everything that is read, from the first offset to the end.
 async fn sizes(log: &ManagedLedger) -> Vec<(u64, usize)> {
-    let (mut next, end) = (log.first_offset(), *log.end().borrow());
+    let (mut next, end) = (log.first_offset(), log.next_offset());
     let mut all = Vec::new();
     while next < end {
         for batch in log.read(next, 1, 1).await.expect("readable") {
@@ -121,9 +121,9 @@ async fn taken_up_is_readable(shapes: &[Shape]) {
     let log = world.node().load().await;
     assert_eq!(sizes(&log).await[..stored.len()], stored, "by the next owner");
     no_problem(log.compact_now().expect("asked")).await;
-    assert_eq!(log.compaction().compacted_to, *log.end().borrow());
+    assert_eq!(log.compaction().compacted_to, log.next_offset());
     let mut next = Offset(0);
-    while next < *log.end().borrow() {
+    while next < log.next_offset() {
         next = log.read_compacted(next, None, 1, 1).await.expect("readable").next;
     }
     no_problem(log.offload_now(true).expect("asked")).await;
@@ -198,7 +198,7 @@ async fn an_entry_that_nobody_can_read_is_skipped_and_its_neighbours_are_deliver
     let node = world.cold_node();
     let log = node.load().await;
     assert!(node.metrics.unreadable_entries.get() >= 2, "it is said");
-    assert_eq!(*log.end().borrow(), offset(6), "one message, at least, was in the last one");
+    assert_eq!(log.next_offset(), offset(6), "one message, at least, was in the last one");
     let mut producer = Producer::named(&log, "p", 1).await;
     assert_eq!(producer.last, 5);
     let stored = producer.send(&log, 2).await.expect("stored");
@@ -299,7 +299,7 @@ async fn losing_the_last_confirmed_entry_does_not_keep_the_segment_from_loading(
     lost.lock().push((ledger, EntryId(5)));
     node.kill();
     let log = world.node().load().await;
-    assert!(*log.end().borrow() >= offset(7), "no offset of the lost batch is given again");
+    assert!(log.next_offset() >= offset(7), "no offset of the lost batch is given again");
     assert!(matches!(log.read(offset(4), 1, 1).await, Err(ReadError::Damaged(_))));
 }
 

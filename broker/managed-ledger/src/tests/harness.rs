@@ -413,7 +413,7 @@ pub(super) async fn read_in_steps(
     bytes_max: usize,
     messages_max: usize,
 ) -> Vec<(u64, u32, u64)> {
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let mut next = log.first_offset();
     let mut all = Vec::new();
     while next < end {

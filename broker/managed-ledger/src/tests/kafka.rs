@@ -114,7 +114,7 @@ async fn a_resent_batch_is_stored_once_also_after_a_takeover() {
         assert_eq!(send(&log, 0, 16).await, Err(PublishError::StaleStream));
         assert!(matches!(send(&log, 1, 0).await, Ok((_, true))));
         fill(&log, 1).await;
-        assert_eq!(*log.end().borrow(), Offset(11));
+        assert_eq!(log.next_offset(), Offset(11));
     }
 }
 
@@ -228,7 +228,7 @@ async fn assert_compacted(
     while let Some(step) = steps.recv().await {
         assert_eq!(step.problem, "");
     }
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     assert_eq!(log.compaction().compacted_to, end);
     let since = Some(if notified_of_deletions { Offset(0) } else { end });
     let wanted: Vec<_> = wanted.iter().map(|(at, key, value)| (*at, said(key, *value))).collect();
@@ -337,7 +337,7 @@ async fn the_tail_stays_in_memory_while_somebody_follows_it_without_a_cursor() {
     let node = world.node();
     let log = node.load().await;
     let is_next_from_memory = async || {
-        let (end, hits) = (*log.end().borrow(), node.metrics.cache_hits.get());
+        let (end, hits) = (log.next_offset(), node.metrics.cache_hits.get());
         fill(&log, 1).await;
         assert_eq!(log.read_as_stored(end, 1_000, 10).await.expect("readable").len(), 1);
         node.metrics.cache_hits.get() > hits

@@ -169,7 +169,7 @@ async fn a_list_that_fills_up_while_a_ledger_is_open_lets_it_close() {
     assert_eq!(*log.status().borrow(), Status::Serving);
     node.kill();
     let log = world.node().load().await;
-    assert_eq!(*log.end().borrow(), list.closed_end().advance(stored));
+    assert_eq!(log.next_offset(), list.closed_end().advance(stored));
 }
 
 #[tokio::test(start_paused = true)]

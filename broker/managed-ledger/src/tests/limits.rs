@@ -234,7 +234,7 @@ async fn a_clock_that_is_wrong_for_a_while_takes_no_message_and_forgets_nobody()
     pass(2.0 * 3_600.0).await;
     assert_eq!(mark(&log), 0, "the right clock came before it was believed");
     pass(13.0 * 3_600.0).await;
-    let last = log.end().borrow().0 - 1;
+    let last = log.next_offset().0 - 1;
     assert_eq!(mark(&log), last, "late, not never; the last one was stamped 40 days ahead");
 }
 
@@ -335,7 +335,7 @@ async fn retention_is_kept_where_nobody_subscribes_also_after_a_restart() {
         let log = node.load().await;
         let mut producer = Producer::named(&log, "p", 1 + u64::from(killed)).await;
         producer.store(&log, 50).await;
-        let end = *log.end().borrow();
+        let end = log.next_offset();
         if !killed {
             log.close().await;
         }
@@ -359,7 +359,7 @@ async fn expired_messages_are_counted_once_though_leases_are_recorded_in_between
     let log = node.load().await;
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     Producer::named(&log, "p", 1).await.store(&log, 20).await;
-    let old = *log.end().borrow();
+    let old = log.next_offset();
     log.close().await;
     world.clock.jump(100_000);
     let log = node.load().await;
@@ -486,7 +486,7 @@ async fn replay_to_the_other(log: &ManagedLedger, producer: &mut Producer) {
     for _ in 0..20 {
         let batch = PublishBatch { addressee: Some(OTHER_SUB), ..large(producer) };
         log.publish(batch).await.expect("stored");
-        let last = Offset(log.end().borrow().0 - 1);
+        let last = Offset(log.next_offset().0 - 1);
         log.settle(OTHER_SUB, Settlement::UpTo(last)).await.expect("settled");
     }
 }

@@ -180,7 +180,7 @@ async fn a_client_with_a_receipt_finds_the_message() {
     for _ in 0..2_000 {
         let stored = producer.send(&log, 2).await.expect("stored");
         let base = stored.base_offset.expect("new");
-        assert!(*log.end().borrow() >= base.advance(2));
+        assert!(log.next_offset() >= base.advance(2));
         let read = log.read(base.advance(1), 1, 1).await.expect("readable");
         assert_eq!(read[0].base_offset, base);
     }

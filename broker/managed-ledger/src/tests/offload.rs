@@ -147,7 +147,7 @@ async fn ledgers_move_to_cold_storage_and_readers_do_not_notice() {
     }
     assert!(node.metrics.object_reads.get() > 0);
     // From any offset on, as a seek would.
-    for at in (0..log.end().borrow().0).step_by(7) {
+    for at in (0..log.next_offset().0).step_by(7) {
         let found = log.read(offset(at), 100, 10).await.expect("readable");
         let end = found[0].base_offset.advance(u64::from(found[0].header.count));
         assert!(found[0].base_offset <= offset(at) && offset(at) < end);
@@ -225,7 +225,7 @@ async fn an_offload_on_demand_rolls_and_tells_its_progress() {
     assert!(!steps.is_empty());
     world.until_all(Stage::Uploaded).await;
     let list = world.list().await;
-    assert_eq!(list.closed_end(), *log.end().borrow(), "the open ledger went along");
+    assert_eq!(list.closed_end(), log.next_offset(), "the open ledger went along");
     assert!(all_steps(log.offload_now(true).expect("begun")).await.is_empty(), "nothing is left");
     pass(1e6).await;
     for ledger in world.ledgers().await {
@@ -274,7 +274,7 @@ async fn offload_trim_and_readers_from_the_start_get_along() {
             producer.store(&log, 10).await;
         }
         pass(5.0).await;
-        let end = *log.end().borrow();
+        let end = log.next_offset();
         for (n, sub, step) in [(0, SUB, 10_000usize), (1, OTHER_SUB, 60)] {
             if next[n] >= end {
                 continue;
@@ -290,7 +290,7 @@ async fn offload_trim_and_readers_from_the_start_get_along() {
         }
         world.check_metadata().await;
     }
-    assert_eq!(next[0], *log.end().borrow());
+    assert_eq!(next[0], log.next_offset());
     assert!(next[1].0 > 500, "{}", next[1]);
     assert!(node.metrics.object_reads.get() > 0, "the slow one read from objects");
     assert!(node.metrics.trimmed_ledgers.get() > 3);

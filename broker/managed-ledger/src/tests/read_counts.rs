@@ -89,7 +89,7 @@ async fn check_readers(
     readers: u64,
     window: (usize, usize),
 ) {
-    let (before, end) = (bytes_read(world, node), log.end().borrow().0);
+    let (before, end) = (bytes_read(world, node), log.next_offset().0);
     let parts = (0..readers).map(|n| (end * n / readers, end * (n + 1) / readers));
     let delivered = join_all(parts.map(|part| read_part((node, log), part, window))).await;
     pass(31.0).await;
@@ -144,7 +144,7 @@ async fn a_read_of_one_old_batch_reads_no_other() {
     let node = world.node_with(small_caches);
     let log = node.load().await;
     fill(&log, (1, 80)).await;
-    let (before, end, mut delivered) = (bytes_read(&world, &node), log.end().borrow().0, 0);
+    let (before, end, mut delivered) = (bytes_read(&world, &node), log.next_offset().0, 0);
     for offset in (0..end).rev().step_by(401) {
         let read = log.read_as_stored(Offset(offset), 1 << 20, 1).await.expect("readable");
         delivered += stored_bytes(&read[0]);
@@ -180,7 +180,7 @@ async fn small_batches_before_large_ones_are_read_in_a_few_round_trips_without_a
     }
     node.kill();
     let next = world.node_with(small_caches);
-    let end = *next.load().await.end().borrow();
+    let end = next.load().await.next_offset();
     let view = Arc::new(View::new(next.ledgers.0.clone(), SEGMENT, world.list().await));
     world.slow_reads(TRIP);
     let began = Instant::now();
@@ -230,7 +230,7 @@ async fn bookies_read_ahead_while_a_reader_works_on_what_it_has() {
     let log = node.load().await;
     fill(&log, (40, 40)).await;
     world.slow_reads(STEP / 4);
-    let (mut next, end, mut waits) = (Offset(0), *log.end().borrow(), 0);
+    let (mut next, end, mut waits) = (Offset(0), log.next_offset(), 0);
     while next < end {
         let began = Instant::now();
         let read = log.read_as_stored(next, 20_000, usize::MAX).await.expect("readable");

@@ -139,7 +139,7 @@ async fn a_seek_takes_everything_back_and_what_was_called_before_it_comes_first(
     assert_eq!(log.redelivery(SUB), Some(view));
     assert_eq!(log.cursor(SUB).expect("there").mark_delete_next, offset(4));
     // Past the end is the end.
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     assert_eq!(log.settle(SUB, Settlement::Reset(offset(u64::MAX))).await, Ok(end));
 }
 
@@ -228,7 +228,7 @@ async fn decisions_have_dense_numbers_also_while_some_are_on_their_way() {
     let world = World::new().await;
     let log = serving(&world.node()).await;
     let decide = |number, at| log.settle(SUB, Settlement::DeadLetter(vec![dead(number, at)]));
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let (one, gap, two) = (decide(1, 3), decide(3, 4), decide(2, 5));
     assert!(one.await.is_ok() && two.await.is_ok());
     assert_eq!(gap.await, Err(SettleError::OutOfRange { end }));

@@ -67,7 +67,7 @@ async fn salvage_with(
 
 /// The start and message count of each batch, without the placeholders for lost messages.
 async fn present(log: &ManagedLedger) -> Vec<(Offset, u64)> {
-    let (end, mut next, mut all) = (*log.end().borrow(), log.first_offset(), Vec::new());
+    let (end, mut next, mut all) = (log.next_offset(), log.first_offset(), Vec::new());
     while next < end {
         let batches = match log.read(next, 1 << 20, 1_000).await {
             Err(ReadError::Lost { next: behind }) => {
@@ -115,7 +115,7 @@ async fn messages_acknowledged_after_the_backup_survive_and_the_old_owner_gets_n
         let mut again = Producer::named(&log, "p", 2).await;
         again.store(&log, 20).await;
         log.settle(SUB, Settlement::UpTo(offset(50))).await.expect("settled");
-        let (all, end) = (read_all(&log).await, *log.end().borrow());
+        let (all, end) = (read_all(&log).await, log.next_offset());
 
         away.iter().for_each(|bookie| world.kill(*bookie));
         let restored = world.restored(&backup).await;
@@ -128,7 +128,7 @@ async fn messages_acknowledged_after_the_backup_survive_and_the_old_owner_gets_n
         let log = after.load().await;
         let found = read_all(&log).await;
         assert_eq!(found[..all.len()], all[..], "the late one may be there");
-        assert!(*log.end().borrow() <= end.advance(1));
+        assert!(log.next_offset() <= end.advance(1));
         assert_eq!(log.cursor(SUB).expect("there").mark_delete_next, offset(51));
         let opened = Producer::named(&log, "p", 3).await;
         assert!(opened.last >= again.last - 1, "nothing that is sent again is stored again");
@@ -197,7 +197,7 @@ async fn lost_ledgers_are_reported_as_lost_messages_and_later_ones_are_read() {
         producer.store(&log, 4).await;
         pass(0.1).await;
     }
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let list = world.list().await;
     let lost = list.data.iter().filter(|listed| listed.counts.records > 0).nth(2).expect("rolled");
     for bookie in world.bookies.values() {
@@ -210,7 +210,7 @@ async fn lost_ledgers_are_reported_as_lost_messages_and_later_ones_are_read() {
     let done = salvage.segment(SEGMENT, &unlisted[&SEGMENT]).await.expect("brought back");
     assert_eq!(done.lost_messages, lost.counts.records);
     let log = node(&restored, 1).load().await;
-    assert_eq!(*log.end().borrow(), end);
+    assert_eq!(log.next_offset(), end);
     let missing = log.read(lost.base_offset, 1 << 20, 10).await;
     assert_eq!(missing, Err(ReadError::Lost { next: lost.end() }));
     let behind = log.read(lost.end(), 1 << 20, 10).await.expect("readable");
@@ -254,7 +254,7 @@ async fn a_loss_right_behind_a_closed_ledger_leaves_a_list_that_can_be_read() {
         producer.store(&log, 4).await;
         pass(0.1).await;
     }
-    let (list, end) = (world.list().await, *log.end().borrow());
+    let (list, end) = (world.list().await, log.next_offset());
     let new = &list.data[before..];
     let at = new.iter().position(|listed| listed.counts.records > 0).expect("rolled");
     for lost in &new[..=at] {
@@ -284,7 +284,7 @@ async fn where_loss_is_accepted_only_what_nobody_has_is_lost() {
     for id in [7, 8, 20] {
         world.bookies[&3].forget(open, EntryId(id));
     }
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let backup = world.backup().await;
     let mut restored = world.restored(&backup).await;
     restored.kill(1);
@@ -304,7 +304,7 @@ async fn where_loss_is_accepted_only_what_nobody_has_is_lost() {
     let log = node(&restored, 1).load().await;
     let kept = present(&log).await;
     assert_eq!(kept.iter().map(|batch| batch.1).sum::<u64>(), end.0 - done.lost_messages);
-    assert!(log.end().borrow().0 >= end.0 + (1 << 32));
+    assert!(log.next_offset().0 >= end.0 + (1 << 32));
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let rules = crate::DeliveryRules { honours_delays: true, passes_open_transactions: true };
     let due = log.due_messages(SUB, rules).await;
@@ -337,7 +337,7 @@ async fn without_any_old_bookie_what_was_offloaded_is_there_and_no_offset_means_
     let late = world.backup().await;
     log.settle(SUB, Settlement::UpTo(offset(120))).await.expect("settled");
     producer.store(&log, 2).await;
-    let (all, end) = (present(&log).await, *log.end().borrow());
+    let (all, end) = (present(&log).await, log.next_offset());
     for backup in [early, late] {
         let mut fresh = World::with_bookies(3, 12).await;
         fresh.cold = world.cold.clone();
@@ -384,7 +384,7 @@ async fn offsets_that_were_trimmed_after_the_backup_are_not_given_again() {
         }
         let backup = world.backup().await;
         Producer::named(&log, "p", 1).await.store(&log, 30).await;
-        let end = *log.end().borrow();
+        let end = log.next_offset();
         log.settle(SUB, Settlement::UpTo(offset(end.0 - 1))).await.expect("settled");
         first.kill();
         let log = node(&world, 0).load().await;
@@ -415,7 +415,7 @@ async fn offsets_that_were_trimmed_after_the_backup_are_not_given_again() {
 async fn store_trim_and_rest(world: &World, broker: &Node) -> Offset {
     let log = broker.load().await;
     Producer::named(&log, "p", 1).await.store(&log, 30).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     log.settle(SUB, Settlement::UpTo(offset(end.0 - 1))).await.expect("settled");
     log.close().await;
     let log = broker.load().await;
@@ -486,7 +486,7 @@ async fn a_load_moves_the_end_behind_every_offset_that_a_cursor_has_settled() {
     let second = world.node();
     let log = second.load().await;
     Producer::named(&log, "p", 2).await.store(&log, 3).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let last = offset(end.0 - 1);
     log.settle(SUB, Settlement::Accept(vec![(last, last)])).await.expect("settled");
     second.kill();
@@ -503,7 +503,7 @@ async fn a_load_moves_the_end_behind_every_offset_that_a_cursor_has_settled() {
 /// The offsets of the messages that a compacted read gives.
 async fn compacted(log: &ManagedLedger) -> Vec<(Offset, Offset)> {
     let (mut next, mut kept) = (Offset(0), Vec::new());
-    while next < *log.end().borrow() {
+    while next < log.next_offset() {
         let read = log.read_compacted(next, None, 1 << 20, 1_000).await.expect("readable");
         kept.extend(read.batches.iter().flat_map(|batch| batch.kept()));
         next = read.next;

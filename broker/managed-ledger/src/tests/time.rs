@@ -8,7 +8,7 @@ use crate::{ManagedLedger, ReadError};
 
 /// Every message kept, with its publish time.
 async fn times(log: &ManagedLedger) -> Vec<(u64, u64)> {
-    let (mut next, end) = (log.first_offset(), *log.end().borrow());
+    let (mut next, end) = (log.first_offset(), log.next_offset());
     let mut all = Vec::new();
     while next < end {
         for batch in log.read(next, 1 << 20, 1_000).await.expect("readable") {
@@ -24,7 +24,7 @@ async fn times(log: &ManagedLedger) -> Vec<(u64, u64)> {
 async fn check(log: &ManagedLedger) {
     let all = times(log).await;
     assert!(all.windows(2).all(|pair| pair[0].1 <= pair[1].1), "publish times do not fall");
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     let moments = all.iter().flat_map(|(_, at)| [at - 1, *at, at + 1]).chain([0, u64::MAX]);
     for moment in moments {
         let first = all.iter().find(|(_, at)| *at >= moment);
@@ -103,7 +103,7 @@ async fn a_search_skips_trimmed_messages_and_reports_unreadable_ones() {
     log.create_cursor(SUB, crate::Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
     publish(&world, &log, &mut producer, &[100; 60]).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     log.settle(SUB, crate::Settlement::UpTo(Offset(end.0 - 1))).await.expect("settled");
     log.set_policy(crate::TierPolicy::default());
     pass(30.0).await;

@@ -9,7 +9,7 @@ use super::{harness::*, offload::*};
 use crate::{ManagedLedger, ReadError, Settlement, Start, Status, TierPolicy, list::Stage};
 
 async fn settle_all(log: &ManagedLedger) {
-    let last = Offset(log.end().borrow().0 - 1);
+    let last = Offset(log.next_offset().0 - 1);
     log.settle(SUB, Settlement::UpTo(last)).await.expect("settled");
 }
 
@@ -52,7 +52,7 @@ async fn the_last_messages_of_a_topic_go_too_and_its_offsets_and_sequences_go_on
     log.create_cursor(SUB, Start::Earliest).await.expect("made");
     let mut producer = Producer::named(&log, "p", 1).await;
     producer.store(&log, 3).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     node.kill();
     let node = world.node();
     let log = node.load().await;
@@ -102,7 +102,7 @@ async fn retention_without_subscriptions_writes_its_snapshot_and_trims_without_w
     let node = world.node();
     let log = node.load().await;
     Producer::named(&log, "p", 1).await.store(&log, 3).await;
-    let end = *log.end().borrow();
+    let end = log.next_offset();
     node.kill();
     let log = world.node().load().await;
     log.set_policy(TierPolicy { retention_ms: Some(0), ..TierPolicy::default() });

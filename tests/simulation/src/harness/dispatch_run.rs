@@ -209,7 +209,7 @@ pub(crate) async fn inspect(
         {
             let ended = dispatch.run(deadline, true).await;
             if ended == Ended::AllDone {
-                let end = serving.ledger.end().borrow().0;
+                let end = serving.ledger.next_offset().0;
                 history.record(Event::AllDispatched { end });
                 serving.ledger.close().await;
                 return;
@@ -249,7 +249,7 @@ impl<'a> Dispatch<'a> {
         };
         let owner = Owner { epoch: serving.ledger.epoch().0, segment: 0, segments: 1 };
         let now_ms = segment.world.clock.now().0;
-        let end = serving.ledger.end().borrow().0;
+        let end = serving.ledger.next_offset().0;
         segment.world.history.saw_if(!restored.pending.is_empty(), Seen::FailuresRestored);
         segment.world.history.saw_if(!restored.leases.is_empty(), Seen::LeasesRestored);
         let full = restored.settled.runs() >= plan.holes_max;

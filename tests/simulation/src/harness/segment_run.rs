@@ -735,7 +735,7 @@ async fn inspect_once(
             return Err(("I20", format!("{} is not let in", last.name)));
         }
     }
-    let (first, end) = (serving.ledger.first_offset().0, serving.ledger.end().borrow().0);
+    let (first, end) = (serving.ledger.first_offset().0, serving.ledger.next_offset().0);
     let mut batches: Vec<LogBatch> = Vec::new();
     let mut next = first;
     while next < end {

@@ -286,7 +286,7 @@ impl Reader<'_> {
     /// The offset of the next message to be stored.
     #[must_use]
     pub fn log_end(&self) -> u64 {
-        self.segment.ledger().end().borrow().0
+        self.segment.ledger().next_offset().0
     }
 
     /// The first offset of the oldest open transaction, else the log end.

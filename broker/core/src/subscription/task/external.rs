@@ -86,7 +86,7 @@ impl Dispatcher {
             return self.records.push(Box::pin(done));
         }
         if let Some(offset) = moves_to.or(u64::try_from(commit.offset).ok()) {
-            let offset = offset.min(ledger.end().borrow().0).max(ledger.first_offset_with_view().0);
+            let offset = offset.min(ledger.next_offset().0).max(ledger.first_offset_with_view().0);
             let on_its_way = if self.records.is_empty() { 0 } else { self.commits.last };
             self.commits.last = offset;
             let reached = on_its_way.max(ledger.mark_delete_next(self.id).map_or(0, |next| next.0));

@@ -48,7 +48,7 @@ async fn store_keys(log: &ManagedLedger, producer: &mut Producer, keys: std::ops
 /// The offsets that a Kafka consumer gets from the beginning.
 async fn offsets(log: &ManagedLedger) -> Vec<u64> {
     let (mut all, mut next) = (Vec::new(), Offset(0));
-    while next < *log.end().borrow() {
+    while next < log.next_offset() {
         let read = log.read_compacted(next, None, 1 << 20, 1_000).await.expect("readable");
         let runs = read.batches.iter().flat_map(StoredBatch::kept);
         all.extend(runs.flat_map(|(first, last)| first.max(next).0..=last.0));

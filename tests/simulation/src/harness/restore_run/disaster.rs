@@ -281,7 +281,7 @@ impl Run {
     /// Acks some or all messages and perhaps compacts; then there is time for a trim and for GC.
     async fn consume(&mut self) -> Result<(), Broken> {
         self.read_backlog().await?;
-        let (log, end) = (self.log(), *self.log().end().borrow());
+        let (log, end) = (self.log(), self.log().next_offset());
         let left = if self.random.chance(0.6) { 0 } else { self.random.below(10) };
         if let Some(last) = end.0.checked_sub(1 + left).map(Offset) {
             log.settle(SUBSCRIPTION, Settlement::UpTo(last)).await.map_err(stuck)?;
@@ -390,7 +390,7 @@ impl Run {
         let latest = self.stored.iter().map(|(offset, (key, _))| (*key, *offset));
         let mut missing: BTreeMap<u64, Offset> = latest.collect();
         let mut next = Offset(0);
-        while next < *log.end().borrow() {
+        while next < log.next_offset() {
             let read = log.read_compacted(next, None, 1 << 20, 1_000).await.map_err(stuck)?;
             let offsets: Vec<Offset> = read.batches.iter().map(|batch| batch.base_offset).collect();
             missing.retain(|_, offset| !offsets.contains(offset));
