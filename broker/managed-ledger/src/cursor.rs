@@ -117,12 +117,10 @@ impl Cursor {
     }
 
     /// The same cursor, which has settled nothing else yet, for a subscription that begins at `start` (C8). Below that it leaves only
-    /// these ascending runs unsettled.
+    /// these runs unsettled.
     #[must_use]
-    pub(crate) fn with_delayed(mut self, start: DueStart, runs: &[(u64, u64)]) -> Self {
-        let mut open = OffsetSet::default();
-        open.extend(runs.iter().copied());
-        self.marks.settle_all(open.gaps(self.marks.next(), start.end_offset));
+    pub(crate) fn with_delayed(mut self, start: DueStart, runs: &OffsetSet) -> Self {
+        self.marks.settle_all(runs.gaps(self.marks.next(), start.end_offset));
         self.due_start = (!runs.is_empty()).then_some(start);
         self
     }

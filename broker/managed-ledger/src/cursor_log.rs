@@ -257,7 +257,9 @@ mod tests {
         state.recalled.insert(120, 121);
         assert_eq!(state.offsets_used(), Offset(121));
         let start = DueStart { end_offset: 200, time_ms: 1 };
-        let cursor = Cursor::starting_at(Offset(0), 0).with_delayed(start, &[(150, 200)]);
+        let mut delayed = OffsetSet::default();
+        delayed.insert(150, 200);
+        let cursor = Cursor::starting_at(Offset(0), 0).with_delayed(start, &delayed);
         state.cursors.insert(SubscriptionId(3), cursor);
         assert_eq!(state.offsets_used(), Offset(200));
     }

@@ -261,7 +261,7 @@ impl Dues {
         (first, end): (u64, u64),
         now_ms: u64,
         runs_max: usize,
-    ) -> Vec<(u64, u64)> {
+    ) -> OffsetSet {
         let covered = self.stored_spans.offsets(now_ms);
         let mut runs = OffsetSet::default();
         for (first, end) in covered.within(first, end) {
@@ -277,7 +277,7 @@ impl Dues {
             }
             runs.insert(first, part_end);
         }
-        runs.iter().collect()
+        runs
     }
 
     /// The number of messages in these runs that are known not to be due.
@@ -372,11 +372,13 @@ mod tests {
         for (first, due_ms) in [(10, 900), (12, 100), (14, 900), (16, 900), (18, 900)] {
             dues.note(batch(first, 0, &[due_ms, 0]).expect("it has a delay"));
         }
-        let runs = |range, now_ms, runs_max| dues.maybe_not_due(range, now_ms, runs_max);
+        let runs = |range, now_ms, runs_max| {
+            dues.maybe_not_due(range, now_ms, runs_max).iter().collect::<Vec<_>>()
+        };
         assert_eq!(runs((3, 18), 500, 9), [(3, 6), (10, 11), (14, 15), (16, 17)]);
         assert_eq!(runs((0, 20), 900, 9), []);
         dues.note(batch(20, 0, &[900, 0, 900, 0, 900, 0]).expect("it has delays"));
-        assert_eq!(dues.maybe_not_due((20, 26), 500, 1), [(20, 21), (22, 25)]);
+        assert!(dues.maybe_not_due((20, 26), 500, 1).iter().eq([(20, 21), (22, 25)]));
     }
 
     proptest! {
@@ -411,7 +413,7 @@ mod tests {
             prop_assert_eq!(left, expected);
             let later = dues.maybe_not_due((0, offsets.len() as u64), ms(now + 20), usize::MAX);
             let is_later = |at: &u64| offsets[*at as usize].1.is_some_and(|due| due > ms(now + 20));
-            prop_assert!(later.into_iter().flat_map(|(a, b)| a..b).eq((0..offsets.len() as u64).filter(is_later)));
+            prop_assert!(later.iter().flat_map(|(a, b)| a..b).eq((0..offsets.len() as u64).filter(is_later)));
             dues.forget_below(Offset(offsets.len() as u64));
             prop_assert!(dues.is_empty() && dues.delayed.is_empty());
         }
