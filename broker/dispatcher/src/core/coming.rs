@@ -194,10 +194,10 @@ impl<B: Batch> Core<B> {
             known.set_call(Link::Pull { until, share_until, stays })
         });
     }
+}
 
-    /// A name for a caller that gives none, which no consumer can choose.
-    #[must_use]
-    pub fn name_for_call(&self, instance: u64) -> String {
-        format!("{NAMELESS}{instance:016x}")
-    }
+/// A name for a caller that gives none, which no consumer can choose.
+#[must_use]
+pub fn name_for_call(instance: u64) -> String {
+    format!("{NAMELESS}{instance:016x}")
 }

@@ -86,7 +86,7 @@ mod unawaited;
 mod whole_batches;
 mod without_handle;
 
-pub use coming::AttachRefused;
+pub use coming::{AttachRefused, name_for_call};
 pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp};
 pub use settings::{CoreLimits, Kind, Owner, Policy, Rules};
 pub use splits::{Blocker, Question};

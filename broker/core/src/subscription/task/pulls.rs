@@ -10,7 +10,7 @@ use crate::{
     dispatchers::{Answer, PullAsked},
     errors::Refusal,
 };
-use geminga_dispatcher::AttachRefused;
+use geminga_dispatcher::{AttachRefused, name_for_call};
 
 /// After a call's deadline, the longest wait for reads and records that are in flight.
 const LOOK_MAX: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ impl Dispatcher {
         }
         let instance = self.shared.random.u64();
         let name = match asked.consumer_name.as_str() {
-            "" => self.core.name_for_call(instance),
+            "" => name_for_call(instance),
             name => name.to_owned(),
         };
         let waiting = self.core.named(&name).and_then(|known| self.pulls.get(&known));

@@ -131,7 +131,7 @@ fn messages_after_one_that_another_consumer_holds_cannot_be_claimed() {
 fn accepting_again_is_fine_for_a_caller_that_is_gone() {
     let mut core = core_of(Kind::Shared, 2);
     core.detach(1, true);
-    let name = core.name_for_call(7);
+    let name = crate::name_for_call(7);
     let id = core.attach_pull(7, &name, (200, 0, false)).expect("free");
     core.set_credit(id, 2, 100);
     assert_eq!(deliveries(&mut core).len(), 2);
@@ -172,7 +172,7 @@ fn callers_without_a_name_take_the_keys_over_from_each_other() {
     core.on_time(100);
     let mut tables = 0;
     for call in 10..15 {
-        let name = core.name_for_call(call);
+        let name = crate::name_for_call(call);
         let id = core.attach_pull(call, &name, (1_000, 100, false)).expect("free");
         assert_eq!(id, call, "its handles are its own");
         while let Some(action) = core.step() {
@@ -201,7 +201,7 @@ fn a_lowered_number_of_consumers_lets_those_who_are_there_stay() {
 fn callers_take_no_place_of_a_consumer() {
     let (mut core, _) = with_one(0);
     for call in 10..2_000 {
-        let name = core.name_for_call(call);
+        let name = crate::name_for_call(call);
         core.attach_pull(call, &name, (1_000, 100, false)).expect("not refused");
     }
     core.attach(2, "two", &[]).expect("free");

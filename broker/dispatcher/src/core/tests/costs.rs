@@ -48,14 +48,14 @@ fn a_call_by_key_costs_the_same_however_much_waits_for_its_consumer() {
     let cost = |waiting: u64| {
         let mut core = core_of(Kind::KeyShared, waiting);
         let call = |core: &mut Core<Stored>, call: u64| {
-            let name = core.name_for_call(call);
+            let name = crate::name_for_call(call);
             let id = core.attach_pull(call, &name, (1_000_000, 100, false)).expect("capacity");
             deliveries(core);
             core.on_call_over(id);
             core.on_time(core.terms.now() + 1);
         };
         // The first call reads all of one batch, and is given one message. The others wait.
-        let name = core.name_for_call(1);
+        let name = crate::name_for_call(1);
         core.attach_pull(1, &name, (1_000_000, 100, false)).expect("capacity");
         core.set_credit(1, 1, 1);
         while let Some(action) = core.step() {

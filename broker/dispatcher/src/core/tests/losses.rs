@@ -270,7 +270,7 @@ fn a_caller_that_dies_of_one_message_of_its_pull_loses_only_that_one() {
     let mut segment = Segment::load(policy, (1, 4), Vec::new(), 100);
     let mut crashes = 0;
     for call in 1..100 {
-        let name = segment.core.name_for_call(call);
+        let name = crate::name_for_call(call);
         segment.core.attach_pull(call, &name, (1_000, 0, false)).expect("free");
         segment.core.set_credit(call, 100, u64::MAX);
         let given = segment.run();
@@ -287,7 +287,7 @@ fn a_caller_that_dies_of_one_message_of_its_pull_loses_only_that_one() {
 
 /// Pulls whatever is ready now, and never settles it.
 fn pull(segment: &mut Segment, call: u64) -> Vec<Given> {
-    let name = segment.core.name_for_call(call);
+    let name = crate::name_for_call(call);
     segment.core.attach_pull(call, &name, (1_000, 0, false)).expect("free");
     segment.core.set_credit(call, 100, u64::MAX);
     let given = segment.run();

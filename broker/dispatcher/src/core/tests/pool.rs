@@ -56,7 +56,7 @@ impl Callers {
                 self.core.on_end(self.end);
             }
             Event::Call(messages) => {
-                let name = self.core.name_for_call(number);
+                let name = crate::name_for_call(number);
                 self.core.attach_pull(number, &name, (0, 1 << 40, false)).expect("capacity");
                 self.core.set_credit(number, messages, u64::MAX);
                 self.waiting.push(number);

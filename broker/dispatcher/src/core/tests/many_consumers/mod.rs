@@ -113,7 +113,7 @@ fn a_call_by_key_costs_the_same_however_many_calls_wait() {
     let cost = |calls: u64| {
         let mut many = ManyConsumers::new(Kind::KeyShared, 0, 0);
         for call in 1..=calls {
-            let name = many.core.name_for_call(call);
+            let name = crate::name_for_call(call);
             many.core.attach_pull(call, &name, (1_000, 1_000, false)).expect("capacity");
             many.core.set_credit(call, 1, 1);
         }
