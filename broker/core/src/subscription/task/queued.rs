@@ -47,7 +47,8 @@ impl Queued {
         Self { chunk, ..self }
     }
 
-    pub(super) fn withholding(self, rules: Withholding<'_>) -> Self {
+    pub(super) fn withholding(self, rules: Option<Withholding<'_>>) -> Self {
+        let Some(rules) = rules else { return self };
         Self { withheld: rules.of(&self.stored, self.delays).map(Arc::new), ..self }
     }
 
@@ -400,8 +401,8 @@ mod tests {
         stored.header.index = Some(RecordIndex { deliver_at_ms, ..RecordIndex::default() });
         let start = Some(DueStart { end_offset: 1_050, time_ms: 500 });
         let rules = Withholding { recalls: &recalls(&[1_007]), start };
-        let mut read =
-            queued(Arc::new(stored), (SubscriptionId(1), Offset(1_100)), None).withholding(rules);
+        let mut read = queued(Arc::new(stored), (SubscriptionId(1), Offset(1_100)), None)
+            .withholding(Some(rules));
         assert_eq!(read.absent(), [(1_000, 1_002), (1_007, 1_008)]);
         assert!(read.has_unwanted(), "a read settles nothing before the offset that it asked for");
         let withheld = read.withheld.as_mut().and_then(Arc::get_mut).expect("it has delays");

@@ -83,7 +83,7 @@ impl Dispatcher {
                 }
                 let held = budget.try_acquire(stored.payload.len() as u64)?;
                 let batch = queued(stored, (id, stable), Some(held));
-                Some(marks.apply(if waits { batch.withholding(rules) } else { batch }))
+                Some(marks.apply(batch.withholding(waits.then_some(rules))))
             });
             let mut batches = counted.peekable();
             if batches.peek().is_some_and(is_usable) {
@@ -139,7 +139,7 @@ impl Dispatcher {
                 let chunk = chunks.get(&stored.base_offset).copied();
                 let part = held.as_mut().map(|held| split(held, &stored, budget));
                 let batch = queued(Arc::new(stored), (id, stable), part).stored_as(chunk);
-                if waits { batch.withholding(rules) } else { batch }
+                batch.withholding(waits.then_some(rules))
             };
             let result = read.map(|batches| {
                 let all: Vec<Queued> =
