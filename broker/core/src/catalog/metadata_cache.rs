@@ -17,6 +17,7 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     names::{NamespaceName, SubscriptionName, TopicName},
     storage::v1::{SubscriptionValue, TopicValue},
+    v1::SubscriptionType,
 };
 use geminga_runtime::{tasks::Tasks, watch};
 use parking_lot::Mutex;
@@ -256,16 +257,20 @@ impl MetadataCache {
         topics.filter(|topic| !topic.deleting).take(most).map(|topic| Topic::clone(topic)).collect()
     }
 
-    /// The cached topics of a namespace that have a subscription of this name.
-    pub(crate) fn topics_with(
+    /// The first key-shared subscription of this name in a namespace, with its topic.
+    pub(crate) fn key_shared_in(
         &self,
         namespace: &NamespaceName,
         name: &SubscriptionName,
-    ) -> Vec<Arc<Topic>> {
+    ) -> Option<(TopicName, Subscription)> {
         let store_watch = self.store_watch.lock();
-        let named = store_watch.subscriptions.keys().filter(|(_, its)| its == name);
-        let topics = named.filter_map(|(id, _)| store_watch.topics.get(id));
-        topics.filter(|topic| topic.name.namespace() == namespace).cloned().collect()
+        let mut named = store_watch.subscriptions.iter().filter(|((_, its), _)| its == name);
+        named.find_map(|((id, _), stored)| {
+            let topic = store_watch.topics.get(id).filter(|it| it.name.namespace() == namespace)?;
+            let found = Subscription::of(*id, name, &stored.value, stored.revision).ok()?;
+            (found.settings.r#type() == SubscriptionType::KeyShared)
+                .then(|| (topic.name.clone(), found))
+        })
     }
 
     /// The names of a topic's subscriptions, as last seen.

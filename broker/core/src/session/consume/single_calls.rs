@@ -4,7 +4,7 @@ use bytes::Bytes;
 use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
-    v1::{ReceiveRequest, SubscriptionType},
+    v1::ReceiveRequest,
 };
 
 use crate::{
@@ -30,12 +30,7 @@ impl Session {
         namespace: &NamespaceName,
         name: &SubscriptionName,
     ) -> Option<(TopicName, Subscription)> {
-        let cache = &self.shared.metadata_cache;
-        cache.topics_with(namespace, name).into_iter().find_map(|topic| {
-            let found = cache.subscription(topic.id, name)?;
-            (found.settings.r#type() == SubscriptionType::KeyShared)
-                .then(|| (topic.name.clone(), found))
-        })
+        self.shared.metadata_cache.key_shared_in(namespace, name)
     }
 
     /// Replaces a subscription's filter and attributes. The caller must be allowed to consume it, and so could settle any message anyway.
