@@ -10,6 +10,7 @@ use geminga_proto::{
     },
     ids::Offset,
     internal::v1::segment_request::{CancelDelayed, ListDelayed},
+    offset_set::merge_runs,
     v1::OffsetRange,
 };
 
@@ -236,7 +237,9 @@ pub(crate) async fn cancel_delayed_here(
             let mut page = ListDelayedResponse::default();
             let place = ((from, end), CANCEL_MAX);
             next = look_ahead(shared, segment, &subscription, place, &mut page).await?;
-            let found = joined(page.messages.iter().map(|message| message.offset));
+            let mut found: Vec<_> =
+                page.messages.iter().map(|it| (it.offset, it.offset + 1)).collect();
+            merge_runs(&mut found);
             if !found.is_empty() {
                 // The dispatcher may know some of them by this time, so they are given as both.
                 cancelled += cancel(found.clone(), found).await?;
@@ -244,16 +247,4 @@ pub(crate) async fn cancel_delayed_here(
         }
     }
     Ok(cancelled)
-}
-
-/// Rising offsets, joined to runs.
-fn joined(offsets: impl Iterator<Item = u64>) -> Vec<(u64, u64)> {
-    let mut runs: Vec<(u64, u64)> = Vec::new();
-    for offset in offsets {
-        match runs.last_mut() {
-            Some((_, end)) if *end == offset => *end += 1,
-            _ => runs.push((offset, offset + 1)),
-        }
-    }
-    runs
 }

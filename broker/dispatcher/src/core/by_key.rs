@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use geminga_proto::offset_set::merge_runs;
+
 use super::{Action, Batch, Core, Delivery, State, deliver::RUNS_MAX};
 
 /// The runs that each consumer is to get.
@@ -35,7 +37,8 @@ impl<B: Batch> Core<B> {
             runs.push((offset, offset + 1));
             (messages, from) = (messages + 1, offset + 1);
         }
-        self.give(consumer, batch, joined(runs), attempt)
+        merge_runs(&mut runs);
+        self.give(consumer, batch, runs, attempt)
     }
 
     /// The next consumer whose first message is in memory, that message and its batch. If there is none, a batch may be missing.
@@ -167,16 +170,4 @@ impl<B: Batch> Core<B> {
     pub(super) fn looked_too_far(&self) -> bool {
         self.keys.looked_too_far() || self.offsets.frontier() >= self.fresh_until()
     }
-}
-
-fn joined(mut runs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    let mut joined: Vec<(u64, u64)> = Vec::new();
-    runs.sort_unstable();
-    for (start, end) in runs {
-        match joined.last_mut() {
-            Some((_, last)) if *last == start => *last = end,
-            _ => joined.push((start, end)),
-        }
-    }
-    joined
 }
