@@ -11,8 +11,8 @@ use std::{collections::BTreeMap, future::Future, time::Duration};
 
 use futures::StreamExt;
 use geminga_client::{
-    Client, ClientBuilder, Consumer, Error, Message, Reason, Received, Retry, Start,
-    SubscriptionName, TopicName, topic_name,
+    Client, Consumer, Error, Message, Reason, Received, Retry, Start, SubscriptionName, TopicName,
+    topic_name,
 };
 use geminga_proto::v1::Policies;
 use geminga_runtime::{random::Random, units::Period};
@@ -96,7 +96,6 @@ fn interrupted() -> Failure {
 /// One run of the check.
 struct Check {
     server: String,
-    builder: ClientBuilder,
     credentials: Credentials,
     topic: TopicName,
     /// Whether the topic is the check's own: then it may be created, and its messages expire.
@@ -114,10 +113,10 @@ impl Check {
         let timeout = args.timeout.0;
         let topic = topic_name(args.topic.as_deref().unwrap_or(TOPIC))
             .map_err(|error| Failure::usage(format!("--topic: {error}"), "cluster check"))?;
+        let server = global.server()?;
         Ok(Self {
-            server: global.server()?,
-            builder: global.builder_for(&global.server()?)?,
-            credentials: global.credentials_for(&global.server()?)?,
+            credentials: global.credentials_for(&server)?,
+            server,
             topic,
             own_topic: args.topic.is_none(),
             subscription: SubscriptionName::parse(&format!("check-{run}"))?,
@@ -141,7 +140,8 @@ impl Check {
 
     async fn connect(&self) -> Done<Client> {
         let attempt = ATTEMPT.min(self.timeout);
-        let builder = self.builder.clone().open_timeout(attempt);
+        let builder = Client::builder().server(self.server.as_str()).open_timeout(attempt);
+        let builder = self.credentials.clone().apply(builder);
         let client = builder.clone().build().await?;
         let admin = client.admin();
         let cluster = self
