@@ -250,6 +250,12 @@ impl Cluster {
         })
     }
 
+    fn default_managed(&self, name: &str, cold: Option<ColdStorage>) -> ManagedLedgers {
+        let (store, tasks) = (self.shared_store(), self.tasks.child(name));
+        let config = (ManagedLedgerConfig::default(), ledger_config());
+        self.managed(&store, config, (cold, Arc::new(SystemClock)), LeaseStatus::always(), &tasks)
+    }
+
     fn shared_store(&self) -> SharedStore {
         Arc::new(self.store.clone())
     }
@@ -337,11 +343,7 @@ impl Cluster {
         let key = keys::owner(segment.bundle(BUNDLES));
         let (_, claim) = self.store.get(&key).await.expect("the store answers");
         let create_revision = claim.expect("the bundle is claimed").create_revision;
-        let (store, tasks) = (self.shared_store(), self.tasks.child("rival"));
-        let (config, clock) =
-            ((ManagedLedgerConfig::default(), ledger_config()), Arc::new(SystemClock));
-        let managed = self.managed(&store, config, (None, clock), LeaseStatus::always(), &tasks);
-        managed
+        self.default_managed("rival", None)
             .load(segment, Claim { key, create_revision }, Origin::default())
             .await
             .expect("taken over")
@@ -349,11 +351,7 @@ impl Cluster {
 
     /// Topics with objects, as a janitor finds them.
     pub(crate) async fn topics_with_objects(&self, cold: &ColdStorage) -> Vec<TopicId> {
-        let (store, tasks) = (self.shared_store(), self.tasks.child("snapshot"));
-        let (config, clock) =
-            ((ManagedLedgerConfig::default(), ledger_config()), Arc::new(SystemClock));
-        let cold = (Some(cold.clone()), clock as SharedClock);
-        let managed = self.managed(&store, config, cold, LeaseStatus::always(), &tasks);
+        let managed = self.default_managed("snapshot", Some(cold.clone()));
         managed.topics_with_objects().await.expect("listed")
     }
 
