@@ -282,7 +282,7 @@ async fn peek(log: &Log<'_>, position: u32) -> Answer {
             let Some(entry) = log.locate(Some(Place::Offset(at))).await? else {
                 return Err(entries::missing());
             };
-            // What lies before a message in a later run is aborted or lost.
+            // Everything before a message in a later run is aborted or lost.
             if entry.offset > run.last {
                 break;
             }

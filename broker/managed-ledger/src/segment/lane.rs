@@ -33,7 +33,7 @@ pub(super) struct Lane<T> {
     opens_ahead: bool,
     /// The entries that the writer owes an outcome, a header entry included.
     in_flight: usize,
-    birth: Birth,
+    header: HeaderState,
     /// The writer is full; this resolves when it has capacity again.
     blocked: Option<Seldom<'static, ()>>,
     /// The writer can never take the next entry.
@@ -49,7 +49,7 @@ pub(super) struct Lane<T> {
 
 /// The state of the open ledger's header entry (M5).
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Birth {
+enum HeaderState {
     /// It is to be sent before the next entry.
     Due,
     /// Its answer comes before all others.
@@ -100,7 +100,7 @@ impl<T> Lane<T> {
             roll: false,
             opens_ahead: false,
             in_flight: 0,
-            birth: Birth::Done,
+            header: HeaderState::Done,
             blocked: None,
             is_stuck: false,
             has_reported_poison: false,
@@ -134,7 +134,7 @@ impl<T> Lane<T> {
     /// A ledger is open from now on. Its writer works in [`Self::poll`].
     pub(super) fn open(&mut self, writer: LedgerWriter) {
         (self.phase, self.has_reported_poison) = (Phase::Open(writer.appender()), false);
-        (self.blocked, self.roll, self.birth) = (None, false, Birth::Due);
+        (self.blocked, self.roll, self.header) = (None, false, HeaderState::Due);
     }
 
     /// Requests a ledger ahead of the first entry, or withdraws the request.
@@ -274,7 +274,7 @@ impl<T> Lane<T> {
                 self.roll = true;
                 return;
             }
-            let first = if self.birth == Birth::Due { birth(next) } else { None };
+            let first = if self.header == HeaderState::Due { birth(next) } else { None };
             let begins = first.is_some();
             let payload = first.unwrap_or_else(|| encode(next));
             let bytes = payload.len();
@@ -282,8 +282,8 @@ impl<T> Lane<T> {
             match appender.append(payload, self.now) {
                 Ok(()) => {
                     self.in_flight += 1;
-                    if self.birth == Birth::Due {
-                        self.birth = if begins { Birth::Sent } else { Birth::Done };
+                    if self.header == HeaderState::Due {
+                        self.header = if begins { HeaderState::Sent } else { HeaderState::Done };
                     }
                     self.sent += usize::from(!begins);
                     self.silent_since.get_or_insert(self.now);
@@ -328,9 +328,9 @@ impl<T> Lane<T> {
         let answer = appender.outcome()?;
         self.in_flight -= 1;
         self.silent_since = (self.in_flight > 0).then_some(self.now);
-        let begins = self.birth == Birth::Sent;
+        let begins = self.header == HeaderState::Sent;
         if begins {
-            self.birth = Birth::Done;
+            self.header = HeaderState::Done;
         }
         Some(match answer {
             Ok(entry) if begins => Appended::Begun(entry),
