@@ -354,10 +354,10 @@ pub(crate) fn cold_storage(
     settings: &Effective,
     cluster: &str,
 ) -> Result<Option<ColdStorage>, SettingsError> {
-    let Some(url) = settings.text("tier.url") else { return Ok(None) };
-    ColdStorage::from_url(url, cluster, tier_store(settings))
+    let Some(Location { key, url, config }) = tier_location(settings) else { return Ok(None) };
+    ColdStorage::from_url(url, cluster, config)
         .map(Some)
-        .map_err(|error| settings.invalid("tier.url", error.to_string()))
+        .map_err(|error| settings.invalid(key, error.to_string()))
 }
 
 #[cfg(test)]
