@@ -1,4 +1,4 @@
-//! Registers the protocols with the core. This is the only place that knows all of them.
+//! Registers the exchanges and the protocols with the core. This is the only place that knows all of them.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -8,6 +8,7 @@ use geminga_core::{
     BrokerParts, Core, Credentials, Held, Metrics, Protocol, RelayService, StartError,
     config::{AMQP, KAFKA, PULSAR},
 };
+use geminga_exchanges::{ExchangeMetrics, Exchanges};
 use geminga_grpc::{Foreign, Health, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
@@ -31,10 +32,11 @@ const PLAIN_HTTP: PlainHttp = PlainHttp {
     refuse: |path, refusal| geminga_gateway::refused_at(path, refusal).map(Body::new),
 };
 
-/// Registers the metrics of the core and of every protocol, for [`BrokerParts::metrics`].
+/// Registers the metrics of the core, the exchanges and every protocol, for [`BrokerParts::metrics`].
 pub fn register_metrics(registry: &mut prometheus_client::registry::Registry) -> Metrics {
     let mut metrics = Metrics::register(registry);
     let protocols = Arc::make_mut(&mut metrics.protocols);
+    protocols.insert(ExchangeMetrics::register(registry));
     protocols.insert(KafkaMetrics::register(registry));
     protocols.insert(PulsarMetrics::register(registry));
     protocols.insert(AmqpMetrics::register(registry));
@@ -45,6 +47,7 @@ pub fn register_metrics(registry: &mut prometheus_client::registry::Registry) ->
 /// A running broker. Dropping the handle stops nothing: end it with [`Self::shutdown`] or [`Self::kill`].
 pub struct Broker {
     core: Core,
+    exchanges: Exchanges,
     health: Health,
     services: Routes,
     kafka: Arc<dyn Protocol>,
@@ -66,17 +69,18 @@ impl Broker {
     #[boxed]
     pub async fn start(parts: BrokerParts) -> Result<Self, StartError> {
         let mut core = Core::start(parts).await?;
+        let exchanges = core.extend(Exchanges::start);
         let handle = core.handle().clone();
 
         let kafka = Kafka::new(handle.clone());
         core.register(kafka.clone());
         core.register(Pulsar::new(handle.clone()));
-        let amqp = Amqp::new(handle.clone());
+        let amqp = Amqp::new(handle.clone(), exchanges.clone());
         core.register(amqp.clone());
 
         let for_brokers =
             core.broker_services().add_service(RelayService::server(handle.clone(), kafka.clone()));
-        let (services, health) = geminga_grpc::routes(&handle, for_brokers);
+        let (services, health) = geminga_grpc::routes(&handle, &exchanges, for_brokers);
         let (answer, rocketmq) = geminga_rocketmq::service(&handle);
         let foreign = Foreign {
             service: geminga_rocketmq::SERVICE_NAME,
@@ -92,11 +96,12 @@ impl Broker {
             }
         };
         handle.spawn("health", Box::pin(report));
-        let paths = geminga_gateway::router(&handle, services.clone().into_axum_router());
+        let paths =
+            geminga_gateway::router(&handle, &exchanges, services.clone().into_axum_router());
         core.serve_grpc(|connections, closing| {
             geminga_grpc::serve(&handle, paths.into(), PLAIN_HTTP, foreign, connections, closing)
         });
-        Ok(Self { core, health, services, kafka, amqp, rocketmq })
+        Ok(Self { core, exchanges, health, services, kafka, amqp, rocketmq })
     }
 
     /// The address of the gRPC port.
@@ -183,6 +188,12 @@ impl Broker {
     #[must_use]
     pub fn accept(&self) -> geminga_core::Accepted {
         self.core.accept_in_process()
+    }
+
+    /// The exchanges, for a caller from [`Self::accept`].
+    #[must_use]
+    pub fn exchanges(&self) -> &Exchanges {
+        &self.exchanges
     }
 
     /// Refuses `/metrics` to callers without the grant for it.

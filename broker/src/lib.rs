@@ -17,7 +17,8 @@ pub use geminga_managed_ledger::{
 /// The frames and the calls of an AMQP connection, for tests that have no socket.
 pub mod amqp {
     pub use geminga_amqp::codec;
-    pub use geminga_core::{Accepted, Credentials, Refusal, VirtualHost, amqp::*};
+    pub use geminga_core::{Accepted, Credentials, Refusal};
+    pub use geminga_exchanges::*;
 }
 
 /// The broker's metrics; [`register_metrics`] makes them.

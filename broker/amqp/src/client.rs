@@ -5,7 +5,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use geminga_core::{Accepted, Share, VirtualHost};
+use geminga_core::{Accepted, Share};
+use geminga_exchanges::VirtualHost;
 use geminga_runtime::budget::Permit;
 
 use crate::{Amqp, outgoing::Outgoing};

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use geminga_core::{Refusal, amqp::reply};
+use geminga_core::Refusal;
+use geminga_exchanges::reply;
 
 use crate::codec::{ChannelClose, ConnectionClose, MethodId, ShortBytes};
 

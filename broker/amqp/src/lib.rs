@@ -6,8 +6,8 @@
 //!   outgoing                                   consume, settle ─► consumer/ ─► Session::consume
 //! ```
 //! All work of a connection runs in its one task. Each channel is a future in that task with a queue of commands, so a slow method
-//! delays no other channel. Exchanges, bindings, routing and the stored form of a message are in the core, which has them for dead
-//! letters and for its API too.
+//! delays no other channel. Exchanges, bindings, routing and the stored form of a message are in `geminga-exchanges`, which has them for dead
+//! letters and for the admin API too.
 
 mod channel;
 mod client;
@@ -26,6 +26,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::AMQP};
+use geminga_exchanges::Exchanges;
 use geminga_runtime::{budget::ByteBudget, watch};
 use tokio::time::Instant;
 
@@ -34,6 +35,7 @@ pub use self::metrics::AmqpMetrics;
 /// The state that all AMQP clients of a broker share.
 pub struct Amqp {
     core: CoreHandle,
+    exchanges: Exchanges,
     metrics: AmqpMetrics,
     /// Large bodies, from their first byte until they are stored.
     bodies: ByteBudget,
@@ -45,7 +47,7 @@ pub struct Amqp {
 
 impl Amqp {
     #[must_use]
-    pub fn new(core: CoreHandle) -> Arc<Self> {
+    pub fn new(core: CoreHandle, exchanges: Exchanges) -> Arc<Self> {
         let bytes_max = core.config().limits.broker_bytes_max;
         Arc::new(Self {
             metrics: core.metrics().protocols.get().cloned().unwrap_or_default(),
@@ -53,6 +55,7 @@ impl Amqp {
             transactions: ByteBudget::new(bytes_max),
             acks_until: watch::Sender::new(None),
             core,
+            exchanges,
         })
     }
 

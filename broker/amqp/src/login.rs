@@ -9,11 +9,8 @@ use std::{
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
-use geminga_core::{
-    Accepted, Credentials, Session, Socket,
-    amqp::{Table, Value},
-    config::Mode,
-};
+use geminga_core::{Accepted, Credentials, Session, Socket, config::Mode};
+use geminga_exchanges::{Table, Value};
 use geminga_runtime::secret::Secret;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -87,7 +84,8 @@ impl Handshake<'_> {
         self.incoming.frame_max = frame_max;
         let Method::ConnectionOpen(open) = self.next().await? else { return Err(out_of_turn()) };
         let not_allowed = |refusal| Failure::of(NOT_ALLOWED, &refusal).at(ConnectionOpen::ID);
-        let host = session.virtual_host(&open.virtual_host).await.map_err(not_allowed)?;
+        let host = self.amqp.exchanges.virtual_host(&session, &open.virtual_host).await;
+        let host = host.map_err(not_allowed)?;
         // Only now is the tenant known that the connection counts for.
         let session = self.accepted.log_in(credentials(token.as_deref()), host.namespace()).await;
         let session = session.map_err(not_allowed)?;

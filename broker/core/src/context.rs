@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{Arc, OnceLock, Weak, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -30,6 +30,7 @@ use crate::{
     config::{BrokerConfig, Mode},
     errors::Refusal,
     feature_level::{Feature, FeatureLevel},
+    hooks::Extension,
     limits::{LargeReads, RemoteWaits, Shares, Tenant},
     listener::{
         Absences, Connection, Cutter, Life, Outbox, OutboxStream, StreamSlot, outbox, respite,
@@ -94,6 +95,8 @@ pub(crate) struct Context {
     pub feature_level: FeatureLevel,
     /// State of the layers above this one.
     pub services: Services,
+    /// Weak, since the extension holds this context. `Core` keeps it alive.
+    pub extension: OnceLock<Weak<dyn Extension>>,
     /// Topics whose default retention is being raised, each with the signal that their uses wait for.
     pub retention_raises: Mutex<BTreeMap<TopicId, CancellationToken>>,
 }
@@ -112,6 +115,13 @@ impl Context {
         // A request that needs no grant does not mark its connection as admitted.
         let Some(about) = self.authorizer.admit(connection.pass(), request)? else { return Ok(()) };
         connection.count_for(self.tenant(connection.pass(), Some(&about)))
+    }
+
+    /// # Errors
+    /// BUSY until the extension has started; SHUTTING_DOWN once it is gone.
+    pub(crate) fn extension(&self) -> Result<Arc<dyn Extension>, Refusal> {
+        let starting = || Refusal::new(Reason::Busy, "the broker is still starting");
+        self.extension.get().ok_or_else(starting)?.upgrade().ok_or_else(shutting_down)
     }
 
     /// Checks that the feature level allows storing the data of this feature (U2).

@@ -100,7 +100,8 @@ impl Refusal {
     }
 
     /// Whether a queue is full, and no consumer is about to change that.
-    pub(crate) fn stays_full(&self) -> bool {
+    #[must_use]
+    pub fn stays_full(&self) -> bool {
         matches!(self.reason, Reason::SubscriptionFull | Reason::InboxFull)
             && self.fact("draining").is_none()
     }
@@ -171,7 +172,7 @@ type Metadata = std::collections::HashMap<String, String>;
 
 /// Refuses data that another version stored or sent and that this one does not know. Such data is never misread as something else.
 #[must_use]
-pub(crate) fn newer(what: impl fmt::Display) -> Refusal {
+pub fn newer(what: impl fmt::Display) -> Refusal {
     let message = format!("{what}, which this version of the server does not know");
     Refusal::new(Reason::NewerVersion, message).with("feature_level", FEATURE_LEVEL)
 }

@@ -1,4 +1,4 @@
-//! Tests of the architecture: the order of the modules in this crate, the managed ledger and the bookie, and the dependencies
+//! Tests of the architecture: the order of the modules in this crate, the exchanges, the managed ledger and the bookie, and the dependencies
 //! between the broker's crates.
 
 mod neutral_words;
@@ -22,6 +22,7 @@ const ORDER: &[&str] = &[
     "auth",
     "feature_level",
     "catalog",
+    "hooks",
     "limits",
     "peers",
     "listener",
@@ -42,7 +43,6 @@ const ORDER: &[&str] = &[
     "schemas",
     "publish",
     "subscription",
-    "amqp",
     "messages",
     "half",
     "console",
@@ -53,6 +53,7 @@ const ORDER: &[&str] = &[
     "backups",
     "segments",
     "session",
+    "extension",
     "pulsar",
     "services",
     "start",
@@ -167,16 +168,22 @@ fn a_module_of_the_bookie_uses_only_lower_layers() {
     check_declared_layers("../bookie");
 }
 
+#[test]
+fn a_module_of_the_exchanges_uses_only_lower_layers() {
+    check_declared_layers("exchanges");
+}
+
 /// The folder of the broker's crates.
 fn broker() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The folders of all crates in `broker/` that depend on the core. A new protocol is found without a change here.
+/// The folders of all crates in `broker/` that depend on the core, except the exchanges. A new protocol is found without a change here.
 fn protocols() -> Vec<PathBuf> {
     let entries = fs::read_dir(broker()).expect("the broker's folder");
     let folders = entries.map(|entry| entry.expect("an entry").path());
-    let crates = folders.filter(|folder| folder.join("Cargo.toml").exists());
+    let crates = folders
+        .filter(|folder| folder.join("Cargo.toml").exists() && name_of(folder) != "exchanges");
     let found: Vec<_> = crates.filter(|folder| dependencies(folder).contains("core")).collect();
     assert!(found.len() >= 3, "gRPC, REST and Kafka are among {found:?}");
     found
@@ -200,10 +207,17 @@ fn a_protocol_depends_on_no_other_protocol_and_on_no_storage() {
     for folder in protocols() {
         let codec = format!("{}-protocol", name_of(&folder));
         for other in dependencies(&folder) {
-            let is_allowed = ["core", "proto", "records", "runtime", &codec].contains(&&*other);
+            let is_allowed =
+                ["core", "exchanges", "proto", "records", "runtime", &codec].contains(&&*other);
             assert!(is_allowed, "{} depends on geminga-{other}", name_of(&folder));
         }
     }
+}
+
+#[test]
+fn the_exchanges_depend_on_no_protocol_and_not_on_the_log() {
+    let found = Vec::from_iter(dependencies(&broker().join("exchanges")));
+    assert_eq!(found, ["core", "dispatcher", "metadata", "proto", "runtime"]);
 }
 
 #[test]
@@ -217,10 +231,12 @@ fn the_core_depends_on_no_protocol() {
 }
 
 #[test]
-fn no_protocol_uses_the_cores_internals() {
+fn no_protocol_uses_the_cores_internals_or_its_interface_for_the_extension() {
     for path in protocols().iter().flat_map(|folder| sources(&folder.join("src"))) {
         let source = fs::read_to_string(&path).expect("text");
         let used = named(&source.replace("crate::", "").replace("geminga_core::", "crate::"));
-        assert!(!used.contains("internals"), "{} uses geminga_core::internals", path.display());
+        for module in ["internals", "extension"] {
+            assert!(!used.contains(module), "{} uses geminga_core::{module}", path.display());
+        }
     }
 }

@@ -14,6 +14,8 @@
 //! tasks, which have no caller. Everything else that is public here is a handle that those two return, a setting ([`config`]) or a
 //! plain value. To add a protocol, implement [`Protocol`] in a crate of its own and register it in `broker/src`.
 //!
+//! AMQP's exchanges need more than a protocol may have. They use [`extension`].
+//!
 //! # The path of a message
 //! ```text
 //! Session ──► publish ──► managed ledger ──► receipt
@@ -29,24 +31,24 @@
 //! ```text
 //! start   services                              builds the parts, runs the listeners, stops
 //! pulsar                                        names, ids and calls that Pulsar's listener and its admin API share
-//! session                                       the interface
+//! extension                                     the interface for the exchanges
+//! session                                       the interface for protocols
 //! segments                                      a segment's owner answers other brokers
 //! admin   discovery   tier   backups            administration and background tasks
 //! balancer                                      load balancing between brokers
 //! console   half   messages                     statistics, search and replay; half messages; single messages
-//! amqp                                          exchanges, bindings and routing for AMQP clients
 //! subscription ─► publish ─► transactions       consuming, publishing; coordinators and participants
 //! schemas                                       the schema registries
 //! lifecycle ─► relay                            creating and deleting, forwarding to the owner
 //! context   spans   rights                      state that all requests share
 //! ownership   presence                          the segments that are loaded here; the brokers that are alive
 //! dispatchers   listener   limits   peers       registry of dispatchers, connections, rates, clients for other brokers
+//! hooks                                         the calls to the extension
 //! catalog                                       tenants, topics and subscriptions, from the metadata store and its cache
 //! errors   auth   config   metrics              refusals, authentication and authorization, settings
 //! ```
 
 mod admin;
-pub mod amqp;
 mod auth;
 mod backups;
 mod balancer;
@@ -60,9 +62,11 @@ mod discovery;
 mod dispatchers;
 mod errors;
 mod escapes;
+pub mod extension;
 mod feature_level;
 mod followers;
 mod half;
+mod hooks;
 #[cfg(test)]
 mod layers;
 mod lifecycle;
@@ -111,7 +115,6 @@ pub use self::{
     schemas::{PulsarReader, SchemaReader, value_subject},
     session::*,
     start::{BrokerParts, Connections, Core, Held, StartError},
-    subscription::{DeadLetterRouter, Letter, Letters, RoutedLetter},
 };
 
 pub use geminga_schemas::{KEY_HEADER, VALUE_HEADER, pulsar_type, pulsar_type_name};

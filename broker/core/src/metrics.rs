@@ -1,6 +1,5 @@
 //! The broker's metrics.
 
-mod amqp;
 mod auth;
 mod balance;
 mod half;
@@ -58,7 +57,7 @@ pub struct BacklogOf {
 geminga_runtime::metrics! {
     /// The broker's metrics.
     pub struct Metrics {
-        /// The metrics of the protocol crates, by their types.
+        /// The metrics of the protocol crates and the extension, by their types.
         pub protocols: std::sync::Arc<tonic::Extensions>;
         pub connections: Gauge = "geminga_broker_connections", "Open connections";
         pub connections_refused: Counter = "geminga_broker_connections_refused", "Connections refused because of a connection limit";
@@ -154,7 +153,6 @@ geminga_runtime::metrics! {
         pub transactions: transactions::TransactionMetrics;
         pub schemas: schemas::SchemaMetrics;
         pub half: half::HalfMetrics;
-        pub exchanges: amqp::ExchangeMetrics;
         pub inboxes: inboxes::InboxMetrics;
         pub balance: balance::BalanceMetrics;
     }

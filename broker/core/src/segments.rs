@@ -24,7 +24,6 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     admin::{describe, splits},
-    amqp,
     catalog::State,
     console::{preview_here, read_producers_here, take_off_here, unsettled_here},
     context::SharedContext,
@@ -248,7 +247,8 @@ impl Segments for SegmentsService {
             // A broker that drains still routes, so it answers too.
             shared.authorizer.check(connection.pass(), request.get_ref())?;
             connection.count_for(Tenant::default())?;
-            amqp::serve_await(shared, request.get_ref()).await
+            let extension = shared.extension()?;
+            extension.await_topology(request.get_ref()).await
         };
         seen.await.map_err(|refusal| shared.refused(refusal))?;
         Ok(Response::new(AwaitTopologyReply {}))

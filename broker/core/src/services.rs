@@ -3,11 +3,9 @@
 
 use std::{fmt, sync::Arc};
 
-use bytes::Bytes;
-
 use crate::{
-    amqp, balancer, config::BrokerConfig, console, metrics::Metrics, schemas, session,
-    subscription, transactions,
+    balancer, config::BrokerConfig, console, metrics::Metrics, schemas, session, subscription,
+    transactions,
 };
 
 pub(crate) struct Services {
@@ -15,9 +13,6 @@ pub(crate) struct Services {
     pub transaction_limits: transactions::LimitCache,
     pub registries: schemas::Registries,
     pub inboxes: subscription::inboxes::Inboxes,
-    pub dead_letter_router: subscription::RouterSlot,
-    pub amqp_replica: amqp::Replica,
-    pub amqp_lanes: amqp::Lanes,
     pub clients: console::Clients,
     pub snapshots: Arc<console::Snapshots>,
     pub tracker: console::Tracker,
@@ -26,17 +21,13 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// `instance` identifies this run of the broker.
-    pub(crate) fn new(config: &BrokerConfig, metrics: &Metrics, instance: Bytes) -> Self {
+    pub(crate) fn new(config: &BrokerConfig, metrics: &Metrics) -> Self {
         let tracker = console::Tracker::default();
         Self {
             coordinators: transactions::Hosting::default(),
             transaction_limits: transactions::LimitCache::default(),
             registries: schemas::Registries::new(config.limits.schemas_bytes_max),
             inboxes: subscription::inboxes::Inboxes::new(config, metrics.inboxes.spilled.clone()),
-            dead_letter_router: subscription::RouterSlot::new(),
-            amqp_lanes: amqp::Lanes::new(&instance, &config.limits),
-            amqp_replica: amqp::Replica::new(instance),
             clients: console::Clients::default(),
             snapshots: Arc::new(console::Snapshots::new(tracker.clone())),
             tracker,

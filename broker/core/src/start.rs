@@ -26,12 +26,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::{
-    amqp,
     auth::{Authorizer, AuthorizerParts, RelayKey},
     backups,
     catalog::{Catalog, MetadataCache},
     config::{BrokerConfig, ListenerConfig},
     context::{Context, Draining, SharedContext, shutting_down},
+    extension::{CoreAccess, Extension},
     feature_level::FeatureLevel,
     lifecycle,
     limits::Shares,
@@ -118,6 +118,7 @@ pub struct Core {
     ports: BTreeMap<&'static str, Port>,
     /// The protocols that have a listener, each with the token that closes it.
     protocols: Vec<(Arc<dyn Protocol>, CancellationToken)>,
+    extension: Option<Arc<dyn Extension>>,
     /// Owner of the gRPC server's task.
     server: Tasks,
 }
@@ -223,7 +224,7 @@ impl Core {
             return Err(StartError::Lease);
         }
         let limits = config.limits.clone();
-        let services = Services::new(&config, &metrics, ownership.instance());
+        let services = Services::new(&config, &metrics);
         let shared = Arc::new(Context {
             catalog,
             ownership,
@@ -250,10 +251,10 @@ impl Core {
             round_robin: Default::default(),
             retention_raises: Default::default(),
             services,
+            extension: Default::default(),
             config,
         });
         let handle = CoreHandle { shared: Arc::clone(&shared) };
-        handle.set_dead_letter_router(Arc::new(amqp::DeadLetterExchanges(Arc::downgrade(&shared))));
         let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
         tasks.spawn("subscription driver", driver);
         let settings = subscription::keep_settings(Arc::clone(&shared));
@@ -295,6 +296,7 @@ impl Core {
             main: main.listen().await,
             ports,
             protocols: Vec::new(),
+            extension: None,
             server,
         })
     }
@@ -303,6 +305,20 @@ impl Core {
     #[must_use]
     pub fn handle(&self) -> &CoreHandle {
         &self.handle
+    }
+
+    /// Starts the broker's extension. Call it before anything is served: until then routed dead letters wait, and no namespace can be
+    /// deleted.
+    ///
+    /// # Panics
+    /// On a second call.
+    pub fn extend<E: Extension + Clone>(&mut self, start: impl FnOnce(CoreAccess) -> E) -> E {
+        let extension = start(CoreAccess(self.handle.clone()));
+        let hooks: Arc<dyn Extension> = Arc::new(extension.clone());
+        let is_first = self.handle.shared.extension.set(Arc::downgrade(&hooks)).is_ok();
+        assert!(is_first, "a broker has one extension");
+        self.extension = Some(hooks);
+        extension
     }
 
     /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker begins to drain, or earlier
@@ -429,7 +445,9 @@ impl Core {
             shared.draining.begin(grace);
             shared.streams.shutdown(grace + STOP_GRACE).await;
             shared.ownership.close(shutting_down()).await;
-            amqp::leave(shared).await;
+            if let Some(extension) = &self.extension {
+                extension.stop().await;
+            }
             self.lease.end().await;
             self.server.shutdown(STOP_GRACE).await; // connections end once their last answers are out
             self.listeners.killed.cancel();

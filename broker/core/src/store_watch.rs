@@ -31,7 +31,7 @@ pub(crate) fn pause_after_sample(interval: Duration, segments: usize) -> Duratio
 }
 
 /// An update of the range.
-pub(crate) enum Seen<'a> {
+pub enum Seen<'a> {
     /// Everything in the range at this revision; what was seen before and is missing here is deleted.
     All(&'a [KeyValue], Revision),
     /// The changes since the last update, in order.
@@ -39,11 +39,7 @@ pub(crate) enum Seen<'a> {
 }
 
 /// Calls `apply` with every update below `prefix`, until it is dropped.
-pub(crate) async fn follow(
-    store: SharedStore,
-    prefix: Key,
-    mut apply: impl FnMut(Seen<'_>) + Send,
-) {
+pub async fn follow(store: SharedStore, prefix: Key, mut apply: impl FnMut(Seen<'_>) + Send) {
     loop {
         match read_all(&store, &prefix).await {
             Ok((revision, all)) => {

@@ -28,6 +28,7 @@ mod resources;
 mod written;
 
 use geminga_core::{CoreHandle, Refusal, config::IssuerConfig};
+use geminga_exchanges::Exchanges;
 
 pub use crate::console::is_console;
 use crate::{bodies::Bodies, console::ConsoleConfig, origin::Hosts};
@@ -36,17 +37,19 @@ use crate::{bodies::Bodies, console::ConsoleConfig, origin::Hosts};
 #[derive(Clone, Debug)]
 struct Gateway {
     core: CoreHandle,
+    exchanges: Exchanges,
     bodies: Bodies,
     /// Names under which browsers may reach this server.
     hosts: Hosts,
 }
 
 /// Adds the paths of REST and the console to the gRPC services of the same port, and closes those services to pages in a browser.
-pub fn router(core: &CoreHandle, services: axum::Router) -> axum::Router {
+pub fn router(core: &CoreHandle, exchanges: &Exchanges, services: axum::Router) -> axum::Router {
     let config = core.config();
     let names = config.grpc().advertise.iter().chain(&config.http_hosts).map(String::as_str);
     let gateway = Gateway {
         core: core.clone(),
+        exchanges: exchanges.clone(),
         bodies: Bodies::new(config.limits.http_bodies_bytes_max),
         hosts: Hosts::new(names),
     };

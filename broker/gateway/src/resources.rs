@@ -58,8 +58,9 @@ impl Ends for Session {
     }
 }
 
+/// A row calls a method of the session, or with `in exchanges` one of their admin API.
 macro_rules! resources {
-    ($($method:ident $path:literal $call:ident ( $package:literal $request:ident ) -> $answer:ident [$($field:ident),*];)*) => {
+    ($($method:ident $path:literal $call:ident ( $package:literal $request:ident ) -> $answer:ident [$($field:ident),*] $(in $part:ident)?;)*) => {
         /// Every path of the table.
         pub(crate) fn routes(gateway: &Gateway) -> Router {
             let mut router = Router::new();
@@ -68,8 +69,9 @@ macro_rules! resources {
                     request: concat!($package, ".", stringify!($request)),
                     answer: concat!($package, ".", stringify!($answer)),
                     fields: &[$($field),*],
-                    call: |session, (asked, fields), answer| Box::pin(async move {
+                    call: |_gateway, session, (asked, fields), answer| Box::pin(async move {
                         let request = json::read(asked, fields)?;
+                        $(let session = _gateway.$part.admin(session.clone());)?
                         Ok(json::write(answer, &session.$call(request).await?))
                     }),
                 };
@@ -138,16 +140,16 @@ resources! {
     PATCH "/v1/namespaces/{tenant}/{namespace}/schemas/settings" set_schema_settings("geminga.v1" SetSchemaSettingsRequest) -> SchemaSettingsResponse [OF_NAMESPACE];
     GET "/v1/namespaces/{tenant}/{namespace}/schema" get_schema("geminga.v1" GetSchemaRequest) -> RegisteredSchema [OF_NAMESPACE];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/decode" decode("geminga.v1" DecodeRequest) -> DecodeResponse [OF_TOPIC];
-    GET "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" list_exchanges("geminga.admin.v1" ListExchangesRequest) -> ListExchangesResponse [OF_NAMESPACE];
-    POST "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" declare_exchange("geminga.admin.v1" DeclareExchangeRequest) -> DeclareResponse [OF_NAMESPACE];
-    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" delete_exchange("geminga.admin.v1" DeleteExchangeRequest) -> DeleteResponse [OF_NAMESPACE];
-    GET "/v1/namespaces/{tenant}/{namespace}/amqp/queues" list_queues("geminga.admin.v1" ListQueuesRequest) -> ListQueuesResponse [OF_NAMESPACE];
-    POST "/v1/namespaces/{tenant}/{namespace}/amqp/queues" declare_queue("geminga.admin.v1" DeclareQueueRequest) -> DeclareResponse [OF_NAMESPACE];
-    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/queues" delete_queue("geminga.admin.v1" DeleteQueueRequest) -> DeleteResponse [OF_NAMESPACE];
-    GET "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" list_bindings("geminga.admin.v1" ListBindingsRequest) -> ListBindingsResponse [OF_NAMESPACE];
-    POST "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" declare_binding("geminga.admin.v1" DeclareBindingRequest) -> DeclareResponse [OF_NAMESPACE];
-    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" delete_binding("geminga.admin.v1" DeleteBindingRequest) -> DeleteResponse [OF_NAMESPACE];
-    GET "/v1/amqp/virtual-host" describe_virtual_host("geminga.admin.v1" DescribeVirtualHostRequest) -> VirtualHost [];
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" list_exchanges("geminga.admin.v1" ListExchangesRequest) -> ListExchangesResponse [OF_NAMESPACE] in exchanges;
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" declare_exchange("geminga.admin.v1" DeclareExchangeRequest) -> DeclareResponse [OF_NAMESPACE] in exchanges;
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/exchanges" delete_exchange("geminga.admin.v1" DeleteExchangeRequest) -> DeleteResponse [OF_NAMESPACE] in exchanges;
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/queues" list_queues("geminga.admin.v1" ListQueuesRequest) -> ListQueuesResponse [OF_NAMESPACE] in exchanges;
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/queues" declare_queue("geminga.admin.v1" DeclareQueueRequest) -> DeclareResponse [OF_NAMESPACE] in exchanges;
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/queues" delete_queue("geminga.admin.v1" DeleteQueueRequest) -> DeleteResponse [OF_NAMESPACE] in exchanges;
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" list_bindings("geminga.admin.v1" ListBindingsRequest) -> ListBindingsResponse [OF_NAMESPACE] in exchanges;
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" declare_binding("geminga.admin.v1" DeclareBindingRequest) -> DeclareResponse [OF_NAMESPACE] in exchanges;
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" delete_binding("geminga.admin.v1" DeleteBindingRequest) -> DeleteResponse [OF_NAMESPACE] in exchanges;
+    GET "/v1/amqp/virtual-host" describe_virtual_host("geminga.admin.v1" DescribeVirtualHostRequest) -> VirtualHost [] in exchanges;
     GET "/v1/policies" get_policies("geminga.admin.v1" GetPoliciesRequest) -> PoliciesResponse [];
     PATCH "/v1/policies" set_policies("geminga.admin.v1" SetPoliciesRequest) -> PoliciesResponse [];
     POST "/v1/policies/check" check_policies("geminga.admin.v1" CheckPoliciesRequest) -> CheckPoliciesResponse [];
@@ -180,6 +182,7 @@ resources! {
 
 /// Reads a request from its fields, calls the session, and writes the response. Only this is compiled once for each path.
 type Call = for<'a> fn(
+    &'a Gateway,
     &'a Session,
     (MessageDescriptor, Map<String, Value>),
     MessageDescriptor,
@@ -214,7 +217,8 @@ impl Row {
             if self.request == "geminga.admin.v1.UpdateSubscriptionRequest" {
                 complete(&taken.session, &mut fields).await?;
             }
-            let answer = (self.call)(&taken.session, (of, fields), json::descriptor(self.answer));
+            let answer =
+                (self.call)(gateway, &taken.session, (of, fields), json::descriptor(self.answer));
             Ok(Json(answer.await?).into_response())
         };
         answered.await.unwrap_or_else(|refused: Refused| refused.into_response())

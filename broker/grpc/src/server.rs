@@ -7,6 +7,7 @@ use geminga_core::{
     Connections, CoreHandle,
     config::{FRAME_OVERHEAD_BYTES, REQUEST_BYTES_MAX},
 };
+use geminga_exchanges::Exchanges;
 use geminga_proto::{
     FILE_DESCRIPTOR_SET,
     admin::v1::{
@@ -28,7 +29,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     calls::{Calls, Foreign, PlainHttp},
     connection,
-    services::Services,
+    services::{AmqpService, Services},
 };
 
 /// The names that balancers ask about: the whole server, and each service.
@@ -59,7 +60,7 @@ impl Health {
 
 /// The public services, health and reflection, added to `routes`.
 #[must_use]
-pub fn routes(core: &CoreHandle, routes: Routes) -> (Routes, Health) {
+pub fn routes(core: &CoreHandle, exchanges: &Exchanges, routes: Routes) -> (Routes, Health) {
     let (limits, services) = (&core.config().limits, || Services(core.clone()));
     let frame_bytes_max = limits.frame_bytes_max();
     let (health, health_service) = tonic_health::server::health_reporter();
@@ -93,7 +94,10 @@ pub fn routes(core: &CoreHandle, routes: Routes) -> (Routes, Health) {
         )
         .add_service(SchemasServer::new(services()).max_decoding_message_size(frame_bytes_max))
         .add_service(AccessServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(AmqpServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(
+            AmqpServer::new(AmqpService(services(), exchanges.clone()))
+                .max_decoding_message_size(REQUEST_BYTES_MAX),
+        )
         .add_service(ConsoleServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AdminServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(health_service.max_decoding_message_size(REQUEST_BYTES_MAX))

@@ -1,9 +1,10 @@
-//! The public gRPC services. Each RPC calls the `Session` method of the same name.
+//! The public gRPC services. Each RPC calls the method of the same name, of `Session` or `ExchangesAdmin`.
 
 use futures::{StreamExt, TryStreamExt, stream::MapErr};
 use geminga_core::{
     CoreHandle, Inbound, OutboxStream, Refusal, Session, Steps, trace_schema_call, unreadable,
 };
+use geminga_exchanges::{Exchanges, ExchangesAdmin};
 use geminga_proto::{
     admin::v1::{
         self as admin, access_server::Access, admin_server::Admin, amqp_server::Amqp,
@@ -21,13 +22,24 @@ type Answer<T> = Result<Response<T>, Status>;
 /// A stream of the core's, with its refusal as a status.
 type Replies<S> = MapErr<S, fn(Refusal) -> Status>;
 
-/// Implements all of the services.
+/// Implements the services of the core.
 #[derive(Clone, Debug)]
 pub(crate) struct Services(pub(crate) CoreHandle);
 
 impl Services {
     fn split<T>(&self, request: Request<T>) -> (Session, T) {
         (self.0.session_of(request.extensions()), request.into_inner())
+    }
+}
+
+/// Implements the service of the exchanges.
+#[derive(Debug)]
+pub(crate) struct AmqpService(pub(crate) Services, pub(crate) Exchanges);
+
+impl AmqpService {
+    fn split<T>(&self, request: Request<T>) -> (ExchangesAdmin, T) {
+        let (session, request) = self.0.split(request);
+        (self.1.admin(session), request)
     }
 }
 
@@ -44,8 +56,11 @@ fn inbound<F: 'static>(frames: Streaming<F>) -> Inbound<F> {
 
 /// Implements a service: first its unary RPCs, then those that answer with a stream, then any other items.
 macro_rules! service {
+    ($service:ident in $($rest:tt)*) => {
+        service! { $service for Services in $($rest)* }
+    };
     (
-        $service:ident in $package:ident {
+        $service:ident for $server:ident in $package:ident {
             $($call:ident($request:ident) -> $response:ident;)*
         }
         $(streams {
@@ -54,7 +69,7 @@ macro_rules! service {
         $(and { $($item:tt)* })?
     ) => {
         #[tonic::async_trait]
-        impl $service for Services {
+        impl $service for $server {
             $(async fn $call(&self, request: Request<$package::$request>) -> Answer<$package::$response> {
                 let (session, request) = self.split(request);
                 Ok(Response::new(session.$call(request).await?))
@@ -302,7 +317,7 @@ service! {
 }
 
 service! {
-    Amqp in admin {
+    Amqp for AmqpService in admin {
         describe_virtual_host(DescribeVirtualHostRequest) -> VirtualHost;
         list_exchanges(ListExchangesRequest) -> ListExchangesResponse;
         declare_exchange(DeclareExchangeRequest) -> DeclareResponse;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use geminga_core::amqp::Value;
+use geminga_exchanges::Value;
 use geminga_managed_ledger::Settlement;
 use geminga_metadata::{Fault, FaultyStore, MetadataStore, keys};
 use geminga_proto::{

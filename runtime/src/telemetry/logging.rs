@@ -9,10 +9,11 @@ const FILTER_VARIABLE: &str = "GEMINGA_LOG";
 
 /// The target `geminga_broker` and its modules select the logs of all the broker's crates, as they did when it was one crate.
 /// Each row has a module path behind that name, and the targets that it also stands for. The first matching row applies.
-const BROKER_TARGETS: [(&str, &[&str]); 3] = [
+const BROKER_TARGETS: [(&str, &[&str]); 4] = [
+    ("::amqp", &["geminga_exchanges"]),
     ("::kafka", &["geminga_kafka"]),
     ("::broker", &["geminga_core::start"]),
-    ("", &["geminga_core", "geminga_grpc", "geminga_kafka"]),
+    ("", &["geminga_core", "geminga_exchanges", "geminga_grpc", "geminga_kafka"]),
 ];
 
 /// The format of log lines.

@@ -6,10 +6,8 @@ use std::{
     task::{Context, Poll},
 };
 
-use geminga_core::{
-    Refusal,
-    amqp::{REPLY_TO, Table},
-};
+use geminga_core::Refusal;
+use geminga_exchanges::{REPLY_TO, Table};
 use geminga_proto::reason::Reason;
 
 use super::{Channel, count};

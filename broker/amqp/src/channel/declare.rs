@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use geminga_core::amqp::{Binding, ExchangeDeclaration, QueueDeclaration, Table};
+use geminga_exchanges::{Binding, ExchangeDeclaration, QueueDeclaration, Table};
 
 use super::{Channel, count, invalid_method};
 use crate::{

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::poll_immediate};
-use geminga_core::amqp::{Confirm, Message, Outcome, Properties, REPLY_TO};
+use geminga_exchanges::{Confirm, Message, Outcome, Properties, REPLY_TO};
 use geminga_runtime::waits::Alarm;
 use tokio::time::Instant;
 

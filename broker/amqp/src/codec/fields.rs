@@ -1,7 +1,7 @@
 //! The types of a method's fields.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use geminga_core::amqp::{Malformed, Table};
+use geminga_exchanges::{Malformed, Table};
 
 const SHORT_BYTES_MAX: usize = u8::MAX as usize;
 const CUT_OFF: Malformed = Malformed("a field is longer than its frame");

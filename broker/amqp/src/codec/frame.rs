@@ -1,7 +1,7 @@
 //! Splits bytes into frames, and writes frames.
 
 use bytes::{BufMut, BytesMut};
-use geminga_core::amqp::Malformed;
+use geminga_exchanges::Malformed;
 
 use super::{Field, Fields, Reader, Writer};
 

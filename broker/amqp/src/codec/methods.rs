@@ -1,7 +1,7 @@
 //! Every method, with its class, its number and its fields in the order of the wire.
 
 use bytes::Bytes;
-use geminga_core::amqp::{Malformed, Table};
+use geminga_exchanges::{Malformed, Table};
 
 use super::{Field, Reader, ShortBytes, Writer};
 

@@ -6,7 +6,7 @@
 //! content  a header frame: class (2) weight (2) body size (8) properties; then body frames
 //! ```
 //! No length is trusted: a frame's is checked against the negotiated maximum, and a field's against the rest of its frame. Field
-//! tables and properties are in `geminga_core::amqp`, since they are also stored.
+//! tables and properties are in `geminga_exchanges`, since they are also stored.
 
 mod fields;
 mod frame;
@@ -14,7 +14,7 @@ mod methods;
 #[cfg(test)]
 mod tests;
 
-pub use geminga_core::amqp::Malformed;
+pub use geminga_exchanges::Malformed;
 
 pub use self::{
     fields::{Field, Reader, ShortBytes, Writer},

@@ -1,6 +1,6 @@
 use amq_protocol::frame::{AMQPFrame, WriteContext, gen_frame, parse_frame};
 use bytes::{BufMut, Bytes, BytesMut};
-use geminga_core::amqp::{Properties, Table, Value};
+use geminga_exchanges::{Properties, Table, Value};
 use geminga_runtime::random::Random;
 use proptest::prelude::*;
 

@@ -10,7 +10,8 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_core::{LocalConsume, Queue, Refusal, retrying};
+use geminga_core::{LocalConsume, Refusal, retrying};
+use geminga_exchanges::Queue;
 use geminga_proto::{
     index::Schedule,
     reason::Reason,

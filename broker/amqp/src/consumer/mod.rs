@@ -17,7 +17,8 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
-use geminga_core::{Queue, Refusal, amqp::Delivered};
+use geminga_core::Refusal;
+use geminga_exchanges::{Delivered, Queue};
 use geminga_proto::{
     FEATURE_LEVEL,
     v1::{OpenConsume, Route, SubscriptionType},

@@ -37,8 +37,11 @@ use geminga_runtime::{
 };
 use tokio::time::sleep;
 
-pub use self::basic::basic_credentials;
 use self::{audit::Audit, issuers::Issuers};
+pub use self::{
+    basic::basic_credentials,
+    table::{Authorized, Needs},
+};
 pub(crate) use self::{
     caller::{Caller, Pass},
     decide::{Allowed, Change},
@@ -46,8 +49,8 @@ pub(crate) use self::{
     relayed::{BROKER_SIGNATURES_SINCE, RelayKey, calling_broker},
     rights::{FORMAT, Rights},
     table::{
-        Authorized, ChangeSchemas, DeleteRecords, EndForeignTransaction, Needs, ReadMetrics,
-        SetKafkaAcl, scope_or_cluster,
+        ChangeSchemas, DeleteRecords, EndForeignTransaction, ReadMetrics, SetKafkaAcl,
+        scope_or_cluster,
     },
 };
 use crate::{

@@ -33,7 +33,7 @@ use geminga_proto::{
 use crate::errors::Refusal;
 
 /// The permissions that a request needs. A bulk call needs those of all its parts.
-pub(crate) trait Authorized: std::fmt::Debug {
+pub trait Authorized: std::fmt::Debug {
     /// Whether the request is audited, with all its fields.
     fn is_change(&self) -> bool {
         false
@@ -220,9 +220,9 @@ table! { changes: true;
     SetKafkaAcl                 => |r| Grant,    namespace(&r.namespace)?;
 }
 
-/// A request about transactions or schemas. Its permissions depend on the caller's grants: see [`super::Authorizer::within`].
+/// A request that lists its permissions, which may depend on the caller's grants. It is not audited as a change.
 #[derive(Debug)]
-pub(crate) struct Needs(pub Vec<(Action, Scope)>);
+pub struct Needs(pub Vec<(Action, Scope)>);
 
 impl Authorized for Needs {
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {

@@ -9,7 +9,7 @@ mod life;
 mod outbox;
 mod port;
 
-pub(crate) use absences::{Absences, Lifetime};
+pub(crate) use absences::{Absences, Lifetime, Period};
 pub(crate) use connection::NOWHERE;
 pub(crate) use connection::{Connection, StreamSlot, stale};
 pub use first_frame::Inbound;

@@ -18,7 +18,6 @@
 
 mod accepted;
 mod admin;
-mod amqp;
 mod call;
 mod caller;
 mod consume;
@@ -44,7 +43,6 @@ use tonic::{Extensions, codegen::http::HeaderMap, metadata::MetadataMap};
 
 pub use self::{
     accepted::{Accepted, Credentials, Sasl, SaslStep},
-    amqp::{Declared, Queue, VirtualHost},
     call::Call,
     caller::StreamPermit,
     consume::{
@@ -67,7 +65,9 @@ pub use self::{
     transactions::*,
     write_buffer::WriteBuffer,
 };
-pub(crate) use self::{half::HalfState, schemas::pulsar as pulsar_schemas, socket::Transport};
+pub(crate) use self::{
+    admin::page, half::HalfState, schemas::pulsar as pulsar_schemas, socket::Transport,
+};
 use crate::{
     auth::ReadMetrics,
     config::BrokerConfig,

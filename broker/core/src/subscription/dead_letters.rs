@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     copies::{self, Copy, Extent, Origin, Source},
     dead_letter_topic::{new_topic, protect},
-    router::{self, Letter, Letters},
+    router,
 };
 use crate::{
     auth::{Caller, Pass},
@@ -29,6 +29,7 @@ use crate::{
     config::Mode,
     context::SharedContext,
     errors::{Refusal, newer},
+    hooks::{Letter, Letters},
     lifecycle,
     listener::{Connection, NOWHERE},
     ownership::Segment,

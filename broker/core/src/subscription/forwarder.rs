@@ -12,7 +12,8 @@ use super::publish_anywhere;
 use crate::{context::SharedContext, errors::Refusal, listener::Connection, relay};
 
 /// A producer and its destination.
-pub(crate) struct Forwarder<'a> {
+#[derive(Debug)]
+pub struct Forwarder<'a> {
     pub producer: &'a str,
     pub topic: &'a TopicName,
     /// None for an inbox. A topic is named by its id, so that a late batch neither creates it again nor reaches its successor.

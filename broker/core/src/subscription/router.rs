@@ -1,90 +1,34 @@
-//! Sends dead letters to the queues that a router from a higher layer chooses, as AMQP's dead-letter exchanges do. A letter's number
+//! Sends dead letters to the queues that the extension chooses, as AMQP's dead-letter exchanges do. A letter's number
 //! is its sequence at each queue, so each stores it once, also if the letters are sent again in other batches after a crash (L1).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
-};
+use std::collections::BTreeMap;
 
-use futures::{StreamExt, future::BoxFuture, stream};
+use futures::{StreamExt, stream};
 use geminga_proto::{
-    inbox::InboxAddress,
-    index::Schedule,
-    internal::v1::segment_request::ReadProducers,
-    key_hash::key_hash,
-    names::TopicName,
-    reason::Reason,
-    v1::{Batch, Record},
+    inbox::InboxAddress, internal::v1::segment_request::ReadProducers, key_hash::key_hash,
+    names::TopicName, reason::Reason, v1::Batch,
 };
 
 use super::{Forwarder, copies};
-use crate::{catalog::Subscription, context::SharedContext, errors::Refusal, relay};
+use crate::{
+    context::SharedContext,
+    errors::Refusal,
+    hooks::{Extension, Letters, RoutedLetter, Routes},
+    relay,
+};
 
 /// Queues that are sent to at a time.
 const TARGETS_AT_ONCE: usize = 16;
-
-/// A dead letter.
-#[derive(Clone, Debug)]
-pub struct Letter {
-    pub number: u64,
-    /// `EXPIRED` or `OVERFLOWED` of [`geminga_proto::dead_letter`], or the text of the last reject or release.
-    pub reason: String,
-    /// The deliveries that it had.
-    pub attempts: u32,
-    /// The message as it is stored.
-    pub record: Record,
-    pub schedule: Schedule,
-    pub publish_time_ms: u64,
-}
-
-/// Dead letters of one subscription on one segment.
-#[derive(Clone, Debug)]
-pub struct Letters {
-    pub topic: TopicName,
-    pub subscription: Subscription,
-    /// The producer name under which their copies are stored.
-    pub producer: String,
-    /// In the order of their numbers.
-    pub letters: Vec<Letter>,
-}
-
-/// The copy of a dead letter for one queue.
-#[derive(Clone, Debug)]
-pub struct RoutedLetter {
-    pub number: u64,
-    pub record: Record,
-    pub schedule: Schedule,
-}
-
-/// The copies for each queue's topic, in the order of their numbers.
-type Routes = Vec<(TopicName, Vec<RoutedLetter>)>;
-
-/// Chooses the queues for the dead letters of subscriptions that ask for it.
-pub trait DeadLetterRouter: Send + Sync + 'static {
-    /// A letter that goes to no queue is dropped. After an error the same letters come again.
-    fn route(&self, letters: Letters) -> BoxFuture<'static, Result<Routes, Refusal>>;
-
-    /// Whether this subscription's letters wait for a queue that refuses them or is gone. Otherwise that queue does not get them.
-    fn keeps_letters(&self, subscription: &Subscription) -> bool;
-
-    /// Whether this inbox, whose broker is not registered, may still have its client. Its letters then wait.
-    fn may_return(&self, inbox: &TopicName) -> bool;
-}
-
-/// The broker's router, once it is set.
-pub(crate) type RouterSlot = OnceLock<Arc<dyn DeadLetterRouter>>;
 
 /// Routes the letters and stores their copies. It may be repeated.
 ///
 /// # Errors
 /// An error of the router, or of a queue. Other queues may have stored their copies.
 pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<(), Refusal> {
-    let router = shared.services.dead_letter_router.get().cloned();
-    let router =
-        router.ok_or_else(|| Refusal::new(Reason::Busy, "the broker is still starting"))?;
+    let router = shared.extension()?;
     let producer = letters.producer.clone();
     let from = Origin { producer: &producer, waits: router.keeps_letters(&letters.subscription) };
-    let routes = router.route(letters).await?;
+    let routes = router.route_letters(letters).await?;
     for step in if from.waits { in_order(routes) } else { vec![routes] } {
         let stores: Vec<_> = step
             .into_iter()
@@ -130,7 +74,7 @@ struct Origin<'a> {
 /// A queue that is gone takes nothing, and that is no error unless the letters wait.
 async fn store(
     shared: &SharedContext,
-    router: &dyn DeadLetterRouter,
+    router: &dyn Extension,
     from: Origin<'_>,
     to: TopicName,
     copies: Vec<RoutedLetter>,

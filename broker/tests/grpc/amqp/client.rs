@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::{BufMut, Bytes, BytesMut};
 use geminga_amqp::codec::*;
 use geminga_broker::Broker;
-use geminga_core::amqp::{Properties, Table, Value};
+use geminga_exchanges::{Properties, Table, Value};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

@@ -1,6 +1,6 @@
 //! Publishing, consuming and transactions at one broker.
 
-use geminga_core::amqp::REPLY_TO;
+use geminga_exchanges::REPLY_TO;
 use geminga_proto::v1::{self, messages_client::MessagesClient};
 
 use super::*;

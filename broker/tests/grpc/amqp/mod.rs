@@ -13,7 +13,7 @@ use geminga_broker::{
     BrokerConfig,
     config::{AMQP, ListenerConfig},
 };
-use geminga_core::amqp::{Properties, Value};
+use geminga_exchanges::{Properties, Value};
 
 use self::client::*;
 use crate::harness::{Cluster, Pair, TIMEOUT, eventually};

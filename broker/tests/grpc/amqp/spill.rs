@@ -1,6 +1,6 @@
 //! Exclusive queues whose messages do not fit into memory.
 
-use geminga_core::amqp::REPLY_TO;
+use geminga_exchanges::REPLY_TO;
 
 use super::{connections::resource_error, *};
 

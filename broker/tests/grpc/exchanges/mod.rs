@@ -33,7 +33,8 @@ const NAMESPACE: &str = "public/default";
 
 async fn log_in(broker: &Broker, credentials: Credentials<'_>) -> Result<VirtualHost, Refusal> {
     let namespace = NamespaceName::parse(NAMESPACE).expect("a name");
-    broker.accept().log_in(credentials, &namespace).await?.virtual_host("/").await
+    let session = broker.accept().log_in(credentials, &namespace).await?;
+    broker.exchanges().virtual_host(&session, "/").await
 }
 
 pub(crate) async fn connect(broker: &Broker) -> VirtualHost {

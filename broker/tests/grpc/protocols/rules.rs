@@ -1,7 +1,7 @@
 //! A topic's rules bind the publishers of every protocol.
 
 use geminga_amqp::codec::{ChannelClose, ConfirmSelect};
-use geminga_core::amqp::{Outcome, Properties, Value};
+use geminga_exchanges::{Outcome, Properties, Value};
 use geminga_proto::{
     admin::v1::{CreateTopicRequest, DescribeTopicRequest, UpdateTopicRequest},
     key_hash::{kafka_segment, pulsar_segment},
@@ -403,7 +403,7 @@ async fn on_a_compacted_topic_only_null_deletes_and_a_dead_letter_without_a_key_
         ("x-dead-letter-routing-key", Value::text("t")),
     ];
     host.declare_queue(exchanges::durable("source", &to_topic)).await.expect("declared");
-    let letter = geminga_core::amqp::Message { routing_key: "source".into(), ..Default::default() };
+    let letter = geminga_exchanges::Message { routing_key: "source".into(), ..Default::default() };
     assert_eq!(host.publish(&letter, true).await.expect("accepted").await, Outcome::Stored);
     until("the dead letter is stored", async || (counts(&cluster).await == [5]).then_some(()))
         .await;

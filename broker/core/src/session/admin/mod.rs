@@ -73,7 +73,7 @@ fn known_partitioner(number: i32) -> Result<Partitioner, Refusal> {
     number.try_into().map_err(|_| Refusal::request(format!("partitioner {number} is unknown")))
 }
 
-pub(super) fn page(shared: &SharedContext, size: u32, token: String) -> PageRequest {
+pub(crate) fn page(shared: &SharedContext, size: u32, token: String) -> PageRequest {
     let most = shared.config.limits.page_items_max;
     let size = if size == 0 { most } else { most.min(size as usize) };
     PageRequest { size, token }
@@ -160,14 +160,15 @@ impl Session {
         self.call(request, |s, r| async move {
             let name = NamespaceName::parse(&r.name)?;
             let schemas = s.catalog.schema_log(&name).await?;
+            let extension = s.extension()?;
             // Before, so that an interrupted call leaves no exchange to the next namespace of this name; after, for a late declaration.
-            Box::pin(crate::amqp::forget_namespace(&s, &name)).await?;
+            extension.forget_namespace(&name).await?;
             s.catalog.delete_namespace(&name).await?;
             if let Some(log) = schemas {
                 crate::schemas::delete_log(&s, log, &name).await;
             }
             crate::transactions::forget_namespace(&s, &name).await;
-            Box::pin(crate::amqp::forget_namespace(&s, &name)).await?;
+            extension.forget_namespace(&name).await?;
             Ok(DeleteNamespaceResponse {})
         })
     }

@@ -40,22 +40,25 @@ impl Inbox {
     }
 
     /// Resolves when none of its dead letters is on the way to its queues.
-    pub(in crate::session) async fn dead_letters_routed(&self) {
+    pub async fn dead_letters_routed(&self) {
         self.0.dead_letters_routed().await;
     }
 
     /// The reason why it has lost a message, and the time for which it has been full without an ack.
-    pub(in crate::session) fn fullness(&self) -> (Option<Loss>, Duration) {
+    #[must_use]
+    pub fn fullness(&self) -> (Option<Loss>, Duration) {
         self.0.fullness()
     }
 
     /// Whether one of its dead letters is not stored yet.
-    pub(in crate::session) fn has_dead_letters_due(&self) -> bool {
+    #[must_use]
+    pub fn has_dead_letters_due(&self) -> bool {
         self.0.has_dead_letters_due()
     }
 
     /// Ends it if it has been unused for this long, in one step with that check.
-    pub(in crate::session) fn end_if_idle(&self, after: Duration) -> bool {
+    #[must_use]
+    pub fn end_if_idle(&self, after: Duration) -> bool {
         self.0.end_if_idle(after)
     }
 

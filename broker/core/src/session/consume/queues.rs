@@ -1,7 +1,5 @@
 //! Queues: a subscription together with the topic that was created for it, as AMQP clients declare them.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use geminga_proto::{
     admin::v1::{CreateSubscriptionRequest, LocateTopicRequest, UpdateSubscriptionRequest},
@@ -18,8 +16,8 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     lifecycle,
-    session::{Call, CoreHandle, Session},
-    subscription::{self, DeadLetterRouter},
+    session::{Call, Session},
+    subscription,
 };
 
 /// Attempts to create a queue; each failure means that another caller created or deleted it meanwhile.
@@ -32,7 +30,7 @@ pub struct NewQueue {
     pub queue: QueueSettings,
     /// Stored for the protocol.
     pub attributes: Bytes,
-    /// Its dead letters go to the [`DeadLetterRouter`].
+    /// The extension routes its dead letters.
     pub routes_dead_letters: bool,
 }
 
@@ -228,11 +226,4 @@ async fn try_create(
         lifecycle::create_subscription(shared, &topic, name, beginning, settings, letters_by)
             .await?;
     Ok(Some((topic, created)))
-}
-
-impl CoreHandle {
-    /// Sets the router for dead letters; only the first call counts. Until then they wait.
-    pub fn set_dead_letter_router(&self, router: Arc<dyn DeadLetterRouter>) {
-        self.shared.services.dead_letter_router.get_or_init(|| router);
-    }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::{
     super::{
         copies::{self, Extent, Origin, Source},
-        router::{self, Letter, Letters},
+        router,
     },
     Inbox, NewInbox,
     queue::{Dead, DeadBatch, ID},
@@ -24,6 +24,7 @@ use super::{
 use crate::{
     catalog::{Flags, Start, State, Subscription},
     context::SharedContext,
+    hooks::{Letter, Letters},
 };
 
 /// The byte limit of several letters that are routed together.

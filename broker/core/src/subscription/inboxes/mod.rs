@@ -47,14 +47,14 @@ use crate::{
 };
 
 /// The start of the producer name under which a broker stores the messages that it has routed.
-pub(crate) const LANE_PRODUCER: &str = "amqp~";
+pub const LANE_PRODUCER: &str = "amqp~";
 
 /// The size of the batches that are routed to an inbox. A spilled batch is read whole, and stays in memory until it is delivered.
-pub(crate) const LANE_BATCH_BYTES_MAX: u64 = spill::BLOCK_BYTES as u64 / 5;
+pub const LANE_BATCH_BYTES_MAX: u64 = spill::BLOCK_BYTES as u64 / 5;
 
 /// The reason why an inbox has lost a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub enum Loss {
     /// An exchange routed it to the inbox, which had no space.
     Full,
     /// The spill file could not be read.

@@ -13,7 +13,11 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
-use geminga_broker::{Broker, amqp::Accepted, config::PeerTransport};
+use geminga_broker::{
+    Broker,
+    amqp::{Accepted, Exchanges},
+    config::PeerTransport,
+};
 use geminga_proto::internal::v1::{
     SegmentReply, SegmentRequest, TransactionRef, segment_request::Verb, transaction_call::Call,
     transaction_ref::By, transaction_reply::Resolution,
@@ -96,6 +100,7 @@ struct State {
 pub(super) struct Wire {
     line: Line,
     pub(super) accepted: Accepted,
+    pub(super) exchanges: Exchanges,
     pub(super) process: CancellationToken,
 }
 
@@ -188,6 +193,7 @@ impl Calls {
         Some(Wire {
             line: self.cuts.open(way),
             accepted: broker.accept(),
+            exchanges: broker.exchanges().clone(),
             process: process.clone(),
         })
     }

@@ -51,12 +51,8 @@ impl Connection {
     async fn open(scene: &Scene, slot: u64, broker: u64, name: String) -> Option<Self> {
         let wire = scene.cluster.calls.accept((CLIENTS_FROM + slot, broker))?;
         let open = async {
-            let host = wire
-                .accepted
-                .authenticate(Credentials::Certificate)
-                .await?
-                .virtual_host("/")
-                .await?;
+            let session = wire.accepted.authenticate(Credentials::Certificate).await?;
+            let host = wire.exchanges.virtual_host(&session, "/").await?;
             let asked = QueueDeclaration { name, exclusive: true, ..QueueDeclaration::default() };
             let private = host.declare_queue(asked).await?.name;
             Ok::<_, Refusal>((host, private))

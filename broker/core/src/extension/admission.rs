@@ -1,0 +1,127 @@
+//! Authorizes, limits and counts the requests that the extension serves.
+
+use geminga_proto::{
+    access::{Action, Scope},
+    names::NamespaceName,
+};
+use geminga_runtime::budget::Permit;
+
+use super::CoreAccess;
+use crate::{
+    auth::{self, Authorized, Needs, Pass},
+    catalog::Subscription,
+    config::Mode,
+    errors::{Refusal, newer},
+    limits::{Pool, Share, Tenant},
+    listener::NOWHERE,
+    session::{Call, Session, page},
+};
+
+/// Runs `work` as an administrative call: if the caller may do what `request` says, in its tenant's turn, and within the deadline.
+pub fn administer<'a, T: Send + 'a>(
+    session: &'a Session,
+    request: &impl Authorized,
+    work: impl Future<Output = Result<T, Refusal>> + Send + 'a,
+) -> Call<'a, T> {
+    session.administer(request, work)
+}
+
+/// The identity whose grants are checked.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller<'a>(&'a Pass);
+
+impl<'a> Caller<'a> {
+    #[must_use]
+    pub fn of(session: &'a Session) -> Self {
+        Self(session.connection.pass())
+    }
+}
+
+/// The caller in whose name a subscription's dead letters are published (S1).
+#[derive(Debug)]
+pub struct Declarer(Pass);
+
+impl Declarer {
+    /// None if the subscription names nobody.
+    ///
+    /// # Errors
+    /// NEWER_VERSION.
+    pub fn of(subscription: &Subscription) -> Result<Option<Self>, Refusal> {
+        let names = &subscription.letters_by;
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let caller = auth::Caller::of_names(names).ok_or_else(|| newer("a kind of principal"))?;
+        Ok(Some(Self(Pass::new(caller, NOWHERE))))
+    }
+
+    #[must_use]
+    pub fn caller(&self) -> Caller<'_> {
+        Caller(&self.0)
+    }
+}
+
+/// A tenant's share of the memory for published messages.
+#[derive(Debug)]
+pub struct PublishQuota(Tenant);
+
+/// The memory of a message, held against its connection and its tenant until it is dropped.
+#[derive(Debug)]
+pub struct PublishMemory {
+    _of_connection: Permit,
+    _of_tenant: Share,
+}
+
+impl PublishQuota {
+    /// Waits for the memory of one message, and so is not boxed. Cancel-safe.
+    pub async fn reserve(&self, session: &Session, bytes: u64) -> PublishMemory {
+        PublishMemory {
+            _of_connection: session.connection.bytes().acquire(bytes).await,
+            _of_tenant: self.0.take(Pool::PublishBytes, bytes).await,
+        }
+    }
+}
+
+impl CoreAccess {
+    /// Whether every caller may do everything.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.0.shared.authorizer.mode() == Mode::Open
+    }
+
+    /// Checks that a caller has these permissions.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, which is audited.
+    pub fn check(&self, caller: Caller<'_>, needs: &Needs) -> Result<(), Refusal> {
+        self.0.shared.authorizer.check(caller.0, needs)
+    }
+
+    /// The permission to check if one of these actions, on anything in the namespace, is enough.
+    #[must_use]
+    pub fn any_within(
+        &self,
+        caller: Caller<'_>,
+        namespace: &NamespaceName,
+        actions: &[Action],
+    ) -> (Action, Scope) {
+        self.0.shared.authorizer.within(&caller.0.caller, namespace, actions)
+    }
+
+    /// The quota that a caller's messages to this namespace use.
+    #[must_use]
+    pub fn publish_quota(&self, caller: Caller<'_>, namespace: &NamespaceName) -> PublishQuota {
+        PublishQuota(self.0.shared.tenant(caller.0, Some(&Scope::Namespace(namespace.clone()))))
+    }
+
+    /// The number of items on a page of a listing, for a request's `page_size`.
+    #[must_use]
+    pub fn page_size(&self, requested: u32) -> usize {
+        page(&self.0.shared, requested, String::new()).size
+    }
+
+    /// Counts the refusal of a request, or of a part of one. [`administer`] counts its own.
+    pub fn count_refusal(&self, refusal: &Refusal) {
+        self.0.shared.count_refusal(refusal);
+    }
+}

@@ -1,0 +1,57 @@
+//! The interface between the core and its extension, `geminga-exchanges`. A test keeps protocols from using it.
+//!
+//! ```text
+//! Core::extend ─► CoreAccess ─► the extension's own state and tasks
+//! stop, namespace deletion, another broker's call, dead letters ─► Extension
+//! ```
+//! Unlike a [`Session`](crate::Session), a [`CoreAccess`] authorizes nothing by itself: the extension checks its callers first.
+//!
+//! | job | module | main methods |
+//! |---|---|---|
+//! | authorize and limit callers | `admission` | [`administer`], [`CoreAccess::check`], [`CoreAccess::publish_quota`] |
+//! | the metadata store and the catalog | `metadata` | [`CoreAccess::commit`], [`follow`], [`CoreAccess::find_topic`] |
+//! | other brokers | `brokers` | [`CoreAccess::registered_brokers`], [`CoreAccess::await_topology`] |
+//! | store and count messages | `queues` | [`CoreAccess::forward`], [`CoreAccess::count_waiting`] |
+
+mod admission;
+mod brokers;
+mod metadata;
+mod queues;
+
+pub use self::{
+    admission::{Caller, Declarer, PublishMemory, PublishQuota, administer},
+    brokers::PresentPeriod,
+};
+pub use crate::{
+    auth::{Authorized, Needs},
+    errors::newer,
+    hooks::{Extension, Letter, Letters, RoutedLetter, Routes},
+    store_watch::{Seen, follow},
+    subscription::{
+        Forwarder,
+        inboxes::{LANE_BATCH_BYTES_MAX, LANE_PRODUCER, Loss},
+    },
+};
+use crate::{config::BrokerConfig, session::CoreHandle};
+
+/// The extension's calls to the core. Only [`Core::extend`](crate::Core::extend) makes one.
+#[derive(Debug)]
+pub struct CoreAccess(pub(crate) CoreHandle);
+
+impl CoreAccess {
+    /// The calls that protocols have too.
+    #[must_use]
+    pub fn handle(&self) -> &CoreHandle {
+        &self.0
+    }
+
+    #[must_use]
+    pub fn config(&self) -> &BrokerConfig {
+        self.0.config()
+    }
+
+    /// Runs a background task until the broker stops.
+    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.shared.tasks.spawn(name, task);
+    }
+}

@@ -1,0 +1,85 @@
+//! Stores and counts the messages of queues, in the broker's own name.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    inbox::InboxAddress,
+    internal::v1::{Waiting, segment_request::CountWaiting},
+    names::SubscriptionName,
+    v1::Batch,
+};
+use geminga_runtime::boxed;
+
+use super::CoreAccess;
+use crate::{
+    catalog::{Subscription, Topic},
+    errors::Refusal,
+    feature_level::Feature,
+    lifecycle,
+    session::{Call, QueueCounts},
+    subscription::{self, Forwarder},
+};
+
+impl CoreAccess {
+    /// Checks that the feature level allows queues (U2).
+    ///
+    /// # Errors
+    /// INVALID_REQUEST; an error of the metadata store.
+    #[boxed]
+    pub async fn require_queues(&self) -> Result<(), Refusal> {
+        self.0.shared.require(Feature::Queues).await
+    }
+
+    /// One attempt to store a batch on any broker. After an error it may be stored, so a retry must keep its sequences.
+    pub fn forward<'a>(&'a self, forwarder: &'a Forwarder<'a>, batch: Batch) -> Call<'a, ()> {
+        Box::pin(forwarder.store(&self.0.shared, batch))
+    }
+
+    /// The sums over a subscription's segments.
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND; INVALID_REQUEST during an upgrade.
+    #[boxed]
+    pub async fn count_waiting(
+        &self,
+        topic: &str,
+        request: CountWaiting,
+    ) -> Result<Waiting, Refusal> {
+        subscription::count_waiting(&self.0.shared, topic, request).await
+    }
+
+    /// None unless the inbox is on this broker.
+    #[must_use]
+    pub fn count_inbox(&self, inbox: &InboxAddress) -> Option<QueueCounts> {
+        let (messages, held, consumers) = self.0.shared.services.inboxes.counts(inbox)?;
+        Some(QueueCounts { messages, held, consumers })
+    }
+
+    /// False if a dead letter of the subscription is not stored after `wait`.
+    pub fn await_dead_letters<'a>(
+        &'a self,
+        topic: &'a Topic,
+        of: &'a Subscription,
+        wait: Duration,
+    ) -> Call<'a, bool> {
+        subscription::await_dead_letters(&self.0.shared, topic, of, wait)
+    }
+
+    /// Sets whether a subscription is deleted when it has no consumers.
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND; an error of the metadata store.
+    #[boxed]
+    pub async fn set_temporary(
+        &self,
+        topic: &Topic,
+        name: &SubscriptionName,
+        is_temporary: bool,
+    ) -> Result<(), Refusal> {
+        let edit = move |found: &mut Subscription| {
+            found.flags.is_temporary = is_temporary;
+            Ok(())
+        };
+        lifecycle::update_subscription(&self.0.shared, topic, name, edit).await.map(drop)
+    }
+}

@@ -1,0 +1,75 @@
+//! The core's calls to its extension. They are below `extension`, which exports them, because lower layers make them.
+
+use futures::future::BoxFuture;
+use geminga_proto::{
+    index::Schedule,
+    internal::v1::AwaitTopologyRequest,
+    names::{NamespaceName, TopicName},
+    v1::Record,
+};
+
+use crate::{catalog::Subscription, errors::Refusal};
+
+/// A part of the broker that has state of its own in the cluster. [`Core::extend`](crate::Core::extend) starts it.
+pub trait Extension: Send + Sync + 'static {
+    /// Called in a graceful stop, after the segments have closed and before the broker's lease ends. It must limit its own time.
+    fn stop(&self) -> BoxFuture<'_, ()>;
+
+    /// Deletes its state of a namespace, unless that has topics. Called before and after the namespace is deleted.
+    fn forget_namespace<'a>(
+        &'a self,
+        namespace: &'a NamespaceName,
+    ) -> BoxFuture<'a, Result<(), Refusal>>;
+
+    /// Answers the extension of another broker, also during a drain. The core has authorized the call.
+    fn await_topology<'a>(
+        &'a self,
+        request: &'a AwaitTopologyRequest,
+    ) -> BoxFuture<'a, Result<(), Refusal>>;
+
+    /// Chooses the queues for the dead letters of a subscription that asks for it. A letter that goes to no queue is dropped. After an
+    /// error the same letters come again.
+    fn route_letters(&self, letters: Letters) -> BoxFuture<'_, Result<Routes, Refusal>>;
+
+    /// Whether this subscription's letters wait for a queue that refuses them or is gone. Otherwise that queue does not get them.
+    fn keeps_letters(&self, subscription: &Subscription) -> bool;
+
+    /// Whether this inbox, whose broker is not registered, may still have its client. Its letters then wait.
+    fn may_return(&self, inbox: &TopicName) -> bool;
+}
+
+/// A dead letter.
+#[derive(Clone, Debug)]
+pub struct Letter {
+    pub number: u64,
+    /// `EXPIRED` or `OVERFLOWED` of [`geminga_proto::dead_letter`], or the text of the last reject or release.
+    pub reason: String,
+    /// The deliveries that it had.
+    pub attempts: u32,
+    /// The message as it is stored.
+    pub record: Record,
+    pub schedule: Schedule,
+    pub publish_time_ms: u64,
+}
+
+/// Dead letters of one subscription on one segment.
+#[derive(Clone, Debug)]
+pub struct Letters {
+    pub topic: TopicName,
+    pub subscription: Subscription,
+    /// The producer name under which their copies are stored.
+    pub producer: String,
+    /// In the order of their numbers.
+    pub letters: Vec<Letter>,
+}
+
+/// The copy of a dead letter for one queue.
+#[derive(Clone, Debug)]
+pub struct RoutedLetter {
+    pub number: u64,
+    pub record: Record,
+    pub schedule: Schedule,
+}
+
+/// The copies for each queue's topic, in the order of their numbers.
+pub type Routes = Vec<(TopicName, Vec<RoutedLetter>)>;

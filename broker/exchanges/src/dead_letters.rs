@@ -1,0 +1,93 @@
+//! Routes the dead letters of a queue through its dead-letter exchange. The core stores the copies, once in each queue.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use geminga_core::{
+    Refusal,
+    extension::{Declarer, Letters, RoutedLetter, Routes},
+};
+use geminga_dispatcher::Cause;
+use geminga_proto::{index::Schedule, names::TopicName, reason::Reason};
+
+use crate::{
+    arguments::Definition,
+    context::{SharedContext, read_under},
+    deaths::{self, Death, REJECTED},
+    names::generated_name,
+    queues::{check_publish, unlisted},
+    record::{Copies, Message},
+    replica::{Lease, outdated},
+};
+
+fn reason_of(text: &str) -> &'static str {
+    match Cause::of(text) {
+        Cause::Rejected => REJECTED,
+        Cause::Expired => "expired",
+        Cause::Overflowed => "maxlen",
+        Cause::OutOfAttempts => "delivery_limit",
+    }
+}
+
+/// The letters wait while the caller that declared the queue may not publish to the exchange (S1).
+pub(crate) async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refusal> {
+    let Letters { topic, subscription, letters, .. } = letters;
+    let definition = Definition::of_attributes(&subscription.attributes).unwrap_or_default();
+    let Some(exchange) = definition.dead_letter_exchange() else { return Ok(Vec::new()) };
+    let declarer = Declarer::of(&subscription)?;
+    // The attributes of an inbox were fixed before it had its address.
+    let (named, generated) = (definition.declared.name.as_str(), generated_name(&topic));
+    let (namespace, queue) =
+        (topic.namespace(), if named.is_empty() { generated.as_str() } else { named });
+    let time_s = shared.core.handle().now_ms() / 1_000;
+    let (mut routes, mut dropped) = (BTreeMap::<TopicName, Vec<RoutedLetter>>::new(), 0);
+    for letter in letters {
+        // AMQP has no null and no milliseconds, which another protocol's message keeps.
+        let (is_null, event_time_ms) = (letter.record.value.is_none(), letter.record.event_time_ms);
+        let (mut message, mut copies) = Message::of_record(letter.record, queue);
+        deaths::record(
+            &mut message,
+            &mut copies,
+            Death { queue, reason: reason_of(&letter.reason), time_s },
+        );
+        exchange.clone_into(&mut message.exchange);
+        if let Some(key) = definition.dead_letter_key() {
+            key.clone_into(&mut message.routing_key);
+            copies = Copies { passed: copies.passed, ..Copies::default() };
+        }
+        let (mut queues, lease) = read_under(shared, namespace, |topology| {
+            Ok(topology.route(&message, &copies, |key| unlisted(shared, namespace, key)))
+        })
+        .await?;
+        if queues.is_empty() && lease == Lease::Brokers {
+            return Err(outdated());
+        }
+        if queues.is_empty() && definition.keeps_dead_letters() {
+            let key = &message.routing_key;
+            let why = format!(
+                "the dead-letter exchange {exchange:?} has no queue for the routing key {key:?}: bind one"
+            );
+            return Err(Refusal::new(Reason::TopicNotFound, why));
+        }
+        queues.retain(|to| !copies.passed.contains(&to.queue));
+        if let Some(declarer) = &declarer {
+            check_publish(shared, declarer.caller(), (namespace, exchange), &queues)?;
+        }
+        dropped += u64::from(queues.is_empty());
+        let mut record = message.record(&copies);
+        record.value.take_if(|_| is_null);
+        record.event_time_ms = event_time_ms;
+        for to in queues.iter().map(Arc::as_ref) {
+            let schedule = Schedule {
+                priority: to.priority_of(message.properties.priority),
+                ..Schedule::default()
+            };
+            let copy = RoutedLetter { number: letter.number, record: record.clone(), schedule };
+            routes.entry(to.topic.clone()).or_default().push(copy);
+        }
+    }
+    if dropped > 0 {
+        tracing::debug!(%topic, exchange, dropped, "dead letters reached no queue, or would go round for ever; they are dropped");
+        shared.metrics.count_routed("dead_letter_dropped", dropped);
+    }
+    Ok(routes.into_iter().collect())
+}

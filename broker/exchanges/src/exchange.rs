@@ -1,0 +1,198 @@
+//! An exchange, and the bindings that match a message there. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+use bytes::Bytes;
+use geminga_proto::{key_hash::key_hash, storage::v1::AmqpExchange};
+
+use crate::table::{Table, Value};
+
+pub(crate) const ALTERNATE: &str = "alternate-exchange";
+pub(crate) const MATCH: &str = "x-match";
+pub(crate) const MATCH_MODES: [&str; 4] = ["all", "any", "all-with-x", "any-with-x"];
+
+/// The fields of `exchange.declare`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExchangeDeclaration {
+    pub name: String,
+    /// The field `type`.
+    pub kind: String,
+    pub durable: bool,
+    pub auto_delete: bool,
+    pub internal: bool,
+    pub arguments: Table,
+}
+
+/// The fields of `queue.bind`, `exchange.bind` and their opposites.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Binding {
+    pub source: String,
+    pub destination: String,
+    /// The destination is an exchange; otherwise a queue.
+    pub to_exchange: bool,
+    pub routing_key: String,
+    pub arguments: Table,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Direct,
+    Fanout,
+    Topic,
+    Headers,
+    /// One of the bindings, by the hash of the routing key.
+    ModulusHash,
+}
+
+impl Kind {
+    pub(crate) const NAMES: [(&'static str, Self); 5] = [
+        ("direct", Self::Direct),
+        ("fanout", Self::Fanout),
+        ("topic", Self::Topic),
+        ("headers", Self::Headers),
+        ("x-modulus-hash", Self::ModulusHash),
+    ];
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|(name, _)| *name == text).map(|(_, kind)| *kind)
+    }
+}
+
+/// The alternate exchange that the arguments or the policy of an exchange name.
+pub(crate) fn alternate_in(table: &Table) -> Option<&str> {
+    table.get(ALTERNATE)?.as_str()
+}
+
+/// An exchange with the bindings whose source it is.
+#[derive(Clone, Debug)]
+pub(crate) struct Exchange {
+    pub stored: AmqpExchange,
+    pub(crate) kind: Kind,
+    pub(crate) alternate: Option<String>,
+    /// The bindings by their routing keys, then by their ids. A topic exchange has each word of a key with a dot behind it, so
+    /// that the keys with the same first words are neighbours, and the map serves as a trie.
+    bindings: BTreeMap<String, BTreeMap<String, Binding>>,
+}
+
+impl Exchange {
+    /// None for a type that this version does not know.
+    pub(crate) fn new(stored: AmqpExchange) -> Option<Self> {
+        let named = |table: &Bytes| alternate_in(&Table::of_stored(table)).map(str::to_owned);
+        let alternate = named(&stored.arguments).or_else(|| named(&stored.policy));
+        Some(Self {
+            kind: Kind::parse(&stored.r#type)?,
+            alternate,
+            stored,
+            bindings: BTreeMap::new(),
+        })
+    }
+
+    /// Takes over the bindings of its earlier state.
+    pub(crate) fn inherit(&mut self, before: Self) {
+        self.bindings = before.bindings;
+    }
+
+    /// The default exchange and `amq.*` are not stored, and have no id.
+    pub(crate) fn is_built_in(&self) -> bool {
+        self.stored.id == 0
+    }
+
+    pub(crate) fn is_bound(&self) -> bool {
+        !self.bindings.is_empty()
+    }
+
+    /// Each binding with its id.
+    pub(crate) fn bindings(&self) -> impl Iterator<Item = (&String, &Binding)> {
+        self.bindings.values().flatten()
+    }
+
+    fn index_key(&self, binding: &Binding) -> String {
+        match self.kind {
+            Kind::Direct => binding.routing_key.clone(),
+            Kind::Topic if !binding.routing_key.is_empty() => format!("{}.", binding.routing_key),
+            _ => String::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, id: &str, binding: Binding) {
+        let key = self.index_key(&binding);
+        self.bindings.entry(key).or_default().insert(id.to_owned(), binding);
+    }
+
+    pub(crate) fn remove(&mut self, id: &str, binding: &Binding) {
+        let key = self.index_key(binding);
+        let Some(of_key) = self.bindings.get_mut(&key) else { return };
+        of_key.remove(id);
+        if of_key.is_empty() {
+            self.bindings.remove(&key);
+        }
+    }
+
+    /// The bindings that match a message with these routing keys and headers. One may occur several times.
+    pub(crate) fn matching(&self, keys: &[&str], headers: Option<&Table>) -> Vec<&Binding> {
+        let under =
+            |key: &str| self.bindings.get(key).into_iter().flat_map(|of_key| of_key.values());
+        match self.kind {
+            Kind::Direct => keys.iter().flat_map(|key| under(key)).collect(),
+            Kind::Fanout => under("").collect(),
+            Kind::Topic => {
+                let patterns: BTreeSet<String> =
+                    keys.iter().flat_map(|key| self.patterns_for(key)).collect();
+                patterns.iter().flat_map(|pattern| under(pattern)).collect()
+            }
+            Kind::Headers => {
+                under("").filter(|binding| has_headers(&binding.arguments, headers)).collect()
+            }
+            Kind::ModulusHash => {
+                let hash = key_hash(keys.first().copied().unwrap_or("").as_bytes()) as usize;
+                let at = hash.checked_rem(self.bindings.get("").map_or(0, BTreeMap::len));
+                at.and_then(|at| under("").nth(at)).into_iter().collect()
+            }
+        }
+    }
+
+    /// The patterns that match a routing key, and beginnings of patterns that do. Each beginning is visited once for each number
+    /// of words, however many `#` it has.
+    fn patterns_for(&self, key: &str) -> Vec<String> {
+        let words: Vec<&str> = if key.is_empty() { Vec::new() } else { key.split('.').collect() };
+        let longer = |beginning: &str, word: &str| {
+            let longer = [beginning, word, "."].concat();
+            let from = (Bound::Included(longer.as_str()), Bound::Unbounded);
+            let (next, _) = self.bindings.range::<str, _>(from).next()?;
+            next.starts_with(&longer).then_some(longer)
+        };
+        let (mut open, mut after_hash, mut found) =
+            (vec![(String::new(), 0)], BTreeSet::new(), Vec::new());
+        while let Some((beginning, matched)) = open.pop() {
+            if let Some(any) = longer(&beginning, "#") {
+                // The states with more words were added together with the first one that is there already.
+                let states = (matched..=words.len()).map(|matched| (any.clone(), matched));
+                open.extend(states.take_while(|state| after_hash.insert(state.clone())));
+            }
+            let Some(&word) = words.get(matched) else {
+                found.push(beginning);
+                continue;
+            };
+            let literal = Some(word).filter(|word| !matches!(*word, "*" | "#"));
+            let next = literal.into_iter().chain(["*"]).filter_map(|word| longer(&beginning, word));
+            open.extend(next.map(|next| (next, matched + 1)));
+        }
+        found
+    }
+}
+
+/// Whether a message has the headers that a binding asks for. A field without a value asks only that the header is present.
+fn has_headers(wanted: &Table, headers: Option<&Table>) -> bool {
+    let mode = wanted.get(MATCH).and_then(Value::as_str).unwrap_or("all");
+    let counts =
+        |name: &str| name != MATCH && (mode.ends_with("-with-x") || !name.starts_with("x-"));
+    let mut fields = wanted.0.iter().filter(|(name, _)| counts(name));
+    let is_there = |(name, value): &(String, Value)| {
+        let found = headers.and_then(|headers| headers.get(name));
+        found.is_some_and(|found| *value == Value::Void || found.widened() == *value)
+    };
+    if mode.starts_with("any") { fields.any(is_there) } else { fields.all(is_there) }
+}

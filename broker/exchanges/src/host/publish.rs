@@ -1,0 +1,85 @@
+//! Publishes a message to an exchange.
+
+use std::sync::Arc;
+
+use geminga_core::{Refusal, Session, extension::Caller};
+
+use super::VirtualHost;
+use crate::{
+    context,
+    errors::{self, Named},
+    lanes::{self, Sender},
+    pending::Confirm,
+    queues,
+    record::{Copies, Message},
+    replica::Lease,
+    topology::Destination,
+};
+
+impl VirtualHost {
+    /// Routes a message, and queues it behind the earlier ones for the same queues. It waits only for memory, and while this broker
+    /// cannot be sure that its bindings are current. It also works while the broker drains. Cancel-safe: nothing is queued then.
+    ///
+    /// Unless the message `is_answered`, by a confirm or a commit, its client will not repeat it. It is then stored even after an
+    /// absence of this broker (O9).
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, EXCHANGE_NOT_FOUND, MESSAGE_TOO_LARGE; INVALID_REQUEST for an internal exchange, or for the message's
+    /// `expiration`, `CC` or `BCC`; METADATA_UNAVAILABLE.
+    pub async fn publish(&self, message: &Message, is_answered: bool) -> Result<Confirm, Refusal> {
+        let (session, shared) = (self.session(), &self.0.shared);
+        let (copies, routed) = shared.counted(self.route(&session, message).await)?;
+        self.take_redeclared(&message.exchange);
+        let sender = Sender(&session, &self.0.quota);
+        shared
+            .counted(lanes::enqueue(shared, sender, (message, &copies, is_answered), routed).await)
+    }
+
+    /// The checks of [`Self::publish`], for a message that waits for its transaction's commit.
+    ///
+    /// # Errors
+    /// As [`Self::publish`], except for the size.
+    pub async fn check_publish(&self, message: &Message) -> Result<(), Refusal> {
+        let (session, shared) = (self.session(), &self.0.shared);
+        shared.counted(self.route(&session, message).await.and_then(|_| message.ttl_ms()).map(drop))
+    }
+
+    async fn route(
+        &self,
+        session: &Session,
+        message: &Message,
+    ) -> Result<(Copies, (Vec<Arc<Destination>>, Lease)), Refusal> {
+        loop {
+            let refusal = match self.try_route(session, message).await {
+                Err(refusal) => refusal,
+                routed => return routed,
+            };
+            if !self.declare_again(&[message.exchange.as_str()], &refusal).await {
+                return Err(refusal);
+            }
+        }
+    }
+
+    async fn try_route(
+        &self,
+        session: &Session,
+        message: &Message,
+    ) -> Result<(Copies, (Vec<Arc<Destination>>, Lease)), Refusal> {
+        let (shared, namespace, host) = (&self.0.shared, &self.0.namespace, self.0.name.as_str());
+        let (caller, to) = (Caller::of(session), (namespace, message.exchange.as_str()));
+        queues::check_publish(shared, caller, to, &[])?;
+        let copies = Copies::of(message.properties.headers.as_ref())?;
+        let routed = context::read_under(shared, namespace, |topology| {
+            if topology.exchange(&message.exchange, host)?.stored.internal {
+                let exchange = Named::exchange(&message.exchange, host);
+                return Err(errors::forbidden(format!("cannot publish to internal {exchange}")));
+            }
+            Ok(topology.route(message, &copies, |key| queues::unlisted(shared, namespace, key)))
+        });
+        let (queues, lease) = routed.await?;
+        if message.exchange.is_empty() {
+            queues::check_publish(shared, caller, to, &queues)?;
+        }
+        Ok((copies, (queues, lease)))
+    }
+}

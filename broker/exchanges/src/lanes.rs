@@ -1,0 +1,401 @@
+//! Stores routed messages. A broker has one lane for each queue that it is publishing to, for all its connections.
+//!
+//! A lane has one batch for each segment in flight, gathers what arrives meanwhile, and repeats a batch until it is answered. Its sequences let the
+//! queue's owner store a repeated batch once. So messages keep their order, and a publisher does not notice that a queue moves.
+
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    pin::pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use geminga_core::{
+    Refusal, RuleCheck, Session, Topic,
+    extension::{Forwarder, LANE_BATCH_BYTES_MAX, PublishQuota},
+};
+use geminga_proto::{
+    ids::{SegmentId, TopicId},
+    index::Schedule,
+    key_hash::key_hash,
+    reason::{Reason, Retry},
+    v1::{Batch, PayloadFormat, RecordBatch, RecordIndex},
+};
+use geminga_runtime::{backoff::Backoff, telemetry::TraceContext};
+use prost::Message as _;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    context::SharedContext,
+    eviction::until_gone,
+    pending::{Confirm, Outcome, Pending, Refused},
+    record::{Copies, Message},
+    replica::Lease,
+    topology::Destination,
+};
+
+/// A batch of several messages has at most this size.
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+/// The memory of a message beside its record, and of its place in one lane.
+const MESSAGE_BYTES: u64 = 256;
+const PLACE_BYTES: u64 = 16;
+/// Pauses between the attempts to store a batch.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), PAUSE_MAX);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// After this long a message is refused, unless it waits for storage, a move, a rate limit or an inbox's consumer.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
+
+/// The connection and the tenant whose memory a message uses until all its queues have answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sender<'a>(pub &'a Session, pub &'a PublishQuota);
+
+/// Waits for memory, then puts a message into the lanes of its queues. Cancel-safe.
+///
+/// # Errors
+/// MESSAGE_TOO_LARGE; INVALID_REQUEST for its expiration.
+pub(crate) async fn enqueue(
+    shared: &SharedContext,
+    Sender(session, quota): Sender<'_>,
+    (message, copies, is_answered): (&Message, &Copies, bool),
+    (queues, lease): (Vec<Arc<Destination>>, Lease),
+) -> Result<Confirm, Refusal> {
+    let (ttl_ms, record) = (message.ttl_ms()?, message.record(copies));
+    let trace = record.headers.get(TraceContext::HEADER);
+    let trace = trace
+        .filter(|trace| TraceContext::parse(trace).is_ok_and(|trace| trace.is_sampled()))
+        .cloned();
+    // A copy: a slice would keep the frame that it came in.
+    let key = record.key.as_deref().map(Bytes::copy_from_slice);
+    let payload = Bytes::from(RecordBatch { records: vec![record] }.encode_to_vec());
+    let (bytes, most) = (payload.len() as u64, shared.core.config().limits.message_bytes_max);
+    if bytes > most {
+        let text =
+            format!("message size {bytes}, with its properties, is larger than max size {most}");
+        return Err(Refusal::new(Reason::MessageTooLarge, text).with("message_bytes_max", most));
+    }
+    if queues.is_empty() {
+        shared.metrics.count_routed("unroutable", 1);
+        let outcome = match lease {
+            Lease::Store => Outcome::Unroutable,
+            Lease::Brokers => Outcome::MaybeUnroutable,
+        };
+        return Ok(Confirm::new(Err(outcome)));
+    }
+    let lanes = &shared.lanes;
+    let key_bytes = key.as_ref().map_or(0, |key| key.len() as u64);
+    let held = bytes + key_bytes + MESSAGE_BYTES + PLACE_BYTES * queues.len() as u64;
+    let memory = (quota.reserve(session, held).await, lanes.messages.acquire(held).await);
+    let (answer, confirm) = oneshot::channel();
+    let pending = Arc::new(Pending {
+        payload,
+        key,
+        priority: message.properties.priority,
+        ttl_ms,
+        trace,
+        since: Instant::now(),
+        is_answered,
+        queues: queues.len(),
+        stored: AtomicUsize::new(0),
+        gone: AtomicUsize::new(0),
+        refused: OnceLock::new(),
+        is_strict: AtomicBool::new(false),
+        answer: Some(answer),
+        _memory: memory,
+    });
+    for queue in queues {
+        let is_new = match lanes.waiting.lock().entry((queue.id, queue.topic.clone())) {
+            Entry::Occupied(mut lane) => {
+                lane.get_mut().push_back(Arc::clone(&pending));
+                false
+            }
+            Entry::Vacant(lane) => {
+                lane.insert(VecDeque::from([Arc::clone(&pending)]));
+                true
+            }
+        };
+        if is_new {
+            shared.core.spawn("AMQP lane", run(Arc::clone(shared), queue));
+        }
+    }
+    Ok(Confirm::new(Ok(confirm)))
+}
+
+async fn run(shared: SharedContext, queue: Arc<Destination>) {
+    let (lanes, limits) = (&shared.lanes, &shared.core.config().limits);
+    let key = (queue.id, queue.topic.clone());
+    let bytes_max = if queue.id.is_some() { BATCH_BYTES_MAX } else { LANE_BATCH_BYTES_MAX };
+    loop {
+        let messages: Vec<_> = {
+            let mut waiting = lanes.waiting.lock();
+            let Some(lane) = waiting.get_mut(&key).filter(|lane| !lane.is_empty()) else {
+                waiting.remove(&key);
+                return;
+            };
+            let mut bytes = 0;
+            let fitting =
+                lane.iter().take(limits.batch_records_max as usize).take_while(|message| {
+                    bytes += message.payload.len() as u64;
+                    bytes <= bytes_max.min(limits.batch_bytes_max)
+                });
+            let count = fitting.count().max(1);
+            lane.drain(..count).collect()
+        };
+        let keyless = match queue.id.filter(|_| messages.iter().any(|one| one.key.is_some())) {
+            Some(topic) => Box::pin(store_by_key(&shared, (&queue, topic), messages)).await,
+            None => messages,
+        };
+        let to = Target { queue: &queue, segment: segment_of(&shared, &queue), layout_epoch: 0 };
+        Box::pin(store_all(&shared, to, &keyless)).await;
+    }
+}
+
+/// The place that a batch goes to.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    queue: &'a Destination,
+    /// None for an inbox.
+    segment: Option<SegmentId>,
+    /// The layout that its keys were placed by; 0 if keys do not count.
+    layout_epoch: u64,
+}
+
+/// Stores each message in the segment of its key. Those that a split refuses are routed again once all have an outcome (SP3).
+/// Returns the messages instead if their topic ignores keys.
+async fn store_by_key(
+    shared: &SharedContext,
+    (queue, id): (&Destination, TopicId),
+    mut messages: Vec<Arc<Pending>>,
+) -> Vec<Arc<Pending>> {
+    let mut known = shared.core.cached_topic(id);
+    while !messages.is_empty() {
+        let Some(topic) = known.take() else {
+            match shared.core.topic_by_id(id).await {
+                Ok(None) => count_gone(shared, &std::mem::take(&mut messages)),
+                Ok(topic) => known = topic,
+                Err(_) => {
+                    sleep(PAUSE_MAX).await;
+                    known = shared.core.cached_topic(id);
+                }
+            }
+            continue;
+        };
+        // A consumer may pass the header on without meaning a key, and an older topic must take that as before.
+        if !topic.kafka.strict_publish {
+            break;
+        }
+        let keyless = keyless_segment(shared, &topic);
+        let mut parts = BTreeMap::<u32, Vec<Arc<Pending>>>::new();
+        for message in messages {
+            let segment = message.key.as_deref().map_or(keyless, |key| topic.segment_of_key(key));
+            parts.entry(segment).or_default().push(message);
+        }
+        let mut stores = Vec::with_capacity(parts.len());
+        for (&segment, part) in &parts {
+            let segment = Some(SegmentId { topic: id, segment });
+            let to = Target { queue, segment, layout_epoch: topic.layout_epoch };
+            stores.push(store_all(shared, to, part));
+        }
+        messages = join_all(stores).await.concat();
+    }
+    messages
+}
+
+fn count_gone(shared: &SharedContext, messages: &[Arc<Pending>]) {
+    for message in messages {
+        message.gone.fetch_add(1, Relaxed);
+    }
+    shared.metrics.count_routed("queue_gone", messages.len() as u64);
+}
+
+/// Stores as many of the messages as the queue takes. A batch that is refused for some of its messages is halved. Returns those
+/// that must be routed by a later layout.
+async fn store_all(
+    shared: &SharedContext,
+    to: Target<'_>,
+    messages: &[Arc<Pending>],
+) -> Vec<Arc<Pending>> {
+    let queue = to.queue;
+    let metrics = &shared.metrics;
+    let first = shared.lanes.next_sequence.fetch_add(messages.len() as u64, Relaxed);
+    let (mut done, mut count, mut backoff) = (0, messages.len(), BACKOFF);
+    while done < messages.len() {
+        let rest = &messages[done..];
+        // The others keep their sequences, so an earlier attempt that was stored is still recognized (O9).
+        let period = shared.core.present_period();
+        let is_stale =
+            |message: &Arc<Pending>| message.is_answered && message.since < period.began();
+        let fresh = rest.iter().position(is_stale).unwrap_or(rest.len());
+        if fresh == 0 {
+            metrics.count_routed("refused", 1);
+            done += 1;
+            continue;
+        }
+        count = count.min(fresh);
+        let attempt = pin!(store(shared, to, &rest[..count], first + done as u64));
+        let Some(stored) = period.run(attempt).await else { continue };
+        let refusal = match stored {
+            Err(refusal) if !is_overtaken(&refusal) => refusal,
+            _ => {
+                for message in &rest[..count] {
+                    message.stored.fetch_add(1, Relaxed);
+                }
+                metrics.count_routed("stored", count as u64);
+                (done, backoff) = (done + count, BACKOFF);
+                continue;
+            }
+        };
+        let is_full = refusal.stays_full();
+        let may_return = refusal.fact("broker_unregistered").is_some()
+            && shared.replica.has_router_of(&queue.topic);
+        let refused = match refusal.reason {
+            Reason::TopicNotFound | Reason::SegmentNotFound | Reason::InboxGone if !may_return => {
+                count_gone(shared, rest);
+                break;
+            }
+            Reason::LayoutChanged if to.layout_epoch != 0 => return rest.to_vec(),
+            Reason::BacklogQuota => rest.len(),
+            _ if is_full && (count == 1 || refusal.fact("free_messages") == Some("0")) => {
+                rest.len()
+            }
+            reason if is_full || (reason.retry() == Retry::Never && !may_return) => {
+                if count > 1 {
+                    count /= 2;
+                    continue;
+                }
+                1
+            }
+            _ if keeps_trying(&refusal, rest[0].since.elapsed()) => {
+                tracing::debug!(topic = %queue.topic, %refusal, "failed to store AMQP messages; will retry");
+                sleep(backoff.next_pause()).await;
+                continue;
+            }
+            _ => {
+                tracing::warn!(topic = %queue.topic, messages = rest.len(), %refusal, "gave up storing AMQP messages");
+                rest.len()
+            }
+        };
+        // As in RabbitMQ, a length limit is silent. The owner of an exclusive queue hears of its losses itself.
+        if let Some(id) = queue.id.filter(|_| !is_full) {
+            let is_strict = shared.core.with_cached_topic(id, |topic| topic.kafka.strict_publish);
+            let is_invalid = refusal.fact(RuleCheck::RULE).is_some();
+            let text = format!("{} (queue '{}')", refusal.message, queue.queue);
+            let why = || Box::new(Refused { message: text.clone(), is_invalid });
+            for message in &rest[..refused] {
+                message.refused.get_or_init(why);
+                message.is_strict.fetch_or(is_strict == Some(true), Relaxed);
+            }
+        }
+        shared.core.count_refusal(&refusal);
+        metrics.count_routed("refused", refused as u64);
+        done += refused;
+    }
+    Vec::new()
+}
+
+/// A publisher without confirms cannot tell which message to send again. So in an outage it is blocked, however long that lasts.
+fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
+    let passes = matches!(refusal.reason, Reason::RateLimited | Reason::InboxFull);
+    refusal.is_transient() || passes || waited < GIVE_UP_AFTER
+}
+
+/// The queue has a later sequence of this lane. That can only be an unanswered attempt with these messages and more.
+fn is_overtaken(refusal: &Refusal) -> bool {
+    refusal.reason == Reason::SequenceConflict && refusal.fact("overtaken_by").is_some()
+}
+
+/// Of a topic with several segments each broker uses one for messages without a key, so that they stay in order.
+fn keyless_segment(shared: &SharedContext, topic: &Topic) -> u32 {
+    key_hash(shared.core.config().id.as_bytes()) % topic.segments_without_splits()
+}
+
+/// The segment for messages without a key. None for an inbox.
+fn segment_of(shared: &SharedContext, queue: &Destination) -> Option<SegmentId> {
+    let topic = queue.id?;
+    let segment = shared.core.with_cached_topic(topic, |topic| keyless_segment(shared, topic));
+    Some(SegmentId { topic, segment: segment.unwrap_or(0) })
+}
+
+/// One attempt.
+async fn store(
+    shared: &SharedContext,
+    Target { queue, segment, layout_epoch }: Target<'_>,
+    messages: &[Arc<Pending>],
+    first: u64,
+) -> Result<(), Refusal> {
+    let lanes = &shared.lanes;
+    let bytes: u64 = messages.iter().map(|message| message.payload.len() as u64).sum();
+    let _memory = lanes.batches.acquire(bytes).await;
+    let batch = batch_of(queue, messages, first, layout_epoch);
+    let (producer, topic) = (lanes.producer.as_str(), &queue.topic);
+    let forwarder = Forwarder { producer, topic, segment, of_clients: true };
+    if segment.is_some() {
+        return shared.core.forward(&forwarder, batch).await;
+    }
+    tokio::select! {
+        biased;
+        stored = shared.core.forward(&forwarder, batch) => stored,
+        () = until_gone(shared, topic) => Err(Refusal::new(Reason::InboxGone, "the inbox's broker is gone")),
+    }
+}
+
+fn batch_of(
+    queue: &Destination,
+    messages: &[Arc<Pending>],
+    first: u64,
+    layout_epoch: u64,
+) -> Batch {
+    let payload: Bytes = match messages {
+        [only] => only.payload.clone(),
+        _ => {
+            messages.iter().map(|message| &message.payload[..]).collect::<Vec<_>>().concat().into()
+        }
+    };
+    let keys =
+        || messages.iter().map(|message| message.key.as_deref().filter(|_| layout_epoch != 0));
+    let key_hash = keys().map(|key| key.map_or(0, key_hash)).collect();
+    let mut index = RecordIndex { key_hash, ..RecordIndex::default() };
+    if keys().any(|key| key.is_some()) {
+        index.has_key = keys().map(|key| key.is_some()).collect();
+    }
+    index.set_schedules(messages.iter().map(|message| Schedule {
+        deliver_at_ms: 0,
+        priority: queue.priority_of(message.priority),
+        ttl_ms: message.ttl_ms,
+    }));
+    Batch {
+        prev_sequence: first - 1,
+        lo_sequence: first,
+        hi_sequence: first + messages.len() as u64 - 1,
+        count: messages.len() as u32,
+        format: PayloadFormat::Native.into(),
+        uncompressed_size: payload.len() as u32,
+        index: Some(index),
+        layout_epoch,
+        payload,
+        traceparent: messages.iter().find_map(|message| message.trace.clone()).unwrap_or_default(),
+        ..Batch::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_message_is_given_up_for_the_length_of_an_outage() {
+        let goes_on = |reason, waited| keeps_trying(&Refusal::new(reason, "refused"), waited);
+        for reason in [Reason::NotEnoughBookies, Reason::DeadlineExceeded, Reason::RateLimited] {
+            assert!(goes_on(reason, Duration::MAX), "{reason:?}");
+        }
+        assert!(goes_on(Reason::ProducerExists, GIVE_UP_AFTER / 2));
+        assert!(!goes_on(Reason::ProducerExists, GIVE_UP_AFTER));
+    }
+}

@@ -1,0 +1,72 @@
+//! The part of AMQP 0-9-1 that does not belong to a connection: exchanges, bindings, and the way of a message into its queues
+//! (docs/internals/amqp.md). Protocols get a [`VirtualHost`] or an [`ExchangesAdmin`] from [`Exchanges`].
+//!
+//! ```text
+//! declare, bind ─► plans ─► changes ─► metadata store ─► replica, on every broker ─► answer
+//! publish ─► replica: is it current? ─► routing ─► record ─► lanes ─► the queues' owners ─► confirm
+//! dead letter ─► dead_letters: deaths, routing ─► the queues' owners
+//! ```
+//! A broker that AMQP has never used runs none of this.
+//!
+//! This crate is the core's [extension](geminga_core::extension). It knows no connections, frames or logs.
+
+// The layers, from the bottom up. A module may use only modules of lower layers, which `broker/core/src/layers.rs` checks.
+
+mod metrics;
+mod pending;
+mod table;
+
+mod exchange;
+mod json;
+mod names;
+mod properties;
+
+mod errors;
+mod record;
+
+mod arguments;
+mod deaths;
+
+mod topology;
+
+mod plans;
+mod replica;
+mod routing;
+
+mod context;
+
+mod outage;
+
+mod changes;
+
+mod eviction;
+mod membership;
+
+mod lanes;
+mod queues;
+
+mod dead_letters;
+mod host;
+mod maintain;
+
+mod service;
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod value_tests;
+
+pub use self::{
+    arguments::QueueDeclaration,
+    errors::reply,
+    exchange::{Binding, ExchangeDeclaration},
+    host::{Declared, ExchangesAdmin, Queue, VirtualHost},
+    metrics::ExchangeMetrics,
+    names::REPLY_TO,
+    pending::{Confirm, Outcome, Refused},
+    properties::Properties,
+    record::{Delivered, Message},
+    service::Exchanges,
+    table::{Malformed, Table, Value},
+};

@@ -1,0 +1,74 @@
+//! AMQP's names in Geminga's: a virtual host is a namespace, and a queue is a topic. An exchange has a topic's name for its grants. Pure.
+
+use geminga_core::{Refusal, escape};
+use geminga_proto::names::{NAME_BYTES_MAX, NamespaceName, SubscriptionName, TopicName};
+use sha2::{Digest, Sha256};
+
+use crate::table::SHORT_BYTES_MAX;
+
+/// The pseudo-queue of direct reply-to. With a dot and an inbox's address it names one channel's replies.
+pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+/// Clients cannot declare names that begin so.
+pub(crate) const RESERVED: &str = "amq.";
+/// The beginning of the names that the server chooses.
+pub(crate) const GENERATED: &str = "amq.gen-";
+/// The part of a long name that is kept before its hash, so that grants by prefix apply.
+const KEPT_BYTES: usize = 160;
+
+/// The subscription that holds a queue's position.
+pub(crate) fn subscription() -> SubscriptionName {
+    SubscriptionName::parse("amqp").expect("a valid name")
+}
+
+/// The namespace of a virtual host: `default` for `/`, and one in its tenant for a name without a tenant.
+///
+/// # Errors
+/// INVALID_NAME.
+pub(crate) fn namespace_of(host: &str, default: &NamespaceName) -> Result<NamespaceName, Refusal> {
+    Ok(match host.strip_prefix('/').unwrap_or(host) {
+        "" => default.clone(),
+        name if name.contains('/') => NamespaceName::parse(name)?,
+        name => NamespaceName::parse(&format!("{}/{name}", default.tenant()))?,
+    })
+}
+
+/// The topic of a queue, or the scope of an exchange.
+pub(crate) fn topic_of(namespace: &NamespaceName, name: &str) -> TopicName {
+    let mut topic = match name {
+        "" => "amq.default".to_owned(),
+        "." | ".." => "~2E".repeat(name.len()),
+        _ => escape(name),
+    };
+    if topic.len() > NAME_BYTES_MAX {
+        topic = format!("{}~~{}", &topic[..KEPT_BYTES], hash(name.as_bytes()));
+    }
+    TopicName::parse(&format!("{namespace}/{topic}")).expect("it is escaped and short enough")
+}
+
+/// The name of an exclusive queue that the server has named, from the address of its inbox.
+pub(crate) fn generated_name(inbox: &TopicName) -> String {
+    format!("{GENERATED}{}", inbox.topic())
+}
+
+/// 128 bits of SHA-256, as hexadecimal digits.
+pub(crate) fn hash(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A name as RabbitMQ takes it: without line breaks.
+///
+/// # Errors
+/// INVALID_REQUEST for one that is too long.
+pub(crate) fn cleaned(name: &str) -> Result<String, Refusal> {
+    check_short("a name", name)?;
+    Ok(name.replace(['\r', '\n'], ""))
+}
+
+pub(crate) fn check_short(what: &str, text: &str) -> Result<(), Refusal> {
+    if text.len() > SHORT_BYTES_MAX {
+        let message =
+            format!("{what} has {} bytes, at most {SHORT_BYTES_MAX} are allowed", text.len());
+        return Err(Refusal::request(message));
+    }
+    Ok(())
+}

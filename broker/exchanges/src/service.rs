@@ -1,0 +1,98 @@
+//! The entry points for protocols and for the core.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use geminga_core::{
+    Call, Session, Subscription,
+    extension::{CoreAccess, Extension, Letters, Routes, Seen, follow},
+};
+use geminga_metadata::keys;
+use geminga_proto::{
+    internal::v1::AwaitTopologyRequest,
+    names::{NamespaceName, TopicName},
+};
+
+use crate::{
+    arguments::Definition,
+    changes,
+    context::{Context, SharedContext},
+    dead_letters,
+    host::{ExchangesAdmin, VirtualHost},
+    maintain, membership,
+    pending::Lanes,
+    replica::Replica,
+};
+
+/// The exchanges of one broker. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Exchanges(SharedContext);
+
+impl Exchanges {
+    /// For [`Core::extend`](geminga_core::Core::extend). No task runs until the first use.
+    #[must_use]
+    pub fn start(core: CoreAccess) -> Self {
+        let instance = core.instance();
+        Self(Arc::new(Context {
+            metrics: core.handle().metrics().protocols.get().cloned().unwrap_or_default(),
+            lanes: Lanes::new(&instance, &core.config().limits),
+            replica: Replica::new(instance),
+            spawn_tasks,
+            core,
+        }))
+    }
+
+    /// Opens a virtual host: `/` is the namespace `amqp.namespace`, `TENANT/NAMESPACE` is that one, and any other name is a
+    /// namespace in the tenant of `amqp.namespace`. The caller needs a grant on anything in it.
+    pub fn virtual_host<'a>(
+        &'a self,
+        session: &'a Session,
+        name: &'a str,
+    ) -> Call<'a, VirtualHost> {
+        Box::pin(VirtualHost::open(&self.0, session, name))
+    }
+
+    #[must_use]
+    pub fn admin(&self, session: Session) -> ExchangesAdmin {
+        ExchangesAdmin { shared: Arc::clone(&self.0), session }
+    }
+}
+
+fn spawn_tasks(shared: &SharedContext) {
+    let (core, follower) = (&shared.core, Arc::clone(shared));
+    let watch = follow(core.store().clone(), keys::amqp(), move |seen: Seen<'_>| {
+        let entries = follower.replica.apply(seen);
+        follower.metrics.entries.set(entries as i64);
+    });
+    core.spawn("AMQP topology watch", watch);
+    core.spawn("AMQP routing lease", membership::keep_lease(Arc::clone(shared)));
+    core.spawn("AMQP routing pause", membership::leave_while_aside(Arc::clone(shared)));
+    core.spawn("AMQP topology maintenance", maintain::run(Arc::clone(shared)));
+}
+
+impl Extension for Exchanges {
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(membership::leave(&self.0))
+    }
+
+    fn forget_namespace<'a>(&'a self, namespace: &'a NamespaceName) -> Call<'a, ()> {
+        Box::pin(changes::forget_namespace(&self.0, namespace))
+    }
+
+    fn await_topology<'a>(&'a self, request: &'a AwaitTopologyRequest) -> Call<'a, ()> {
+        Box::pin(changes::serve_await(&self.0, request))
+    }
+
+    fn route_letters(&self, letters: Letters) -> Call<'_, Routes> {
+        Box::pin(dead_letters::route(&self.0, letters))
+    }
+
+    fn keeps_letters(&self, subscription: &Subscription) -> bool {
+        Definition::of_attributes(&subscription.attributes)
+            .is_some_and(|is| is.keeps_dead_letters())
+    }
+
+    fn may_return(&self, inbox: &TopicName) -> bool {
+        self.0.replica.has_router_of(inbox)
+    }
+}
