@@ -21,8 +21,8 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// The broker notes that it runs this many times within the shortest pause that counts.
-const NOTES_PER_PAUSE: u32 = 8;
+/// The broker notes that it runs this many times within the shortest pause that counts. A pause seems longer by up to two such intervals.
+const NOTES_PER_PAUSE: u32 = 32;
 /// This fraction of that pause is enough for a failover (O5), at which a client may leave before its timeout.
 const FAILOVERS_PER_PAUSE: u32 = 4;
 /// Another broker's absence is remembered for longer than TCP retransmits.
@@ -232,6 +232,18 @@ mod tests {
         advance(PAUSE).await;
         let newer = connect(&absences);
         assert_eq!([older.is_over(), newer.is_over()], [true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_since_the_last_note_does_not_turn_a_short_stall_into_a_pause() {
+        let absences = Absences::new(Some(PAUSE), Counter::default());
+        for idle in (1..=10).map(|steps| steps * Duration::from_millis(49)) {
+            let _idles = tokio::time::timeout(idle, Arc::clone(&absences).stay_awake()).await;
+            advance(Duration::from_millis(700)).await;
+            assert!(!absences.woke_within(PAUSE), "after {idle:?}");
+        }
+        advance(Duration::from_secs(1)).await;
+        assert!(absences.woke_within(PAUSE));
     }
 
     #[tokio::test(start_paused = true)]
