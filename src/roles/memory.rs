@@ -151,6 +151,83 @@ mod tests {
         config
     }
 
+    /// The manual's name of each buffer, its size, and the limit for one of its users.
+    fn buffers(memory: Memory) -> Vec<(&'static str, u64, String)> {
+        let limits = broker(memory).limits;
+        let (caches, ledgers) = (memory.managed_ledgers(), memory.ledger_client());
+        let per = |bytes: u64, user: &str| format!("; {} per {user}", bytes / MIB);
+        vec![
+            ("REST request bodies", limits.http_bodies_bytes_max, String::new()),
+            (
+                "large requests of Kafka, Pulsar and AMQP, for each of the three",
+                limits.broker_bytes_max,
+                String::new(),
+            ),
+            ("AMQP messages in open transactions", limits.broker_bytes_max, String::new()),
+            (
+                "routed AMQP messages that wait for their queues; their batches take half as much again",
+                limits.broker_bytes_max,
+                String::new(),
+            ),
+            (
+                "published bytes that wait to be stored",
+                limits.broker_bytes_max,
+                per(limits.connection_bytes_max, "connection"),
+            ),
+            (
+                "bytes buffered for slow bookies",
+                ledgers.client_bytes_max as u64,
+                per(ledgers.writer_bytes_max as u64, "segment"),
+            ),
+            ("bytes in flight to consumers", limits.dispatch_bytes_max, String::new()),
+            (
+                "cache for the end of the log",
+                caches.cache_bytes,
+                per(caches.segment_cache_bytes, "segment"),
+            ),
+            ("cache and read-ahead for catch-up reads", caches.catch_up_cache_bytes, String::new()),
+            (
+                "[inboxes](../clients/requests.md#inboxes) and their messages. When it is full these are refused, or [spilled](../clients/amqp.md#exclusive-queues) for AMQP",
+                limits.inboxes_bytes_max,
+                per(limits.inbox_bytes_max, "inbox"),
+            ),
+            (
+                "schema registries, or the last used one if it is larger; parsed schemas take half as much again, and at least 32 MiB",
+                limits.schemas_bytes_max,
+                String::new(),
+            ),
+            (
+                "uploads to tiered storage, unless [`tier.uploads_max`](../operate/tiering.md#concurrent-uploads) is set",
+                caches.offload_bytes,
+                String::new(),
+            ),
+        ]
+    }
+
+    #[test]
+    fn the_memory_table_of_the_manual_is_generated_from_the_shares() {
+        const HEAD: &str =
+            "| buffer or cache | share | at 256 MiB | at 2 GiB |\n|---|---|---|---|\n";
+        let sizes = buffers(Memory(256 * MIB)).into_iter().zip(buffers(Memory(2048 * MIB)));
+        let rows = sizes.map(|((name, small, small_per), (_, large, large_per))| {
+            let (parts, small, large) = (2048 * MIB / large, small / MIB, large / MIB);
+            format!("| {name} | 1/{parts} | {small} MiB{small_per} | {large} MiB{large_per} |")
+        });
+        let rows = rows.collect::<Vec<_>>().join("\n");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/limits.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        let (before, rest) = page.split_once(HEAD).expect("the page has the table");
+        let (shown, after) = rest.split_once("\n\n").expect("text follows the table");
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            std::fs::write(path, format!("{before}{HEAD}{rows}\n\n{after}")).unwrap();
+        } else {
+            assert_eq!(
+                shown, rows,
+                "run: UPDATE_DOCS=1 cargo test --workspace --bins memory_table"
+            );
+        }
+    }
+
     #[test]
     fn every_role_reads_the_setting_and_refuses_too_little() {
         for reader in [Reader::Broker, Reader::Bookie] {
