@@ -7,13 +7,14 @@ use tracing_subscriber::EnvFilter;
 /// Overrides the default filter, in the syntax of `tracing_subscriber::EnvFilter`, such as `info,geminga_bookie=debug`.
 const FILTER_VARIABLE: &str = "GEMINGA_LOG";
 
-/// The target `geminga_broker` and its modules select the logs of all the broker's crates, as they did when it was one crate.
-/// Each row has a module path behind that name, and the targets that it also stands for. The first matching row applies.
-const BROKER_TARGETS: [(&str, &[&str]); 4] = [
-    ("::amqp", &["geminga_exchanges"]),
-    ("::kafka", &["geminga_kafka"]),
-    ("::broker", &["geminga_core::start"]),
-    ("", &["geminga_core", "geminga_exchanges", "geminga_grpc", "geminga_kafka"]),
+/// A released log target also selects the crates that its code has moved to. The first matching row applies.
+const BROKER_TARGETS: [(&str, &[&str]); 6] = [
+    ("geminga_broker::amqp", &["geminga_exchanges"]),
+    ("geminga_broker::kafka", &["geminga_kafka"]),
+    ("geminga_broker::broker", &["geminga_core::start"]),
+    ("geminga_broker", &["geminga_core", "geminga_exchanges", "geminga_grpc", "geminga_kafka"]),
+    ("geminga_core::amqp", &["geminga_exchanges"]),
+    ("geminga_core", &["geminga_exchanges"]),
 ];
 
 /// The format of log lines.
@@ -57,14 +58,13 @@ fn choose_filter(wanted: &str, default_filter: &str) -> (EnvFilter, Option<Strin
     }
 }
 
-/// Repeats each directive about `geminga_broker` for the broker's crates. The copies come first, so that a directive that names such
+/// Repeats each directive about one of [`BROKER_TARGETS`] for its crates. The copies come first, so that a directive that names such
 /// a crate itself replaces them.
 fn with_broker_crates(filter: &str) -> String {
     let mut directives = Vec::new();
-    for rest in filter.split(',').filter_map(|one| one.trim().strip_prefix("geminga_broker")) {
-        let row =
-            BROKER_TARGETS.iter().find_map(|(path, to)| Some((rest.strip_prefix(path)?, *to)));
-        let (rest, targets) = row.expect("the last row matches everything");
+    for one in filter.split(',').map(str::trim) {
+        let row = BROKER_TARGETS.iter().find_map(|(path, to)| Some((one.strip_prefix(path)?, *to)));
+        let Some((rest, targets)) = row else { continue };
         directives.extend(targets.iter().map(|target| format!("{target}{rest}")));
     }
     directives.push(filter.to_owned());
@@ -117,6 +117,16 @@ mod tests {
             selected("geminga_kafka=off,geminga_broker=debug"),
             [true, true, true, false, false]
         );
+    }
+
+    #[test]
+    fn the_targets_of_the_core_select_the_logs_of_the_exchanges() {
+        for target in
+            ["geminga_broker", "geminga_broker::amqp", "geminga_core", "geminga_core::amqp"]
+        {
+            let filter = with_broker_crates(&format!("{target}=debug"));
+            assert!(filter.contains("geminga_exchanges=debug"), "{filter}");
+        }
     }
 
     #[test]
