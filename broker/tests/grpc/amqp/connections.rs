@@ -10,7 +10,10 @@ use tokio::{
 };
 
 use super::*;
-use crate::access::{ADMIN_TOKEN, on};
+use crate::{
+    access::{ADMIN_TOKEN, on},
+    harness::STALE_AFTER,
+};
 
 #[tokio::test]
 async fn a_token_is_the_password_and_each_action_needs_its_grant() {
@@ -252,4 +255,20 @@ async fn publish_without_bookies(bytes: usize) {
         (held.publish_bytes, held.streams) == (0, 0)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_purge_that_was_given_up_in_a_short_pause_deletes_nothing() {
+    let (cluster, mut wire) = start().await;
+    wire.ok(1, &queue("q")).await;
+    wire.ok(1, &ConfirmSelect::default()).await;
+    wire.publish(1, "q", &["kept"]).await;
+    assert_eq!(wire.confirmed(1, 1).await, Ok(true));
+    let mut late = Wire::to(cluster.broker()).await;
+    late.send(1, &QueuePurge { queue: "q".into(), ..QueuePurge::default() }).await;
+    late.socket.shutdown().await.expect("closed");
+    // The broker shares this thread.
+    std::thread::sleep(STALE_AFTER / 3);
+    assert_eq!(late.closed(1).await, DISCONNECTED);
+    assert_eq!(wire.counts(1, "q").await, Ok((1, 0)));
 }
