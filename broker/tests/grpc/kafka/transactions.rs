@@ -764,7 +764,7 @@ async fn a_late_end_or_init_on_a_connection_that_the_producer_has_left_changes_n
     late_init.send(&taking("id", TIMEOUT_MS)).await;
     assert_eq!((late_end.answer().await, late_init.answer().await), (None, None));
     producer.transact(&["credit"], true).await;
-    let read = producer.wire.read_all(COMMITTED, "t", 0).await;
+    let read = stable_at(cluster.broker(), 0, 3).await;
     assert_eq!(read, records(&[(0, MARKER), (1, "debit"), (2, "credit")]));
 }
 
@@ -826,6 +826,6 @@ async fn a_request_that_was_given_up_in_a_pause_too_short_for_an_absence_changes
     assert_eq!((producer.wire.answer().await, late_batch.answer().await), (None, None));
     producer.wire = Wire::to(cluster.broker()).await;
     producer.transact(&["credit"], true).await;
-    let read = producer.wire.read_all(COMMITTED, "t", 0).await;
+    let read = stable_at(cluster.broker(), 0, 2).await;
     assert_eq!(read, records(&[(0, "debit"), (1, "credit")]));
 }
