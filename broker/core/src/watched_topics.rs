@@ -28,7 +28,7 @@ pub(crate) async fn report(shared: SharedContext) {
             consume_budget().await;
             let owner = shared.ownership.claiming_instance(id);
             let is_noted =
-                owner.is_some() && noted.get(&id).is_some_and(|(told, _)| *told == owner);
+                owner.is_some() && noted.get(&id).is_some_and(|(last, _)| *last == owner);
             if !is_noted
                 && shared.lease_status.confirmed()
                 && relay::ask(&shared, id, note).await.is_ok()
