@@ -44,7 +44,9 @@ def test_a_block_commits_and_an_exception_a_drop_and_closing_abort(
     with client.transaction(timeout=HOUR) as aborted:
         aborted.send(producer, "aborted")
         aborted.abort()
-    client.transaction(timeout=HOUR).send(producer, "dropped").result()
+    dropped = client.transaction(timeout=HOUR)
+    dropped.send(producer, "dropped").result()
+    del dropped
     gc.collect()
     with geminga.sync.Client(server) as other:
         left_open, its_producer = other.transaction(timeout=HOUR), other.producer(topic)
