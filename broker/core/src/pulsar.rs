@@ -178,16 +178,16 @@ pub async fn resolve_topic(session: &Session, text: &str) -> Result<PulsarTopic,
     let Some(partition) = name.partition.filter(|_| !name.is_coordinator()) else {
         return Ok(name);
     };
-    let has_partition = |topic: Topic| partition < partitions_of(&topic);
+    let has_partition = |topic: &Topic| partition < partitions_of(topic);
     let cache = &session.shared.metadata_cache;
-    if cache.topic_named(&name.topic).is_some_and(has_partition) {
+    if cache.topic_named(&name.topic).as_deref().is_some_and(has_partition) {
         return Ok(name);
     }
     let whole = TopicName::parse(&format!("{}-partition-{partition}", name.topic))?;
     let is_whole = session.may(Action::Lookup, &Scope::Topic(whole.clone()))
         && (cache.topic_named(&whole).is_some()
             || (topic_if_any(session, &whole).await?.is_some()
-                && !topic_if_any(session, &name.topic).await?.is_some_and(has_partition)));
+                && !topic_if_any(session, &name.topic).await?.as_ref().is_some_and(has_partition)));
     Ok(if is_whole { PulsarTopic { topic: whole, partition: None } } else { name })
 }
 

@@ -163,7 +163,7 @@ pub(crate) fn unlisted(
             {
                 return None;
             }
-            (topic.name, Some(topic.id))
+            (topic.name.clone(), Some(topic.id))
         }
     };
     Some(Destination { topic, id, queue: key.to_owned(), default_priority: 0 })

@@ -70,7 +70,7 @@ fn led_here(client: &Client, request: DescribeLogDirsRequest) -> Vec<(String, To
     }
     let found = wanted.into_iter().filter_map(|(name, partitions)| {
         let topic = client.session.cached_topic(&client.name_of(&name).ok()?)?;
-        Some(of_topic(name, topic, Some(partitions)))
+        Some(of_topic(name, Topic::clone(&topic), Some(partitions)))
     });
     found.collect()
 }

@@ -203,7 +203,7 @@ async fn delete_one(client: &Client, deleted: &mut DeletedTopic) -> Result<(), F
     client.session.delete_topic(DeleteTopicRequest { name: name.to_string() }).await?;
     if let Some(topic) = seen {
         deleted.topic_id = client.uuid_of(topic.id);
-        client.session.until_cached(&Topic { deleting: true, ..topic }).await;
+        client.session.until_cached(&Topic { deleting: true, ..Topic::clone(&topic) }).await;
     }
     Ok(())
 }

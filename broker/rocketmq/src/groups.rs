@@ -1,5 +1,7 @@
 //! Finds or creates a group's subscription, and stores the filters of its members.
 
+use std::sync::Arc;
+
 use geminga_core::{Refusal, Session, State, Subscription, Topic};
 use geminga_proto::{
     access::{Action, Scope},
@@ -40,14 +42,17 @@ fn contended() -> Refusal {
 }
 
 /// The group's subscription from the metadata cache.
-pub(crate) fn cached(session: &Session, group: &Group) -> Option<(Topic, Subscription)> {
+pub(crate) fn cached(session: &Session, group: &Group) -> Option<(Arc<Topic>, Subscription)> {
     let topic = session.cached_topic(&group.topic)?;
     let found = session.cached_subscription(&topic, &group.name).filter(is_ready)?;
     Some((topic, found))
 }
 
 /// The group's subscription, which is created if it is missing.
-pub(crate) async fn find(caller: &Caller, group: &Group) -> Result<(Topic, Subscription), Refusal> {
+pub(crate) async fn find(
+    caller: &Caller,
+    group: &Group,
+) -> Result<(Arc<Topic>, Subscription), Refusal> {
     let session = &caller.session;
     session.check_subscription(Action::Consume, &group.topic, &group.name)?;
     if let Some(found) = cached(session, group) {
@@ -58,7 +63,7 @@ pub(crate) async fn find(caller: &Caller, group: &Group) -> Result<(Topic, Subsc
         if let Some(found) =
             session.stored_subscription(&topic, &group.name).await?.filter(is_ready)
         {
-            return Ok((topic, found));
+            return Ok((Arc::new(topic), found));
         }
         match session.create_subscription_with_delayed(new(caller, &topic, group)).await {
             Ok(_) => session.until_subscriptions(|| cached(session, group).is_some()).await,
@@ -136,9 +141,10 @@ async fn until_cached(
 /// Makes sure that the subscription keeps the messages that a member with this condition wants.
 pub(crate) async fn join(
     caller: &Caller,
-    (topic, found): &(Topic, Subscription),
+    (topic, found): &(Arc<Topic>, Subscription),
     condition: &str,
 ) -> Result<(), Failure> {
+    let topic: &Topic = topic;
     let (session, name, mut again) = (&caller.session, &found.name, None);
     if !is_fifo(found) && found.settings.r#type() != SubscriptionType::Shared {
         let message = format!(

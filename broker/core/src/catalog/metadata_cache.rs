@@ -290,12 +290,7 @@ impl MetadataCache {
     }
 
     /// A topic as last seen, by its name.
-    pub(crate) fn topic_named(&self, name: &TopicName) -> Option<Topic> {
-        self.shared_topic_named(name).map(Arc::unwrap_or_clone)
-    }
-
-    /// As [`Self::topic_named`], without a copy.
-    pub(crate) fn shared_topic_named(&self, name: &TopicName) -> Option<Arc<Topic>> {
+    pub(crate) fn topic_named(&self, name: &TopicName) -> Option<Arc<Topic>> {
         let store_watch = self.store_watch.lock();
         let found = store_watch.topics.get(store_watch.names.get(name)?)?;
         (!found.deleting).then(|| Arc::clone(found))

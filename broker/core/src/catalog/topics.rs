@@ -530,7 +530,7 @@ impl Catalog {
                 }
             }
         };
-        self.found_or_seen(find, |cache| cache.topic_named(name)).await
+        self.found_or_seen(find, |cache| cache.topic_named(name).map(Arc::unwrap_or_clone)).await
     }
 
     /// One page of a namespace's topics.

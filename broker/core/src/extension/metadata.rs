@@ -99,7 +99,7 @@ impl CoreAccess {
     }
 
     #[must_use]
-    pub fn cached_topic_named(&self, name: &TopicName) -> Option<Topic> {
+    pub fn cached_topic_named(&self, name: &TopicName) -> Option<Arc<Topic>> {
         self.0.shared.metadata_cache.topic_named(name)
     }
 

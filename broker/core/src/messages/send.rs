@@ -53,7 +53,7 @@ pub(crate) async fn send(
         return response(shared, count, ended);
     }
     // The cache is enough: a segment refuses a batch that was routed before its split.
-    let mut topic = match shared.metadata_cache.shared_topic_named(&name) {
+    let mut topic = match shared.metadata_cache.topic_named(&name) {
         Some(seen) => seen,
         None => Arc::new(lifecycle::topic_for(shared, connection, &name, true).await?),
     };

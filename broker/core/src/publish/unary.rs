@@ -218,7 +218,7 @@ async fn route_to(
     let number =
         |topic: &Topic| request.segment.map_or_else(|| route(topic, batch, name, turn), Ok);
     if uses_cache
-        && let Some(seen) = shared.metadata_cache.shared_topic_named(&topic)
+        && let Some(seen) = shared.metadata_cache.topic_named(&topic)
         && let Ok(id) = seen.segment(number(&seen)?)
     {
         default_retention::note_use_by(shared, connection, &seen).await;

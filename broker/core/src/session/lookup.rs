@@ -152,7 +152,7 @@ impl Session {
         let (request, name) = (LocateTopicRequest { name: name.to_string() }, name.clone());
         self.call_with(request, move |shared, connection, _| async move {
             match shared.metadata_cache.topic_named(&name) {
-                Some(cached) => Ok(cached),
+                Some(cached) => Ok(Arc::unwrap_or_clone(cached)),
                 None => lifecycle::topic_for(&shared, &connection, &name, true).await,
             }
         })
@@ -180,7 +180,7 @@ impl Session {
     ) -> Result<Topic, Refusal> {
         let cached = self.shared.metadata_cache.topic_named(name);
         match cached.filter(|topic| (highest as usize) < topic.segments.len()) {
-            Some(topic) => Ok(topic),
+            Some(topic) => Ok(Arc::unwrap_or_clone(topic)),
             None => lifecycle::topic_for(&self.shared, &self.connection, name, false).await,
         }
     }

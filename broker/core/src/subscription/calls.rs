@@ -100,7 +100,7 @@ fn in_use(
         [] => topic.segment_ids().all(is_served),
         _ => segments.iter().all(|segment| topic.segment(*segment).is_ok_and(is_served)),
     };
-    (are_served && found.state == State::Ready).then_some((topic, found))
+    (are_served && found.state == State::Ready).then(|| (Arc::unwrap_or_clone(topic), found))
 }
 
 /// Hands a command to the dispatcher and waits for its answer.

@@ -49,7 +49,7 @@ fn seen(
     (namespace, _): &Key,
     topic: &str,
     name: &SubscriptionName,
-) -> Option<(Topic, Subscription)> {
+) -> Option<(Arc<Topic>, Subscription)> {
     core.ready_subscription(&full_name(namespace, topic).ok()?, name)
 }
 

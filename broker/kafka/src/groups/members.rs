@@ -220,9 +220,9 @@ fn resolve(
         name: client.shown(&topic.name),
         partitions: topic.segments.len() as i32,
     };
-    let named = names
-        .iter()
-        .filter_map(|name| Some(of(&client.session.cached_topic(&client.name_of(name).ok()?)?)));
+    let named = names.iter().filter_map(|name| {
+        client.session.cached_topic(&client.name_of(name).ok()?).as_deref().map(of)
+    });
     let mut topics: Vec<_> = named.collect();
     if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
         let may_read = |topic: &&Topic| {

@@ -140,7 +140,7 @@ impl Group<'_> {
         let (client, name) = (self.client, self.client.name_of(&asked.topic_name)?);
         client.session.check_subscription(Action::Describe, &name, &self.subscription)?;
         let topic = client.session.cached_topic(&name);
-        let queue = topic.as_ref().and_then(|topic| Some((topic, self.seen(topic)?)));
+        let queue = topic.as_deref().and_then(|topic| Some((topic, self.seen(topic)?)));
         let mut reads = Vec::new();
         for partition_index in distinct(asked.partitions, |index| *index) {
             let asked = queue.as_ref().and_then(|(topic, subscription)| {

@@ -39,7 +39,7 @@ impl<R: Authorized, D: Debug> Authorized for WithDetail<R, D> {
 impl Session {
     /// A topic from the metadata cache. None if the caller may not look it up.
     #[must_use]
-    pub fn cached_topic(&self, name: &TopicName) -> Option<Topic> {
+    pub fn cached_topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
         self.shared.metadata_cache.topic_named(name).filter(|topic| self.is_visible(topic))
     }
 

@@ -214,11 +214,13 @@ impl Session {
         Ok(Self { shared: self.shared.clone(), connection })
     }
 
-    async fn half_topic(&self, name: &str, creates: bool) -> Result<Topic, Refusal> {
+    async fn half_topic(&self, name: &str, creates: bool) -> Result<Arc<Topic>, Refusal> {
         let name = TopicName::parse(name)?;
         match self.shared.metadata_cache.topic_named(&name) {
             Some(seen) => Ok(seen),
-            None => lifecycle::topic_for(&self.shared, &self.connection, &name, creates).await,
+            None => lifecycle::topic_for(&self.shared, &self.connection, &name, creates)
+                .await
+                .map(Arc::new),
         }
     }
 

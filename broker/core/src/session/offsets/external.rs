@@ -1,6 +1,6 @@
 //! The subscriptions and the configuration of groups that a protocol coordinates itself.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_proto::{
@@ -221,7 +221,7 @@ impl CoreHandle {
         &self,
         topic: &TopicName,
         name: &SubscriptionName,
-    ) -> Option<(Topic, Subscription)> {
+    ) -> Option<(Arc<Topic>, Subscription)> {
         let topic = self.shared.metadata_cache.topic_named(topic)?;
         let found = self.shared.metadata_cache.subscription(topic.id, name)?;
         (found.state == State::Ready).then_some((topic, found))
