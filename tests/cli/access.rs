@@ -161,7 +161,10 @@ fn metrics_need_a_grant_and_have_no_secret() {
         server.ok(&["grant", "add", "anonymous", "view", scope, "--token-file", &token]);
     }
     let metrics = server.metrics();
-    assert!(metrics.contains("geminga_broker_auth_refusals_total") && !metrics.contains("gmt_"));
+    let is_refusal = |line: &str| {
+        line.starts_with("geminga_broker_auth_refusals_total") && !line.ends_with(" 0")
+    };
+    assert!(metrics.lines().any(is_refusal) && !metrics.contains("gmt_"));
 }
 
 #[test]

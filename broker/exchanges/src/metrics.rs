@@ -20,9 +20,16 @@ geminga_runtime::metrics! {
         pub(crate) leases_awaited: Counter = "geminga_broker_amqp_topology_leases_awaited",
             "Times that a change of the AMQP topology waited out the lease of a broker that did not answer";
     }
+    init = Self::start_at_zero;
 }
 
 impl ExchangeMetrics {
+    fn start_at_zero(&self) {
+        for outcome in ["stored", "refused", "queue_gone", "unroutable", "dead_letter_dropped"] {
+            self.count_routed(outcome, 0);
+        }
+    }
+
     pub(crate) fn count_routed(&self, outcome: &'static str, messages: u64) {
         self.routed.get_or_create(&OfOutcome { outcome }).inc_by(messages);
     }

@@ -11,6 +11,8 @@ use prometheus_client::{
 
 /// Principals that are counted by name.
 const NAMED_MAX: usize = 200;
+/// The label of all further principals.
+const UNNAMED: &str = "others";
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Refused {
@@ -32,15 +34,22 @@ geminga_runtime::metrics! {
         pub shares_reached: Counter = "geminga_broker_shares_reached", "Times that a tenant was refused or had to wait at its fair share";
         pub rights_age: Gauge = "geminga_broker_auth_rights_age_seconds", "Time since the metadata store confirmed the grants in use";
     }
+    init = Self::start_at_zero;
 }
 
 impl AuthMetrics {
+    fn start_at_zero(&self) {
+        let (principal, action) = (UNNAMED.to_owned(), Action::Publish.as_str());
+        let _at_zero =
+            self.refusals.get_or_create(&Refused { principal, action, verdict: "refused" });
+    }
+
     pub fn refuse(&self, principal: &Principal, action: Action, verdict: &'static str) {
         let mut named = self.named.lock();
         if named.len() < NAMED_MAX {
             named.insert(principal.clone());
         }
-        let principal = named.get(principal).map_or("others", Principal::as_str).to_owned();
+        let principal = named.get(principal).map_or(UNNAMED, Principal::as_str).to_owned();
         self.refusals.get_or_create(&Refused { principal, action: action.as_str(), verdict }).inc();
     }
 }

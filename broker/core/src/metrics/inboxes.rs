@@ -25,9 +25,16 @@ geminga_runtime::metrics! {
         pub request_duration: Histogram = "geminga_requests_duration" in Seconds, "Time from a request's arrival to its reply",
             Histogram::new(exponential_buckets(0.000_5, 2.0, 18));
     }
+    init = Self::start_at_zero;
 }
 
 impl InboxMetrics {
+    fn start_at_zero(&self) {
+        for outcome in ["replied", "no_reply", "failed"] {
+            let _at_zero = self.requests.get_or_create(&OfOutcome { outcome });
+        }
+    }
+
     pub(crate) fn count_request(&self, outcome: &'static str) {
         self.requests.get_or_create(&OfOutcome { outcome }).inc();
     }

@@ -18,9 +18,14 @@ geminga_runtime::metrics! {
         pub repairs: Counter = "geminga_schemas_repairs", "Schema registries that were rebuilt after a restore had lost part of their log";
         pub memory: Gauge = "geminga_schemas_memory" in Bytes, "Size of the schema registries that this broker has in memory";
     }
+    init = Self::start_at_zero;
 }
 
 impl SchemaMetrics {
+    fn start_at_zero(&self) {
+        let _at_zero = self.calls.get_or_create(&OfCall { call: "register" });
+    }
+
     pub(crate) fn count_call(&self, call: &'static str) {
         self.calls.get_or_create(&OfCall { call }).inc();
     }
