@@ -69,10 +69,13 @@ impl Global {
     /// A client for the server. A server that may still be starting is waited for; without any the error comes within seconds.
     pub async fn client(&self) -> Result<Client, Failure> {
         let server = self.server()?;
-        Client::check_server(&server).map_err(|error| self.failure(error))?;
+        self.connect(&server, &self.builder_for(&server)?.open_timeout(OPEN_TIMEOUT)).await
+    }
+
+    async fn connect(&self, server: &str, builder: &ClientBuilder) -> Result<Client, Failure> {
+        Client::check_server(server).map_err(|error| self.failure(error))?;
         let wait = async |time| {
-            let builder = self.builder_for(&server)?.open_timeout(OPEN_TIMEOUT);
-            builder.wait_for_server(time).build().await.map_err(|error| self.failure(error))
+            builder.clone().wait_for_server(time).build().await.map_err(|error| self.failure(error))
         };
         match wait(REPORT_AFTER).await {
             Err(failure) if failure.code == Code::Unavailable => {
@@ -86,10 +89,12 @@ impl Global {
 
     /// As [`Self::client`], for a command that opens producers, consumers or readers.
     pub async fn stream_client(&self) -> Result<Client, Failure> {
-        let (server, client) = (self.server()?, self.client().await?);
-        let builder = self.builder_for(&server)?.open_timeout(OPEN_TIMEOUT);
-        let client = self.credentials_for(&server)?.for_streams(client, builder).await;
-        client.map_err(|error| self.failure(error))
+        let server = self.server()?;
+        let credentials = self.credentials_for(&server)?;
+        let builder = Client::builder().server(server.as_str()).open_timeout(OPEN_TIMEOUT);
+        let builder = credentials.clone().apply(builder);
+        let client = self.connect(&server, &builder).await?;
+        credentials.for_streams(client, builder).await.map_err(|error| self.failure(error))
     }
 
     /// Like [`Self::named`], for an error of the client.
