@@ -58,10 +58,10 @@ impl Consumer {
             entry.frame = frame;
         }
         let is_partial = found.first().is_some_and(|entry| !entry.ack_set.is_empty());
-        let hides_settled = !is_partial || Box::pin(self.log.hides_settled()).await;
+        let form =
+            if is_partial { Box::pin(self.log.partial_form()).await } else { Default::default() };
         if is_partial
-            && (self.log.splits_batches()
-                || self.log.starts_within(delivery.base_offset, delivery.count))
+            && (form.splits || self.log.starts_within(delivery.base_offset, delivery.count))
             && let Some(split) = split_entries(
                 &Delivery { payload: found[0].frame.clone(), ..delivery.clone() },
                 bytes_max,
@@ -85,7 +85,7 @@ impl Consumer {
             };
             self.permits_owed += i64::from(is_extra_chunk);
             self.unacked.insert(offset, count, &message.ack_set);
-            if !message.ack_set.is_empty() && !hides_settled {
+            if !message.ack_set.is_empty() && form.shows_settled {
                 message.ack_set.clear();
                 self.permits_owed += i64::from(count) - messages.cast_signed();
             }

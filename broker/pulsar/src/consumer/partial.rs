@@ -19,26 +19,37 @@ use crate::codec::pb;
 /// The longest time for which acks and messages wait for the metadata store.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The form in which a consumer gets partly settled batches.
+#[derive(Default)]
+pub(super) struct PartialForm {
+    /// See [`Log::splits_batches`].
+    pub(super) splits: bool,
+    /// The client also sees the settled messages of a batch that is not split.
+    pub(super) shows_settled: bool,
+}
+
 impl Log {
-    /// Whether the subscription has queue settings, and the libraries that are known to use batch-index acks on it.
-    fn known(&self) -> (bool, u32) {
+    fn cached_partial_form(&self) -> PartialForm {
         let (core, topic) = (&self.client.pulsar.core, &self.partition.name.topic);
         let name = SubscriptionName::parse(&self.subscription).ok();
-        let found = name.and_then(|name| core.ready_subscription(topic, &name));
+        let found = name.as_ref().and_then(|name| core.ready_subscription(topic, name));
         let (has_settings, clients) = found.map_or((false, 0), |(_, found)| {
             (found.queue != QueueSettings::default(), found.flags.batch_index_clients)
         });
-        (has_settings || self.had_queue_settings, clients | self.batch_index_clients.unwrap_or(0))
+        let clients = clients | self.batch_index_clients.unwrap_or(0);
+        let library = self.client.library();
+        let has_others = clients != Subscription::ANY_LIBRARY && clients & !library != 0;
+        PartialForm {
+            splits: has_settings || self.had_queue_settings || (!self.compacted && has_others),
+            // A reader leaves no backlog, and a compacted view must not show what it has dropped.
+            shows_settled: name.is_some() && !self.compacted && clients & library == 0,
+        }
     }
 
     /// Whether partly settled batches are delivered as single messages. Libraries are only ever added, so a single message's id is
     /// never taken for its batch's later.
     pub(super) fn splits_batches(&self) -> bool {
-        let (has_settings, clients) = self.known();
-        has_settings
-            || (!self.compacted
-                && clients != Subscription::ANY_LIBRARY
-                && clients & !self.client.library() != 0)
+        self.cached_partial_form().splits
     }
 
     /// Whether an id that the consumer does not know may name one message of a split batch. It then counts as that message alone,
@@ -47,19 +58,18 @@ impl Log {
         id.ack_set.iter().all(|word| *word == 0) && self.splits_batches()
     }
 
-    /// Whether the settled messages of a batch that is not split are hidden from the client.
-    pub(super) async fn hides_settled(&mut self) -> bool {
-        // A reader leaves no backlog, and a compacted view must not show what it has dropped.
-        let name = SubscriptionName::parse(&self.subscription).ok().filter(|_| !self.compacted);
-        let Some(name) = name else { return true };
-        if self.batch_index_clients.is_none() {
+    pub(super) async fn partial_form(&mut self) -> PartialForm {
+        if self.batch_index_clients.is_none()
+            && !self.compacted
+            && let Ok(name) = SubscriptionName::parse(&self.subscription)
+        {
             // The cache may not have the change yet that came just before this consumer.
             let session = self.client.session();
             let stored = session.batch_index_clients(&self.partition.name.topic, &name);
             let stored = timeout(STORE_WAIT_MAX, stored).await;
             self.batch_index_clients = Some(stored.ok().and_then(Result::ok).unwrap_or(0));
         }
-        self.known().1 & self.client.library() != 0
+        self.cached_partial_form()
     }
 
     /// Call this before an ack of a part of a batch is settled.
