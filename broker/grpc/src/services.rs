@@ -54,7 +54,8 @@ fn inbound<F: 'static>(frames: Streaming<F>) -> Inbound<F> {
     frames.map_err(|status| unreadable(&status)).boxed()
 }
 
-/// Implements a service: first its unary RPCs, then those that answer with a stream, then any other items.
+/// Implements a service: first its unary RPCs, then those whose method has another name, then those that answer with a stream,
+/// then any other items.
 macro_rules! service {
     ($service:ident in $($rest:tt)*) => {
         service! { $service for Services in $($rest)* }
@@ -63,6 +64,9 @@ macro_rules! service {
         $service:ident for $server:ident in $package:ident {
             $($call:ident($request:ident) -> $response:ident;)*
         }
+        $(renamed {
+            $($rpc:ident = $method:ident($rpc_request:ident) -> $rpc_response:ident;)*
+        })?
         $(streams {
             $($open:ident($open_request:ident) -> $name:ident = $stream:ty;)*
         })?
@@ -74,6 +78,11 @@ macro_rules! service {
                 let (session, request) = self.split(request);
                 Ok(Response::new(session.$call(request).await?))
             })*
+
+            $($(async fn $rpc(&self, request: Request<$package::$rpc_request>) -> Answer<$package::$rpc_response> {
+                let (session, request) = self.split(request);
+                Ok(Response::new(session.$method(request).await?))
+            })*)?
 
             $($(
                 type $name = Replies<$stream>;
@@ -136,85 +145,35 @@ service! {
     }
 }
 
-#[tonic::async_trait]
-impl HalfMessages for Services {
-    async fn prepare(
-        &self,
-        request: Request<v1::PrepareHalfRequest>,
-    ) -> Answer<v1::PrepareHalfResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.prepare_half(request).await?))
-    }
-
-    async fn commit(
-        &self,
-        request: Request<v1::CommitHalfRequest>,
-    ) -> Answer<v1::CommitHalfResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.commit_half(request).await?))
-    }
-
-    async fn rollback(
-        &self,
-        request: Request<v1::RollbackHalfRequest>,
-    ) -> Answer<v1::RollbackHalfResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.rollback_half(request).await?))
-    }
-
-    async fn check(&self, request: Request<v1::CheckHalfRequest>) -> Answer<v1::CheckHalfResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.check_half(request).await?))
-    }
-
-    async fn list(&self, request: Request<v1::ListHalfRequest>) -> Answer<v1::ListHalfResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.list_half(request).await?))
+service! {
+    HalfMessages in v1 {}
+    renamed {
+        prepare = prepare_half(PrepareHalfRequest) -> PrepareHalfResponse;
+        commit = commit_half(CommitHalfRequest) -> CommitHalfResponse;
+        rollback = rollback_half(RollbackHalfRequest) -> RollbackHalfResponse;
+        check = check_half(CheckHalfRequest) -> CheckHalfResponse;
+        list = list_half(ListHalfRequest) -> ListHalfResponse;
     }
 }
 
-#[tonic::async_trait]
-impl Transactions for Services {
-    async fn begin(
-        &self,
-        request: Request<v1::BeginTransactionRequest>,
-    ) -> Answer<v1::BeginTransactionResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.begin_transaction(request).await?))
+service! {
+    Transactions in v1 {}
+    renamed {
+        begin = begin_transaction(BeginTransactionRequest) -> BeginTransactionResponse;
+        list = list_transactions(ListTransactionsRequest) -> ListTransactionsResponse;
+        describe = describe_transaction(DescribeTransactionRequest) -> Transaction;
+        recover = recover_transactions(RecoverTransactionsRequest) -> RecoverTransactionsResponse;
     }
-
-    async fn end(
-        &self,
-        request: Request<v1::EndTransactionRequest>,
-    ) -> Answer<v1::EndTransactionResponse> {
-        let (headers, extensions, request) = request.into_parts();
-        let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
-        let session = self.0.session_of(&extensions);
-        Ok(Response::new(session.end_transaction(request, traceparent.unwrap_or_default()).await?))
-    }
-
-    async fn list(
-        &self,
-        request: Request<v1::ListTransactionsRequest>,
-    ) -> Answer<v1::ListTransactionsResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.list_transactions(request).await?))
-    }
-
-    async fn describe(
-        &self,
-        request: Request<v1::DescribeTransactionRequest>,
-    ) -> Answer<v1::Transaction> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.describe_transaction(request).await?))
-    }
-
-    async fn recover(
-        &self,
-        request: Request<v1::RecoverTransactionsRequest>,
-    ) -> Answer<v1::RecoverTransactionsResponse> {
-        let (session, request) = self.split(request);
-        Ok(Response::new(session.recover_transactions(request).await?))
+    and {
+        async fn end(
+            &self,
+            request: Request<v1::EndTransactionRequest>,
+        ) -> Answer<v1::EndTransactionResponse> {
+            let (headers, extensions, request) = request.into_parts();
+            let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
+            let session = self.0.session_of(&extensions);
+            Ok(Response::new(session.end_transaction(request, traceparent.unwrap_or_default()).await?))
+        }
     }
 }
 
