@@ -25,12 +25,14 @@ use crate::{
 const TURN_MAX: Duration = Duration::from_secs(120);
 
 /// The result of planning one reconciliation.
-pub(crate) struct Planned<A, S> {
+#[derive(Clone, Debug, PartialEq)]
+pub struct Planned<A, S> {
     /// In order; each is only taken when those before it succeeded.
-    pub(crate) actions: Vec<A>,
-    /// Without conditions and plan.
-    pub(crate) status: S,
-    pub(crate) report: StatusReport,
+    pub actions: Vec<A>,
+    /// The status when all of them succeeded, without conditions and plan.
+    pub status: S,
+    /// The basis for the conditions.
+    pub report: StatusReport,
 }
 
 /// A status with the parts that every kind has.

@@ -38,6 +38,7 @@ use kube::{
     },
 };
 
+pub use self::cycle::Planned;
 use self::{
     context::{Context, Error, RETRY},
     cycle::{Controlled, turn},

@@ -13,10 +13,10 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 
-use self::plan::{Action, plan};
+use self::plan::{Action, Plan, plan};
 use super::{
     context::{Context, Error, Reached},
-    cycle::{Controlled, Planned},
+    cycle::Controlled,
     marks::Marks,
     pool::{self, plan::Action as PoolAction},
 };
@@ -76,16 +76,11 @@ impl Controlled for GemingaCluster {
         self.status.clone().unwrap_or_default()
     }
 
-    async fn plan(
-        &self,
-        marks: &Marks,
-        context: &Context,
-    ) -> Result<Planned<Action, GemingaClusterStatus>, Error> {
+    async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
         let observed = observe::observe(self, marks, context).await?;
         let owner = self.owner();
         let spec = context.on_platform(&owner.namespace, &owner.name, &self.spec).await?;
-        let decided = plan(&owner, &spec, marks, &self.before(), &observed, context.clock.now());
-        Ok(Planned { actions: decided.actions, status: decided.status, report: decided.report })
+        Ok(plan(&owner, &spec, marks, &self.before(), &observed, context.clock.now()))
     }
 
     async fn apply(

@@ -15,6 +15,7 @@ use super::maintenance::{Maintenance, MaintenanceSeen};
 use super::zones::{self, PoolZone};
 use crate::{
     controllers::{
+        Planned,
         marks::Marks,
         policies::{Changes, DueChanges, due_changes, mention_waiting, write_announcement},
         pool::plan::{Action as PoolAction, ServerSeen},
@@ -139,15 +140,7 @@ impl fmt::Display for Action {
 }
 
 /// The steps to take, and the status to report.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
-    /// In order; each is only taken when those before it succeeded.
-    pub actions: Vec<Action>,
-    /// The whole status, without conditions and plan.
-    pub status: GemingaClusterStatus,
-    /// The basis for the conditions.
-    pub report: StatusReport,
-}
+pub type Plan = Planned<Action, GemingaClusterStatus>;
 
 /// Decides. `before` is the status that was last written.
 #[must_use]

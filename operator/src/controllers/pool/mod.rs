@@ -14,10 +14,10 @@ use k8s_openapi::api::{
 };
 use kube::ResourceExt;
 
-use self::plan::{Action, plan};
+use self::plan::{Action, Plan, plan};
 use super::{
     context::{Context, Error},
-    cycle::{Controlled, Planned},
+    cycle::Controlled,
     marks::Marks,
 };
 use crate::{
@@ -46,14 +46,13 @@ impl BookiePool {
         cluster: Option<&GemingaClusterSpec>,
         marks: &Marks,
         context: &Context,
-    ) -> Result<Planned<Action, BookiePoolStatus>, Error> {
+    ) -> Result<Plan, Error> {
         let mut observed = observe::observe(self, marks, context).await?;
         if let Some(cluster) = cluster.or(observed.cluster.as_ref()) {
             let (namespace, name) = (self.owner().namespace, &self.spec.cluster);
             observed.cluster = Some(context.on_platform(&namespace, name, cluster).await?);
         }
-        let decided = plan(&self.owner(), &self.spec, marks, &self.before(), &observed);
-        Ok(Planned { actions: decided.actions, status: decided.status, report: decided.report })
+        Ok(plan(&self.owner(), &self.spec, marks, &self.before(), &observed))
     }
 }
 
@@ -70,11 +69,7 @@ impl Controlled for BookiePool {
         self.status.clone().unwrap_or_default()
     }
 
-    async fn plan(
-        &self,
-        marks: &Marks,
-        context: &Context,
-    ) -> Result<Planned<Action, BookiePoolStatus>, Error> {
+    async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
         let planned = self.plan_in(None, marks, context).await?;
         let drains = &planned.status.drains;
         let left = (!drains.is_empty()).then(|| drains.iter().map(|drain| drain.bytes_left).sum());

@@ -18,6 +18,7 @@ use serde_json::Value;
 use super::{deleted::also_owned, replace::with_switch};
 use crate::{
     controllers::{
+        Planned,
         cluster::feature_level::{did_not_start, guarded, too_old},
         marks::Marks,
         templates::restarted,
@@ -241,15 +242,7 @@ impl fmt::Display for Action {
 }
 
 /// The steps to take, and the status to report.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
-    /// In order; each is only taken when those before it succeeded.
-    pub actions: Vec<Action>,
-    /// The whole status, without conditions and plan.
-    pub status: BookiePoolStatus,
-    /// The basis for the conditions.
-    pub report: StatusReport,
-}
+pub type Plan = Planned<Action, BookiePoolStatus>;
 
 /// The ordinal in a pod's name, as a number: `pool-bookie-10` is behind `pool-bookie-9`.
 #[must_use]

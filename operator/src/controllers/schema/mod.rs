@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use self::plan::{Action, Observed, Plan, left_alone, plan};
 use super::{
     context::{Context, Error, Reached},
-    cycle::{Controlled, Planned},
+    cycle::Controlled,
     marks::Marks,
 };
 use crate::{
@@ -40,21 +40,16 @@ impl Controlled for Schema {
         self.status.clone().unwrap_or_default()
     }
 
-    async fn plan(
-        &self,
-        marks: &Marks,
-        context: &Context,
-    ) -> Result<Planned<Action, SchemaStatus>, Error> {
+    async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
         let report = match (left_alone(marks), SchemaWish::of(self)) {
             (Some(report), _) => report,
             (None, Err(why)) => StatusReport::stalled(false, Reason::InvalidSpec, why),
             (None, Ok(wish)) => {
                 let observed = observe(self, &wish, context).await?;
-                let Plan { actions, report, status } = plan(&wish, &self.before(), &observed);
-                return Ok(Planned { actions, status, report });
+                return Ok(plan(&wish, &self.before(), &observed));
             }
         };
-        Ok(Planned { actions: Vec::new(), status: self.before(), report })
+        Ok(Plan { actions: Vec::new(), status: self.before(), report })
     }
 
     async fn apply(

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use crate::{
     controllers::{
+        Planned,
         marks::Marks,
         policies::{Changes, changes},
     },
@@ -55,15 +56,7 @@ impl fmt::Display for Action {
 }
 
 /// The steps to take, and what holds when all of them succeeded.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
-    /// In order; each is only taken when those before it succeeded.
-    pub actions: Vec<Action>,
-    /// The conditions.
-    pub report: StatusReport,
-    /// The rest of the status.
-    pub status: SchemaStatus,
-}
+pub type Plan = Planned<Action, SchemaStatus>;
 
 /// The report for an object about which the server need not be asked. Its deletion changes nothing there.
 #[must_use]
