@@ -266,10 +266,6 @@ pub trait Described:
     fn wish(&self) -> Result<Wish, NameError>;
     /// The cluster it names.
     fn cluster_ref(&self) -> &ClusterRef;
-    /// The last written status.
-    fn last_status(&self) -> ResourceStatus {
-        self.status().cloned().unwrap_or_default()
-    }
 }
 
 fn values(policies: Option<&PolicySpec>) -> PolicyValues {

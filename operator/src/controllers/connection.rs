@@ -1,6 +1,6 @@
 //! The controller for connections: it identifies the cluster that answers at the given addresses.
 
-use std::fmt;
+use std::convert::Infallible;
 
 use geminga_client::Reason as ServerReason;
 
@@ -14,29 +14,15 @@ use crate::{
     server::ServerError,
 };
 
-/// Nothing is ever done to a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Nothing {}
-
-impl fmt::Display for Nothing {
-    fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {}
-    }
-}
-
 impl Controlled for GemingaConnection {
-    type Status = GemingaConnectionStatus;
-    type Action = Nothing;
-
-    fn before(&self) -> GemingaConnectionStatus {
-        self.status.clone().unwrap_or_default()
-    }
+    // Nothing is ever done to a connection.
+    type Action = Infallible;
 
     async fn plan(
         &self,
         marks: &Marks,
         context: &Context,
-    ) -> Result<Planned<Nothing, GemingaConnectionStatus>, Error> {
+    ) -> Result<Planned<Infallible, GemingaConnectionStatus>, Error> {
         let mut status = self.before();
         let report = if marks.paused {
             StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
@@ -66,7 +52,7 @@ impl Controlled for GemingaConnection {
 
     async fn apply(
         &self,
-        action: &Nothing,
+        action: &Infallible,
         _so_far: &mut GemingaConnectionStatus,
         _context: &Context,
     ) -> Result<(), Error> {

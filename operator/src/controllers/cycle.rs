@@ -5,6 +5,7 @@ use std::{fmt::Display, future::Future, panic::AssertUnwindSafe, sync::Arc, time
 use futures::FutureExt;
 use kube::{
     ResourceExt,
+    core::object::HasStatus,
     runtime::{controller::Action, events::EventType},
 };
 use serde::Serialize;
@@ -42,8 +43,7 @@ pub(crate) trait Status: Serialize + Clone + Default + PartialEq + Send + Sync {
 }
 
 /// A kind.
-pub(crate) trait Controlled: Ours {
-    type Status: Status;
+pub(crate) trait Controlled: Ours + HasStatus<Status: Status> {
     type Action: Display + Send + Sync;
 
     /// Whether it waits for something outside that sends no event: then it looks less and less often.
@@ -64,7 +64,9 @@ pub(crate) trait Controlled: Ours {
     }
 
     /// The last written status.
-    fn before(&self) -> Self::Status;
+    fn before(&self) -> Self::Status {
+        self.status().cloned().unwrap_or_default()
+    }
 
     /// Reads only, then decides.
     fn plan(

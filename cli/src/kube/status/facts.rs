@@ -235,8 +235,9 @@ impl State {
         name: Option<&str>,
     ) -> Result<(), Failure> {
         for object in access.list::<K>().await? {
+            let conditions = object.status().map(|status| status.conditions.as_slice());
             let state =
-                ObjectState::new(&K::kind(&()), object.meta(), &object.last_status().conditions);
+                ObjectState::new(&K::kind(&()), object.meta(), conditions.unwrap_or_default());
             self.count(state, object.cluster_ref(), name);
         }
         Ok(())

@@ -85,7 +85,6 @@ async fn taken<K: Ruling>(
 macro_rules! controlled {
     ($($kind:ty),*) => {$(
         impl Controlled for $kind {
-            type Status = AccessStatus;
             type Action = Action;
             const WAITS: bool = true;
 
@@ -93,10 +92,6 @@ macro_rules! controlled {
             fn alone(&self) -> Option<String> {
                 let (namespace, cluster) = (self.namespace()?, &self.cluster_ref().name);
                 Some(format!("{namespace}/{cluster}/{}", self.principal()))
-            }
-
-            fn before(&self) -> AccessStatus {
-                self.status.clone().unwrap_or_default()
             }
 
             async fn plan(

@@ -52,7 +52,6 @@ impl GemingaCluster {
 }
 
 impl Controlled for GemingaCluster {
-    type Status = GemingaClusterStatus;
     type Action = Action;
 
     // The bookies' budget depends on missing copies, for which Kubernetes has no event.
@@ -70,10 +69,6 @@ impl Controlled for GemingaCluster {
     fn optional(action: &Action) -> Option<Reason> {
         matches!(action, Action::DeletedPool { step: PoolAction::Drain(_), .. })
             .then_some(Reason::Draining)
-    }
-
-    fn before(&self) -> GemingaClusterStatus {
-        self.status.clone().unwrap_or_default()
     }
 
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {

@@ -57,16 +57,11 @@ impl BookiePool {
 }
 
 impl Controlled for BookiePool {
-    type Status = BookiePoolStatus;
     type Action = Action;
 
     // Whether a bookie may be replaced or drained depends on the other pools: each sees what the turn before it did.
     fn alone(&self) -> Option<String> {
         Some(format!("{}/{}", self.namespace().unwrap_or_default(), self.spec.cluster))
-    }
-
-    fn before(&self) -> BookiePoolStatus {
-        self.status.clone().unwrap_or_default()
     }
 
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {

@@ -32,13 +32,8 @@ async fn observe(object: &Schema, wish: &SchemaWish, context: &Context) -> Resul
 }
 
 impl Controlled for Schema {
-    type Status = SchemaStatus;
     type Action = Action;
     const WAITS: bool = true;
-
-    fn before(&self) -> SchemaStatus {
-        self.status.clone().unwrap_or_default()
-    }
 
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
         let report = match (left_alone(marks), SchemaWish::of(self)) {
