@@ -184,7 +184,7 @@ pub struct Clients {
     timeout: Duration,
     metrics: Metrics,
     kubernetes: Option<kube::Client>,
-    known: Mutex<BTreeMap<Way, Arc<Line>>>,
+    known: Mutex<BTreeMap<Way, Arc<AdminServer>>>,
 }
 
 impl std::fmt::Debug for Clients {
@@ -214,20 +214,21 @@ impl Clients {
         &self,
         builder: ClientBuilder,
     ) -> Result<Arc<dyn Server>, ServerError> {
-        Ok(Arc::new(AdminServer(self.line(builder, None).await?)))
+        let server = self.open(builder, None).await?;
+        Ok(server)
     }
 
-    async fn line(
+    async fn open(
         &self,
         mut builder: ClientBuilder,
         token: Option<Token>,
-    ) -> Result<Arc<Line>, Error> {
+    ) -> Result<Arc<AdminServer>, Error> {
         let token = token.map(|token| Arc::new(Mutex::new(token)));
         if let Some(token) = token.clone() {
             builder = builder.token_from(move || token.lock().text.reveal().to_owned());
         }
         let client = builder.open_timeout(self.timeout).build().await?;
-        Ok(Arc::new(Line {
+        Ok(Arc::new(AdminServer {
             admin: client.admin(),
             client,
             token,
@@ -241,17 +242,17 @@ impl Clients {
 impl Servers for Clients {
     async fn connect(&self, way: &Way) -> Result<Arc<dyn Server>, ServerError> {
         let known = self.known.lock().get(way).cloned();
-        let kept = known.as_ref().and_then(|line| line.token.as_ref());
+        let kept = known.as_ref().and_then(|server| server.token.as_ref());
         let due = kept.is_none_or(|token| token.lock().renew_at <= Instant::now());
         let token = match &way.account {
             Some(account) if due => Some(account.token(self.kubernetes.as_ref()).await?),
             _ => None,
         };
-        if let Some(line) = &known {
+        if let Some(server) = &known {
             if let (Some(kept), Some(token)) = (kept, token) {
                 *kept.lock() = token;
             }
-            return Ok(Arc::new(AdminServer(Arc::clone(line))));
+            return Ok(server.clone());
         }
         let mut builder = Client::builder().server(&way.addresses);
         if let Some(ca) = &way.ca {
@@ -260,19 +261,19 @@ impl Servers for Clients {
         if let Some(name) = &way.server_name {
             builder = builder.server_name(name);
         }
-        let line = self.line(builder, token).await?;
+        let server = self.open(builder, token).await?;
         let mut known = self.known.lock();
         if known.len() >= CLIENTS_MAX {
             known.clear();
         }
-        known.insert(way.clone(), Arc::clone(&line));
-        Ok(Arc::new(AdminServer(line)))
+        known.insert(way.clone(), Arc::clone(&server));
+        Ok(server)
     }
 }
 
 /// The shared connection state for one cluster.
 #[derive(Debug)]
-struct Line {
+struct AdminServer {
     admin: Admin,
     client: Client,
     token: Option<Arc<Mutex<Token>>>,
@@ -306,15 +307,9 @@ impl Silent {
     }
 }
 
-struct AdminServer(Arc<Line>);
-
 impl AdminServer {
-    fn admin(&self) -> &Admin {
-        &self.0.admin
-    }
-
     async fn call<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let Line { silent, metrics, .. } = &*self.0;
+        let Self { silent, metrics, .. } = self;
         silent.ask(Instant::now()).map_err(Error::Unavailable)?;
         let outcome = call.await;
         silent.heard(&outcome, Instant::now());
@@ -332,8 +327,8 @@ impl AdminServer {
 #[async_trait]
 impl Server for AdminServer {
     async fn cluster(&self) -> Result<ClusterFacts, ServerError> {
-        let cluster = self.call(self.admin().cluster()).await?;
-        let bookies = self.call(self.admin().bookies()).await?.into_iter().map(facts).collect();
+        let cluster = self.call(self.admin.cluster()).await?;
+        let bookies = self.call(self.admin.bookies()).await?.into_iter().map(facts).collect();
         Ok(ClusterFacts {
             id: cluster.id,
             under_replicated: cluster.ledgers_under_replicated,
@@ -344,7 +339,7 @@ impl Server for AdminServer {
     }
 
     async fn drain_bookie(&self, id: &str, cancel: bool) -> Result<(), ServerError> {
-        self.call(self.admin().drain_bookie(id, cancel)).await?;
+        self.call(self.admin.drain_bookie(id, cancel)).await?;
         Ok(())
     }
 
@@ -362,19 +357,19 @@ impl Server for AdminServer {
 
     async fn update(&self, resource: &ServerResource) -> Result<(), ServerError> {
         if let ServerResource::Topic { name, strict_publish: Some(is_strict), .. } = resource {
-            self.call(self.admin().set_strict_publish(name, *is_strict)).await?;
+            self.call(self.admin.set_strict_publish(name, *is_strict)).await?;
         }
         match resource {
             ServerResource::Subscription { topic, name, settings, .. } => {
                 let (queue, settings) = (Some(settings.queue.on_the_wire()), to_wire(settings));
-                self.call(self.admin().update_subscription_with(topic, name, settings, queue))
+                self.call(self.admin.update_subscription_with(topic, name, settings, queue))
                     .await?;
             }
             ServerResource::Topic { name, segments: Some(segments), unordered: true, .. } => {
-                self.call(self.admin().grow_topic_unordered(name, *segments)).await?;
+                self.call(self.admin.grow_topic_unordered(name, *segments)).await?;
             }
             ServerResource::Topic { name, segments: Some(segments), .. } => {
-                self.call(self.admin().grow_topic(name, *segments)).await?;
+                self.call(self.admin.grow_topic(name, *segments)).await?;
             }
             _ => {}
         }
@@ -389,7 +384,7 @@ impl Server for AdminServer {
     }
 
     async fn policies(&self, scope: &str) -> Result<PolicyValues, ServerError> {
-        let answer = self.call(self.admin().policies(scope)).await?;
+        let answer = self.call(self.admin.policies(scope)).await?;
         Ok(own_values(&answer.own.unwrap_or_default()))
     }
 
@@ -399,25 +394,25 @@ impl Server for AdminServer {
         set: &PolicyValues,
         unset: &[String],
     ) -> Result<(), ServerError> {
-        self.call(self.admin().set_policies(scope, on_the_wire(set), unset.to_vec())).await?;
+        self.call(self.admin.set_policies(scope, on_the_wire(set), unset.to_vec())).await?;
         Ok(())
     }
 
     async fn has_rule(&self, rule: &Rule) -> Result<bool, ServerError> {
-        Ok(self.call(rules::has(self.admin(), rule)).await?)
+        Ok(self.call(rules::has(&self.admin, rule)).await?)
     }
 
     async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError> {
-        Ok(self.call(rules::set(self.admin(), rule, present)).await?)
+        Ok(self.call(rules::set(&self.admin, rule, present)).await?)
     }
 
     async fn schema(&self, wish: &SchemaWish) -> Result<SchemaSeen, ServerError> {
-        let registry = self.0.client.schemas(&wish.namespace);
+        let registry = self.client.schemas(&wish.namespace);
         Ok(self.call(schemas::look(&registry, wish)).await?)
     }
 
     async fn register_schema(&self, wish: &SchemaWish) -> Result<(), ServerError> {
-        let registry = self.0.client.schemas(&wish.namespace);
+        let registry = self.client.schemas(&wish.namespace);
         self.call(registry.register(&wish.subject, wish.schema.clone())).await?;
         Ok(())
     }
@@ -427,7 +422,7 @@ impl Server for AdminServer {
         wish: &SchemaWish,
         unset: &[String],
     ) -> Result<(), ServerError> {
-        let registry = self.0.client.schemas(&wish.namespace);
+        let registry = self.client.schemas(&wish.namespace);
         let settings = server_schema::settings(&wish.settings);
         self.call(registry.set_settings(&wish.subject, settings, unset.to_vec(), false)).await?;
         Ok(())
@@ -436,7 +431,7 @@ impl Server for AdminServer {
 
 impl AdminServer {
     async fn look_for(&self, resource: &ServerResource) -> Result<Found, Error> {
-        let admin = self.admin();
+        let admin = &self.admin;
         Ok(match resource {
             ServerResource::Tenant { name } => admin.tenant(name).await.map(|_| Found::Tenant)?,
             ServerResource::Namespace { name, .. } => {
@@ -468,7 +463,7 @@ impl AdminServer {
     }
 
     async fn make(&self, resource: &ServerResource) -> Result<(), Error> {
-        let admin = self.admin();
+        let admin = &self.admin;
         match resource {
             ServerResource::Tenant { name } => admin.create_tenant(name).await.map(drop),
             ServerResource::Namespace { name, auto_create_topics } => {
@@ -500,7 +495,7 @@ impl AdminServer {
     }
 
     async fn remove(&self, resource: &ServerResource) -> Result<(), Error> {
-        let admin = self.admin();
+        let admin = &self.admin;
         match resource {
             ServerResource::Tenant { name } => admin.delete_tenant(name).await,
             ServerResource::Namespace { name, .. } => admin.delete_namespace(name).await,
