@@ -322,12 +322,6 @@ pub fn topic_names_of(namespace: &NamespaceName) -> Key {
     key(format!("names/{namespace}/"))
 }
 
-/// The names of all topics of a tenant.
-#[must_use]
-pub fn topic_names_of_tenant(tenant: &TenantName) -> Key {
-    key(format!("names/{tenant}/"))
-}
-
 /// The names of all topics.
 #[must_use]
 pub fn topic_names() -> Key {

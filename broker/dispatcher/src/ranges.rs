@@ -54,12 +54,6 @@ impl RangeSet {
         self.runs.range(from..).next().map(|(start, _)| *start)
     }
 
-    /// The start of the last run.
-    #[must_use]
-    pub fn last_start(&self) -> Option<u64> {
-        self.runs.last_key_value().map(|(start, _)| *start)
-    }
-
     /// The offset after the set's last offset below `end`; 0 if there is none.
     pub(crate) fn end_below(&self, end: u64) -> u64 {
         self.runs.range(..end).next_back().map_or(0, |(_, until)| end.min(*until))
@@ -168,7 +162,6 @@ mod tests {
                 let cut: u64 = set.within(5, 20).map(|(s, e)| e - s).sum();
                 prop_assert_eq!(cut, model.range(5..20).count() as u64);
                 let runs: Vec<_> = set.iter().collect();
-                prop_assert_eq!(set.last_start(), runs.last().map(|run| run.0));
                 prop_assert!(runs.windows(2).all(|w| w[0].1 < w[1].0), "runs neither overlap nor touch");
                 prop_assert_eq!(runs.len(), set.runs());
             }

@@ -90,7 +90,6 @@ struct State {
     /// Bytes held.
     share: Share,
     held_entries: usize,
-    pushed: u64,
     lac: Option<EntryId>,
     length: u64,
     metadata: Versioned<LedgerMetadata>,
@@ -131,7 +130,6 @@ impl LedgerWriter {
                 awaits_capacity: false,
                 share: Share::new(Arc::clone(&client.memory), Arc::clone(&capacity)),
                 held_entries: 0,
-                pushed: 0,
                 lac: None,
                 length: 0,
                 metadata: metadata.clone(),
@@ -217,12 +215,6 @@ impl LedgerWriter {
     #[must_use]
     pub fn length(&self) -> u64 {
         self.handle.shared.state.lock().length
-    }
-
-    /// The number of entries accepted so far, acknowledged or not.
-    #[must_use]
-    pub fn entries_pushed(&self) -> u64 {
-        self.handle.shared.state.lock().pushed
     }
 
     /// Bytes held until every slot answered (W5).
@@ -314,7 +306,6 @@ impl AppendQueue {
             return Err(AppendError::Full);
         }
         state.held_entries += 1;
-        state.pushed += 1;
         Ok(state)
     }
 

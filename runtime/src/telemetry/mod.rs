@@ -26,8 +26,5 @@ pub use {
     health::{MetricsAccess, MetricsGuard, Visitor, serve_health},
     logging::{LogFormat, init_logging},
     process::ProcessMetrics,
-    registry::{
-        DURATION_BUCKETS_S, MetricsRegistry, SIZE_BUCKETS_BYTES, bytes_histogram,
-        duration_histogram, metric_name,
-    },
+    registry::{DURATION_BUCKETS_S, MetricsRegistry, duration_histogram, metric_name},
 };

@@ -17,10 +17,6 @@ pub const DURATION_BUCKETS_S: [f64; 19] = [
     0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
 
-/// Bounds of size histograms, bytes: 1 KiB to 16 MiB.
-pub const SIZE_BUCKETS_BYTES: [f64; 8] =
-    [1_024.0, 4_096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0, 16_777_216.0];
-
 /// Shared handle to a registry. All names start with `geminga_` (see [`metric_name`]; the registry adds nothing), but for
 /// the conventional `process_` ones.
 #[derive(Clone)]
@@ -86,12 +82,6 @@ pub fn duration_histogram() -> Histogram {
     Histogram::new(DURATION_BUCKETS_S)
 }
 
-/// A histogram of sizes in bytes, with [`SIZE_BUCKETS_BYTES`].
-#[must_use]
-pub fn bytes_histogram() -> Histogram {
-    Histogram::new(SIZE_BUCKETS_BYTES)
-}
-
 #[cfg(test)]
 mod tests {
     use prometheus_client::{metrics::counter::Counter, registry::Unit};
@@ -122,12 +112,5 @@ mod tests {
         assert_eq!(page.matches("_bucket").count(), 20);
         assert!(page.contains("geminga_bookie_adds_total 3"));
         assert!(page.ends_with("# EOF\n"));
-    }
-
-    #[test]
-    fn size_buckets_end_at_16_mib() {
-        let registry = MetricsRegistry::new();
-        registry.with(|registry| registry.register("size", "Size", bytes_histogram()));
-        assert!(registry.encode().contains("le=\"16777216.0\""));
     }
 }
