@@ -17,16 +17,16 @@ use bytes::Bytes;
 use futures::future::join_all;
 use geminga_core::{
     Refusal, RuleCheck, Session, Topic,
-    extension::{Forwarder, LANE_BATCH_BYTES_MAX, PublishQuota},
+    extension::{Forwarder, LANE_BATCH_BYTES_MAX, MessageKind, PublishQuota, QueueWriter, Verdict},
 };
 use geminga_proto::{
     ids::{SegmentId, TopicId},
     index::Schedule,
     key_hash::key_hash,
-    reason::{Reason, Retry},
+    reason::Reason,
     v1::{Batch, PayloadFormat, RecordBatch, RecordIndex},
 };
-use geminga_runtime::{backoff::Backoff, telemetry::TraceContext};
+use geminga_runtime::telemetry::TraceContext;
 use prost::Message as _;
 use tokio::{
     sync::oneshot,
@@ -47,9 +47,8 @@ const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// The memory of a message beside its record, and of its place in one lane.
 const MESSAGE_BYTES: u64 = 256;
 const PLACE_BYTES: u64 = 16;
-/// Pauses between the attempts to store a batch.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), PAUSE_MAX);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Pause before a topic is looked up again.
+const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
 /// After this long a message is refused, unless it waits for storage, a move, a rate limit or an inbox's consumer.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
@@ -181,7 +180,7 @@ async fn store_by_key(
                 Ok(None) => count_gone(shared, &std::mem::take(&mut messages)),
                 Ok(topic) => known = topic,
                 Err(_) => {
-                    sleep(PAUSE_MAX).await;
+                    sleep(LOOKUP_PAUSE).await;
                     known = shared.core.cached_topic(id);
                 }
             }
@@ -215,8 +214,7 @@ fn count_gone(shared: &SharedContext, messages: &[Arc<Pending>]) {
     shared.metrics.count_routed("queue_gone", messages.len() as u64);
 }
 
-/// Stores as many of the messages as the queue takes. A batch that is refused for some of its messages is halved. Returns those
-/// that must be routed by a later layout.
+/// Stores as many of the messages as the queue takes. Returns those that must be routed by a later layout.
 async fn store_all(
     shared: &SharedContext,
     to: Target<'_>,
@@ -225,9 +223,9 @@ async fn store_all(
     let queue = to.queue;
     let metrics = &shared.metrics;
     let first = shared.lanes.next_sequence.fetch_add(messages.len() as u64, Relaxed);
-    let (mut done, mut count, mut backoff) = (0, messages.len(), BACKOFF);
-    while done < messages.len() {
-        let rest = &messages[done..];
+    let mut forwarder = Forwarder::new(MessageKind::Published, messages);
+    while !forwarder.remaining().is_empty() {
+        let rest = forwarder.remaining();
         // The others keep their sequences, so an earlier attempt that was stored is still recognized (O9).
         let period = shared.core.present_period();
         let is_stale =
@@ -235,46 +233,39 @@ async fn store_all(
         let fresh = rest.iter().position(is_stale).unwrap_or(rest.len());
         if fresh == 0 {
             metrics.count_routed("refused", 1);
-            done += 1;
+            forwarder.skip(1);
             continue;
         }
-        count = count.min(fresh);
-        let attempt = pin!(store(shared, to, &rest[..count], first + done as u64));
+        forwarder.limit_batches(fresh);
+        let (batch, sequence) = (forwarder.batch(), first + (messages.len() - rest.len()) as u64);
+        let attempt = pin!(store(shared, to, batch, sequence));
         let Some(stored) = period.run(attempt).await else { continue };
-        let refusal = match stored {
-            Err(refusal) if !is_overtaken(&refusal) => refusal,
-            _ => {
-                for message in &rest[..count] {
+        let may_return = || shared.replica.has_router_of(&queue.topic);
+        let stored =
+            stored.map_err(|refusal| (forwarder.on_refusal(&refusal, may_return), refusal));
+        let (verdict, refusal) = match stored {
+            Ok(()) | Err((Verdict::AlreadyStored, _)) => {
+                for message in batch {
                     message.stored.fetch_add(1, Relaxed);
                 }
-                metrics.count_routed("stored", count as u64);
-                (done, backoff) = (done + count, BACKOFF);
+                metrics.count_routed("stored", batch.len() as u64);
+                forwarder.on_stored();
                 continue;
             }
+            Err(refused) => refused,
         };
-        let is_full = refusal.stays_full();
-        let may_return = refusal.fact("broker_unregistered").is_some()
-            && shared.replica.has_router_of(&queue.topic);
-        let refused = match refusal.reason {
-            Reason::TopicNotFound | Reason::SegmentNotFound | Reason::InboxGone if !may_return => {
+        let refused = match (verdict, refusal.reason) {
+            (Verdict::Halved, _) => continue,
+            (Verdict::QueueMissing, _) => {
                 count_gone(shared, rest);
                 break;
             }
-            Reason::LayoutChanged if to.layout_epoch != 0 => return rest.to_vec(),
-            Reason::BacklogQuota => rest.len(),
-            _ if is_full && (count == 1 || refusal.fact("free_messages") == Some("0")) => {
-                rest.len()
-            }
-            reason if is_full || (reason.retry() == Retry::Never && !may_return) => {
-                if count > 1 {
-                    count /= 2;
-                    continue;
-                }
-                1
-            }
+            (Verdict::QueueFull, _) | (_, Reason::BacklogQuota) => rest.len(),
+            (Verdict::MessageRejected, _) => 1,
+            (_, Reason::LayoutChanged) if to.layout_epoch != 0 => return rest.to_vec(),
             _ if keeps_trying(&refusal, rest[0].since.elapsed()) => {
                 tracing::debug!(topic = %queue.topic, %refusal, "failed to store AMQP messages; will retry");
-                sleep(backoff.next_pause()).await;
+                sleep(forwarder.next_pause()).await;
                 continue;
             }
             _ => {
@@ -283,7 +274,7 @@ async fn store_all(
             }
         };
         // As in RabbitMQ, a length limit is silent. The owner of an exclusive queue hears of its losses itself.
-        if let Some(id) = queue.id.filter(|_| !is_full) {
+        if let Some(id) = queue.id.filter(|_| verdict != Verdict::QueueFull) {
             let is_strict = shared.core.with_cached_topic(id, |topic| topic.kafka.strict_publish);
             let is_invalid = refusal.fact(RuleCheck::RULE).is_some();
             let text = format!("{} (queue '{}')", refusal.message, queue.queue);
@@ -295,7 +286,7 @@ async fn store_all(
         }
         shared.core.count_refusal(&refusal);
         metrics.count_routed("refused", refused as u64);
-        done += refused;
+        forwarder.skip(refused);
     }
     Vec::new()
 }
@@ -304,11 +295,6 @@ async fn store_all(
 fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
     let passes = matches!(refusal.reason, Reason::RateLimited | Reason::InboxFull);
     refusal.is_transient() || passes || waited < GIVE_UP_AFTER
-}
-
-/// The queue has a later sequence of this lane. That can only be an unanswered attempt with these messages and more.
-fn is_overtaken(refusal: &Refusal) -> bool {
-    refusal.reason == Reason::SequenceConflict && refusal.fact("overtaken_by").is_some()
 }
 
 /// Of a topic with several segments each broker uses one for messages without a key, so that they stay in order.
@@ -335,13 +321,13 @@ async fn store(
     let _memory = lanes.batches.acquire(bytes).await;
     let batch = batch_of(queue, messages, first, layout_epoch);
     let (producer, topic) = (lanes.producer.as_str(), &queue.topic);
-    let forwarder = Forwarder { producer, topic, segment, of_clients: true };
+    let writer = QueueWriter { producer, topic, segment, of_clients: true };
     if segment.is_some() {
-        return shared.core.forward(&forwarder, batch).await;
+        return shared.core.forward(&writer, batch).await;
     }
     tokio::select! {
         biased;
-        stored = shared.core.forward(&forwarder, batch) => stored,
+        stored = shared.core.forward(&writer, batch) => stored,
         () = until_gone(shared, topic) => Err(Refusal::new(Reason::InboxGone, "the inbox's broker is gone")),
     }
 }

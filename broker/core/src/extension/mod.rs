@@ -28,7 +28,7 @@ pub use crate::{
     hooks::{Extension, Letter, Letters, RoutedLetter, Routes},
     store_watch::{Seen, follow},
     subscription::{
-        Forwarder,
+        Forwarder, MessageKind, QueueWriter, Verdict,
         inboxes::{LANE_BATCH_BYTES_MAX, LANE_PRODUCER, Loss},
     },
 };

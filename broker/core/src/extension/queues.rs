@@ -17,7 +17,7 @@ use crate::{
     feature_level::Feature,
     lifecycle,
     session::{Call, QueueCounts},
-    subscription::{self, Forwarder},
+    subscription::{self, QueueWriter},
 };
 
 impl CoreAccess {
@@ -31,8 +31,8 @@ impl CoreAccess {
     }
 
     /// One attempt to store a batch on any broker. After an error it may be stored, so a retry must keep its sequences.
-    pub fn forward<'a>(&'a self, forwarder: &'a Forwarder<'a>, batch: Batch) -> Call<'a, ()> {
-        Box::pin(forwarder.store(&self.0.shared, batch))
+    pub fn forward<'a>(&'a self, writer: &'a QueueWriter<'a>, batch: Batch) -> Call<'a, ()> {
+        Box::pin(writer.store(&self.0.shared, batch))
     }
 
     /// The sums over a subscription's segments.

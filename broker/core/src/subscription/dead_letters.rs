@@ -13,12 +13,12 @@ use geminga_proto::{
     reason::Reason,
     v1::{Batch, PublishRequest, SubscriptionSettings},
 };
-use geminga_runtime::backoff::Backoff;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    Forwarder, MessageKind, Verdict,
     copies::{self, Copy, Extent, Origin, Source},
     dead_letter_topic::{new_topic, protect},
     router,
@@ -39,8 +39,6 @@ use geminga_dispatcher::DeadLetter;
 
 /// The byte limit of a batch of several copies.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
-/// Pauses between tries of one batch.
-const BACKOFF: Backoff = Backoff::from_millis(100, 30_000);
 
 /// The destination of a subscription's dead letters.
 #[derive(Clone, Debug)]
@@ -113,52 +111,48 @@ impl DeadLetters {
     ) -> BoxFuture<'static, u64> {
         let (this, shared, segment) = (self.clone(), Arc::clone(shared), Arc::clone(segment));
         Box::pin(async move {
-            let (letter, mut letters) = (&letters[0], &letters[..]);
-            let (mut backoff, mut prev, mut extent) = (BACKOFF, letter.number - 1, Extent::Whole);
+            let mut forwarder = Forwarder::new(MessageKind::DeadLetter, letters.as_slice());
+            let first = &letters[0];
+            let (mut prev, mut extent) = (first.number - 1, Extent::Whole);
             let timeout = shared.config.limits.letter_timeout;
-            let mut over = Instant::now() + timeout;
+            let mut deadline = Instant::now() + timeout;
             loop {
-                let tried = this.try_publish(&shared, &segment, letters, (prev, &extent)).await;
+                let batch = forwarder.batch();
+                let tried = this.try_publish(&shared, &segment, batch, (prev, &extent)).await;
                 let refusal = match tried {
                     Ok(last) => return last,
                     Err(refusal) => refusal,
                 };
-                // This also happens after a crash: a batch whose beginning was stored before is a conflict, while that beginning
-                // alone is a duplicate.
-                if letters.len() > 1 && may_spare_earlier_ones(refusal.reason) {
-                    letters = &letters[..letters.len() / 2];
-                    continue;
-                }
-                if refusal.reason == Reason::MessageTooLarge
-                    && let Some(less) = extent.less()
-                {
-                    extent = less;
-                    continue;
-                }
-                // A copy that is refused as invalid is intact, and may pass after a change of the topic.
-                let is_lost =
-                    is_its_own(refusal.reason) && refusal.reason != Reason::InvalidRequest;
-                if Instant::now() >= over && is_lost {
-                    over = Instant::now() + timeout;
-                    extent = Extent::absent(&refusal);
-                    continue;
-                }
-                // The topic was recreated, or lost dead letters that were settled: the sequence chain continues from what it has.
-                if refusal.reason == Reason::OutOfSequence
-                    && let Some(Ok(pushed)) = refusal.fact("pushed_sequence").map(str::parse::<u64>)
-                    && pushed < letter.number
-                    && pushed != prev
-                {
-                    prev = pushed;
-                    continue;
+                match forwarder.on_refusal(&refusal, || false) {
+                    Verdict::Halved => continue,
+                    // A copy that is refused as invalid is intact, and may pass after a change of the topic.
+                    Verdict::MessageRejected if refusal.reason != Reason::InvalidRequest => {
+                        if let (Reason::MessageTooLarge, Some(less)) =
+                            (refusal.reason, extent.less())
+                        {
+                            extent = less;
+                            continue;
+                        }
+                        if Instant::now() >= deadline {
+                            deadline = Instant::now() + timeout;
+                            extent = Extent::absent(&refusal);
+                            continue;
+                        }
+                    }
+                    // The topic was recreated, or lost dead letters that were settled: the sequence chain continues from what it has.
+                    Verdict::SequenceEndsAt(last) if last < first.number && last != prev => {
+                        prev = last;
+                        continue;
+                    }
+                    _ => {}
                 }
                 let id = segment.id();
                 tracing::warn!(
                     topic = %id.topic, segment = id.segment, subscription = %this.subscription,
-                    offset = letter.offset, %refusal, "failed to store a dead letter; will retry"
+                    offset = first.offset, %refusal, "failed to store a dead letter; will retry"
                 );
                 shared.metrics.refuse(refusal.reason);
-                sleep(backoff.next_pause()).await;
+                sleep(forwarder.next_pause()).await;
             }
         })
     }
@@ -350,23 +344,6 @@ async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Ref
         Err(_) if offset < ledger.first_offset_with_view() => Ok(None),
         Err(error) => Err(storage_errors::of_read(&error)),
     }
-}
-
-/// Whether the first letters of a refused batch may pass alone: they may fit, or go to another queue.
-fn may_spare_earlier_ones(reason: Reason) -> bool {
-    use Reason::{InboxFull, InboxGone, SubscriptionFull, TopicNotFound};
-    is_its_own(reason) || matches!(reason, SubscriptionFull | InboxFull | InboxGone | TopicNotFound)
-}
-
-/// Whether a refusal concerns only some dead letters, so that others may pass.
-fn is_its_own(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::MessageTooLarge
-            | Reason::InvalidRequest
-            | Reason::SequenceConflict
-            | Reason::ReadDamaged
-    )
 }
 
 /// Dead letters decided so far of a subscription on a loaded segment.

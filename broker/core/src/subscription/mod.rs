@@ -62,7 +62,7 @@ pub(crate) use dead_letter_topic::create_replay_subscription;
 pub(crate) use dead_letters::decided as dead_letters;
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
 pub(crate) use due::{count_due, count_due_here};
-pub use forwarder::Forwarder;
+pub use forwarder::{Forwarder, MessageKind, QueueWriter, Verdict};
 pub(crate) use inboxes::publish_anywhere;
 pub(crate) use leased_pull::pull_leased_here;
 pub(crate) use pull::{await_any, await_messages_here, pull, pull_admitted};

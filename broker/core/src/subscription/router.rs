@@ -4,17 +4,13 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, stream};
-use geminga_proto::{
-    inbox::InboxAddress, internal::v1::segment_request::ReadProducers, key_hash::key_hash,
-    names::TopicName, reason::Reason, v1::Batch,
-};
+use geminga_proto::{key_hash::key_hash, names::TopicName, reason::Reason, v1::Batch};
 
-use super::{Forwarder, copies};
+use super::{Forwarder, MessageKind, QueueWriter, Verdict, copies};
 use crate::{
     context::SharedContext,
     errors::Refusal,
     hooks::{Extension, Letters, RoutedLetter, Routes},
-    relay,
 };
 
 /// Queues that are sent to at a time.
@@ -71,80 +67,38 @@ struct Origin<'a> {
     waits: bool,
 }
 
-/// A queue that is gone takes nothing, and that is no error unless the letters wait.
+/// Stores the copies that the queue does not have yet. Unless the dead letters wait, those that it refuses by themselves are dropped,
+/// because a full or missing queue would hold up all others.
 async fn store(
     shared: &SharedContext,
     router: &dyn Extension,
-    from: Origin<'_>,
+    Origin { producer, waits }: Origin<'_>,
     to: TopicName,
     copies: Vec<RoutedLetter>,
 ) -> Result<(), Refusal> {
-    match Box::pin(store_new(shared, from, &to, &copies)).await {
-        Err(refusal) if refusal.fact("broker_unregistered").is_some() && router.may_return(&to) => {
-            Err(refusal)
-        }
-        Err(refusal)
-            if !from.waits
-                && matches!(
-                    refusal.reason,
-                    Reason::TopicNotFound
-                        | Reason::NamespaceNotFound
-                        | Reason::TenantNotFound
-                        | Reason::InboxGone
-                ) =>
-        {
-            Ok(())
-        }
-        // An earlier try arrived late. The next one starts from the queue's last sequence.
-        Err(refusal)
-            if matches!(refusal.reason, Reason::SequenceConflict | Reason::OutOfSequence) =>
-        {
-            Err(Refusal::new(Reason::Busy, refusal.message))
-        }
-        stored => stored,
-    }
-}
-
-/// Stores the copies that the queue does not have yet. One that the queue refuses by itself is dropped unless the letters wait,
-/// because a full queue then holds up the letters for all others.
-async fn store_new(
-    shared: &SharedContext,
-    Origin { producer, waits }: Origin<'_>,
-    to: &TopicName,
-    copies: &[RoutedLetter],
-) -> Result<(), Refusal> {
-    let (mut segment, mut left) = (None, copies);
-    if InboxAddress::of(to).is_none() {
-        let topic = shared.catalog.topic(to).await?;
-        let id = topic.segment(key_hash(producer.as_bytes()) % topic.segments_without_splits())?;
-        let call = ReadProducers { names: vec![producer.to_owned()] };
-        let last = relay::ask(shared, id, call).await?.first().map_or(0, |one| one.sequence);
-        (segment, left) = (Some(id), &left[left.partition_point(|copy| copy.number <= last)..]);
-    }
-    let forwarder = Forwarder { producer, topic: to, segment, of_clients: false };
-    // An inbox is not asked for its last sequence, and would store all of a batch that overlaps an earlier one.
-    let mut count = if segment.is_some() { left.len() } else { 1 };
-    while !left.is_empty() {
-        count = count.min(left.len());
-        let Err(refusal) = forwarder.store(shared, batch_of(&left[..count])).await else {
-            left = &left[count..];
+    let kind = MessageKind::Routed;
+    let mut forwarder = Forwarder::new(kind, copies.as_slice());
+    let segment = match forwarder.resume(shared, producer, &to).await {
+        Err(refusal) if !waits && kind.is_queue_missing(refusal.reason) => return Ok(()),
+        segment => segment?,
+    };
+    let writer = QueueWriter { producer, topic: &to, segment, of_clients: false };
+    while !forwarder.remaining().is_empty() {
+        let Err(refusal) = Box::pin(writer.store(shared, batch_of(forwarder.batch()))).await else {
+            forwarder.on_stored();
             continue;
         };
-        let is_full = refusal.stays_full();
-        if !is_full && refusal.reason != Reason::MessageTooLarge {
-            return Err(refusal);
-        }
-        if count > 1 {
-            count /= 2;
-            continue;
-        }
-        if waits {
-            return Err(refusal);
-        }
-        let dropped = if is_full { left.len() } else { 1 };
+        let dropped = match forwarder.on_refusal(&refusal, || router.may_return(&to)) {
+            Verdict::Halved => continue,
+            Verdict::SequenceChanged => return Err(Refusal::new(Reason::Busy, refusal.message)),
+            Verdict::QueueMissing if !waits => break,
+            Verdict::QueueFull if !waits => forwarder.remaining().len(),
+            Verdict::MessageRejected if !waits => 1,
+            _ => return Err(refusal),
+        };
         tracing::debug!(topic = %to, dropped, %refusal, "a queue refused dead letters; they are dropped");
         shared.metrics.dead_letters_dropped.inc_by(dropped as u64);
-        left = &left[dropped..];
+        forwarder.skip(dropped);
     }
     Ok(())
 }
