@@ -1,6 +1,6 @@
 //! Requests from lifecycle steps and the admin API to a segment. They run here if this broker owns it, and otherwise at its owner.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use geminga_proto::{
@@ -16,7 +16,8 @@ use super::OwnerCall;
 use crate::{
     catalog::Topic,
     context::{Context, SharedContext},
-    errors::Refusal,
+    errors::{Refusal, loading},
+    ownership::Found,
 };
 
 /// Pause before the owner is looked up again.
@@ -68,16 +69,11 @@ async fn send_each(
 
 #[boxed]
 async fn send(context: &SharedContext, id: SegmentId, verb: Verb) -> Result<SegmentReply, Refusal> {
-    at_owner(context, id, |owner| {
-        let verb = verb.clone();
-        async move {
-            match owner {
-                Some(owner) => {
-                    let answer = context.peers.ask(&owner.address, request(id, verb));
-                    context.ownership.while_there((id, &owner.address), answer).await
-                }
-                None => (context.owner)(context, id, &verb).await,
-            }
+    let verb = &verb;
+    at_owner(context, id, OwnerSearch::UntilLoaded, |address| async move {
+        match address {
+            Some(address) => context.peers.ask(&address, request(id, verb.clone())).await,
+            None => (context.owner)(context, id, verb).await,
         }
     })
     .await
@@ -87,38 +83,58 @@ fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
     SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) }
 }
 
-/// Calls `call` with the broker that owns the segment, or with none if this one does. Retries if that broker was not the owner, or
-/// was not ready.
+/// How long a call looks for the segment's owner.
+pub(super) enum OwnerSearch {
+    /// Through moves and recoveries, until the load deadline.
+    UntilLoaded,
+    /// Only while each broker says that it is not the owner. The client retries everything else.
+    Relayed { first: OwnerHint, owners_max: u32 },
+}
+
+/// Calls `call` with the address of the segment's owner, or with none if that is this broker.
 ///
 /// # Errors
-/// As [`ask`].
-pub(super) async fn at_owner<T, F>(
+/// As [`ask`]; SEGMENT_FENCED, with an unknown outcome, if the owner is lost meanwhile.
+pub(super) async fn at_owner<T, F: Future<Output = Result<T, Refusal>>>(
     context: &Context,
     id: SegmentId,
-    call: impl Fn(Option<OwnerHint>) -> F,
-) -> Result<T, Refusal>
-where
-    F: Future<Output = Result<T, Refusal>>,
-{
-    let deadline = Instant::now() + context.config.limits.load_deadline;
-    let mut owner = context.ownership.claimed_elsewhere(id);
-    loop {
-        let refusal = match call(owner.clone()).await {
-            Err(refusal)
-                if matches!(refusal.reason, Reason::NotOwner | Reason::SegmentLoading)
-                    && Instant::now() + LOOK_AGAIN < deadline =>
-            {
-                refusal
-            }
+    search: OwnerSearch,
+    call: impl Fn(Option<String>) -> F,
+) -> Result<T, Refusal> {
+    let (mut owner, owners_max, deadline) = match search {
+        OwnerSearch::Relayed { first, owners_max } => (Some(first), owners_max, None),
+        OwnerSearch::UntilLoaded => {
+            let deadline = Instant::now() + context.config.limits.load_deadline;
+            (context.ownership.claimed_elsewhere(id), u32::MAX, Some(deadline))
+        }
+    };
+    let retries = |reason: Reason| match (reason, deadline) {
+        (Reason::NotOwner | Reason::SegmentLoading, Some(by)) => Instant::now() + LOOK_AGAIN < by,
+        _ => reason == Reason::NotOwner,
+    };
+    for _ in 0..owners_max {
+        let attempt = pin!(call(owner.as_ref().map(|owner| owner.address.clone())));
+        let answer = match &owner {
+            Some(owner) => context.ownership.while_there((id, &owner.address), attempt).await,
+            None => attempt.await,
+        };
+        let refusal = match answer {
+            Err(refusal) if retries(refusal.reason) => refusal,
             done => return done,
         };
         sleep(LOOK_AGAIN).await;
         owner = match refusal {
+            _ if deadline.is_none() => match context.ownership.find_again(id).await? {
+                Found::Elsewhere(found) => Some(found),
+                // The client's next attempt finds the segment here.
+                Found::Here(_) => return Err(loading(id).after(LOOK_AGAIN)),
+            },
             // This broker refused after it had read the store. After a refusal of another broker it tries itself next.
             Refusal { reason: Reason::NotOwner, owner: found, .. } if owner.is_none() => found,
             _ => None,
         };
     }
+    Err(loading(id))
 }
 
 /// Asks a segment without loading it; none when no broker has claimed it, or the owner does not answer.

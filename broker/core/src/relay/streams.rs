@@ -5,7 +5,6 @@ use std::{
     pin::{Pin, pin},
     sync::Arc,
     task::{self, Poll},
-    time::Duration,
 };
 
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture};
@@ -19,25 +18,22 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
-};
+use tokio::{sync::mpsc, time::Instant};
 use tonic::{Request, Status, Streaming};
 
-use super::relayed;
+use super::{
+    ask::{OwnerSearch, at_owner},
+    relayed,
+};
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading},
     limits::{Pool, Share, Tenant},
     listener::{Connection, Outbox},
-    ownership::Found,
 };
 
 /// Frames of one stream that wait on their way to the owner.
 const FRAMES_MAX: usize = 16;
-/// Pause before the owner is looked up again, after the broker that was asked did not own the segment.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Bytes of payload in a frame.
 trait Weighed {
@@ -116,7 +112,7 @@ where
     let first = PublishFrame { frame: Some(publish_frame::Frame::Open(open)) };
     let (peers, _counted) = shared.peers.for_stream();
     let way = (peers, connection.tenant());
-    let at_owner = move |address: String, frames: Request<ToOwner<PublishFrame>>| {
+    let open_at = move |address: String, frames: Request<ToOwner<PublishFrame>>| {
         let (peers, tenant) = way.clone();
         let open = async move {
             let mut client = peers.publisher(&address, &tenant).await?;
@@ -125,7 +121,7 @@ where
         };
         open.boxed()
     };
-    let opening = Box::pin(open_line(shared, connection, (id, owner), first, at_owner));
+    let opening = Box::pin(open_line(shared, connection, (id, owner), first, open_at));
     let Some((address, mut line)) = unless_gone(outbox, opening).await? else { return Ok(()) };
     if let Some(publish_reply::Reply::Opened(opened)) = &mut line.first.reply {
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
@@ -155,7 +151,7 @@ where
     let first = ConsumeFrame { frame: Some(consume_frame::Frame::Open(open)) };
     let (peers, _counted) = shared.peers.for_stream();
     let way = (peers, connection.tenant());
-    let at_owner = move |address: String, frames: Request<ToOwner<ConsumeFrame>>| {
+    let open_at = move |address: String, frames: Request<ToOwner<ConsumeFrame>>| {
         let (peers, tenant) = way.clone();
         let open = async move {
             let mut client = peers.subscriber(&address, &tenant).await?;
@@ -164,7 +160,7 @@ where
         };
         open.boxed()
     };
-    let opening = Box::pin(open_line(shared, connection, (id, owner), first, at_owner));
+    let opening = Box::pin(open_line(shared, connection, (id, owner), first, open_at));
     let Some((address, mut line)) = unless_gone(outbox, opening).await? else { return Ok(()) };
     if let Some(consume_reply::Reply::Opened(opened)) = &mut line.first.reply {
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
@@ -196,49 +192,41 @@ async fn unless_gone<R, T>(
 async fn open_line<F, R>(
     shared: &SharedContext,
     connection: &Connection,
-    (id, mut owner): (SegmentId, OwnerHint),
+    (id, owner): (SegmentId, OwnerHint),
     first: F,
-    at_owner: impl Fn(String, Request<ToOwner<F>>) -> Opening<R>,
+    open_at: impl Fn(String, Request<ToOwner<F>>) -> Opening<R>,
 ) -> Result<(String, Line<F, R>), Refusal>
 where
     F: Clone + std::fmt::Debug + Send + 'static,
 {
     let deadline = Instant::now() + shared.config.limits.load_deadline;
-    loop {
-        let address = owner.address.clone();
+    let (first, open_at) = (&first, &open_at);
+    let search = OwnerSearch::Relayed { first: owner, owners_max: u32::MAX };
+    at_owner(shared, id, search, |address| async move {
+        let Some(address) = address else { return Err(loading(id)) };
         let (frames, queue) = mpsc::channel::<Queued<F>>(FRAMES_MAX);
         frames.try_send((first.clone(), None)).expect("a new queue is not full");
         let opening = async {
             let request = relayed(shared, ToOwner(queue), connection);
-            let mut replies = at_owner(address.clone(), request).await?;
+            let mut replies = open_at(address.clone(), request).await?;
             match replies.message().await {
                 Ok(Some(first)) => Ok((first, replies)),
                 Ok(None) => Err(loading(id)),
                 Err(status) => Err(shared.peers.failed(&address, &status)),
             }
         };
-        let opening = shared.ownership.while_there((id, &address), Box::pin(opening));
-        let opened = tokio::time::timeout_at(deadline, opening).await;
-        let refusal = match opened {
+        let opened = tokio::time::timeout_at(deadline, Box::pin(opening)).await;
+        match opened {
             Ok(Ok((first, replies))) => {
                 shared.metrics.relayed.inc();
-                return Ok((address, Line { frames, first, replies }));
+                Ok((address, Line { frames, first, replies }))
             }
-            Ok(Err(refusal)) => refusal,
-            Err(_) => return Err(loading(id)),
-        };
-        match refusal.reason {
-            Reason::NotOwner => {}
             // Only the open frame was sent, so nothing has an unknown outcome.
-            Reason::DeadlineExceeded => return Err(loading(id)),
-            _ => return Err(refusal),
+            Ok(Err(Refusal { reason: Reason::DeadlineExceeded, .. })) | Err(_) => Err(loading(id)),
+            Ok(Err(refusal)) => Err(refusal),
         }
-        sleep(LOOK_AGAIN).await;
-        match shared.ownership.find_again(id).await? {
-            Found::Elsewhere(found) => owner = found,
-            Found::Here(_) => return Err(loading(id).after(LOOK_AGAIN)), // the next open finds the segment here
-        }
-    }
+    })
+    .await
 }
 
 enum Event<F, R> {

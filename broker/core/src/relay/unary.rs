@@ -1,7 +1,5 @@
 //! Relays a single publish, settle, pull or peek call to the segment's owner.
 
-use std::time::Duration;
-
 use geminga_proto::{
     ids::SegmentId,
     reason::Reason,
@@ -11,15 +9,17 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::boxed;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::relayed;
+use super::{
+    ask::{OwnerSearch, at_owner},
+    relayed,
+};
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading, not_owner},
     limits::Pool,
     listener::Connection,
-    ownership::Found,
     peers::Channel,
 };
 
@@ -27,8 +27,6 @@ type Subscribers = SubscriberClient<Channel>;
 
 /// Brokers that one call is relayed to, one after the other, while each says that it is not the owner.
 const OWNERS_MAX: u32 = 5;
-/// Pause before the owner is looked up again.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Relays a batch. Its segment is named, so that the owner does not route it again.
 ///
@@ -55,7 +53,7 @@ pub(crate) async fn publish(
         return Err(Refusal::new(Reason::Busy, message));
     };
     shared.metrics.relayed_bytes.inc_by(bytes);
-    at_owner(shared, connection, (id, owner), |address| {
+    relay_call(shared, connection, (id, owner), |address| {
         let request = relayed(shared, request.clone(), connection);
         async move {
             let answer = shared
@@ -127,7 +125,7 @@ where
     Q: Clone,
     A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
-    at_owner(shared, connection, place, |address| {
+    relay_call(shared, connection, place, |address| {
         let request = relayed(shared, request.clone(), connection);
         let call = &call;
         async move {
@@ -139,10 +137,10 @@ where
     .await
 }
 
-async fn at_owner<T, A>(
+async fn relay_call<T, A>(
     shared: &SharedContext,
     connection: &Connection,
-    (id, mut owner): (SegmentId, OwnerHint),
+    (id, owner): (SegmentId, OwnerHint),
     call: impl Fn(String) -> A,
 ) -> Result<T, Refusal>
 where
@@ -151,27 +149,16 @@ where
     if connection.is_relayed() {
         return Err(not_owner(id, &owner));
     }
-    for _ in 0..OWNERS_MAX {
-        // The pull itself may wait as long as the deadline.
-        let deadline = shared.config.limits.unary_deadline * 2;
-        let answer = Box::pin(call(owner.address.clone()));
-        match timeout(deadline, shared.ownership.while_there((id, &owner.address), answer)).await {
-            Ok(Ok(answer)) => {
-                shared.metrics.relayed.inc();
-                return Ok(answer.into_inner());
-            }
-            Ok(Err(refusal)) if refusal.reason == Reason::NotOwner => {}
-            Ok(Err(refusal)) => return Err(refusal),
-            Err(_) => {
-                let message = "the owner did not answer in time; the call may still take effect";
-                return Err(Refusal::new(Reason::DeadlineExceeded, message));
-            }
-        }
-        sleep(LOOK_AGAIN).await;
-        match shared.ownership.find_again(id).await? {
-            Found::Elsewhere(found) => owner = found,
-            Found::Here(_) => return Err(loading(id).after(LOOK_AGAIN)),
-        }
-    }
-    Err(loading(id))
+    // The pull itself may wait as long as the deadline.
+    let (call, deadline) = (&call, shared.config.limits.unary_deadline * 2);
+    let search = OwnerSearch::Relayed { first: owner, owners_max: OWNERS_MAX };
+    let answer = at_owner(shared, id, search, |address| async move {
+        let Some(address) = address else { return Err(loading(id)) };
+        let message = "the owner did not answer in time; the call may still take effect";
+        let answer = timeout(deadline, Box::pin(call(address))).await;
+        answer.unwrap_or_else(|_| Err(Refusal::new(Reason::DeadlineExceeded, message)))
+    });
+    let response: tonic::Response<T> = answer.await?;
+    shared.metrics.relayed.inc();
+    Ok(response.into_inner())
 }

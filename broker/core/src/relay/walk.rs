@@ -15,7 +15,10 @@ use geminga_proto::{
 };
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{ask::at_owner, streams::broken};
+use super::{
+    ask::{OwnerSearch, at_owner},
+    streams::broken,
+};
 use crate::{
     context::{Context, SharedContext, Slot, shutting_down},
     errors::Refusal,
@@ -77,14 +80,13 @@ pub(crate) async fn walk(
     verb: Verb,
     to: &ToClient,
 ) -> Result<(), Refusal> {
-    let ended = at_owner(context, id, |owner| {
+    let ended = at_owner(context, id, OwnerSearch::UntilLoaded, |address| {
         let verb = verb.clone();
         async move {
             let begun = AtomicBool::new(false);
-            let ended = match owner {
-                Some(owner) => {
-                    let there = Box::pin(walk_there(context, &owner.address, id, verb, to, &begun));
-                    context.ownership.while_there((id, &owner.address), there).await
+            let ended = match address {
+                Some(address) => {
+                    Box::pin(walk_there(context, &address, id, verb, to, &begun)).await
                 }
                 None => walk_begun(context, id, &verb, to, &begun).await,
             };
