@@ -4,13 +4,13 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    balancer, config::BrokerConfig, console, metrics::Metrics, schemas, session, subscription,
-    transactions,
+    balancer, catalog, config::BrokerConfig, console, metrics::Metrics, schemas, session,
+    subscription, transactions,
 };
 
 pub(crate) struct Services {
     pub coordinators: transactions::Hosting,
-    pub transaction_limits: transactions::LimitCache,
+    pub policies: catalog::PolicyCache,
     pub registries: schemas::Registries,
     pub inboxes: subscription::inboxes::Inboxes,
     pub clients: console::Clients,
@@ -25,7 +25,7 @@ impl Services {
         let tracker = console::Tracker::default();
         Self {
             coordinators: transactions::Hosting::default(),
-            transaction_limits: transactions::LimitCache::default(),
+            policies: catalog::PolicyCache::new(),
             registries: schemas::Registries::new(config.limits.schemas_bytes_max),
             inboxes: subscription::inboxes::Inboxes::new(config, metrics.inboxes.spilled.clone()),
             clients: console::Clients::default(),

@@ -131,7 +131,7 @@ impl Session {
         namespace: Option<&NamespaceName>,
         begin: Begin,
     ) -> Result<BeginTransactionResponse, Refusal> {
-        let limits = self.shared.services.transaction_limits.get(&self.shared, namespace).await?;
+        let limits = TransactionLimits::of(&self.shared, namespace).await?;
         let timeout_ms = limits.timeout_ms(begin.timeout_ms)?;
         transactions::create(&self.shared).await?;
         let coordinator = match begin.transactional_id.as_str() {
@@ -473,7 +473,7 @@ impl Session {
         &self,
         of: &NamespaceName,
     ) -> Result<TransactionLimits, Refusal> {
-        self.shared.services.transaction_limits.get(&self.shared, Some(of)).await
+        TransactionLimits::of(&self.shared, Some(of)).await
     }
 
     async fn ask(&self, coordinator: u8, kind: Kind) -> Result<CoordinatorAnswer, Refusal> {

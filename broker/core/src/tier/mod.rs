@@ -21,7 +21,7 @@ use crate::context::SharedContext;
 
 /// Starts all; they end with `tasks`.
 pub(crate) fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
-    let levels = policies::Levels::start(store, tasks);
+    let levels = policies::Levels::start(store, shared.services.policies.version.clone(), tasks);
     tasks.spawn("unasked segments", unasked::keep_loading(shared.clone(), levels.clone()));
     tasks.spawn("policy keeper", policies::keep(shared.clone(), levels));
     tasks.spawn("object sweep", sweep::keep_sweeping(shared.clone()));

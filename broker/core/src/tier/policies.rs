@@ -55,8 +55,9 @@ struct SeenLevels {
 }
 
 impl Levels {
-    pub(super) fn start(store: &SharedStore, tasks: &Tasks) -> Self {
-        let this = Self { seen: Arc::default(), version: watch::Sender::new(0) };
+    /// Each change raises `version`, which also invalidates the policy cache.
+    pub(super) fn start(store: &SharedStore, version: watch::Sender<u64>, tasks: &Tasks) -> Self {
+        let this = Self { seen: Arc::default(), version };
         let watched = [
             ("tenant watch", keys::tenants()),
             ("namespace watch", keys::namespaces()),

@@ -116,7 +116,7 @@ pub(crate) async fn serve(
 
 /// Aborts a deleted namespace's transactions and forgets its transactional ids. If a coordinator does not answer, they expire.
 pub(crate) async fn forget_namespace(context: &SharedContext, namespace: &NamespaceName) {
-    context.services.transaction_limits.clear();
+    context.services.policies.clear();
     if exist(context).await == Ok(false) {
         return;
     }

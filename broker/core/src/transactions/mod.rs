@@ -6,7 +6,7 @@
 //!                           logs each decision ◄── Join, Resolve ──┘
 //! ```
 //! Each coordinator is a segment of the system topic [`TopicId::TRANSACTIONS`], so it is placed, moved and fenced like any other.
-//! `hosting` runs those that this broker owns, `connections` refuses stale requests, and `limits` caches the policies that a new transaction must obey.
+//! `hosting` runs those that this broker owns, `connections` refuses stale requests, and `limits` has the policies that a new transaction must obey.
 
 mod connections;
 mod coordinator;
@@ -31,7 +31,7 @@ pub(crate) use self::{
     connections::{holder_of, is_of_left_connection},
     coordinator::{restored, unknown},
     hosting::{Hosting, create, exist, forget_namespace, keep_loaded, serve},
-    limits::{LimitCache, TransactionLimits},
+    limits::TransactionLimits,
 };
 use crate::{context::SharedContext, errors::Refusal, listener::Connection, relay};
 

@@ -89,8 +89,7 @@ pub(crate) async fn join(
     let id = TxnId::from_bytes(&answer.txn).map_err(Refusal::internal)?;
     segment.participation().note_term(id.coordinator, answer.term, true);
     if answer.has_no_namespace {
-        let limits =
-            context.services.transaction_limits.get(context, Some(segment.topic().namespace()));
+        let limits = super::TransactionLimits::of(context, Some(segment.topic().namespace()));
         let timeout_ms = answer.deadline_ms.saturating_sub(answer.begun_at_ms);
         limits.await.map_err(for_client)?.timeout_ms(timeout_ms)?;
     }

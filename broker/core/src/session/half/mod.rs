@@ -12,11 +12,11 @@ mod check;
 mod decide;
 mod moves;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use geminga_proto::{
     HALF_MESSAGES_SINCE,
-    ids::{SegmentId, TopicId},
+    ids::SegmentId,
     internal::v1::{
         HalfCall, HalfReply,
         half_call::{Call as Ask, List},
@@ -30,16 +30,12 @@ use geminga_proto::{
         PrepareHalfResponse,
     },
 };
-use parking_lot::Mutex;
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, timeout},
-};
+use tokio::sync::Semaphore;
 
 use super::{Call, Session};
 use crate::{
     auth::Authorized,
-    catalog::Topic,
+    catalog::{PoliciesOf, Topic},
     errors::Refusal,
     half::{HalfId, Logs, batch_of, first_check_ms},
     lifecycle,
@@ -51,24 +47,18 @@ use crate::{
 /// The default and the limit of a request's field.
 const CHECK_AFTER_MS: (u64, u64) = (6_000, 24 * 3_600_000);
 const PAGE_SIZE: (u64, u64) = (100, MESSAGES_MAX as u64);
-/// A new schema policy takes this long to apply to `Prepare`. A commit applies it at once.
-const POLICY_FRESH_FOR: Duration = Duration::from_secs(1);
-/// The time that the store has to answer, before the topic's owner is asked instead.
-const POLICY_READ_MAX: Duration = Duration::from_millis(500);
 /// The most messages that a broker turns into dead letters at a time.
 const LETTERS_MAX: usize = 256;
 
 /// The state that the calls of one broker share.
 #[derive(Clone, Debug)]
 pub(crate) struct HalfState {
-    /// Whether the topics that have lately had half messages may have a schema policy, and when that was read.
-    validating: Arc<Mutex<BTreeMap<TopicId, (Instant, bool)>>>,
     letters: Arc<Semaphore>,
 }
 
 impl Default for HalfState {
     fn default() -> Self {
-        Self { validating: Arc::default(), letters: Arc::new(Semaphore::new(LETTERS_MAX)) }
+        Self { letters: Arc::new(Semaphore::new(LETTERS_MAX)) }
     }
 }
 
@@ -192,19 +182,11 @@ impl Session {
         Ok(PrepareHalfResponse { id: HalfId { offset, ..HalfId::of(&record) }.to_string() })
     }
 
-    /// False if the topic has no schema policy, so that `Prepare` needs none of its segments.
+    /// False if the topic has no schema policy, so that `Prepare` needs none of its segments. A commit checks the policy again.
     async fn may_validate(&self, topic: &Topic) -> bool {
-        let cache = &self.shared.services.half_messages.validating;
-        let cached = cache.lock().get(&topic.id).copied();
-        if let Some((_, validates)) = cached.filter(|(at, _)| at.elapsed() < POLICY_FRESH_FOR) {
-            return validates;
-        }
-        let read = timeout(POLICY_READ_MAX, self.shared.catalog.configured_policies(topic)).await;
-        let validates = !matches!(read, Ok(Ok(set)) if set.policies.schema_validation.is_none());
-        let mut known = cache.lock();
-        known.retain(|_, (at, _)| at.elapsed() < POLICY_FRESH_FOR);
-        known.insert(topic.id, (Instant::now(), validates));
-        validates
+        let shared = &self.shared;
+        let cached = shared.services.policies.get(&shared.catalog, PoliciesOf::Topic(topic)).await;
+        !cached.is_ok_and(|set| set.policies.schema_validation.is_none())
     }
 
     /// The session of one request that has passed authorization.
