@@ -180,3 +180,38 @@ async fn a_subscription_being_deleted_is_not_found_and_its_key_goes_last() {
     assert_eq!(catalog.find_subscription(made.id, &sub("s")).await.expect("read"), None);
     assert_eq!(catalog.mark_subscription_deleting(made.id, &sub("s")).await.expect("read"), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn cached_policies_are_read_again_after_a_reported_change_and_outlast_an_outage() {
+    use geminga_metadata::{FaultPlan, FaultyStore};
+    use geminga_proto::v1::Policies;
+    use geminga_runtime::{random::Random, tasks::Tasks};
+
+    let (catalog, tasks) = (with_namespace().await, Tasks::new("test"));
+    let store =
+        FaultyStore::new(catalog.store.clone(), Random::from_seed(1), FaultPlan::default(), &tasks);
+    let faulty = Catalog { store: Arc::new(store.clone()), ..catalog.clone() };
+    catalog.create_topic(&topic("a/b/c"), 1).await.expect("created");
+    let found = catalog.topic(&topic("a/b/c")).await.expect("found");
+    let (name, cache) = (namespace("a/b"), PolicyCache::new());
+    let limits = async || {
+        let of_namespace = cache.get(&faulty, PoliciesOf::Namespace(Some(&name))).await;
+        let of_topic = cache.get(&faulty, PoliciesOf::Topic(&found)).await;
+        [of_namespace, of_topic]
+            .map(|set| set.ok().map(|set| set.policies.transactions_max.unwrap_or(0)))
+    };
+    assert_eq!(limits().await, [Some(0); 2]);
+
+    let set = Policies { transactions_max: Some(7), ..Policies::default() };
+    let change = PolicyChange::new(set, &[]).expect("valid");
+    catalog.change_policies(&Scope::Cluster, &change).await.expect("changed");
+    assert_eq!(limits().await, [Some(0); 2], "no change was reported");
+
+    store.set_partitioned(true);
+    cache.version.send_modify(|version| *version += 1);
+    assert_eq!(limits().await, [Some(0), None], "only the namespace keeps its last policies");
+
+    store.set_partitioned(false);
+    tokio::time::advance(Duration::from_secs(5)).await;
+    assert_eq!(limits().await, [Some(7); 2]);
+}
