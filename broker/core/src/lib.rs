@@ -104,6 +104,7 @@ pub use self::{
         inheriting,
     },
     console::Announced,
+    dispatchers::offset_ranges,
     errors::{Refusal, unreadable},
     escapes::{escape, unescape},
     limits::Share,

@@ -12,6 +12,7 @@ use geminga_proto::{
 
 use crate::{
     context::SharedContext,
+    dispatchers::offset_ranges,
     errors::Refusal,
     ownership::Segment,
     relay,
@@ -63,7 +64,7 @@ pub(crate) fn unsettled_here(
 ) -> Result<Vec<OffsetRange>, Refusal> {
     let (next, settled) = cursor_of(segment, subscription)?;
     let runs = settled.gaps(next, segment.ledger().stable_offset().0.max(next)).take(RUNS_MAX);
-    Ok(runs.map(|(first, end)| OffsetRange { first, last: end - 1 }).collect())
+    Ok(offset_ranges(runs))
 }
 
 /// The first unsettled offset, and the settled ones above it.

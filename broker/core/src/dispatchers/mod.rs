@@ -38,6 +38,7 @@ use crate::{
     listener::{Life, Outbox},
 };
 use geminga_dispatcher::{Blocker, Redelivery};
+pub use wanted::offset_ranges;
 pub(crate) use wanted::{SettleWanted, TxnAck, policy, rules, runs};
 
 /// Commands that wait for a dispatcher.

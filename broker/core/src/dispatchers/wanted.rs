@@ -151,6 +151,11 @@ pub(crate) fn runs(
     Ok(runs)
 }
 
+/// Converts half-open runs, of which none is empty, to ranges of the wire.
+pub fn offset_ranges(runs: impl IntoIterator<Item = (u64, u64)>) -> Vec<OffsetRange> {
+    runs.into_iter().map(|(first, end)| OffsetRange { first, last: end - 1 }).collect()
+}
+
 /// The dispatcher's policy for stored settings.
 ///
 /// # Errors

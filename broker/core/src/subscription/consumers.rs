@@ -6,7 +6,7 @@ use geminga_proto::v1::{Claim, ConsumeOpened, ConsumeReply, OffsetRange, consume
 
 use crate::{
     config::Limits,
-    dispatchers::{self, Acks, ConsumerSpec},
+    dispatchers::{self, Acks, ConsumerSpec, offset_ranges},
     errors::Refusal,
     listener::Outbox,
 };
@@ -90,18 +90,13 @@ pub(super) fn opened(
     limits: &Limits,
     handle: impl Fn(u32) -> Bytes,
 ) -> ConsumeOpened {
-    let claim = |(attempt, runs)| Claim { handle: handle(attempt), ranges: ranges(runs) };
+    let claim = |(attempt, runs)| Claim { handle: handle(attempt), ranges: offset_ranges(runs) };
     ConsumeOpened {
         max_outstanding_messages: u32::try_from(limits.unacked_messages_max).unwrap_or(u32::MAX),
         granted: attached.granted.into_iter().map(claim).collect(),
         feature_level: geminga_proto::FEATURE_LEVEL,
         ..ConsumeOpened::default()
     }
-}
-
-/// Half-open runs as ranges of the wire.
-pub(super) fn ranges(runs: Vec<(u64, u64)>) -> Vec<OffsetRange> {
-    runs.into_iter().map(|(start, end)| OffsetRange { first: start, last: end - 1 }).collect()
 }
 
 /// Ranges of the wire as half-open runs.

@@ -23,7 +23,7 @@ use tokio::{
 
 use super::{Group, queues::Queue};
 use crate::{Kafka, client::Client, failure::Failure, in_turns};
-use geminga_core::{Departure, Refusal};
+use geminga_core::{Departure, Refusal, offset_ranges};
 
 /// Time for giving back the records of a session that has ended. After it they wait for the end of their leases.
 const GIVE_BACK_MAX: Duration = Duration::from_secs(3);
@@ -212,7 +212,7 @@ fn not_held(message: String) -> Failure {
 }
 
 fn ranges(settle: &Settle) -> Vec<OffsetRange> {
-    settle.runs.iter().map(|&(first, end)| OffsetRange { first, last: end - 1 }).collect()
+    offset_ranges(settle.runs.iter().copied())
 }
 
 fn verb(verdict: Verdict, settle: &Settle) -> Verb {

@@ -32,8 +32,8 @@ use self::{
 };
 use super::search::{add_decoded, shown, within};
 use crate::{
-    context::SharedContext, errors::Refusal, listener::Connection, messages::Seen,
-    schemas::SchemaReader,
+    context::SharedContext, dispatchers::offset_ranges, errors::Refusal, listener::Connection,
+    messages::Seen, schemas::SchemaReader,
 };
 
 /// Dead letters that are read, replayed or removed at a time.
@@ -152,7 +152,7 @@ fn set_of(ranges: &[OffsetRange]) -> OffsetSet {
 fn ranges_of(runs: impl IntoIterator<Item = (u64, u64)>) -> Vec<OffsetRange> {
     let mut runs: Vec<_> = runs.into_iter().filter(|(first, end)| first < end).collect();
     merge_runs(&mut runs);
-    runs.into_iter().map(|(first, end)| OffsetRange { first, last: end - 1 }).collect()
+    offset_ranges(runs)
 }
 
 fn ranges_of_offsets(offsets: impl IntoIterator<Item = u64>) -> Vec<OffsetRange> {

@@ -17,7 +17,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     super::{
-        consumers::{opened, ranges},
+        consumers::opened,
         handle::{Handle, invalid},
         reader::delivery_of,
         task::{Queued, refusal},
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     catalog::queue_settings::if_set,
-    dispatchers::{ConsumerSpec, SettleWanted},
+    dispatchers::{ConsumerSpec, SettleWanted, offset_ranges},
     errors::Refusal,
     listener::Outbox,
 };
@@ -191,7 +191,7 @@ impl Queue {
                     handle: self.handle(delivery.consumer, attempt),
                     lease_ms: delivery.lease_ms,
                     redelivered: consumer.as_queue && is_known,
-                    ..delivery_of(stored, ranges(delivery.runs))
+                    ..delivery_of(stored, offset_ranges(delivery.runs))
                 };
                 let bytes = stored.payload.len() + message.schedule_bytes();
                 let reply = ConsumeReply { reply: Some(Reply::Delivery(message)) };
@@ -201,7 +201,7 @@ impl Queue {
                 }
             }
             Action::Revoke { consumer, attempt, runs, .. } => {
-                let (handle, ranges) = (self.handle(consumer, attempt), ranges(runs));
+                let (handle, ranges) = (self.handle(consumer, attempt), offset_ranges(runs));
                 self.push(consumer, Reply::Revoked(Revoked { ranges, handle, all: false }));
             }
             Action::Assign { consumer, active, epoch } => {

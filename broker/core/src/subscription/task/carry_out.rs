@@ -8,13 +8,12 @@ use geminga_proto::v1::{
 };
 use tokio::time::Instant;
 
-use super::{
-    super::{consumers::ranges, durable},
-    Dispatcher, Done,
-    explain::held_by,
-    queued::Queued,
+use super::{super::durable, Dispatcher, Done, explain::held_by, queued::Queued};
+use crate::{
+    dispatchers::{Answer, offset_ranges},
+    errors::Refusal,
+    spans,
 };
-use crate::{dispatchers::Answer, errors::Refusal, spans};
 use geminga_dispatcher::{Action, Blocker, Change, Delivery, HeldBy, Kind, Tally};
 
 /// The interval between checks for the cause that blocks the next message.
@@ -60,7 +59,7 @@ impl Dispatcher {
             Action::Record { id, change } => self.record(id, change),
             Action::Revoke { consumer, attempt, seeks, runs } => {
                 let handle = self.encoded_handle(consumer, attempt, seeks);
-                let ranges = ranges(runs);
+                let ranges = offset_ranges(runs);
                 if let Some(member) = self.members.get(&consumer) {
                     member.push(Reply::Revoked(Revoked { ranges, handle, all: false }));
                 }
@@ -120,7 +119,7 @@ impl Dispatcher {
             handle,
             redelivered,
             lease_ms: delivery.lease_ms,
-            ..super::super::reader::delivery_of(stored, ranges(delivery.runs))
+            ..super::super::reader::delivery_of(stored, offset_ranges(delivery.runs))
         };
         if let Some(pull) = self.pulls.get_mut(&consumer) {
             pull.push(message);
