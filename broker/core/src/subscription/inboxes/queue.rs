@@ -1,12 +1,12 @@
 //! The state of one inbox: takes batches within its limits, and carries out the core's actions.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_dispatcher::{Action, Batch as _, Change, Core, DeadLetter, Owner, Restored, Tally};
 use geminga_managed_ledger::{Length, LengthLimit};
 use geminga_proto::{
-    ids::{Offset, SubscriptionId},
+    ids::{Epoch, Offset, SubscriptionId},
     reason::Reason,
     storage::v1::EntryHeader,
     v1::{Batch, Overflow, QueueSettings, Receipt, SubscriptionSettings},
@@ -17,12 +17,12 @@ use tokio::time::Instant;
 
 use super::{
     super::{
-        handle::Signer,
+        consumers::Consumers,
         read_budget::is_scarce,
         task::{Marks, Queued, core_limits, queued},
     },
     LANE_PRODUCER, Loss, NewInbox,
-    frames::Consumer,
+    frames::InboxStream,
     gone,
     log::Log,
     reads::SpillRead,
@@ -78,10 +78,7 @@ pub(super) struct Queue {
     /// The reads that its task has yet to begin, and the number of those that have not ended.
     pub(super) spill_reads: Vec<SpillRead>,
     pub(super) reads_pending: usize,
-    /// The consumers whose `Take` is not answered yet.
-    pub(super) takers: Vec<u64>,
-    pub(super) signer: Signer,
-    pub(super) consumers: BTreeMap<u64, Consumer>,
+    pub(super) consumers: Consumers<InboxStream>,
     /// The last time at which it had a consumer, or was used otherwise.
     pub(super) used: Instant,
     pub(super) has_ended: bool,
@@ -155,9 +152,7 @@ impl Queue {
             last_read: Vec::new(),
             spill_reads: Vec::new(),
             reads_pending: 0,
-            takers: Vec::new(),
-            signer: Signer::new(key),
-            consumers: BTreeMap::new(),
+            consumers: Consumers::new(key, Epoch(1), ID),
             used: now,
             has_ended: false,
             _memory: Memory::take(shared, &tenant, INBOX_BYTES)?,
@@ -407,7 +402,8 @@ impl Queue {
     /// Ends its streams. The messages that are left do not become dead letters.
     pub(super) fn end(&mut self) {
         self.has_ended = true;
-        for consumer in std::mem::take(&mut self.consumers).into_keys() {
+        for consumer in self.consumers.ids() {
+            self.consumers.remove(&consumer);
             self.core.detach(consumer, true);
         }
         let _never_seeking = self.core.purge();

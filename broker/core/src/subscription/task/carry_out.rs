@@ -3,17 +3,11 @@
 use std::time::Duration;
 
 use geminga_proto::reason::Reason;
-use geminga_proto::v1::{
-    Assigned, ConsumeReply, Delivery as DeliveryReply, Revoked, Settled, consume_reply::Reply,
-};
+use geminga_proto::v1::{Assigned, Settled, consume_reply::Reply};
 use tokio::time::Instant;
 
 use super::{super::durable, Dispatcher, Done, explain::held_by, queued::Queued};
-use crate::{
-    dispatchers::{Answer, offset_ranges},
-    errors::Refusal,
-    spans,
-};
+use crate::{dispatchers::Answer, errors::Refusal, spans};
 use geminga_dispatcher::{Action, Blocker, Change, Delivery, HeldBy, Kind, Tally};
 
 /// The interval between checks for the cause that blocks the next message.
@@ -58,16 +52,10 @@ impl Dispatcher {
             }
             Action::Record { id, change } => self.record(id, change),
             Action::Revoke { consumer, attempt, seeks, runs } => {
-                let handle = self.encoded_handle(consumer, attempt, seeks);
-                let ranges = offset_ranges(runs);
-                if let Some(member) = self.members.get(&consumer) {
-                    member.push(Reply::Revoked(Revoked { ranges, handle, all: false }));
-                }
+                self.members.revoke(consumer, attempt, seeks, runs);
             }
             Action::Assign { consumer, active, epoch } => {
-                if let Some(member) = self.members.get(&consumer) {
-                    member.push(Reply::Assigned(Assigned { active, epoch }));
-                }
+                self.members.reply(consumer, Reply::Assigned(Assigned { active, epoch }));
             }
             Action::Replaced { consumer } => {
                 let message = "a consumer of the same name took its place";
@@ -101,9 +89,8 @@ impl Dispatcher {
         self.records.push(Box::pin(async move { Done::Record { id, result: settled.await } }));
     }
 
-    fn deliver(&mut self, delivery: Delivery<Queued>) {
+    fn deliver(&mut self, mut delivery: Delivery<Queued>) {
         let consumer = delivery.consumer;
-        let handle = self.encoded_handle(consumer, delivery.attempt, self.core.seeks());
         let stored = &delivery.batch.stored;
         let header = &stored.header;
         let bytes = stored.payload.len();
@@ -111,25 +98,14 @@ impl Dispatcher {
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);
         let isolation_ms = self.core.isolation_ms(&delivery);
-        let redelivered = self.has_queue_consumers && self.is_redelivered(&delivery);
-        let message = DeliveryReply {
-            suspect: isolation_ms.is_some(),
-            isolation_ms: isolation_ms.unwrap_or(0),
-            attempt: delivery.attempt,
-            handle,
-            redelivered,
-            lease_ms: delivery.lease_ms,
-            ..super::super::reader::delivery_of(stored, offset_ranges(delivery.runs))
-        };
+        let end_at_load = self.segment.end_at_load();
+        let mut message = self.members.message(&self.core, &mut delivery, end_at_load);
+        (message.suspect, message.isolation_ms) =
+            (isolation_ms.is_some(), isolation_ms.unwrap_or(0));
         if let Some(pull) = self.pulls.get_mut(&consumer) {
             pull.push(message);
-        } else if let Some(member) = self.members.get(&consumer) {
-            let bytes = bytes + message.schedule_bytes();
-            let reply = ConsumeReply { reply: Some(Reply::Delivery(message)) };
-            member.outbox.push_holding(reply, bytes, delivery.batch.held);
-            if !member.outbox.is_open() {
-                self.core.on_outbox(consumer, false);
-            }
+        } else {
+            self.members.deliver(&mut self.core, consumer, message, delivery.batch.held);
         }
         drop(span);
     }

@@ -2,7 +2,7 @@
 
 use geminga_proto::{
     reason::Reason,
-    v1::{ConsumeFrame, Credit, consume_frame::Frame, consume_reply::Reply, settle::Verb},
+    v1::{ConsumeFrame, Credit, Stopped, consume_frame::Frame, consume_reply::Reply, settle::Verb},
 };
 
 use super::{super::handle::invalid, Dispatcher, Done, carry_out::AnswerTo, lives::Ending};
@@ -54,10 +54,16 @@ impl Dispatcher {
                 }
             }
             Some(Frame::Flush(_)) => self.flush(),
-            Some(Frame::Stop(_)) => self.stop_deliveries(consumer),
+            Some(Frame::Stop(_)) => {
+                self.members.stop(&mut self.core, consumer);
+                self.count(); // after the answer, the client may rely on the number of consumers
+                self.members.reply(consumer, Reply::Stopped(Stopped {}));
+            }
             Some(Frame::Take(_)) => {
                 self.note_use();
-                self.take_one(consumer);
+                if !self.members.take_one(&mut self.core, consumer, self.now) {
+                    self.out_of_turn(consumer, "send Take after Stop, and one at a time");
+                }
             }
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
             Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
@@ -83,7 +89,7 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn out_of_turn(&mut self, consumer: u64, message: &str) {
+    fn out_of_turn(&mut self, consumer: u64, message: &str) {
         self.lose(consumer);
         self.finish(consumer, Err(Refusal::new(Reason::UnexpectedFrame, message)));
     }
@@ -132,25 +138,12 @@ impl Dispatcher {
 
     /// Checks a settle's handle. A settle on a stream settles only what that stream was given.
     pub(super) fn presented(&self, handle: &[u8], to: &AnswerTo) -> Result<Presented, Refusal> {
-        let seeks = self.core.seeks();
         let of = if let AnswerTo::Stream { consumer, .. } = to { Some(*consumer) } else { None };
         if let Some(consumer) = of.filter(|_| handle.is_empty() && self.mode.takes_whole_batches())
         {
             return Ok(Presented::without_handle(consumer));
         }
-        if let Some(consumer) = of
-            && let Some(member) = self.members.get(&consumer)
-            && let Some(attempt) = member.attempt_of(handle, seeks)
-        {
-            return Ok(Presented { consumer, attempt, earlier: false });
-        }
-        let who = self.signer.check(handle, self.id, self.segment.epoch(), seeks)?;
-        let who =
-            who.ok_or_else(|| invalid("the subscription was moved by a seek since this delivery"))?;
-        if of.is_some_and(|consumer| consumer != who.consumer) {
-            return Err(invalid("the handle belongs to another consumer"));
-        }
-        Ok(who)
+        self.members.presented(&self.core, handle, of)
     }
 
     /// Answers after all earlier settles, including those whose records were held back.

@@ -1,8 +1,7 @@
 //! The streams of consumers.
 
-use std::{collections::BTreeMap, task::Poll};
+use std::task::Poll;
 
-use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture};
 use geminga_proto::{
     reason::Reason,
@@ -10,17 +9,14 @@ use geminga_proto::{
 };
 
 use super::{
-    super::{
-        consumers::opened,
-        handle::{Handle, Signer},
-    },
+    super::consumers::ConsumerStream,
     Dispatcher,
     inbox::{Source, SourceWaker},
     lives::Ending,
 };
 use crate::{
     catalog::queue_settings::if_set,
-    dispatchers::{Answer, Attach, Frames},
+    dispatchers::{Answer, Attach, ConsumerSpec, Frames},
     errors::Refusal,
     listener::{Life, Outbox},
 };
@@ -39,47 +35,31 @@ pub(super) struct Member {
     /// An ack in a transaction waits, and the later frames with it.
     pub(super) waits_for_ack: bool,
     pub(super) principal: String,
-    /// It has sent `Stop`.
-    pub(super) is_stopped: bool,
-    pub(super) as_queue: bool,
     /// The frames that were read since the outbox last had free space.
     read_while_full: usize,
     /// Settles that were not answered yet.
     pub(super) settles: usize,
     pub(super) ending: Option<Ending>,
     pub(super) life: Life,
-    /// The encoded handles, by seeks and attempt.
-    handles: BTreeMap<(u8, u32), Bytes>,
 }
 
-/// Encoded handles that are kept for each consumer.
-const HANDLES_MAX: usize = 16;
+impl ConsumerStream for Member {
+    fn outbox(&self) -> &Outbox<ConsumeReply> {
+        &self.outbox
+    }
+
+    fn is_ending(&self) -> bool {
+        self.ending.is_some()
+    }
+}
 
 impl Member {
     pub(super) fn push(&self, reply: Reply) {
         self.outbox.reply(reply);
     }
 
-    fn encoded(&mut self, signer: &Signer, handle: Handle) -> Bytes {
-        if let Some(made) = self.handles.get(&(handle.seeks, handle.attempt)) {
-            return made.clone();
-        }
-        let made = signer.encode(handle);
-        if self.handles.len() >= HANDLES_MAX {
-            self.handles.clear();
-        }
-        self.handles.insert((handle.seeks, handle.attempt), made.clone());
-        made
-    }
-
     pub(super) fn drained(&self) -> BoxFuture<'static, ()> {
         Box::pin(self.outbox.drained())
-    }
-
-    /// The attempt of a handle that this stream got since the last seek, if it is still kept. This saves computing its signature.
-    pub(super) fn attempt_of(&self, handle: &[u8], seeks: u8) -> Option<u32> {
-        let found = self.handles.iter().find(|(of, made)| of.0 == seeks && made[..] == *handle);
-        found.map(|(of, _)| of.1)
     }
 
     /// The next frame, or the end of the frames, if either has come. A consumer is paused while it has too many settles in flight,
@@ -121,45 +101,14 @@ impl Dispatcher {
             return;
         }
         let consumer = self.shared.random.u64();
-        let attached = self
-            .refuse_beside_external()
-            .and_then(|()| self.check_alone(&spec))
-            .and_then(|()| self.admit(&spec))
-            .and_then(|()| {
-                let (epoch, seeks) = (self.segment.epoch(), self.core.seeks());
-                spec.claims(&self.shared.config.limits, |handle| {
-                    self.signer.check(handle, self.id, epoch, seeks)
-                })
-            })
-            .and_then(|claims| {
-                let name = spec.name_in(&self.core, consumer);
-                self.core.on_segments(segments);
-                let replaced = self.replaced_by(&spec.acks, &principal)?;
-                if let Some(earlier) = replaced.or_else(|| self.core.named(&name)) {
-                    self.take_back_unsent(earlier);
-                    self.affinity.leave(earlier);
-                }
-                let attached = spec.attach(&mut self.core, consumer, &name, &claims);
-                attached.map_err(|refused| match refused {
-                    AttachRefused::Taken(by) => {
-                        let message = format!("the subscription is consumed by {by:?}");
-                        Refusal::new(Reason::ConsumerExists, message).with("consumer", by)
-                    }
-                    AttachRefused::TooMany(_) => self.too_many_consumers(),
-                })
-            });
-        let attached = match attached {
-            Ok(attached) => attached,
+        let opened = match self.attach_to_core(consumer, &spec, &principal, segments) {
+            Ok(opened) => opened,
             Err(refusal) => {
                 outbox.finish(Err(refusal.clone()));
                 let _gone = ended.send(Err(refusal));
                 return;
             }
         };
-        self.has_queue_consumers |= spec.as_queue;
-        if spec.alone && !spec.stopped {
-            self.alone = Some(consumer);
-        }
         self.adopt();
         let stays_home = spec.home != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
@@ -172,38 +121,60 @@ impl Dispatcher {
             outbox_waker: self.inbox.urgent_source(Source::Outbox(consumer)),
             is_paused: false,
             waits_for_ack: false,
-            is_stopped: spec.stopped,
-            as_queue: spec.as_queue,
             principal,
             read_while_full: 0,
             settles: 0,
             ending: None,
             life,
-            handles: BTreeMap::new(),
         };
         member.outbox.register(member.outbox_waker.waker().clone());
-        let handle =
-            |attempt| self.signer.encode(self.handle(consumer, attempt, self.core.seeks()));
         member.push(Reply::Opened(ConsumeOpened {
             mark_delete_next: self.core.mark_delete(),
             layout_epoch,
-            epoch: self.segment.epoch().0,
             settings: Some(self.settings.clone()),
             queue: if_set(&self.queue),
             stays_home,
             instance: if self.mode.takes_whole_batches() { consumer } else { 0 },
-            ..opened(attached, &self.shared.config.limits, handle)
+            ..opened
         }));
         self.lives.extend(member.life.next().map(|at| (at, consumer)));
-        self.members.insert(consumer, member);
+        self.members.insert(consumer, &spec, member);
+    }
+
+    fn attach_to_core(
+        &mut self,
+        consumer: u64,
+        spec: &ConsumerSpec,
+        principal: &str,
+        segments: u32,
+    ) -> Result<ConsumeOpened, Refusal> {
+        self.refuse_beside_external()?;
+        if let Some(others) = self.members.excluding(&self.core, spec) {
+            let message = format!("subscription {} has {others}", self.name);
+            return Err(Refusal::new(Reason::ConsumerExists, message));
+        }
+        self.admit(spec)?;
+        let limits = &self.shared.config.limits;
+        let claims = self.members.claims(&self.core, spec, limits)?;
+        self.core.on_segments(segments);
+        self.check_replaced(&spec.acks, principal)?;
+        if let Some(earlier) = spec.replaced_in(&self.core) {
+            self.affinity.leave(earlier);
+        }
+        let attached = self.members.attach(&mut self.core, consumer, spec, &claims, limits);
+        attached.map_err(|refused| match refused {
+            AttachRefused::Taken(by) => {
+                let message = format!("the subscription is consumed by {by:?}");
+                Refusal::new(Reason::ConsumerExists, message).with("consumer", by)
+            }
+            AttachRefused::TooMany(_) => self.too_many_consumers(),
+        })
     }
 
     /// Consumers that stayed on their home segment replace floating consumers that are gone.
     pub(super) fn send_floating(&mut self) {
         while let Some(consumer) = self.affinity.next_floating(self.passed_ms) {
-            if let Some(member) = self.members.get(&consumer) {
-                member.push(Reply::Roam(Roam {}));
-            }
+            self.members.reply(consumer, Reply::Roam(Roam {}));
         }
     }
 
@@ -212,26 +183,13 @@ impl Dispatcher {
         self.consumers_max.reached(Reason::TooManyConsumers, "consumers_max", message)
     }
 
-    fn handle(&self, consumer: u64, attempt: u32, seeks: u8) -> Handle {
-        Handle { epoch: self.segment.epoch(), subscription: self.id, consumer, attempt, seeks }
-    }
-
-    /// The encoded handle for what a consumer gets under an attempt.
-    pub(super) fn encoded_handle(&mut self, consumer: u64, attempt: u32, seeks: u8) -> Bytes {
-        let handle = self.handle(consumer, attempt, seeks);
-        match self.members.get_mut(&consumer) {
-            Some(member) => member.encoded(&self.signer, handle),
-            None => self.signer.encode(handle),
-        }
-    }
-
     /// The broker stops: each stream ends once the settles that it has sent are answered.
     pub(super) fn send_all_away(&mut self, go_away: &GoAway) {
-        for consumer in self.members.keys().copied().collect::<Vec<_>>() {
-            self.take_back_unsent(consumer);
+        for consumer in self.members.ids() {
+            self.members.take_back_unsent(&mut self.core, consumer);
             self.ends(consumer, Ending::TimeOver);
         }
-        for member in self.members.values() {
+        for member in self.members.streams() {
             member.push(Reply::GoAway(go_away.clone()));
         }
     }
@@ -257,13 +215,8 @@ impl Dispatcher {
 
     /// A consumer's stream broke; the consumer may come back.
     pub(super) fn lose(&mut self, consumer: u64) {
-        self.take_back_unsent(consumer);
+        self.members.take_back_unsent(&mut self.core, consumer);
         self.core.detach(consumer, false);
-    }
-
-    pub(super) fn take_back_unsent(&mut self, consumer: u64) {
-        let Some(member) = self.members.get(&consumer) else { return };
-        member.outbox.take_back_unsent(&mut self.core, consumer);
     }
 
     /// Ends a consumer's stream with this result.
@@ -281,13 +234,14 @@ impl Dispatcher {
 
     /// Ends all streams and calls for this reason.
     pub(super) fn end(&mut self, why: &Refusal) {
-        let all: Vec<u64> = self.members.keys().copied().collect();
-        for consumer in all {
+        for consumer in self.members.ids() {
             self.core.detach(consumer, false);
             self.finish(consumer, Err(why.clone()));
         }
         self.end_pulls(why);
-        self.waiters.end(why);
+        for (_, answer) in self.counts.drain(..) {
+            let _gone = answer.send(Err(why.clone()));
+        }
         self.splits.end(why);
         for (_, to) in std::mem::take(&mut self.answers) {
             self.answer(to, Err(why.clone()));

@@ -5,7 +5,7 @@
 //! - `members`: the consumers' streams; `frames`: their frames; `lives`: their heartbeats and endings; `pulls`: calls that wait for
 //!   messages; `watchers`: callers that wait on all segments at once;
 //! - `modes`: consumers that take whole batches, or read the compacted view;
-//! - `queue`: the subscription's rules, and the frames and calls of queues; `queued`: a batch with the results of the filter;
+//! - `queue`: the subscription's rules, and the requests of queues; `queued`: a batch with the results of the filter;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `explain`: why messages are not delivered; `always_on`: the reports of a dispatcher that runs without clients;
 //! - `delays`: memory for messages that are due soon, and delays that are ignored;
@@ -45,6 +45,7 @@ use std::{
 use geminga_managed_ledger::{ManagedLedger, SettleError, Settlement};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
+    internal::v1::Waiting,
     names::SubscriptionName,
     reason::Reason,
     storage::v1::DueStart,
@@ -59,12 +60,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{dead_letters::DeadLetters, durable, handle::Signer};
+use super::{consumers::Consumers, dead_letters::DeadLetters, durable};
 use crate::{
     catalog::{Limit, Subscription, queue_settings::is_always_on},
     config::Limits,
     context::{SharedContext, shutting_down},
-    dispatchers::{Command, Seen, SettingsRead, deleted, policy, rules},
+    dispatchers::{Answer, Command, Seen, SettingsRead, deleted, policy, rules},
     errors::Refusal,
     limits::SegmentLimits,
     ownership::Segment,
@@ -80,7 +81,6 @@ use lives::Ending;
 use members::Member;
 use modes::Mode;
 use pulls::Pull;
-use queue::Waiters;
 pub(super) use queued::{Marks, Queued, queued};
 use reads::ReadDone;
 use retry_timer::RetryTimer;
@@ -129,7 +129,6 @@ pub(super) struct Dispatcher {
     settings: SubscriptionSettings,
     queue: QueueSettings,
     marks: Marks,
-    signer: Signer,
     core: Core<Queued>,
     mode: Mode,
     /// As `since` of [`ManagedLedger::read_compacted`].
@@ -147,7 +146,7 @@ pub(super) struct Dispatcher {
     now_ms: u64,
     /// The time from `began` until `now`.
     passed_ms: u64,
-    members: BTreeMap<u64, Member>,
+    members: Consumers<Member>,
     affinity: Affinity,
     /// Consumers whose streams must end.
     leavers: BTreeSet<u64>,
@@ -155,12 +154,9 @@ pub(super) struct Dispatcher {
     lives: BTreeSet<(Instant, u64)>,
     pulls: BTreeMap<u64, Pull>,
     watchers: Watchers,
-    waiters: Waiters,
+    /// The requests for the number of waiting messages, with their deadlines.
+    counts: Vec<(Instant, Answer<Waiting>)>,
     splits: Splits,
-    /// The last consumer that asked to be the only one.
-    alone: Option<u64>,
-    /// A consumer has asked for deliveries as from a classic queue.
-    has_queue_consumers: bool,
     /// The recipients of answers, by the record that they wait for.
     answers: BTreeMap<u64, AnswerTo>,
     commits: external::Commits,
@@ -223,7 +219,7 @@ impl Dispatcher {
         seen.lock().idle_before = Duration::from_millis(ledger.take_idle_ms(subscription.id));
         let (inbox, began) = (Inbox::default(), Instant::now());
         Ok(Self {
-            signer: Signer::new(&ledger.handle_key()),
+            members: Consumers::new(&ledger.handle_key(), segment.epoch(), subscription.id),
             id: subscription.id,
             name: subscription.name.clone(),
             settings: subscription.settings.clone(),
@@ -243,15 +239,12 @@ impl Dispatcher {
             now_ms: now,
             passed_ms: 0,
             lives: BTreeSet::new(),
-            members: BTreeMap::new(),
             affinity: Affinity::default(),
             leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             watchers: Watchers::default(),
-            waiters: Waiters::default(),
+            counts: Vec::new(),
             splits: Splits::new(inbox.source(Source::Parent)),
-            alone: None,
-            has_queue_consumers: false,
             answers: BTreeMap::new(),
             commits: external::Commits::new(subscription),
             records: InFlight::new(inbox.source(Source::Records)),
@@ -437,12 +430,12 @@ impl Dispatcher {
         loop {
             self.carry_out_all();
             self.flush_if_due();
-            let served = self.members.len() + self.pulls.len();
+            let served = self.members.streams().len() + self.pulls.len();
             self.answer_pulls();
             self.answer_waiters();
             self.let_leavers_go();
             // A consumer that has just left may have freed messages for the others.
-            if self.members.len() + self.pulls.len() == served {
+            if self.members.streams().len() + self.pulls.len() == served {
                 break;
             }
         }
@@ -538,7 +531,7 @@ impl Dispatcher {
         at_latest(self.watchers.next_time());
         at_latest(self.lives.first().map(|(at, _)| *at));
         at_latest(self.affinity.next_time().map(|at| self.began + Duration::from_millis(at)));
-        at_latest(self.waiters.next_time());
+        at_latest(self.waiters_due());
         at_latest(self.splits.next_time());
         at_latest(self.flush_at);
         at_latest(self.reads_again.due_at());
@@ -559,7 +552,7 @@ impl Dispatcher {
         self.members.is_empty()
             && self.pulls.is_empty()
             && self.answers.is_empty()
-            && self.waiters.is_empty()
+            && self.counts.is_empty()
             && !self.splits.has_children()
             && self.records.is_empty()
             && self.copies.is_empty()
@@ -598,8 +591,8 @@ impl Dispatcher {
     /// Writes the exact lease table after every record in flight (L4), and the idle time.
     fn stop(&mut self, done: oneshot::Sender<()>) {
         if self.segment.is_moving() {
-            for consumer in self.members.keys().copied().collect::<Vec<_>>() {
-                self.take_back_unsent(consumer);
+            for consumer in self.members.ids() {
+                self.members.take_back_unsent(&mut self.core, consumer);
                 self.ends(consumer, Ending::Moved);
             }
         }

@@ -66,15 +66,15 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// The consumer that this stream continues, if it names one.
+    /// Checks the consumer that this stream continues, if it names one.
     ///
     /// # Errors
     /// CONSUMER_REPLACED if that one's stream has ended, or is ending.
-    pub(super) fn replaced_by(&self, acks: &Acks, principal: &str) -> Result<Option<u64>, Refusal> {
-        let Acks::ByBatch { replaces: Some(id) } = *acks else { return Ok(None) };
+    pub(super) fn check_replaced(&self, acks: &Acks, principal: &str) -> Result<(), Refusal> {
+        let Acks::ByBatch { replaces: Some(id) } = *acks else { return Ok(()) };
         if self.members.get(&id).is_some_and(|it| it.ending.is_none() && it.principal == principal)
         {
-            return Ok(Some(id));
+            return Ok(());
         }
         let message = "the stream to replace has ended: drop its messages, and open a new one";
         Err(Refusal::new(Reason::ConsumerReplaced, message))

@@ -97,7 +97,7 @@ impl Dispatcher {
             && is_for_consumers
             && self.is_backed_up()
         {
-            let drained = self.members.values().take(DRAINED_MAX).map(|member| member.drained());
+            let drained = self.members.streams().take(DRAINED_MAX).map(|member| member.drained());
             let drained = timeout(POSTPONED_MAX, select_all(drained));
             let outcome = Outcome::Postponed(from, (bytes_max, messages_max));
             self.reads.push(Box::pin(drained.map(move |_| ReadDone { of, generation, outcome })));
@@ -164,7 +164,7 @@ impl Dispatcher {
     fn is_backed_up(&self) -> bool {
         self.pulls.is_empty()
             && !self.members.is_empty()
-            && self.members.values().all(|member| member.drained().now_or_never().is_none())
+            && self.members.streams().all(|member| member.drained().now_or_never().is_none())
     }
 
     pub(super) fn read_done(&mut self, done: ReadDone) -> Result<(), Refusal> {
