@@ -87,6 +87,31 @@ async fn a_consumer_holds_its_prefetch_and_keeps_its_messages_after_a_cancel_unt
 }
 
 #[tokio::test]
+async fn every_consumer_of_a_channel_delivers_through_a_full_socket_and_frees_its_tag_at_its_cancel()
+ {
+    let (_cluster, mut wire) = start().await;
+    let body = "x".repeat(300_000);
+    let names: Vec<String> = (0..12).map(|number| format!("q{number}")).collect();
+    let tag = |name: &str| ShortBytes(name.to_owned().into());
+    let consume =
+        |name: &str| BasicConsume { consumer_tag: tag(name), no_ack: true, ..consumer(name) };
+    for name in &names {
+        wire.ok(1, &queue(name)).await;
+        wire.publish(1, name, &[body.as_str(); 3]).await;
+    }
+    for name in &names {
+        wire.send(2, &BasicConsume { nowait: true, ..consume(name) }).await;
+    }
+    wire.deliveries(2, 3 * names.len()).await;
+    wire.ok(2, &BasicCancel { consumer_tag: tag("q0"), nowait: false }).await;
+    wire.ok(2, &consume("q0")).await;
+    wire.ok(2, &ChannelClose::default()).await;
+    for name in &names {
+        assert_eq!(wire.counts(1, name).await, Ok((0, 0)));
+    }
+}
+
+#[tokio::test]
 async fn a_new_prefetch_applies_to_a_running_consumer_only_for_py_amqp() {
     let cluster = Cluster::start_with(listens).await;
     for (product, waiting) in [("py-amqp", 0), ("other", 1)] {
