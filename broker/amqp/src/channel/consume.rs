@@ -36,13 +36,13 @@ fn priority(arguments: &Table) -> Result<u32, Failure> {
 }
 
 impl Channel {
-    pub(super) fn consumer(&mut self, id: u64) -> Option<&mut Consumer> {
-        self.consumers.iter_mut().find(|consumer| consumer.id == id)
+    pub(super) fn reply_address(&self) -> Option<&str> {
+        self.consumers.get(self.reply_consumer?)?.reply_address()
     }
 
     /// Whether a consumer has ended, or meets the condition.
     pub(super) fn is_gone_or(&self, id: u64, holds: fn(&Consumer) -> bool) -> bool {
-        self.consumers.iter().find(|consumer| consumer.id == id).is_none_or(holds)
+        self.consumers.get(id).is_none_or(holds)
     }
 
     /// A limit is always one for each consumer. `global` also applies it to those that are running.
@@ -53,9 +53,7 @@ impl Channel {
         }
         self.prefetch = qos.prefetch_count;
         if qos.global || self.client.library.qos_changes_consumers {
-            for consumer in &mut self.consumers {
-                consumer.prefetch = qos.prefetch_count;
-            }
+            self.consumers.change_all(|consumer| consumer.prefetch = qos.prefetch_count);
         }
         self.reply(&BasicQosOk {});
         Ok(())
@@ -70,7 +68,7 @@ impl Channel {
             self.during(client.host.queue(&name)).await?
         } else if !asked.no_ack {
             return Err(Failure::new(PRECONDITION_FAILED, "reply consumer cannot acknowledge"));
-        } else if self.consumers.iter().any(|consumer| consumer.reply_address().is_some()) {
+        } else if self.reply_address().is_some() {
             return Err(Failure::new(PRECONDITION_FAILED, "reply consumer already set"));
         } else {
             self.during(client.host.reply_queue()).await?
@@ -90,7 +88,11 @@ impl Channel {
         if client.amqp.is_stopping() {
             consumer.stop_for_drain();
         }
-        self.consumers.push_back(consumer);
+        self.consumers.insert(self.last_consumer, consumer);
+        self.by_consumer_tag.insert(tag.0.clone(), self.last_consumer);
+        if takes_replies {
+            self.reply_consumer = Some(self.last_consumer);
+        }
         self.reply_unless(asked.nowait, &BasicConsumeOk { consumer_tag: tag });
         Ok(())
     }
@@ -100,7 +102,7 @@ impl Channel {
             let unique = u128::from_be_bytes(self.client.amqp.core.random().uuid());
             return Ok(ShortBytes(format!("amq.ctag-{unique:032x}").into()));
         }
-        if self.consumers.iter().any(|consumer| consumer.tag() == Some(&asked)) {
+        if self.by_consumer_tag.contains_key(&asked.0) {
             let why =
                 format!("attempt to reuse consumer tag '{}'", String::from_utf8_lossy(&asked.0));
             return Err(Failure::new(NOT_ALLOWED, why));
@@ -122,10 +124,10 @@ impl Channel {
 
     /// The messages that the client has got stay with it, and can be acknowledged.
     pub(super) async fn cancel(&mut self, BasicCancel { consumer_tag, nowait }: BasicCancel) {
-        let found =
-            self.consumers.iter_mut().find(|consumer| consumer.tag() == Some(&consumer_tag));
-        if let Some(consumer) = found {
-            let (id, queue, client) = (consumer.id, consumer.cancel(), Arc::clone(&self.client));
+        if let Some(id) = self.by_consumer_tag.remove(&consumer_tag.0)
+            && let Some(consumer) = self.consumers.change(id)
+        {
+            let (queue, client) = (consumer.cancel(), Arc::clone(&self.client));
             self.until(|channel| channel.is_gone_or(id, Consumer::has_stopped)).await;
             self.during(client.host.consumer_left(&queue)).await;
         }
@@ -150,10 +152,10 @@ impl Channel {
         self.during(client.host.await_dead_letters()).await;
         // A stream from an earlier call ends if its queue has been deleted, and one of the same name may exist again.
         let known = self
-            .consumers
+            .getters
             .iter()
-            .find(|consumer| consumer.gets_from(&name))
-            .map(|consumer| consumer.id);
+            .copied()
+            .find(|id| self.consumers.get(*id).is_some_and(|getter| getter.gets_from(&name)));
         if let Some(id) = known
             && self.get_from(id, asked.no_ack).await?
         {
@@ -168,8 +170,10 @@ impl Channel {
 
     async fn open_getter(&mut self, name: String) -> Result<u64, Failure> {
         let client = Arc::clone(&self.client);
-        let getters = self.consumers.iter_mut().filter(|consumer| consumer.is_getter());
-        for getter in getters.skip(GETTERS_MAX - 1) {
+        self.getters.retain(|id| self.consumers.get(*id).is_some());
+        if self.getters.len() >= GETTERS_MAX
+            && let Some(getter) = self.getters.pop().and_then(|id| self.consumers.change(id))
+        {
             getter.cancel();
         }
         let queue = self.during(client.host.queue(&name)).await?;
@@ -178,14 +182,15 @@ impl Channel {
         let options = Options { id, role, is_exclusive: false, priority: 0 };
         let opened = self.during(Box::pin(Consumer::open(&client, queue, options))).await;
         let getter = opened.map_err(|refusal| self.not_opened(&name, refusal))?;
-        self.consumers.push_back(getter);
+        self.consumers.insert(id, getter);
+        self.getters.push(id);
         Ok(id)
     }
 
     /// Asks the queue's segments in turn, and answers the client. False if the queue is gone.
     async fn get_from(&mut self, id: u64, no_ack: bool) -> Result<bool, Failure> {
         let mut empty_segments = 0;
-        while let Some(getter) = self.consumer(id) {
+        while let Some(getter) = self.consumers.change(id) {
             if empty_segments == getter.segments() {
                 self.reply(&BasicGetEmpty::default());
                 return Ok(true);
@@ -195,9 +200,7 @@ impl Channel {
                 let why = "the queue has not answered in time; try again";
                 return Err(Refusal::new(Reason::DeadlineExceeded, why).into());
             }
-            let Some(getter) = self.consumers.iter_mut().find(|getter| getter.id == id) else {
-                break;
-            };
+            let Some(getter) = self.consumers.change(id) else { break };
             empty_segments += usize::from(getter.found_nothing());
             let message_count = count(getter.waiting());
             let mut sink = Sink { out: &self.client.out, channel: self.id, tags: &mut self.tags };
@@ -223,12 +226,12 @@ impl Channel {
     }
 
     pub(super) fn poll_consumers(&mut self, context: &mut Context<'_>) {
-        let Self { client, id, consumers, cancelled, tags, failure, .. } = self;
-        let (before, out) = (tags.last(), &client.out);
-        let mut sink = Sink { out, channel: *id, tags };
-        consumers.retain_mut(|consumer| {
+        let Self { client, id, consumers, by_consumer_tag, cancelled, tags, failure, .. } = self;
+        let mut sink = Sink { out: &client.out, channel: *id, tags };
+        consumers.poll(context, &client.out, |consumer, context| {
             match consumer.poll(context, &mut sink) {
-                Ok(()) => return !consumer.has_ended(),
+                Ok(()) if consumer.has_ended() => {}
+                Ok(()) => return Some(consumer.awaited()),
                 Err(Interruption::QueueDeleted) => {
                     cancelled.extend(consumer.tag().filter(|_| client.library.reads_cancel).cloned());
                 }
@@ -239,17 +242,16 @@ impl Channel {
                     failure.get_or_insert(Failure::new(PRECONDITION_FAILED, why));
                     // It still holds other messages, and gives them back when the channel closes.
                     context.waker().wake_by_ref();
-                    return true;
+                    return Some(consumer.awaited());
                 }
                 Err(Interruption::Refused(refusal)) => {
                     failure.get_or_insert((*refusal).into());
                 }
             }
-            false
+            if let Some(tag) = consumer.tag() {
+                by_consumer_tag.remove(&tag.0);
+            }
+            None
         });
-        // Consumers take turns at the socket.
-        if sink.tags.last() != before && !consumers.is_empty() {
-            consumers.rotate_left(1);
-        }
     }
 }

@@ -3,17 +3,19 @@
 mod consume;
 mod declare;
 mod publish;
+mod schedule;
 mod settle;
 mod tags;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     future::poll_fn,
     pin::pin,
     sync::Arc,
     task::{Context, Poll},
 };
 
+use bytes::Bytes;
 use futures::{
     channel::oneshot,
     future::{Shared, join_all},
@@ -27,6 +29,7 @@ use tokio::{
 pub(crate) use self::tags::{Place, Tags};
 use self::{
     publish::{Stall, Unconfirmed},
+    schedule::ConsumerSchedule,
     settle::Transaction,
 };
 use crate::{
@@ -78,7 +81,12 @@ struct Channel {
     stall: Stall,
     /// A message was refused since the last commit.
     was_refused: bool,
-    consumers: VecDeque<Consumer>,
+    consumers: ConsumerSchedule<Consumer>,
+    /// The ids of the subscribed consumers.
+    by_consumer_tag: BTreeMap<Bytes, u64>,
+    /// The ids of those that serve `basic.get`, and of the last one for direct replies. They may have ended.
+    getters: Vec<u64>,
+    reply_consumer: Option<u64>,
     last_consumer: u64,
     /// The consumers whose queues were deleted, until the client is notified.
     cancelled: Vec<ShortBytes>,
@@ -110,7 +118,10 @@ pub(crate) async fn serve(
         unconfirmed: VecDeque::new(),
         stall: Stall::default(),
         was_refused: false,
-        consumers: VecDeque::new(),
+        consumers: ConsumerSchedule::new(id),
+        by_consumer_tag: BTreeMap::new(),
+        getters: Vec::new(),
+        reply_consumer: None,
         last_consumer: 0,
         cancelled: Vec::new(),
         tags: Tags::default(),
@@ -185,7 +196,7 @@ impl Channel {
                 }
                 Command::Await(barrier) => drop(self.during(join_all(barrier)).await),
                 Command::Stop(done) => {
-                    self.consumers.iter_mut().for_each(Consumer::stop_for_drain);
+                    self.consumers.change_all(Consumer::stop_for_drain);
                     self.stopped = Some(done);
                 }
             }
@@ -240,7 +251,7 @@ impl Channel {
     }
 
     fn is_flushed(&self) -> bool {
-        self.unconfirmed.is_empty() && self.consumers.iter().all(Consumer::is_flushed)
+        self.unconfirmed.is_empty() && self.consumers.is_flushed()
     }
 
     fn reply(&self, method: &impl Fields) {
@@ -279,10 +290,13 @@ impl Channel {
     /// Waits for the last publishes and acks, and requeues every delivery that has no ack.
     async fn finish(&mut self) {
         let written = self.client.out.written();
-        let left: Vec<_> = self.consumers.iter().filter_map(Consumer::subscribed_queue).collect();
-        self.consumers.iter_mut().for_each(|consumer| consumer.close(written));
+        let mut left = Vec::new();
+        self.consumers.change_all(|consumer| {
+            left.extend(consumer.subscribed_queue());
+            consumer.close(written);
+        });
         self.until(|channel| channel.unconfirmed.is_empty() && channel.consumers.is_empty()).await;
-        self.consumers.clear();
+        self.consumers = ConsumerSchedule::new(self.id);
         for queue in &left {
             self.client.host.consumer_left(queue).await;
         }

@@ -16,7 +16,6 @@ use super::{Channel, Mode};
 use crate::{
     client::{Client, Part},
     codec::{BasicAck, BasicNack, BasicPublish, BasicReturn, ConfirmSelectOk, Fields},
-    consumer::Consumer,
     content::Publish,
     failure::{FRAME_ERROR, Failure, NO_ROUTE, NOT_IMPLEMENTED, PRECONDITION_FAILED},
 };
@@ -128,7 +127,7 @@ impl Channel {
             return Err(Failure::new(PRECONDITION_FAILED, why));
         }
         if properties.reply_to.as_deref() == Some(REPLY_TO.as_bytes()) {
-            let Some(name) = self.consumers.iter().find_map(Consumer::reply_address) else {
+            let Some(name) = self.reply_address() else {
                 let why = format!(
                     "fast reply consumer does not exist; consume from {REPLY_TO} on this channel first"
                 );

@@ -59,7 +59,7 @@ impl Channel {
 
     /// The consumer is gone if its queue was deleted.
     fn settle_now(&mut self, place: Place, verb: Verb) {
-        if let Some(consumer) = self.consumer(place.consumer) {
+        if let Some(consumer) = self.consumers.change(place.consumer) {
             consumer.settle(place, verb);
         }
     }
@@ -141,7 +141,11 @@ impl Channel {
         for (_, place, verb) in settles {
             self.settle_now(place, verb);
         }
-        self.consumers.iter_mut().for_each(Consumer::flush_acks);
+        for id in &settling {
+            if let Some(consumer) = self.consumers.change(*id) {
+                consumer.flush_acks();
+            }
+        }
         let is_stored = |channel: &Self| {
             settling.iter().all(|id| channel.is_gone_or(*id, Consumer::is_settled))
         };

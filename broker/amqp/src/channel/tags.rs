@@ -28,10 +28,6 @@ impl Tags {
         self.last
     }
 
-    pub(super) fn last(&self) -> u64 {
-        self.last
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.unacked.is_empty()
     }

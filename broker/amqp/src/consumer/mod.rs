@@ -72,8 +72,18 @@ pub(crate) struct Sink<'a> {
     pub tags: &'a mut Tags,
 }
 
+/// What a consumer waits for after a poll. Its waker is not woken for a turn or a write.
+pub(crate) struct Awaited {
+    /// A turn at the socket, since it has more to deliver.
+    pub turn: bool,
+    /// The write of the connection's output up to this position.
+    pub write: Option<u64>,
+    /// The records of its requeues and rejects.
+    pub flush: bool,
+}
+
 pub(crate) struct Consumer {
-    pub id: u64,
+    id: u64,
     /// 0: no limit.
     pub prefetch: u16,
     role: Role,
@@ -158,10 +168,6 @@ impl Consumer {
         takes_replies.then_some(self.queue.name.as_str())
     }
 
-    pub(crate) fn is_getter(&self) -> bool {
-        matches!(self.role, Role::Getter(_))
-    }
-
     pub(crate) fn gets_from(&self, queue: &str) -> bool {
         matches!(&self.role, Role::Getter(name) if name == queue)
     }
@@ -200,12 +206,15 @@ impl Consumer {
         self.feeds.iter_mut().for_each(Feed::flush);
     }
 
-    /// Whether its requeues and rejects are stored.
-    pub(crate) fn is_flushed(&self) -> bool {
-        self.feeds.iter().all(|feed| feed.held.is_flushed())
+    pub(crate) fn awaited(&self) -> Awaited {
+        Awaited {
+            turn: self.can_deliver(),
+            write: self.unwritten.front().map(|(end, _)| *end),
+            flush: !self.feeds.iter().all(|feed| feed.held.is_flushed()),
+        }
     }
 
-    /// Whether its acks are stored too.
+    /// Whether its acks, requeues and rejects are stored.
     pub(crate) fn is_settled(&self) -> bool {
         self.feeds.iter().all(|feed| feed.held.is_settled())
     }
@@ -275,14 +284,12 @@ impl Consumer {
         for feed in &mut self.feeds {
             feed.receive(context)?;
         }
-        self.deliver(context, sink);
+        self.deliver(sink);
         self.return_surplus(context);
         if !self.unwritten.is_empty() {
             self.accept_written(sink.out.written());
         }
-        if !self.unwritten.is_empty() {
-            sink.out.wake_after_write(sink.channel, context.waker());
-        } else if matches!(self.role, Role::Cancelled) && self.unacked == 0 {
+        if self.unwritten.is_empty() && matches!(self.role, Role::Cancelled) && self.unacked == 0 {
             self.feeds.iter_mut().for_each(Feed::leave);
         }
         let capacity = self.capacity();
@@ -304,13 +311,14 @@ impl Consumer {
         }
     }
 
-    fn deliver(&mut self, context: &Context<'_>, sink: &mut Sink<'_>) {
+    fn can_deliver(&self) -> bool {
+        self.capacity() > 0 && self.feeds.iter().any(Feed::has_messages)
+    }
+
+    fn deliver(&mut self, sink: &mut Sink<'_>) {
         let Role::Subscribed { tag, no_ack, .. } = &self.role else { return };
-        if self.capacity() == 0 || !self.feeds.iter().any(Feed::has_messages) {
+        if !self.can_deliver() || !sink.out.takes_deliveries() {
             return;
-        }
-        if !sink.out.takes_deliveries() {
-            return sink.out.wake_after_write(sink.channel, context.waker());
         }
         let (tag, no_ack) = (tag.clone(), *no_ack);
         let method = |delivery_tag, redelivered, exchange, routing_key| BasicDeliver {
@@ -321,10 +329,7 @@ impl Consumer {
             routing_key,
         };
         let (mut bytes, mut empty_segments) = (0, 0);
-        while self.capacity() > 0 && empty_segments < self.feeds.len() {
-            if bytes >= TURN_BYTES {
-                return context.waker().wake_by_ref();
-            }
+        while self.capacity() > 0 && empty_segments < self.feeds.len() && bytes < TURN_BYTES {
             self.turn = (self.turn + 1) % self.feeds.len();
             match self.deliver_one(sink, no_ack, method) {
                 Some(more) => (bytes, empty_segments) = (bytes + more, 0),
