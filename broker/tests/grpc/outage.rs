@@ -112,7 +112,7 @@ async fn started() -> (Cluster, Client) {
     (cluster, client)
 }
 
-async fn provisional(cluster: &Cluster) {
+pub(crate) async fn provisional(cluster: &Cluster) {
     eventually("claims are provisional", async || {
         cluster.registry.encode().contains("geminga_broker_provisional 1")
     })
@@ -148,7 +148,7 @@ async fn and_while_it_answers_nothing_at_all() {
 }
 
 /// The segments of a topic that have an open ledger, or else those that have a closed one.
-async fn segments_with(cluster: &Cluster, topic: TopicId, is_open: bool) -> usize {
+pub(crate) async fn segments_with(cluster: &Cluster, topic: TopicId, is_open: bool) -> usize {
     let all = RangeRequest { prefix: keys::ledgers(), after: None, limit: 0, at: None };
     let items = cluster.store.range(all).await.expect("read").items;
     let ledgers = items.into_iter().filter_map(|item| LedgerMetadata::decode(item.value).ok());

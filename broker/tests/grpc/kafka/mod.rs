@@ -15,6 +15,7 @@ mod groups;
 mod keys;
 mod limits;
 mod listener;
+mod outage;
 mod replay;
 mod retention;
 mod schemas;
