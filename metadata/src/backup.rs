@@ -130,6 +130,7 @@ fn belongs(item: &KeyValue) -> bool {
         | ParsedKey::Cluster
         | ParsedKey::RelayKey
         | ParsedKey::Pins
+        | ParsedKey::ActiveTopic(_)
         | ParsedKey::KafkaGroup(..) => true,
         ParsedKey::ObjectStore(purpose) => purpose == "backup",
         _ => false,

@@ -42,6 +42,8 @@ pub enum ParsedKey {
     Owner(Bundle),
     /// `pins`
     Pins,
+    /// `active/<topic id>`
+    ActiveTopic(TopicId),
     /// `tenants/<tenant>`
     Tenant(TenantName),
     /// `namespaces/<tenant>/<namespace>`
@@ -278,6 +280,18 @@ pub fn owners() -> Key {
 #[must_use]
 pub fn pins() -> Key {
     key("pins".to_owned())
+}
+
+/// The time until which a topic is active (O4). It is in no backup.
+#[must_use]
+pub fn active_topic(topic: TopicId) -> Key {
+    key(format!("active/{:016x}", topic.0))
+}
+
+/// All active topics.
+#[must_use]
+pub fn active_topics() -> Key {
+    key("active/".to_owned())
 }
 
 /// A tenant.
@@ -530,6 +544,7 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         "namespaces" => ParsedKey::Namespace(NamespaceName::parse(rest).ok()?),
         "names" => ParsedKey::TopicName(TopicName::parse(rest).ok()?),
         "topics" => ParsedKey::Topic(TopicId(hex_64(rest)?)),
+        "active" => ParsedKey::ActiveTopic(TopicId(hex_64(rest)?)),
         "subs" => {
             let (topic, name) = rest.split_once('/')?;
             ParsedKey::Subscription(TopicId(hex_64(topic)?), SubscriptionName::parse(name).ok()?)

@@ -102,8 +102,8 @@ pub const STRICT_PUBLISH_SINCE: u32 = 17;
 /// From this level on, the owner of segment 0 decides the deletion of a temporary subscription.
 pub const OWNER_DELETES_UNUSED_SINCE: u32 = 17;
 
-/// From this level on, the segments of a watched topic work through an outage of the metadata store.
-pub const WATCHED_TOPICS_SINCE: u32 = 17;
+/// From this level on, active topics are stored, and all their segments work through an outage of the metadata store.
+pub const ACTIVE_TOPICS_SINCE: u32 = 17;
 
 /// From this level on, a Kafka producer can have one epoch for each transaction (KIP-890).
 pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;

@@ -295,6 +295,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::Broker(_)
         | K::Owner(_)
         | K::Pins
+        | K::ActiveTopic(_)
         | K::ObjectStoreVote(..)
         | K::KafkaGroup(..)
         | K::AmqpRouters

@@ -35,7 +35,7 @@ const ORDER: &[&str] = &[
     "spans",
     "rights",
     "relay",
-    "watched_topics",
+    "active_topics",
     "default_retention",
     "lifecycle",
     "transactions",

@@ -48,6 +48,7 @@
 //! errors   auth   config   metrics              refusals, authentication and authorization, settings
 //! ```
 
+mod active_topics;
 mod admin;
 mod auth;
 mod backups;
@@ -95,7 +96,6 @@ mod store_watch;
 mod subscription;
 mod tier;
 mod transactions;
-mod watched_topics;
 
 pub use self::{
     auth::basic_credentials,

@@ -115,7 +115,6 @@ async fn performed(
         },
 
         |_, segment|
-        NoteClients => segment.ledger().note_clients(Duration::from_millis(call.for_ms.into())),
         Half => Box::pin(crate::half::serve(context, segment, call)).await?,
         ReadSchemas => Box::pin(schemas::read_here(context, segment, call.from)).await?,
         AppendSchemas => Box::pin(schemas::append_here(context, segment, call)).await?,

@@ -270,7 +270,7 @@ impl Core {
         tasks.spawn("loaded transactions", resolver);
         tasks.spawn("transaction coordinators", transactions::keep_loaded(Arc::clone(&shared)));
         tasks.spawn("schema registries", schemas::maintain(Arc::clone(&shared)));
-        tasks.spawn("watched topics", crate::watched_topics::report(Arc::clone(&shared)));
+        crate::active_topics::start(&shared, tasks);
         crate::object_stores::start(&shared, &lease, tasks);
         tier::start(&shared, &store, tasks);
         backups::start(&shared, &store, &lease, tasks);

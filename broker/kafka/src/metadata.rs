@@ -37,6 +37,10 @@ pub(super) async fn metadata(
             let topics =
                 in_turns(named.iter().map(|one| Box::pin(find(client, one, creates))).collect())
                     .await;
+            // Tools that only describe topics do not ask for their creation.
+            if creates {
+                topics.iter().flatten().for_each(|topic| client.session.note_producer(topic));
+            }
             found.extend(named.into_iter().zip(topics));
         }
     }

@@ -36,7 +36,8 @@ async fn queue(
         let message = "the request names no endpoints: set them in the client's configuration";
         return Err(Failure::new(Code::IllegalAccessPoint, message));
     }
-    caller.session.topic_on_first_use(&caller.topic(topic.as_ref())?).await?;
+    let found = caller.session.topic_on_first_use(&caller.topic(topic.as_ref())?).await?;
+    caller.session.note_producer(&found);
     Ok(pb::Queue {
         topic,
         permission: pb::Permission::ReadWrite.into(),

@@ -65,6 +65,9 @@ fn any_key() -> impl Strategy<Value = (Key, ParsedKey)> {
             .prop_map(|id| (settled_limbo(id), ParsedKey::SettledLimbo(id))),
         Just((cluster(), ParsedKey::Cluster)),
         Just((pins(), ParsedKey::Pins)),
+        any::<u64>()
+            .prop_map(TopicId)
+            .prop_map(|id| (active_topic(id), ParsedKey::ActiveTopic(id))),
         any::<String>().prop_map(|of| (object_store(&of), ParsedKey::ObjectStore(of))),
         any::<(String, String)>()
             .prop_map(|(of, id)| (object_store_vote(&of, &id), ParsedKey::ObjectStoreVote(of, id))),

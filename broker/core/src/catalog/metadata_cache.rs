@@ -14,7 +14,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    ids::{SegmentId, TopicId},
+    ids::TopicId,
     names::{NamespaceName, SubscriptionName, TopicName},
     storage::v1::{SubscriptionValue, TopicValue},
     v1::SubscriptionType,
@@ -150,10 +150,9 @@ impl MetadataCache {
         self.of_topic.follow([id], announced)
     }
 
-    /// The segments of all topics that a client follows here.
-    pub(crate) fn followed_segments(&self) -> Vec<SegmentId> {
-        let segments = |id| self.with_topic(id, |topic| topic.segment_ids().collect::<Vec<_>>());
-        self.of_topic.keys().into_iter().filter_map(segments).flatten().collect()
+    /// The existing topics that a client follows here.
+    pub(crate) fn followed_topics(&self) -> BTreeSet<TopicId> {
+        self.of_topic.keys().into_iter().filter(|id| self.revision(*id).is_some()).collect()
     }
 
     /// From now on `announced` is notified of each change of a topic in the namespace.

@@ -2,8 +2,8 @@
 
 use geminga_metadata::{Key, KeyValue};
 use geminga_proto::storage::v1::{
-    Available, Broker, Claim, Cookie, Draining, ListValue, NamespaceValue, Pins, SubscriptionValue,
-    TenantValue, TopicName, TopicValue,
+    ActiveTopic, Available, Broker, Claim, Cookie, Draining, ListValue, NamespaceValue, Pins,
+    SubscriptionValue, TenantValue, TopicName, TopicValue,
 };
 use prost::Message;
 
@@ -68,6 +68,7 @@ records!(
     Claim,
     Draining,
     Pins,
+    ActiveTopic,
     Available,
     Cookie,
     ListValue

@@ -3,21 +3,22 @@
 //! A stream counts while it is open. A client without one counts for a time after its last call. Its connection would be no evidence:
 //! a Kafka producer closes an idle one, and a relayed batch comes on another broker's.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
+use geminga_proto::ids::TopicId;
 use tokio::{task::coop::consume_budget, time::sleep};
 
 use super::{Ownership, Segment, has_policies};
 
 /// A producer calls only when it has a message.
-const PRODUCER_COUNTS_FOR: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const PRODUCER_COUNTS_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A consumer calls again and again.
 const CONSUMER_COUNTS_FOR: Duration = Duration::from_secs(60);
 
 impl Segment {
     /// Notes a batch of a producer without a stream.
     pub(crate) fn note_producer_call(&self) {
-        self.ledger().note_clients(PRODUCER_COUNTS_FOR);
+        self.has_producer_call.store(true, Ordering::Relaxed);
     }
 
     /// Notes a pull, a settle or a commit.
@@ -27,6 +28,39 @@ impl Segment {
 }
 
 impl Ownership {
+    /// False with an embedded store, which never fails alone.
+    pub(crate) fn may_lose_store(&self) -> bool {
+        self.inner.parts.updates.is_some()
+    }
+
+    /// Notes that a producer has named the topic.
+    pub(crate) fn note_producer(&self, topic: TopicId) {
+        if self.may_lose_store() {
+            self.inner.named_topics.lock().insert(topic);
+        }
+    }
+
+    /// The users' topics that producers without a stream have named or published to since the last call.
+    pub(crate) async fn take_produced_topics(&self) -> BTreeSet<TopicId> {
+        let mut topics = std::mem::take(&mut *self.inner.named_topics.lock());
+        for segment in self.served() {
+            if segment.has_producer_call.swap(false, Ordering::Relaxed) {
+                // This holds for hidden topics too, and at every feature level.
+                segment.ledger().note_clients(PRODUCER_COUNTS_FOR);
+                if segment.id().topic.owner_of_half_log().is_none() {
+                    topics.insert(segment.id().topic);
+                }
+            }
+            consume_budget().await;
+        }
+        topics
+    }
+
+    /// The segments of these topics are not unloaded for being unused.
+    pub(crate) fn set_active_topics(&self, topics: BTreeSet<TopicId>) {
+        *self.inner.active_topics.lock() = topics;
+    }
+
     /// Runs until it is dropped.
     pub(super) async fn report_streams(self) {
         loop {

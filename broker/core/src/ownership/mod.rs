@@ -85,6 +85,7 @@ use placement::Verdict;
 use registry::{Registry, Turn};
 use turns::Turns;
 
+pub(crate) use clients::PRODUCER_COUNTS_FOR;
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
 pub(crate) use cut_off::CutOff;
 pub use fetch_starts::ExternalRead;
@@ -152,6 +153,10 @@ struct Inner {
     leaving: Mutex<BTreeMap<Bundle, Member>>,
     /// Bundles that another broker announced to give to this one, and the time until which it has to do so.
     expected: Mutex<BTreeMap<Bundle, Instant>>,
+    /// Topics that a producer has named since the last sample.
+    named_topics: Mutex<BTreeSet<TopicId>>,
+    /// Topics whose segments stay loaded.
+    active_topics: Mutex<BTreeSet<TopicId>>,
     /// Grows with every segment that begins to be served.
     loads: watch::Sender<u64>,
     /// Segments that were loaded with unresolved transactions, until somebody resolves those.
@@ -218,6 +223,8 @@ impl Ownership {
             confirmed: Confirmed::default(),
             leaving: Mutex::default(),
             expected: Mutex::default(),
+            named_topics: Mutex::default(),
+            active_topics: Mutex::default(),
             loads: watch::Sender::new(0),
             with_transactions: watch::Sender::default(),
             stopping: watch::Sender::new(false),
@@ -359,11 +366,6 @@ impl Ownership {
             inner.members.claim_of(self.bundle(id))?;
         let stands = instance != inner.instance && inner.members.is_registered(&broker, &instance);
         stands.then(|| hint(id, address))
-    }
-
-    /// The run of a broker that has the cached claim on the segment's bundle. A hint.
-    pub(crate) fn claiming_instance(&self, id: SegmentId) -> Option<Bytes> {
-        self.inner.members.claim_of(self.bundle(id)).map(|claim| claim.instance)
     }
 
     /// Whether the cached claim on the segment's bundle is this broker's. A hint.

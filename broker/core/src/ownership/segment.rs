@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -62,6 +62,8 @@ pub(crate) struct Segment {
     streams: watch::Sender<usize>,
     /// Each stream of a reader holds a clone.
     readers: Arc<()>,
+    /// A producer without a stream has called since the last sample.
+    pub(super) has_producer_call: AtomicBool,
     moving: watch::Sender<Option<Moving>>,
 }
 
@@ -126,6 +128,7 @@ impl Segment {
             ended: watch::Sender::new(None),
             streams: watch::Sender::new(0),
             readers: Arc::default(),
+            has_producer_call: AtomicBool::new(false),
             moving: watch::Sender::new(None),
         }
     }

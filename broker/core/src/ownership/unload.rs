@@ -73,6 +73,9 @@ impl Ownership {
             let served: Vec<_> = self.served().iter().map(|segment| segment.id()).collect();
             for id in served {
                 tokio::task::coop::consume_budget().await;
+                if inner.active_topics.lock().contains(&id.topic) {
+                    continue;
+                }
                 // Without the store it could not be loaded again (O3).
                 let may = |segment: &Segment| {
                     inner.parts.lease_status.confirmed() && has_no_duties(segment)

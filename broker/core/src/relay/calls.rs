@@ -46,7 +46,7 @@ macro_rules! owner_calls {
 
 owner_calls! {
     empty {
-        AppendSchemas, Cover, Delete, DeleteIfUnused, Expect, NoteClients, Recall, RemoveCursor, SettingsChanged,
+        AppendSchemas, Cover, Delete, DeleteIfUnused, Expect, Recall, RemoveCursor, SettingsChanged,
         StoreReplayed, StoreRouted, Take, Uncover, Unload
     }
     field {

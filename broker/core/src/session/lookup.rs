@@ -158,6 +158,14 @@ impl Session {
         })
     }
 
+    /// Notes that the caller is about to publish to the topic, which then gets ready for an outage of the metadata store. Does nothing
+    /// if the caller may not publish to it.
+    pub fn note_producer(&self, topic: &Topic) {
+        if self.may(Action::Publish, &Scope::Topic(topic.name.clone())) {
+            self.shared.ownership.note_producer(topic.id);
+        }
+    }
+
     /// The topic, with a layout that has the segment `highest` if that exists by now.
     ///
     /// # Errors

@@ -319,6 +319,10 @@ impl VirtualHost {
         }
         queues::register(&self.0.shared, name, &stored, host).await?;
         changes::until_applied(&self.0.shared).await;
+        // Only the admin API gives a policy.
+        if policy.is_none() {
+            session.note_producer(&stored.topic);
+        }
         let (topic, has_had_consumer) = (
             stored.topic.clone(),
             stored.subscription.as_ref().is_some_and(|it| it.flags.is_temporary),
