@@ -13,6 +13,7 @@ mod epochs;
 mod front;
 mod groups;
 mod keys;
+mod late_requests;
 mod limits;
 mod listener;
 mod outage;
