@@ -126,7 +126,10 @@ async fn a_silent_member_loses_its_watches_and_gets_no_further_call_although_non
 async fn a_watch_outlasts_calls_that_time_out_while_no_member_is_faster() {
     let etcd = Etcd::start(1, &[]).await;
     let proxy = Proxy::start(&etcd.endpoints()[0]).await;
-    let store = connect(EtcdConfig::new([&proxy.endpoint, &proxy.endpoint], PREFIX)).await;
+    // It stays silent. If both came back together, it could be the faster one.
+    let other = Proxy::start(&etcd.endpoints()[0]).await;
+    other.hold(true);
+    let store = connect(EtcdConfig::new([&proxy.endpoint, &other.endpoint], PREFIX)).await;
     let mut watch = store.watch(&key("w/"), Revision(1)).await.expect("watch");
     proxy.hold(true);
     store.get(&key("a")).await.expect_err("no endpoint answers");
