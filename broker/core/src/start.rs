@@ -190,7 +190,8 @@ impl Core {
         let peers = Peers::new(&config, relay_key);
         // With an embedded store, clients have no other broker at which to repeat a request.
         let pause_min = updates.is_some().then_some(config.limits.stale_after);
-        let absences = Absences::new(pause_min, metrics.absences.clone());
+        let failover_pause = crate::presence::failover_pause(config.heartbeat());
+        let absences = Absences::new(pause_min, failover_pause, metrics.absences.clone());
         tasks.spawn("pause detector", Arc::clone(&absences).stay_awake());
         let ownership = Ownership::start(OwnershipParts {
             config: config.clone(),

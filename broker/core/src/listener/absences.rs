@@ -23,8 +23,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The broker notes that it runs this many times within the shortest pause that counts. A pause seems longer by up to two such intervals.
 const NOTES_PER_PAUSE: u32 = 32;
-/// This fraction of that pause is enough for a failover (O5), at which a client may leave before its timeout.
-const FAILOVERS_PER_PAUSE: u32 = 4;
 /// Another broker's absence is remembered for longer than TCP retransmits.
 const REMEMBERED: Duration = Duration::from_secs(30 * 60);
 
@@ -33,6 +31,8 @@ const REMEMBERED: Duration = Duration::from_secs(30 * 60);
 pub(crate) struct Absences {
     /// The shortest pause that counts; none if clients have no other broker to go to.
     pause_min: Option<Duration>,
+    /// The shortest pause that is enough for a failover (O5), at which a client may leave before its timeout.
+    failover_pause: Duration,
     started: Instant,
     /// The last time at which this process was seen to run, in milliseconds since `started`.
     awake_ms: AtomicU64,
@@ -77,9 +77,14 @@ pub(crate) struct Lifetime {
 }
 
 impl Absences {
-    pub(crate) fn new(pause_min: Option<Duration>, count: Counter) -> Arc<Self> {
+    pub(crate) fn new(
+        pause_min: Option<Duration>,
+        failover_pause: Duration,
+        count: Counter,
+    ) -> Arc<Self> {
         Arc::new(Self {
             pause_min,
+            failover_pause,
             started: Instant::now(),
             awake_ms: AtomicU64::new(0),
             woke_at: Mutex::default(),
@@ -108,7 +113,7 @@ impl Absences {
             return;
         }
         let mut period = self.period.lock();
-        if pause() >= pause_min / FAILOVERS_PER_PAUSE {
+        if pause() >= self.failover_pause {
             *self.woke_at.lock() = Some(Instant::now());
         }
         if pause() >= pause_min {
@@ -217,6 +222,7 @@ mod tests {
     use super::*;
 
     const PAUSE: Duration = Duration::from_secs(4);
+    const FAILOVER: Duration = Duration::from_secs(1);
 
     fn connect(absences: &Arc<Absences>) -> Lifetime {
         absences.lifetime(&absences.period())
@@ -224,7 +230,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_outlives_idle_time_and_a_short_pause_but_no_long_one() {
-        let absences = Absences::new(Some(PAUSE), Counter::default());
+        let absences = Absences::new(Some(PAUSE), FAILOVER, Counter::default());
         let older = connect(&absences);
         let _idles = tokio::time::timeout(10 * PAUSE, Arc::clone(&absences).stay_awake()).await;
         advance(PAUSE / 2).await;
@@ -236,19 +242,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_time_since_the_last_note_does_not_turn_a_short_stall_into_a_pause() {
-        let absences = Absences::new(Some(PAUSE), Counter::default());
+        let absences = Absences::new(Some(PAUSE), FAILOVER, Counter::default());
         for idle in (1..=10).map(|steps| steps * Duration::from_millis(49)) {
             let _idles = tokio::time::timeout(idle, Arc::clone(&absences).stay_awake()).await;
             advance(Duration::from_millis(700)).await;
             assert!(!absences.woke_within(PAUSE), "after {idle:?}");
         }
-        advance(Duration::from_secs(1)).await;
+        advance(FAILOVER).await;
         assert!(absences.woke_within(PAUSE));
     }
 
     #[tokio::test(start_paused = true)]
     async fn another_broker_s_absence_closes_only_its_older_connections() {
-        let absences = Absences::new(None, Counter::default());
+        let absences = Absences::new(None, FAILOVER, Counter::default());
         let [named, unnamed, of_another] = [(); 3].map(|()| connect(&absences));
         named.depend_on("absent");
         of_another.depend_on("present");

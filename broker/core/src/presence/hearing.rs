@@ -9,6 +9,11 @@ use geminga_proto::internal::v1::PresenceReply;
 /// A broker is silent when this many of its heartbeats are missing.
 const MISSED_MAX: u32 = 6;
 
+/// The shortest pause for which a broker may be found silent. It may begin just before a heartbeat is due.
+pub(crate) fn failover_pause(heartbeat: Duration) -> Duration {
+    heartbeat * (MISSED_MAX - 1)
+}
+
 /// The heartbeats of one instance.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hearing {

@@ -20,6 +20,7 @@ mod registration;
 pub(crate) use dial::GrpcDial;
 pub use dial::{Dial, Dialed};
 pub use failure_detector::{FailureDetector, FailureDetectorParts};
+pub(crate) use hearing::failover_pause;
 pub(crate) use registration::own_address;
 pub(crate) use registration::{Addresses, addresses_of};
 pub use registration::{Identity, Registration};
