@@ -260,3 +260,30 @@ async fn a_client_that_does_not_leave_is_redirected() {
     let mut producer = shared.open_producer(open).await.expect("opened there");
     assert_eq!(producer.publish(1, "z").await.base_offset, 2);
 }
+
+#[tokio::test]
+async fn a_shutdown_waits_for_a_stuck_client_on_all_its_segments_at_once() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let mut pair = Pair::start(|config| config.move_drain = HOUR).await;
+    let client = pair.cluster.client().await;
+    client.topic(TOPIC, 32).await;
+    let mut stuck = Vec::new();
+    for (segment, placed) in (0..).zip(client.placed(TOPIC).await) {
+        if placed == "broker-0" {
+            let open = Steady::open(segment, 1, bytes::Bytes::new());
+            stuck.push(client.open_producer(open).await.expect("opened"));
+        }
+    }
+    assert!(stuck.len() > 4, "more than move at once");
+    let all_asked_to_leave = async {
+        for producer in &mut stuck {
+            let reply = producer.raw.reply().await;
+            assert!(matches!(reply, Ok(Some(Reply::GoAway(_)))), "{reply:?}");
+        }
+    };
+    let broker = pair.cluster.broker.take().expect("it runs");
+    tokio::select! {
+        () = broker.shutdown(4 * HOUR) => panic!("it has not waited for the client"),
+        () = all_asked_to_leave => {}
+    }
+}
