@@ -13,7 +13,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream};
+use futures::{
+    StreamExt,
+    future::{join, join_all},
+    stream,
+};
 use geminga_proto::{
     ids::{Bundle, SegmentId},
     internal::v1::{
@@ -22,7 +26,10 @@ use geminga_proto::{
     },
     reason::Reason,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
     Ownership, Segment,
@@ -33,6 +40,8 @@ use crate::errors::Refusal;
 
 /// Bundles that are handed over at the same time.
 const MOVES_AT_ONCE: usize = 4;
+/// A move whose producers have not left after this long lets the next one begin, so that the waits for a stuck client overlap.
+const STUCK_AFTER: Duration = Duration::from_millis(100);
 /// Segments of a bundle that nobody uses and that are closed at the same time.
 const IDLE_AT_ONCE: usize = 8;
 /// Time to finish accepted work and close the ledgers; after that the next owner recovers them.
@@ -118,8 +127,9 @@ impl Ownership {
     }
 
     async fn hand_over_all(&self, moves: Vec<Move>, drain: Duration) {
+        let slots = &Semaphore::new(MOVES_AT_ONCE);
         let over = moves.into_iter().map(|(bundle, to, member)| async move {
-            match self.hand_over(bundle, &member, drain).await {
+            match self.hand_over(bundle, &member, drain, slots).await {
                 Ok(()) => {
                     self.inner.parts.metrics.bundles_moved.inc();
                     tracing::info!(bundle = bundle.0, to, "bundle handed over");
@@ -130,7 +140,7 @@ impl Ownership {
             }
             self.inner.leaving.lock().remove(&bundle);
         });
-        stream::iter(over).buffer_unordered(MOVES_AT_ONCE).collect::<Vec<()>>().await;
+        join_all(over).await;
     }
 
     async fn hand_over(
@@ -138,8 +148,10 @@ impl Ownership {
         bundle: Bundle,
         to: &super::Member,
         drain: Duration,
+        slots: &Semaphore,
     ) -> Result<(), Refusal> {
         let inner = &self.inner;
+        let mut slot = slots.acquire().await.ok();
         if let Some(one) = self.loaded_of(bundle).first() {
             // The other broker redirects clients back if the claim is not released in time.
             let within = u32::try_from((drain + CLOSE_MAX).as_millis()).unwrap_or(u32::MAX);
@@ -149,7 +161,7 @@ impl Ownership {
         // A stopping broker has no time to move bundles one at a time.
         let takes_turns =
             !*inner.stopping.borrow() && self.loaded_of(bundle).iter().any(|one| one.is_used());
-        let _turn = if takes_turns { inner.turns.pause().await } else { None };
+        let mut turn = if takes_turns { inner.turns.pause().await } else { None };
         inner.leaving.lock().insert(bundle, to.clone());
         for mut load in inner.registry.loading(|id| self.bundle(id) == bundle) {
             let done = load.wait_for(Option::is_some);
@@ -159,10 +171,19 @@ impl Ownership {
         // The claim is released after the last segment closes, so those in use keep serving while the idle ones are closed.
         let (used, idle): (Vec<_>, Vec<_>) =
             segments.iter().cloned().partition(|segment| segment.is_used());
-        for (some, at_once) in [(idle, Some(IDLE_AT_ONCE)), (used, None)] {
-            let close = |segment| self.close_moved(segment, to, drain);
-            stream::iter(some).for_each_concurrent(at_once, close).await;
-        }
+        let close = |segment| self.close_moved(segment, to, drain);
+        stream::iter(idle).for_each_concurrent(IDLE_AT_ONCE, close).await;
+        let yield_if_stuck = async {
+            let deserted = async {
+                for segment in &segments {
+                    segment.deserted().await;
+                }
+            };
+            if timeout(STUCK_AFTER, deserted).await.is_err() {
+                drop((slot.take(), turn.take()));
+            }
+        };
+        join(stream::iter(used).for_each_concurrent(None, close), yield_if_stuck).await;
         if !inner.claims.release(bundle).await? {
             return Err(Refusal::internal("a bundle that was handed over was not held"));
         }
