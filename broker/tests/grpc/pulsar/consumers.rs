@@ -4,8 +4,10 @@ use geminga_proto::{
     names::NamespaceName,
     v1::{ListTransactionsRequest, Policies},
 };
+use tokio::io::AsyncWriteExt;
 
 use super::*;
+use crate::harness::STALE_AFTER;
 
 /// The entries 0 (four messages), 4 (four), 8 and 9. Returns their ledger.
 async fn four_entries(wire: &mut Wire) -> i64 {
@@ -534,4 +536,26 @@ async fn a_non_durable_consumer_starts_over_after_a_crash_and_gets_its_nacks_aft
     }
     wire.write(Kind::Redeliver, &pb::Redeliver::default(), &[]).await;
     assert_eq!([next(&mut wire).await, next(&mut wire).await], [(4, vec![]), (9, vec![])]);
+}
+
+#[tokio::test]
+async fn a_seek_and_a_send_that_were_given_up_in_a_short_pause_change_nothing() {
+    let (cluster, mut late) = start().await;
+    let ledger = four_entries(&mut late).await;
+    let shared = consumer(0, "t", Sharing::Shared);
+    late.succeed(Kind::Subscribe, &shared).await.expect("subscribed");
+    let to_the_last = pb::Seek { id: Some(id((ledger, 9), &[])), ..Default::default() };
+    late.write(Kind::Seek, &to_the_last, &[]).await;
+    late.write(Kind::Send, &pb::Send::default(), &single("late")).await;
+    late.socket.shutdown().await.expect("closed");
+    // The broker shares this thread.
+    std::thread::sleep(STALE_AFTER / 3);
+    eventually("the connection's work has ended", async || {
+        cluster.metric("geminga_broker_pulsar_connections") == 0
+    })
+    .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.subscribe(&shared, 10).await.expect("subscribed");
+    wire.open(&producer(0, "t")).await.expect("opened");
+    assert_eq!((next(&mut wire).await.0, wire.publish(&single("c")).await.1), (0, 10));
 }
