@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt;
+use futures::{
+    FutureExt,
+    future::{MaybeDone, maybe_done},
+};
 use geminga_core::{Accepted, Socket};
 use geminga_runtime::{
     metrics::Counted,
@@ -35,7 +38,7 @@ use crate::{
 const PASS_BYTES: u64 = 256 << 10;
 /// A connection ends after this many keep-alive intervals without a frame.
 const SILENT_INTERVALS_MAX: u32 = 3;
-/// The time to finish a client's last acks and batches after it has disconnected.
+/// The time to finish a client's last acks and batches after its connection has ended, unless it has given them up.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// The time for the client of a stopping broker to read its last receipts and disconnect.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -64,6 +67,7 @@ fn log(ended: io::Result<()>) {
 
 async fn run(pulsar: &Arc<Pulsar>, mut socket: Socket, accepted: Accepted) -> io::Result<()> {
     let mut incoming = Incoming::new();
+    let given_up = maybe_done(Seldom::new(accepted.clone().all_given_up()));
     let (client, login) = tokio::select! {
         biased;
         greeted = Box::pin(login::greet(pulsar, accepted, &mut socket, &mut incoming)) => greeted?,
@@ -78,10 +82,11 @@ async fn run(pulsar: &Arc<Pulsar>, mut socket: Socket, accepted: Accepted) -> io
         alarm: Alarm::default(),
         ping_at: Instant::now() + core.config().limits.keepalive_interval,
         silent_intervals: 0,
+        given_up,
         drain: Some(Seldom::new(async move { core.drain_started().await })),
     };
     let ended = without_self_wakes(|context| connection.poll(context)).await;
-    let Connection { client, mut socket, router, .. } = connection;
+    let Connection { client, mut socket, router, given_up, .. } = connection;
     client.out.close();
     if ended.is_ok() {
         // Closing a socket with unread data resets it, and the client would lose the receipts that it has not read.
@@ -92,7 +97,11 @@ async fn run(pulsar: &Arc<Pulsar>, mut socket: Socket, accepted: Accepted) -> io
         let _closed_anyway = timeout(CLOSE_MAX, closing).await;
     }
     drop(socket);
-    let _or_dropped = timeout(LINGER_MAX, router.finish()).await;
+    tokio::select! {
+        biased;
+        () = given_up => {}
+        _or_dropped = timeout(LINGER_MAX, router.finish()) => {}
+    }
     ended
 }
 
@@ -104,6 +113,8 @@ struct Connection {
     alarm: Alarm,
     ping_at: Instant,
     silent_intervals: u32,
+    /// Once it is done, the client may have repeated its commands elsewhere, and none is carried out (O9).
+    given_up: MaybeDone<Seldom<'static, ()>>,
     /// None once the broker drains.
     drain: Option<Seldom<'static, ()>>,
 }
@@ -112,6 +123,10 @@ impl Connection {
     /// One pass. Ready without an error when the broker drains and everything is answered.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.read(context)?;
+        if self.given_up.poll_unpin(context).is_ready() {
+            let why = "the client has given up its commands";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
+        }
         self.router.poll(context)?;
         let due = self.router.login.challenge_at.map_or(self.ping_at, |at| at.min(self.ping_at));
         // Without consumers nothing that the sends wait for is behind them, and the socket slows the client down.

@@ -80,6 +80,14 @@ impl Accepted {
         }
     }
 
+    /// As [`Self::given_up`], for all requests of the connection.
+    pub async fn all_given_up(self) {
+        if let Some(lifetime) = self.connection.lifetime() {
+            lifetime.hung_up.cancelled().await;
+        }
+        self.given_up(Instant::now()).await;
+    }
+
     /// For a protocol that deletes acknowledged messages by default: its clients do not raise a topic's default retention.
     pub fn expect_no_history(&self) {
         self.connection.expect_no_history();
