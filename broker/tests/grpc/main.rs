@@ -1,5 +1,6 @@
 //! The broker over real gRPC connections on this machine: the real managed ledger, on bookies and a store in memory.
 
+mod abandoned_pulls;
 mod access;
 mod admin;
 mod admin_cluster;

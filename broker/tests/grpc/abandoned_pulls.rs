@@ -1,0 +1,81 @@
+//! The messages of a pull whose caller has left come again at once, with the same attempt.
+
+use futures::FutureExt;
+use geminga_broker::amqp::Credentials;
+use geminga_core::Session;
+use geminga_proto::{
+    names::{NamespaceName, SubscriptionName, TopicName},
+    v1::{OpenPublish, PullRequest, Route, SubscriptionType},
+};
+
+use crate::{
+    harness::{Cluster, Pair, eventually},
+    messages::{receive_all, subscribed},
+    types::TOPIC,
+};
+
+/// Stores one message in a segment of this owner. The session is at `broker-0`.
+async fn one_message_at(owner: &str, kind: SubscriptionType) -> (Pair, Session, u32) {
+    let pair = Pair::start(|_| {}).await;
+    let client = subscribed(&pair.cluster, 16, kind).await;
+    let segment = client.placed(TOPIC).await.iter().position(|id| id == owner);
+    let segment = segment.expect("it has a share") as u32;
+    let (topic, route) = (TOPIC.into(), Route::Relay.into());
+    let open = OpenPublish { topic, segment, route, stream_number: 1, ..OpenPublish::default() };
+    client.open_producer(open).await.expect("opened").publish(1, "x").await;
+    let namespace = NamespaceName::parse("public/default").expect("a name");
+    let session = pair.cluster.broker().accept().log_in(Credentials::Certificate, &namespace).await;
+    (pair, session.expect("let in"), segment)
+}
+
+fn pulling(segment: u32) -> PullRequest {
+    let (topic, subscription, segment) = (TOPIC.into(), "s".into(), Some(segment));
+    PullRequest { topic, subscription, segment, lease_ms: 3_600_000, ..PullRequest::default() }
+}
+
+/// Drops a pull after the message is leased, and before the answer is seen. The brokers share this thread.
+async fn abandon(cluster: &Cluster, pull: impl Future) {
+    let mut pull = Box::pin(pull);
+    while cluster.metric("geminga_broker_dispatch_messages_total") == 0 {
+        assert!(pull.as_mut().now_or_never().is_none(), "it has ended without the message");
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn assert_given_back(cluster: &Cluster) {
+    assert_eq!(receive_all(&cluster.client().await, 1).await[0].attempt, 1);
+    assert_eq!(cluster.metric("geminga_broker_lease_expiries_total"), 0);
+}
+
+#[tokio::test]
+async fn a_pull_that_is_dropped_at_the_owner_gives_its_messages_back() {
+    let (pair, session, segment) = one_message_at("broker-0", SubscriptionType::Shared).await;
+    abandon(&pair.cluster, session.pull(pulling(segment))).await;
+    assert_given_back(&pair.cluster).await;
+}
+
+#[tokio::test]
+async fn the_late_answer_to_a_relayed_pull_is_given_back() {
+    for kind in [SubscriptionType::Shared, SubscriptionType::KeyShared] {
+        let (pair, session, segment) = one_message_at("broker-1", kind).await;
+        abandon(&pair.cluster, session.pull(pulling(segment))).await;
+        assert_given_back(&pair.cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn the_late_answer_to_a_share_fetch_is_given_back() {
+    for owner in ["broker-0", "broker-1"] {
+        let (pair, session, segment) = one_message_at(owner, SubscriptionType::Shared).await;
+        let cached = || {
+            let topic = session.cached_topic(&TopicName::parse(TOPIC).ok()?)?;
+            let found = session.cached_subscription(&topic, &SubscriptionName::parse("s").ok()?)?;
+            Some((topic, found))
+        };
+        eventually("it is cached", || std::future::ready(cached().is_some())).await;
+        let queue = cached().expect("cached");
+        let pull = session.pull_leased(&queue, segment, "kafka:m".into(), (1, 1 << 20));
+        abandon(&pair.cluster, pull).await;
+        assert_given_back(&pair.cluster).await;
+    }
+}
