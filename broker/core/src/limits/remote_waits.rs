@@ -10,6 +10,8 @@ pub(crate) struct RemoteWaits {
     pub barriers: Semaphore,
     /// The checkers of half messages.
     pub checkers: Semaphore,
+    /// Pulls whose messages are given back, because their callers have left.
+    pub give_backs: Semaphore,
 }
 
 impl Default for RemoteWaits {
@@ -18,6 +20,7 @@ impl Default for RemoteWaits {
             pulls: Semaphore::new(256),
             barriers: Semaphore::new(64),
             checkers: Semaphore::new(32),
+            give_backs: Semaphore::new(64),
         }
     }
 }

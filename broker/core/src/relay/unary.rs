@@ -1,5 +1,6 @@
 //! Relays a single publish, settle, pull or peek call to the segment's owner.
 
+use futures::future::BoxFuture;
 use geminga_proto::{
     ids::SegmentId,
     reason::Reason,
@@ -83,19 +84,21 @@ pub(crate) async fn settle(
     at_subscriber(shared, connection, (id, owner), request, call).await
 }
 
-/// Relays a pull, with its segment named.
+/// Relays a pull, with its segment named. The call may outlive its caller.
 ///
 /// # Errors
 /// As [`publish`].
-#[boxed]
-pub(crate) async fn pull(
+pub(crate) fn pull(
     shared: &SharedContext,
     connection: &Connection,
     (id, owner): (SegmentId, OwnerHint),
     request: PullRequest,
-) -> Result<PullResponse, Refusal> {
-    let call = |mut client: Subscribers, request| async move { client.pull(request).await };
-    at_subscriber(shared, connection, (id, owner), request, call).await
+) -> BoxFuture<'static, Result<PullResponse, Refusal>> {
+    let (shared, connection) = (shared.clone(), connection.clone());
+    Box::pin(async move {
+        let call = |mut client: Subscribers, request| async move { client.pull(request).await };
+        at_subscriber(&shared, &connection, (id, owner), request, call).await
+    })
 }
 
 /// Relays a peek.

@@ -111,10 +111,22 @@ pub(super) async fn ask<T>(
     command: impl FnOnce(Answer<T>) -> Command,
     deadline: Duration,
 ) -> Result<T, Refusal> {
-    let (answer, answered) = oneshot::channel();
+    let (answer, mut answered) = oneshot::channel();
+    send_and_await(shared, segment, subscription, || command(answer), &mut answered, deadline).await
+}
+
+/// As [`ask`], for a caller that keeps the receiver of the answer.
+pub(super) async fn send_and_await<T>(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    subscription: &Subscription,
+    command: impl FnOnce() -> Command,
+    answered: &mut oneshot::Receiver<Result<T, Refusal>>,
+    deadline: Duration,
+) -> Result<T, Refusal> {
     let asked = async {
         open_cursor(&shared.catalog, segment, subscription).await?;
-        start::send(shared, segment, subscription, command(answer)).await?;
+        start::send(shared, segment, subscription, command()).await?;
         match answered.await {
             Ok(result) => result,
             Err(_) => Err(segment.fenced().await),

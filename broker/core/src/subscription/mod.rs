@@ -13,6 +13,7 @@
 //! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches;
 //! - `by_offset`: the checks and acks of half messages; `recall`: withdraws a delayed message from all subscriptions.
 
+mod abandoned;
 mod always_on;
 mod barrier;
 pub(crate) mod by_offset;
@@ -48,6 +49,7 @@ mod unused;
 mod view;
 mod waiting;
 
+pub(crate) use abandoned::{SegmentPull, spawn_give_back};
 pub(crate) use always_on::{
     follow as follow_settings, keep_loaded, keep_running, reread as reread_settings,
 };

@@ -14,7 +14,10 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::calls::{ask, here, subscription_on};
+use super::{
+    abandoned::SegmentPull,
+    calls::{ask, here, subscription_on},
+};
 use crate::{
     catalog::{Subscription, lease},
     context::SharedContext,
@@ -226,6 +229,7 @@ async fn pull_at(
     (id, subscription): (SegmentId, &Subscription),
     request: PullRequest,
 ) -> Result<PullResponse, Refusal> {
+    let pull = SegmentPull { shared, connection, id, subscription };
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
         Found::Elsewhere(owner) => {
@@ -235,7 +239,18 @@ async fn pull_at(
                 let known = SettingsChanged { subscription, settings: None, revision };
                 relay::ask(shared, id, known).await?;
             }
-            return relay::pull(shared, connection, (id, owner), request).await;
+            // Otherwise a pull that went on without its caller could keep the next one out, or be overtaken by it.
+            let may_go_on = match policy(&subscription.settings)?.kind {
+                Kind::Shared => true,
+                Kind::KeyShared => request.consumer_name.is_empty(),
+                _ => false,
+            };
+            let due = Instant::now() + Duration::from_millis(request.wait_ms);
+            let call = relay::pull(shared, connection, (id, owner), request);
+            if !may_go_on {
+                return call.await;
+            }
+            return pull.at_owner(call, due, |answer: PullResponse| answer.deliveries).await;
         }
     };
     super::coverage::widen(shared, subscription).await?;
@@ -256,8 +271,6 @@ async fn pull_at(
         is_native: true,
         has_lasting_leases: true,
     };
-    let deadline = shared.config.limits.unary_deadline + Duration::from_millis(request.wait_ms);
-    let command = |answer| Command::Pull(asked, answer);
-    let deliveries = ask(shared, &segment, subscription, command, deadline).await?;
+    let deliveries = pull.here(&segment, asked).await?;
     Ok(PullResponse { segment: id.segment, deliveries })
 }

@@ -211,7 +211,7 @@ impl Fetch<'_> {
         loop {
             for source in std::mem::take(&mut sources) {
                 let pull = self.pull(&source, messages_max, request.max_bytes as u64);
-                match timeout_at(pulls_end, Box::pin(pull)).await {
+                match timeout_at(pulls_end, pull).await {
                     Ok(Ok(reply)) if reply.deliveries.is_empty() => sources.push(source),
                     Ok(Ok(reply)) => return self.hand_out(source, reply),
                     Ok(Err(failure)) => self.fail(source.partition, failure),

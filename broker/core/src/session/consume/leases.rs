@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use geminga_proto::{
     access::Action,
     admin::v1::CursorState,
@@ -14,13 +14,14 @@ use geminga_proto::{
     v1::{Delivery, Extend, OffsetRange, Release, Settle, SettleRequest, settle},
 };
 use geminga_runtime::{boxed, budget::Permit};
+use tokio::time::Instant;
 
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,
     relay,
     session::{Session, offsets::external::SEGMENTS_AT_ONCE},
-    subscription,
+    subscription::{self, SegmentPull},
 };
 
 /// The result of a leased pull.
@@ -67,8 +68,14 @@ impl Session {
             messages_max,
             bytes_max: (budget.total() - budget.in_use()).min(bytes_max).max(1),
         };
-        let reply = relay::ask(&self.shared, topic.segment(segment)?, call).await?;
-        Ok(Leased { deliveries: reply.deliveries, batches: reply.batches })
+        let (shared, id) = (self.shared.clone(), topic.segment(segment)?);
+        let call = async move {
+            let reply = relay::ask(&shared, id, call).await?;
+            Ok::<_, Refusal>(Leased { deliveries: reply.deliveries, batches: reply.batches })
+        };
+        let pull =
+            SegmentPull { shared: &self.shared, connection: &self.connection, id, subscription };
+        pull.at_owner(call.boxed(), Instant::now(), |leased: Leased| leased.deliveries).await
     }
 
     /// Counts bytes that are on their way to the caller against the broker's delivery budget, as far as that is free.

@@ -10,7 +10,7 @@ use crate::{
     dispatchers::{Answer, PullAsked},
     errors::Refusal,
 };
-use geminga_dispatcher::{AttachRefused, name_for_call};
+use geminga_dispatcher::{AttachRefused, Kind, name_for_call};
 
 /// After a call's deadline, the longest wait for reads and records that are in flight.
 const LOOK_MAX: Duration = Duration::from_secs(5);
@@ -53,12 +53,21 @@ impl Dispatcher {
             "" => name_for_call(instance),
             name => name.to_owned(),
         };
-        let waiting = self.core.named(&name).and_then(|known| self.pulls.get(&known));
-        if waiting.is_some_and(|pull| !pull.answer.is_closed()) {
-            let message =
-                format!("consumer {name} already has a pull in progress; make one call at a time");
-            let _gone = answer.send(Err(Refusal::new(Reason::Busy, message)));
-            return;
+        if let Some(known) = self.core.named(&name)
+            && let Some(earlier) = self.pulls.get(&known)
+        {
+            // A relaying broker keeps an overdue pull open after its caller has left.
+            let may_be_abandoned =
+                self.core.kind() == Kind::Shared && earlier.deadline <= Instant::now();
+            if may_be_abandoned {
+                self.answer_pull(known);
+            } else if !earlier.answer.is_closed() {
+                let message = format!(
+                    "consumer {name} already has a pull in progress; make one call at a time"
+                );
+                let _gone = answer.send(Err(Refusal::new(Reason::Busy, message)));
+                return;
+            }
         }
         let wait_ms = asked.wait_ms + LOOK_MAX.as_millis() as u64;
         let call = (asked.lease_ms, wait_ms, !asked.consumer_name.is_empty());
@@ -115,13 +124,17 @@ impl Dispatcher {
             .map(|(consumer, _)| *consumer)
             .collect();
         for consumer in done {
-            let Some(pull) = self.pulls.remove(&consumer) else { continue };
-            self.core.on_call_over(consumer);
-            if let Err(Ok(unheard)) = pull.answer.send(Ok(pull.deliveries)) {
-                // The caller left and never saw these messages: they go to others, and no attempt has failed.
-                for delivery in unheard {
-                    self.core.take_back(consumer, delivery.attempt, &runs(&delivery.deliver));
-                }
+            self.answer_pull(consumer);
+        }
+    }
+
+    fn answer_pull(&mut self, consumer: u64) {
+        let Some(pull) = self.pulls.remove(&consumer) else { return };
+        self.core.on_call_over(consumer);
+        if let Err(Ok(unheard)) = pull.answer.send(Ok(pull.deliveries)) {
+            // The caller left and never saw these messages: they go to others, and no attempt has failed.
+            for delivery in unheard {
+                self.core.take_back(consumer, delivery.attempt, &runs(&delivery.deliver));
             }
         }
     }
