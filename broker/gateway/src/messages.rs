@@ -247,19 +247,21 @@ async fn pull(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
         ..json::read(of, fields)?
     };
     let pulled = taken.session.pull(message).await?;
+    let releasing = |release| DoneRequest {
+        topic: topic.clone(),
+        subscription: subscription.clone(),
+        release,
+        ..DoneRequest::default()
+    };
+    let all = || releasing(given_back(pulled.segment, &pulled.deliveries));
+    let unsent = taken.session.release_if_dropped(all);
     let mut page = Page::new(&taken.parts.headers, [("segment", pulled.segment.into())]);
     let schemas = schema_reader(&taken.session, &topic);
     let rest = page.fill(&topic, pulled.segment, &pulled.deliveries, schemas).await;
     for release in given_back(pulled.segment, &rest).chunks(MESSAGES_MAX) {
-        let (topic, subscription) = (topic.clone(), subscription.clone());
-        let done = DoneRequest {
-            topic,
-            subscription,
-            release: release.to_vec(),
-            ..DoneRequest::default()
-        };
-        let _or_after_their_lease = taken.session.done(done).await;
+        let _or_after_their_lease = taken.session.done(releasing(release.to_vec())).await;
     }
+    unsent.keep();
     Ok(page)
 }
 

@@ -19,7 +19,7 @@ use crate::{
     groups, heartbeats, message,
     names::Group,
     pb::{self, Time},
-    settle::{give_back, invisible_ms, receipt_handle},
+    settle::{give_back, giving_back, invisible_ms, receipt_handle},
 };
 
 /// The core's longest wait.
@@ -143,8 +143,14 @@ async fn take(
         let pause_ms = PUT_BACK_MS.1.min(PUT_BACK_MS.0 + passed);
         passed += others.len() as u64;
         caller.shared.metrics.put_back.inc_by(others.len() as u64);
+        let unsent = caller.session.release_if_dropped(|| {
+            let mut ids = [others.as_slice(), later.as_slice()].concat();
+            ids.extend(own.iter().map(|one| one.id.clone()));
+            giving_back(group, &ids, None)
+        });
         Box::pin(give_back(caller, group, &others, Some(pause_ms))).await;
         Box::pin(give_back(caller, group, &later, None)).await;
+        unsent.keep();
         let is_over =
             left_ms == 0 || Instant::now() >= deadline || caller.shared.core.is_draining();
         if !own.is_empty() || is_over || is_cut_short {

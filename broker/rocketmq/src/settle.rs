@@ -49,13 +49,17 @@ pub(crate) async fn give_back(
     delay_ms: Option<u64>,
 ) {
     for ids in ids.chunks(MESSAGES_MAX) {
-        let mut request = request_for(group);
-        for id in ids {
-            let (id, reason) = (id.clone(), String::new());
-            request.release.push(Release { id, delay_ms, give_back: true, reason });
-        }
-        let _counted_by_the_core = caller.session.done(request).await;
+        let _counted_by_the_core = caller.session.done(giving_back(group, ids, delay_ms)).await;
     }
+}
+
+pub(crate) fn giving_back(group: &Group, ids: &[String], delay_ms: Option<u64>) -> DoneRequest {
+    let mut request = request_for(group);
+    for id in ids {
+        let (id, reason) = (id.clone(), String::new());
+        request.release.push(Release { id, delay_ms, give_back: true, reason });
+    }
+    request
 }
 
 /// The status for each of the handles, which are in the order of the request's ids.

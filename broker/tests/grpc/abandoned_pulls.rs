@@ -2,15 +2,15 @@
 
 use futures::FutureExt;
 use geminga_broker::amqp::Credentials;
-use geminga_core::Session;
+use geminga_core::{Session, messages::given_back};
 use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TopicName},
-    v1::{OpenPublish, PullRequest, Route, SubscriptionType},
+    v1::{DoneRequest, OpenPublish, PullRequest, Route, SubscriptionType},
 };
 
 use crate::{
     harness::{Cluster, Pair, eventually},
-    messages::{receive_all, subscribed},
+    messages::{doing, receive_all, subscribed},
     types::TOPIC,
 };
 
@@ -78,4 +78,14 @@ async fn the_late_answer_to_a_share_fetch_is_given_back() {
         abandon(&pair.cluster, pull).await;
         assert_given_back(&pair.cluster).await;
     }
+}
+
+#[tokio::test]
+async fn a_call_that_is_dropped_after_its_pull_gives_the_messages_back() {
+    let (pair, session, segment) = one_message_at("broker-1", SubscriptionType::Shared).await;
+    let pulled = session.pull(PullRequest { wait_ms: 30_000, ..pulling(segment) }).await;
+    let release = given_back(segment, &pulled.expect("pulled").deliveries);
+    assert_eq!(release.len(), 1);
+    drop(session.release_if_dropped(|| DoneRequest { release, ..doing() }));
+    assert_given_back(&pair.cluster).await;
 }

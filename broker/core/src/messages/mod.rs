@@ -4,6 +4,7 @@
 //! send.rs     parts.rs: a batch for each segment ─► publish
 //! receive.rs  pull ─► messages, each with one id
 //! done.rs     ids ─► a settle for each delivery and verb
+//! unsent.rs   a dropped call ─► done.rs
 //! recall.rs   a signed handle ─► a record on the segment's owner
 //! request.rs  an inbox, send.rs ─► the first message in the inbox
 //! ```
@@ -19,6 +20,7 @@ mod received_id;
 mod request;
 mod seen;
 mod send;
+mod unsent;
 
 pub use self::{
     batches::{Outgoing, batch, sent},
@@ -26,6 +28,7 @@ pub use self::{
     recall::RecallHandle,
     received_id::ReceivedId,
     seen::{Delivered, Seen, Undecodable, each as each_seen, given_back, within},
+    unsent::UnsentMessages,
 };
 pub(crate) use self::{done::done, recall::recall, receive::receive, request::request, send::send};
 use crate::errors::Refusal;

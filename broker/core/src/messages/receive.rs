@@ -14,7 +14,7 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     listener::Connection,
-    messages::{Outgoing, Seen, each_seen, given_back, within},
+    messages::{Outgoing, Seen, UnsentMessages, each_seen, given_back, within},
     subscription,
 };
 
@@ -47,10 +47,16 @@ pub(crate) async fn receive(
     };
     let pulled = subscription::pull_admitted(shared, connection, pull).await?;
     let messages = take_apart(&pulled, &mut rest);
-    if !(rest.release.is_empty() && rest.reject.is_empty())
-        && let Err(refusal) = done(shared, connection, rest).await
-    {
-        tracing::debug!(%refusal, "failed to release undelivered messages; they are redelivered when their lease expires");
+    if !(rest.release.is_empty() && rest.reject.is_empty()) {
+        let unsent = UnsentMessages::new(shared, connection, || DoneRequest {
+            release: given_back(pulled.segment, &pulled.deliveries),
+            reject: Vec::new(),
+            ..rest.clone()
+        });
+        if let Err(refusal) = done(shared, connection, rest.clone()).await {
+            tracing::debug!(%refusal, "failed to release undelivered messages; they are redelivered when their lease expires");
+        }
+        unsent.keep();
     }
     Ok(ReceiveResponse { messages })
 }

@@ -95,6 +95,14 @@ impl Session {
         self.counted(messages::receive(&self.shared, &connection, request).await)
     }
 
+    /// Guards pulled messages while their call awaits something else. The signed handles in their ids authorize the releases.
+    pub fn release_if_dropped<F: FnOnce() -> DoneRequest>(
+        &self,
+        releases: F,
+    ) -> messages::UnsentMessages<'_, F> {
+        messages::UnsentMessages::new(&self.shared, &self.connection, releases)
+    }
+
     /// Settles single messages by their ids. An accept that fails and cannot be retried aborts its transaction.
     #[boxed]
     pub async fn done(&self, request: DoneRequest) -> Result<DoneResponse, Refusal> {

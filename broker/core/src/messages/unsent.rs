@@ -1,0 +1,47 @@
+//! Gives back pulled messages if their call is dropped while it prepares its answer.
+
+use std::mem::take;
+
+use futures::FutureExt;
+use geminga_proto::v1::DoneRequest;
+
+use super::{MESSAGES_MAX, done::done};
+use crate::{context::SharedContext, listener::Connection, subscription::spawn_give_back};
+
+/// When it is dropped, it carries out the releases that its function returns.
+#[must_use]
+pub struct UnsentMessages<'a, F: FnOnce() -> DoneRequest> {
+    shared: &'a SharedContext,
+    connection: &'a Connection,
+    releases: Option<F>,
+}
+
+impl<'a, F: FnOnce() -> DoneRequest> UnsentMessages<'a, F> {
+    pub(crate) fn new(shared: &'a SharedContext, connection: &'a Connection, releases: F) -> Self {
+        Self { shared, connection, releases: Some(releases) }
+    }
+
+    /// The answer is ready, so its messages stay leased.
+    pub fn keep(mut self) {
+        self.releases.take();
+    }
+}
+
+impl<F: FnOnce() -> DoneRequest> Drop for UnsentMessages<'_, F> {
+    fn drop(&mut self) {
+        if let Some(releases) = self.releases.take() {
+            give_back(self.shared, self.connection.clone(), releases());
+        }
+    }
+}
+
+fn give_back(shared: &SharedContext, connection: Connection, mut request: DoneRequest) {
+    let (context, releases) = (shared.clone(), take(&mut request.release));
+    let work = async move {
+        for some in releases.chunks(MESSAGES_MAX) {
+            let part = DoneRequest { release: some.to_vec(), ..request.clone() };
+            let _or_their_leases_end = done(&context, &connection, part).await;
+        }
+    };
+    spawn_give_back(shared, work.boxed());
+}
