@@ -44,7 +44,7 @@ async fn abandon(cluster: &Cluster, pull: impl Future) {
 
 async fn assert_given_back(cluster: &Cluster) {
     assert_eq!(receive_all(&cluster.client().await, 1).await[0].attempt, 1);
-    assert_eq!(cluster.metric("geminga_broker_lease_expiries_total"), 0);
+    assert_eq!(cluster.metric("geminga_broker_dispatch_lease_expiries_total"), 0);
 }
 
 #[tokio::test]
