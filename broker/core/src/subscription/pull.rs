@@ -9,7 +9,7 @@ use geminga_proto::{
     internal::v1::segment_request::{AwaitMessages, SettingsChanged},
     names::{ConsumerName, SubscriptionName},
     reason::Reason,
-    v1::{PullRequest, PullResponse},
+    v1::{PullRequest, PullResponse, SubscriptionType},
 };
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -240,9 +240,9 @@ async fn pull_at(
                 relay::ask(shared, id, known).await?;
             }
             // Otherwise a pull that went on without its caller could keep the next one out, or be overtaken by it.
-            let may_go_on = match policy(&subscription.settings)?.kind {
-                Kind::Shared => true,
-                Kind::KeyShared => request.consumer_name.is_empty(),
+            let may_go_on = match subscription.settings.r#type() {
+                SubscriptionType::Shared => true,
+                SubscriptionType::KeyShared => request.consumer_name.is_empty(),
                 _ => false,
             };
             let due = Instant::now() + Duration::from_millis(request.wait_ms);
