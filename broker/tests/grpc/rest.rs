@@ -298,6 +298,13 @@ async fn bad_requests_say_what_to_do_next() {
     }
 }
 
+#[tokio::test]
+async fn a_client_that_sends_all_of_an_oversized_body_can_read_the_refusal() {
+    let (cluster, body) = (Cluster::start().await, vec![b'x'; 33 << 20]);
+    let (status, _, answer) = call(&cluster, "POST", MESSAGES, &[], &body).await;
+    assert_eq!((status, answer["error"]["reason"].as_str()), (413, Some("MESSAGE_TOO_LARGE")));
+}
+
 /// A chunked publish whose body the server has begun to read.
 struct Chunked(TcpStream);
 

@@ -236,6 +236,30 @@ async fn a_slow_consumer_of_a_full_exclusive_queue_blocks_its_publisher_and_miss
     publisher.next(0, &[ConnectionUnblocked::ID]).await.expect("unblocked");
 }
 
+#[tokio::test]
+async fn interleaved_bodies_beyond_the_budget_do_not_block_their_connection() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.http_bodies_bytes_max = 300_000;
+        config.limits.broker_bytes_max = 200_000;
+    })
+    .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.ok(1, &queue("q")).await;
+    let method = BasicPublish { routing_key: "q".into(), ..BasicPublish::default() };
+    let (mut heads, mut bodies) = (Vec::new(), Vec::new());
+    for channel in 6..=9 {
+        wire.ok(channel, &ChannelOpen::default()).await;
+        let frames = message(channel, &method, &Properties::default(), &"x".repeat(140_000));
+        let header_at = frame_bytes(&frames).expect("a method");
+        let body_at = header_at + frame_bytes(&frames[header_at..]).expect("a header");
+        heads.extend_from_slice(&frames[..body_at]);
+        bodies.extend_from_slice(&frames[body_at..]);
+    }
+    wire.write(&[heads, bodies].concat()).await;
+    assert_eq!(wire.counts(1, "q").await, Ok((4, 0)));
+}
+
 async fn publish_without_bookies(bytes: usize) {
     let (cluster, mut wire) = start().await;
     wire.ok(1, &queue("q")).await;

@@ -100,6 +100,58 @@ pub(super) async fn a_tenant_that_is_ahead_of_another_has_one_publish_in_flight<
     }
 }
 
+pub(super) async fn a_tenant_whose_publishes_fill_the_budgets_does_not_hold_up_another<
+    A: Adapter,
+>() {
+    let cluster = one_broker::<A>(|config| {
+        config.limits.http_bodies_bytes_max = 120_000;
+        config.limits.broker_bytes_max = 120_000;
+    })
+    .await;
+    let (flood, quiet) =
+        (cluster.user("flood", &["publish public"]).await, quiet_tenant(&cluster).await);
+    let (broker, value) = (cluster.broker(), "x".repeat(80_000));
+    let mut quiet = connect_and_publish::<A>(broker, Some(&quiet), QUIET).await.expect("stored");
+    let mut first = connect_and_publish::<A>(broker, Some(&flood), FIRST).await.expect("stored");
+    let mut second = connect_and_publish::<A>(broker, Some(&flood), FIRST).await.expect("stored");
+    cluster.cut_bookies_off(true);
+    first.send(FIRST, Message::of(&value)).await.expect("sent");
+    eventually("the first is admitted", async || broker.held().publish_bytes > 80_000).await;
+    second.send(FIRST, Message::of(&value)).await.expect("sent");
+    eventually("the second waits", async || metric(&cluster, "shares_reached_total") > 0).await;
+    quiet.send(QUIET, Message::of(&value)).await.expect("sent");
+    eventually("the other tenant's is admitted", async || broker.held().publish_bytes > 160_000)
+        .await;
+    cluster.cut_bookies_off(false);
+    assert_eq!(quiet.stored().await, Ok(()));
+}
+
+/// For the protocols that read ahead of the core.
+async fn small_messages_wait_for_the_budget<A: Adapter>() {
+    let cluster = one_broker::<A>(|config| {
+        config.auth = Default::default();
+        config.limits.http_bodies_bytes_max = 10_000;
+        config.limits.broker_bytes_max = 10_000;
+    })
+    .await;
+    let mut client = connect_and_publish::<A>(cluster.broker(), None, FIRST).await.expect("stored");
+    cluster.cut_bookies_off(true);
+    for _ in 0..100 {
+        client.send(FIRST, Message::of(&"x".repeat(1_000))).await.expect("sent");
+    }
+    eventually("reading waits", async || metric(&cluster, "shares_reached_total") > 0).await;
+    cluster.cut_bookies_off(false);
+    for _ in 0..100 {
+        assert_eq!(client.stored().await, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn small_messages_beyond_the_allowance_wait_for_the_budget_also_without_authentication() {
+    Box::pin(small_messages_wait_for_the_budget::<crate::amqp::adapter::Amqp>()).await;
+    Box::pin(small_messages_wait_for_the_budget::<crate::pulsar::adapter::Pulsar>()).await;
+}
+
 pub(super) async fn a_publish_rate_slows_a_producer_down_and_loses_nothing<A: Adapter>() {
     let cluster = one_broker::<A>(|_| {}).await;
     let (mut client, mut offsets) = (admin::<A>(cluster.broker()).await, 0..);

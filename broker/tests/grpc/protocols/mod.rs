@@ -50,6 +50,7 @@ macro_rules! suite {
             limits::all_listeners_share_one_connection_limit,
             limits::a_tenant_at_its_share_of_connections_leaves_some_to_the_next,
             limits::a_tenant_that_is_ahead_of_another_has_one_publish_in_flight,
+            limits::a_tenant_whose_publishes_fill_the_budgets_does_not_hold_up_another,
             limits::a_publish_rate_slows_a_producer_down_and_loses_nothing,
             limits::a_publish_rate_of_zero_stores_nothing_until_it_is_removed,
             limits::an_oversized_message_is_refused_and_the_connection_goes_on,
