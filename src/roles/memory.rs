@@ -78,7 +78,9 @@ impl Memory {
         limits.connection_bytes_max = self.share(16, 16, 64);
         limits.publish_window_bytes = self.share(32, 8, 32);
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
-        limits.http_bodies_bytes_max = self.share(8, 16, 1024);
+        limits.reading_bytes_max = self.share(8, 16, 1024);
+        limits.uncommitted_bytes_max = self.share(8, 24, 2048);
+        limits.routing_bytes_max = self.share(8, 24, 2048);
         limits.schemas_bytes_max = self.share(8, 16, 1024);
         limits.inboxes_bytes_max = self.share(8, 24, 1024);
         limits.relay_bytes_max = self.share(32, 32, 512);
@@ -157,16 +159,15 @@ mod tests {
         let (caches, ledgers) = (memory.managed_ledgers(), memory.ledger_client());
         let per = |bytes: u64, user: &str| format!("; {} per {user}", bytes / MIB);
         vec![
-            ("REST request bodies", limits.http_bodies_bytes_max, String::new()),
             (
-                "large requests of Kafka, Pulsar and AMQP, for each of the three",
-                limits.broker_bytes_max,
+                "publish requests that are read over REST, Kafka, Pulsar and AMQP; other requests take a quarter as much again",
+                limits.reading_bytes_max,
                 String::new(),
             ),
-            ("AMQP messages in open transactions", limits.broker_bytes_max, String::new()),
+            ("AMQP messages in open transactions", limits.uncommitted_bytes_max, String::new()),
             (
                 "routed AMQP messages that wait for their queues; their batches take half as much again",
-                limits.broker_bytes_max,
+                limits.routing_bytes_max,
                 String::new(),
             ),
             (
@@ -261,7 +262,7 @@ mod tests {
                 + caches.cache_bytes
                 + caches.catch_up_cache_bytes;
             assert!(sum <= limit / 4 * 3, "{sum} of {limit}");
-            assert!(limits.http_bodies_bytes_max <= limit / 8);
+            assert!(limits.reading_bytes_max <= limit / 8);
             assert!(limits.publish_window_bytes >= limits.batch_bytes_max);
             assert!(limits.connection_bytes_max >= limits.frame_bytes_max() as u64);
         }

@@ -5,9 +5,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use geminga_core::{Accepted, Share};
+use geminga_core::{Accepted, RequestMemory};
 use geminga_exchanges::VirtualHost;
-use geminga_runtime::budget::Permit;
 
 use crate::{Amqp, outgoing::Outgoing};
 
@@ -43,11 +42,9 @@ pub(crate) struct Total(Arc<AtomicUsize>);
 pub(crate) struct Part {
     total: Arc<AtomicUsize>,
     amount: usize,
-    /// The share of a large body in the budgets of its tenant and of the broker.
-    _reserved: Option<Box<Reserved>>,
+    /// Only for a message.
+    _memory: Option<RequestMemory>,
 }
-
-pub(crate) type Reserved = (Share, Permit);
 
 impl Total {
     pub(crate) fn get(&self) -> usize {
@@ -58,9 +55,9 @@ impl Total {
         self.add_with(amount, None)
     }
 
-    pub(crate) fn add_with(&self, amount: usize, reserved: Option<Box<Reserved>>) -> Part {
+    pub(crate) fn add_with(&self, amount: usize, memory: Option<RequestMemory>) -> Part {
         self.0.fetch_add(amount, Ordering::Relaxed);
-        Part { total: Arc::clone(&self.0), amount, _reserved: reserved }
+        Part { total: Arc::clone(&self.0), amount, _memory: memory }
     }
 }
 

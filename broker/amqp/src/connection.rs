@@ -359,7 +359,7 @@ impl Connection {
         self.tick_at = now + self.tick;
         let is_valid = self.client.host.session().check_credentials();
         is_valid.map_err(|refusal| Failure::new(CONNECTION_FORCED, refusal.message))?;
-        self.router.check_large_messages(now)?;
+        self.router.check_unfinished_messages(now)?;
         // A broker that stops has stopped the consumers, and gives its own reason.
         if self.client.amqp.acks_until.borrow().is_none() {
             let unread_for = self.unread_since.map_or(Duration::ZERO, |since| now - since);

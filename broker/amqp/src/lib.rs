@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::AMQP};
 use geminga_exchanges::Exchanges;
-use geminga_runtime::{budget::ByteBudget, watch};
+use geminga_runtime::watch;
 use tokio::time::Instant;
 
 pub use self::metrics::AmqpMetrics;
@@ -37,10 +37,6 @@ pub struct Amqp {
     core: CoreHandle,
     exchanges: Exchanges,
     metrics: AmqpMetrics,
-    /// Large bodies, from their first byte until they are stored.
-    bodies: ByteBudget,
-    /// The messages of open transactions.
-    transactions: ByteBudget,
     /// Set when the broker stops: the time until which it waits for acks. Each connection has a receiver.
     acks_until: watch::Sender<Option<Instant>>,
 }
@@ -48,11 +44,8 @@ pub struct Amqp {
 impl Amqp {
     #[must_use]
     pub fn new(core: CoreHandle, exchanges: Exchanges) -> Arc<Self> {
-        let bytes_max = core.config().limits.broker_bytes_max;
         Arc::new(Self {
             metrics: core.metrics().protocols.get().cloned().unwrap_or_default(),
-            bodies: ByteBudget::new(bytes_max),
-            transactions: ByteBudget::new(bytes_max),
             acks_until: watch::Sender::new(None),
             core,
             exchanges,

@@ -16,14 +16,15 @@ use futures::{
     future::{BoxFuture, Shared},
     stream::FuturesUnordered,
 };
+use geminga_core::{RequestBudget, RequestKind, RequestMemory, config::AMQP};
 use tokio::{sync::mpsc, task::coop, time::Instant};
 
 use crate::{
     channel::{self, Barrier, Command, Done, Queued},
-    client::{Client, Part, Reserved, Total},
+    client::{Client, Part, Total},
     codec::{BasicPublish, ChannelCloseOk, Fields, Frame, Method},
     connection::End,
-    content::{Assembly, Step},
+    content::{Assembly, Publish, Step},
     failure::{
         CHANNEL_ERROR, FRAME_ERROR, Failure, NOT_ALLOWED, PRECONDITION_FAILED, RESOURCE_ERROR,
         UNEXPECTED_FRAME,
@@ -39,10 +40,8 @@ const COMMANDS_MAX: usize = 1 << 20;
 const COMMAND_BYTES: usize = 512;
 /// The most memory that one byte of a field table takes when it is decoded.
 const DECODED_BYTES: usize = 32;
-/// A larger message needs a share of the broker's budget. Smaller ones never wait for other connections.
-const LARGE_BYTES: usize = 128 << 10;
-/// The time that a client has to send a large message.
-const LARGE_TIME_MAX: Duration = Duration::from_secs(120);
+/// The time that a client has to finish a message.
+const MESSAGE_TIME_MAX: Duration = Duration::from_secs(120);
 
 struct Route {
     /// None after the client's `channel.close`: frames are dropped until the channel opens again.
@@ -50,8 +49,16 @@ struct Route {
     assembly: Assembly,
     /// The size of the message that is being assembled.
     incomplete: Option<Part>,
-    /// The share of a large one, and the time by which it must be complete.
-    reserved: Option<(Box<Reserved>, Instant)>,
+    /// Its memory, and from the next check on the time by which it must be complete.
+    reserved: Option<(RequestMemory, Option<Instant>)>,
+}
+
+/// A message that waits for memory. No frame is read meanwhile.
+struct Reserving {
+    channel: u16,
+    memory: BoxFuture<'static, RequestMemory>,
+    /// A message without a body is complete already.
+    complete: Option<Publish>,
 }
 
 pub(crate) struct Router {
@@ -61,8 +68,8 @@ pub(crate) struct Router {
     /// The channels, and renewals of the token. An error closes the connection.
     running: FuturesUnordered<BoxFuture<'static, Result<(), Failure>>>,
     incomplete_bytes: Total,
-    /// The wait of a channel's large message for its share. No frame is read meanwhile.
-    reserving: Option<(u16, BoxFuture<'static, Reserved>)>,
+    budget: RequestBudget,
+    reserving: Option<Reserving>,
     /// The channels that have published or requeued since their last flush.
     unflushed: BTreeSet<u16>,
     /// The last flush of each channel, until it is done.
@@ -76,6 +83,7 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(client: Arc<Client>, channel_max: u16) -> Self {
         Self {
+            budget: client.host.session().request_budget(AMQP),
             client,
             channel_max,
             routes: BTreeMap::new(),
@@ -119,17 +127,14 @@ impl Router {
                     );
                     return Err(Failure::new(RESOURCE_ERROR, why).into());
                 }
-                if bytes > LARGE_BYTES {
-                    self.reserve(id, bytes as u64);
-                }
+                self.reserve(id, bytes, None);
             }
             Step::Publish(publish) => {
                 route.incomplete = None;
-                let reserved = route.reserved.take().map(|(reserved, _)| reserved);
-                let part =
-                    self.client.queued_bytes.add_with(publish.bytes() + COMMAND_BYTES, reserved);
-                self.unflushed.insert(id);
-                self.send_with(id, Command::Publish { publish, is_late: self.is_closing }, part);
+                match route.reserved.take() {
+                    Some((memory, _)) => self.on_reserved(id, memory, Some(publish)),
+                    None => self.reserve(id, publish.bytes(), Some(publish)),
+                }
             }
             Step::TooLarge(bytes) => {
                 let why = format!("message size {bytes} is larger than max size {bytes_max}");
@@ -265,21 +270,40 @@ impl Router {
         }
     }
 
-    fn reserve(&mut self, id: u16, bytes: u64) {
-        let (session, bodies) = (self.client.host.session(), self.client.amqp.bodies.clone());
-        let reserving =
-            async move { (session.reserve_body(bytes).await, bodies.acquire(bytes).await) };
-        self.reserving = Some((id, Box::pin(reserving)));
+    fn reserve(&mut self, channel: u16, bytes: usize, complete: Option<Publish>) {
+        let bytes = (bytes + COMMAND_BYTES) as u64;
+        let unfinished = || self.routes.values().filter_map(|route| route.reserved.as_ref());
+        let overdraft = || unfinished().find_map(|(memory, _)| memory.share_overdraft());
+        let memory = self.budget.try_reserve(RequestKind::Publish, bytes).or_else(overdraft);
+        if let Some(memory) = memory {
+            self.on_reserved(channel, memory, complete);
+        } else {
+            let has_unfinished = unfinished().next().is_some();
+            let memory = self.budget.reserve(RequestKind::Publish, bytes, has_unfinished);
+            self.reserving = Some(Reserving { channel, memory, complete });
+        }
     }
 
-    /// Refuses a client that holds a share of the budget for a message that it does not finish.
-    pub(crate) fn check_large_messages(&mut self, now: Instant) -> Result<(), Failure> {
-        let is_unread = self.client.queued_bytes.get() >= QUEUED_BYTES_MAX;
+    /// Passes a complete message to its channel, or keeps the memory for the body that follows.
+    fn on_reserved(&mut self, id: u16, memory: RequestMemory, complete: Option<Publish>) {
+        if let Some(publish) = complete {
+            let part =
+                self.client.queued_bytes.add_with(publish.bytes() + COMMAND_BYTES, Some(memory));
+            self.unflushed.insert(id);
+            self.send_with(id, Command::Publish { publish, is_late: self.is_closing }, part);
+        } else if let Some(route) = self.routes.get_mut(&id) {
+            route.reserved = Some((memory, None));
+        }
+    }
+
+    /// Refuses a client that holds memory for a message that it does not finish.
+    pub(crate) fn check_unfinished_messages(&mut self, now: Instant) -> Result<(), Failure> {
+        let is_unread = !self.takes_frames();
         for (_, deadline) in self.routes.values_mut().filter_map(|route| route.reserved.as_mut()) {
             if is_unread {
-                *deadline = now + LARGE_TIME_MAX;
-            } else if *deadline <= now {
-                let why = format!("a message was not complete after {LARGE_TIME_MAX:?}");
+                *deadline = None;
+            } else if *deadline.get_or_insert(now + MESSAGE_TIME_MAX) <= now {
+                let why = format!("a message was not complete after {MESSAGE_TIME_MAX:?}");
                 return Err(Failure::new(RESOURCE_ERROR, why));
             }
         }
@@ -288,13 +312,11 @@ impl Router {
 
     /// Runs the channels that were woken.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Result<(), Failure> {
-        if let Some((id, reserving)) = &mut self.reserving
-            && let Poll::Ready(reserved) = reserving.poll_unpin(context)
+        if let Some(reserving) = &mut self.reserving
+            && let Poll::Ready(memory) = reserving.memory.poll_unpin(context)
+            && let Some(Reserving { channel, complete, .. }) = self.reserving.take()
         {
-            if let Some(route) = self.routes.get_mut(id) {
-                route.reserved = Some((Box::new(reserved), Instant::now() + LARGE_TIME_MAX));
-            }
-            self.reserving = None;
+            self.on_reserved(channel, memory, complete);
         }
         while let Poll::Ready(Some(ended)) = self.running.poll_next_unpin(context) {
             // After `connection.close` the last publishes of the other channels must still be read.

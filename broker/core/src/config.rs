@@ -114,8 +114,12 @@ pub struct BackupConfig {
 pub struct Limits {
     /// Largest single message, bytes of key, value and headers.
     pub message_bytes_max: u64,
-    /// Bytes of HTTP request bodies in memory.
-    pub http_bodies_bytes_max: u64,
+    /// Bytes of publish requests, from the time that they are read. Other requests take a quarter as much again.
+    pub reading_bytes_max: u64,
+    /// Bytes of messages that wait in memory for their transaction's commit.
+    pub uncommitted_bytes_max: u64,
+    /// Bytes of routed messages that wait for their queues. Their batches take half as much again.
+    pub routing_bytes_max: u64,
     /// The schema registries in memory. Parsed schemas take half as much again.
     pub schemas_bytes_max: u64,
     /// The unsettled messages of one inbox, and all inboxes with their messages, bytes.
@@ -234,6 +238,13 @@ pub struct Limits {
 }
 
 impl BrokerConfig {
+    /// The hard limit on the batches in the logs' queues, which may outlive their requests. Where tenants have shares, it has space
+    /// for their overdrafts, so that they wait in their own queues and not here.
+    pub(crate) fn queued_batch_bytes_max(&self) -> u64 {
+        let shared = self.limits.broker_bytes_max;
+        if self.auth.mode == Mode::Open { shared } else { shared + shared / 2 }
+    }
+
     /// The time between two heartbeats. A longer lease also tolerates a longer silence.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.heartbeat_min.max(self.lease_ttl / 25)
@@ -303,7 +314,9 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             message_bytes_max: 5 * MIB,
-            http_bodies_bytes_max: 256 * MIB,
+            reading_bytes_max: 256 * MIB,
+            uncommitted_bytes_max: 256 * MIB,
+            routing_bytes_max: 256 * MIB,
             schemas_bytes_max: 256 * MIB,
             inbox_bytes_max: 16 * MIB,
             inbox_wait_max: Duration::from_secs(60),

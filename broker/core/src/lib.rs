@@ -107,7 +107,7 @@ pub use self::{
     dispatchers::offset_ranges,
     errors::{Refusal, unreadable},
     escapes::{escape, unescape},
-    limits::Share,
+    limits::{RequestBudget, RequestKind, RequestMemory, Share},
     listener::{Inbound, OutboxStream},
     metrics::Metrics,
     ownership::ExternalRead,

@@ -241,7 +241,7 @@ impl Core {
             streams: tasks.child("streams"),
             draining: Draining::new(CancellationToken::new()),
             stream_slots: Arc::new(Semaphore::new(limits.streams_max)),
-            publish_bytes: ByteBudget::new(limits.broker_bytes_max),
+            publish_bytes: ByteBudget::new(config.queued_batch_bytes_max()),
             relay_bytes: RelayBytes::new(limits.relay_bytes_max),
             peers,
             dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),

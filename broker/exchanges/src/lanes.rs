@@ -91,7 +91,7 @@ pub(crate) async fn enqueue(
     let lanes = &shared.lanes;
     let key_bytes = key.as_ref().map_or(0, |key| key.len() as u64);
     let held = bytes + key_bytes + MESSAGE_BYTES + PLACE_BYTES * queues.len() as u64;
-    let memory = (quota.reserve(session, held).await, lanes.messages.acquire(held).await);
+    let memory = quota.reserve(session, held).await;
     let (answer, confirm) = oneshot::channel();
     let pending = Arc::new(Pending {
         payload,
@@ -107,7 +107,7 @@ pub(crate) async fn enqueue(
         refused: OnceLock::new(),
         is_strict: AtomicBool::new(false),
         answer: Some(answer),
-        _memory: memory,
+        memory,
     });
     for queue in queues {
         let is_new = match lanes.waiting.lock().entry((queue.id, queue.topic.clone())) {
@@ -318,7 +318,7 @@ async fn store(
 ) -> Result<(), Refusal> {
     let lanes = &shared.lanes;
     let bytes: u64 = messages.iter().map(|message| message.payload.len() as u64).sum();
-    let _memory = lanes.batches.acquire(bytes).await;
+    let _memory = messages[0].memory.reserve_batch(bytes).await;
     let batch = batch_of(queue, messages, first, layout_epoch);
     let (producer, topic) = (lanes.producer.as_str(), &queue.topic);
     let writer = QueueWriter { producer, topic, segment, of_clients: true };

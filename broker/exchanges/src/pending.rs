@@ -12,12 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use futures::FutureExt;
-use geminga_core::{
-    config::Limits,
-    extension::{LANE_PRODUCER, PublishMemory},
-};
+use geminga_core::extension::{LANE_PRODUCER, PublishMemory};
 use geminga_proto::{ids::TopicId, names::TopicName};
-use geminga_runtime::budget::{ByteBudget, Permit};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -99,7 +95,7 @@ pub(crate) struct Pending {
     /// A topic with `strict_publish` has refused it, so its publisher hears of that although other queues have it.
     pub is_strict: AtomicBool,
     pub answer: Option<oneshot::Sender<Answer>>,
-    pub _memory: (PublishMemory, Permit),
+    pub memory: PublishMemory,
 }
 
 impl Drop for Pending {
@@ -130,20 +126,15 @@ pub(crate) struct Lanes {
     /// Each run of a broker is one producer. Its sequences rise across all lanes, so a lane keeps no state while it is idle.
     pub producer: String,
     pub next_sequence: AtomicU64,
-    /// The memory of the waiting messages, and that of the batches in flight, which are copies.
-    pub messages: ByteBudget,
-    pub batches: ByteBudget,
 }
 
 impl Lanes {
-    pub(crate) fn new(instance: &[u8], limits: &Limits) -> Self {
+    pub(crate) fn new(instance: &[u8]) -> Self {
         let instance: String = instance.iter().map(|byte| format!("{byte:02x}")).collect();
         Self {
             waiting: Mutex::default(),
             producer: format!("{LANE_PRODUCER}{instance}"),
             next_sequence: AtomicU64::new(1),
-            messages: ByteBudget::new(limits.broker_bytes_max),
-            batches: ByteBudget::new(limits.broker_bytes_max / 2),
         }
     }
 }

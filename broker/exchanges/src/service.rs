@@ -35,7 +35,7 @@ impl Exchanges {
         let instance = core.instance();
         Self(Arc::new(Context {
             metrics: core.handle().metrics().protocols.get().cloned().unwrap_or_default(),
-            lanes: Lanes::new(&instance, &core.config().limits),
+            lanes: Lanes::new(&instance),
             replica: Replica::new(instance),
             spawn_tasks,
             core,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::{extract::Request, http::request::Parts};
 use bytes::Bytes;
-use geminga_core::Session;
+use geminga_core::{RequestMemory, Session};
 use geminga_proto::reason::Reason;
 use tokio::time::timeout;
 
-use crate::{Gateway, answer::Refused, bodies::Held, origin};
+use crate::{Gateway, answer::Refused, bodies, origin};
 
 /// Time for a body to arrive.
 pub(crate) const BODY_DEADLINE: Duration = Duration::from_secs(30);
@@ -18,7 +18,7 @@ pub(crate) struct Taken {
     pub(crate) parts: Parts,
     pub(crate) body: Bytes,
     pub(crate) session: Session,
-    _held: Held,
+    _held: Vec<RequestMemory>,
 }
 
 /// Checks a request and reads its body.
@@ -30,7 +30,8 @@ pub(crate) async fn take(gateway: &Gateway, request: Request) -> Result<Taken, R
     let (parts, body) = request.into_parts();
     let session = gateway.core.session_of(&parts.extensions);
     origin::allowed(&parts, &gateway.hosts)?;
-    let Ok(read) = timeout(BODY_DEADLINE, gateway.bodies.read(&session, body)).await else {
+    let Ok(read) = timeout(BODY_DEADLINE, bodies::read(&session, &parts.headers, body)).await
+    else {
         let message = format!("the body did not arrive within {BODY_DEADLINE:?}");
         return Err(Refused::new(Reason::DeadlineExceeded, message));
     };

@@ -31,14 +31,13 @@ use geminga_core::{CoreHandle, Refusal, config::IssuerConfig};
 use geminga_exchanges::Exchanges;
 
 pub use crate::console::is_console;
-use crate::{bodies::Bodies, console::ConsoleConfig, origin::Hosts};
+use crate::{console::ConsoleConfig, origin::Hosts};
 
 /// The state that all requests share.
 #[derive(Clone, Debug)]
 struct Gateway {
     core: CoreHandle,
     exchanges: Exchanges,
-    bodies: Bodies,
     /// Names under which browsers may reach this server.
     hosts: Hosts,
 }
@@ -47,12 +46,8 @@ struct Gateway {
 pub fn router(core: &CoreHandle, exchanges: &Exchanges, services: axum::Router) -> axum::Router {
     let config = core.config();
     let names = config.grpc().advertise.iter().chain(&config.http_hosts).map(String::as_str);
-    let gateway = Gateway {
-        core: core.clone(),
-        exchanges: exchanges.clone(),
-        bodies: Bodies::new(config.limits.http_bodies_bytes_max),
-        hosts: Hosts::new(names),
-    };
+    let gateway =
+        Gateway { core: core.clone(), exchanges: exchanges.clone(), hosts: Hosts::new(names) };
     let rest = resources::routes(&gateway)
         .merge(messages::routes(&gateway))
         .method_not_allowed_fallback(answer::not_allowed);

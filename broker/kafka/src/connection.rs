@@ -167,15 +167,16 @@ impl Reading {
             };
             let (beginning, arrived) = (beginning?, Instant::now());
             self.login.check_tls()?;
-            let reservation = match beginning.is_greeting() {
-                true => None,
+            let (frame, reservation) = match beginning.is_greeting() {
+                true => (beginning.rest(&mut from).await?, None),
                 false => {
                     let client = self.login.client().await?;
                     self.producing.pause(client, beginning.is_produce()).await;
-                    Some(beginning.reservation(client).await?)
+                    let (frame, reservation) =
+                        beginning.rest_within_budgets(client, &mut from).await?;
+                    (frame, Some(reservation))
                 }
             };
-            let frame = beginning.rest(&mut from).await?;
             let (header, body) = RequestHeader::split(frame)
                 .map_err(|why| unreadable(format!("a request has no header: {why}")))?;
             let (answer, goes_on) = self.begin(&header, body, (arrived, from.get_mut())).await?;

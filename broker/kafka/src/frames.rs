@@ -4,17 +4,18 @@
 use std::{io, time::Duration};
 
 use bytes::{BufMut, Bytes};
-use futures::future::OptionFuture;
 use geminga_kafka_protocol::Kind;
 use geminga_proto::access::Action;
-use geminga_runtime::budget::Permit;
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     time::{Instant, timeout, timeout_at},
 };
 
 use super::client::Client;
-use geminga_core::{RequestBytes, config::REQUEST_BYTES_MAX};
+use geminga_core::{
+    RequestBytes, RequestKind, Share,
+    config::{KAFKA, REQUEST_BYTES_MAX},
+};
 
 /// As Kafka's `socket.request.max.bytes`, which clients rely on.
 pub(super) const PRODUCE_BYTES_MAX: usize = 100 << 20;
@@ -35,8 +36,8 @@ pub(super) struct Beginning {
 
 /// The share of the budgets that a request holds until it is answered.
 pub(super) struct Reservation {
-    _of_caller: RequestBytes,
-    _of_all: Option<Permit>,
+    _reading: RequestBytes,
+    _storing: Option<Share>,
 }
 
 pub(super) fn unreadable(why: impl Into<String>) -> io::Error {
@@ -84,27 +85,28 @@ impl Beginning {
         }
     }
 
-    /// Waits for memory. Small requests use none of the broker's budget, so that heartbeats never wait behind batches. The largest
-    /// have a budget of their own, which is reserved before their bytes arrive.
-    pub(super) async fn reservation(self, client: &Client) -> io::Result<Reservation> {
+    /// Reads the request within the budgets. A Produce counts as being stored only once all of it has arrived.
+    pub(super) async fn rest_within_budgets(
+        self,
+        client: &Client,
+        from: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<(Bytes, Reservation)> {
         self.check()?;
         let (bytes, session) = (self.bytes as u64, &client.session);
-        let (budget, needs) = match self.bytes {
-            ..=REQUEST_BYTES_MAX => (None, Action::Lookup),
-            bytes if bytes <= CALL_BYTES_MAX => (Some(&client.kafka.frames), Action::Lookup),
-            _ => (Some(&client.kafka.largest_frames), Action::Publish),
-        };
-        if budget.is_some() && !session.may_somewhere(needs) {
+        let needs = if self.bytes <= CALL_BYTES_MAX { Action::Lookup } else { Action::Publish };
+        if self.bytes > REQUEST_BYTES_MAX && !session.may_somewhere(needs) {
             let why = format!("no grant allows a request of {bytes} bytes");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
-        let take = async {
-            Reservation {
-                _of_caller: session.reserve_request(bytes, self.is_produce()).await,
-                _of_all: OptionFuture::from(budget.map(|budget| budget.acquire(bytes))).await,
-            }
+        let kind = if self.is_produce() { RequestKind::Publish } else { RequestKind::Control };
+        let reading =
+            timeout(RESERVATION_WAIT_MAX, session.reserve_request(KAFKA, kind, bytes)).await?;
+        let frame = self.rest(from).await?;
+        let storing = match self.is_produce() {
+            true => Some(timeout(RESERVATION_WAIT_MAX, session.reserve_storing(bytes)).await?),
+            false => None,
         };
-        Ok(timeout(RESERVATION_WAIT_MAX, take).await?)
+        Ok((frame, Reservation { _reading: reading, _storing: storing }))
     }
 
     /// Reads the request, from its API key on.

@@ -38,7 +38,6 @@ mod transactions;
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, future::BoxFuture, stream};
-use geminga_runtime::budget::ByteBudget;
 
 pub use self::metrics::KafkaMetrics;
 use geminga_core::{
@@ -57,9 +56,6 @@ pub struct Kafka {
     producer_ids: ProducerIds,
     groups: groups::Groups,
     share_groups: share::ShareGroups,
-    /// Large requests, from their first byte to their answer.
-    frames: ByteBudget,
-    largest_frames: ByteBudget,
 }
 
 impl Kafka {
@@ -71,8 +67,6 @@ impl Kafka {
             producer_ids: core.producer_ids(KAFKA),
             groups: groups::Groups::default(),
             share_groups: share::ShareGroups::default(),
-            frames: ByteBudget::new(core.config().limits.broker_bytes_max),
-            largest_frames: ByteBudget::new(frames::PRODUCE_BYTES_MAX as u64),
             core,
         })
     }

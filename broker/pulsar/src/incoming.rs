@@ -7,9 +7,15 @@ use std::{
     time::Duration,
 };
 
-use bytes::BytesMut;
-use futures::{FutureExt, future::BoxFuture};
-use geminga_core::{Share, Socket, config::REQUEST_BYTES_MAX};
+use bytes::{Buf, BytesMut};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
+use geminga_core::{
+    RequestBudget, RequestKind, RequestMemory, Socket,
+    config::{PULSAR, REQUEST_BYTES_MAX},
+};
 use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::{io::AsyncReadExt, time::Instant};
 
@@ -22,6 +28,8 @@ use crate::{
 const CONNECTION_BYTES: u64 = 4 << 20;
 /// The memory of a command beside its bytes.
 const COMMAND_BYTES: u64 = 512;
+/// A frame begins with its own size and that of its command.
+const SIZES_BYTES: usize = 8;
 const READ_BYTES: usize = 32 << 10;
 const READ_BYTES_MIN: usize = 256;
 /// A frame of this size gets a buffer of its own, which the log keeps without a copy.
@@ -35,8 +43,8 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Held {
     of_connection: Option<Permit>,
-    /// Only for a large frame, so that pings and acks never wait for another connection's batches.
-    _of_all: Option<Box<(Share, Permit)>>,
+    /// None for a small command without a message, so that pings and acks never wait for other connections.
+    _of_tenant: Option<RequestMemory>,
 }
 
 impl Held {
@@ -48,6 +56,8 @@ impl Held {
 pub(crate) struct Incoming {
     buffer: BytesMut,
     budget: ByteBudget,
+    /// None before the login.
+    requests: Option<RequestBudget>,
     /// The share of the frame that the buffer begins with, or the wait for it.
     held: Option<Held>,
     reserving: Option<BoxFuture<'static, Held>>,
@@ -68,6 +78,7 @@ impl Incoming {
         Self {
             buffer: BytesMut::new(),
             budget,
+            requests: None,
             held: None,
             reserving: None,
             blocked_at: None,
@@ -103,12 +114,16 @@ impl Incoming {
         let bytes_max = client.map_or(REQUEST_BYTES_MAX, |client| {
             client.pulsar.core.config().limits.frame_bytes_max()
         });
+        if self.requests.is_none() {
+            self.requests = client.map(|client| client.session().request_budget(PULSAR));
+        }
         loop {
             let bytes = frame_bytes(&self.buffer, bytes_max)?;
+            let bytes = bytes.filter(|bytes| self.buffer.len() >= SIZES_BYTES.min(*bytes));
             if let Some(bytes) = bytes {
                 let held = match self.held.take() {
                     Some(held) => held,
-                    None => ready!(self.poll_reserve(context, bytes, client)),
+                    None => ready!(self.poll_reserve(context, bytes)),
                 };
                 if self.buffer.len() >= bytes {
                     self.progress = PROGRESS_BYTES;
@@ -129,31 +144,31 @@ impl Incoming {
         }
     }
 
-    fn poll_reserve(
-        &mut self,
-        context: &mut Context<'_>,
-        bytes: usize,
-        client: Option<&Client>,
-    ) -> Poll<Held> {
-        let (large, bytes) = (client.filter(|_| bytes > REQUEST_BYTES_MAX), bytes as u64);
+    fn poll_reserve(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<Held> {
+        let command = self.buffer.get(4..SIZES_BYTES).map_or(0, |mut size| size.get_u32() as usize);
+        let has_message = bytes.saturating_sub(SIZES_BYTES) > command;
+        let kind = if has_message { RequestKind::Publish } else { RequestKind::Control };
+        let requests = self.requests.as_ref().filter(|_| has_message || bytes > REQUEST_BYTES_MAX);
+        let bytes = bytes as u64 + COMMAND_BYTES;
+        // Never all of it: a producer that waits for exclusive access keeps its request's share.
+        let own_bytes = bytes.min(CONNECTION_BYTES / 2);
         if self.reserving.is_none()
-            && large.is_none()
-            && let Some(of_connection) = self.budget.try_acquire(bytes + COMMAND_BYTES)
+            && let Some(of_connection) = self.budget.try_acquire(own_bytes)
         {
-            return Poll::Ready(Held { of_connection: Some(of_connection), _of_all: None });
+            let of_tenant = requests.and_then(|requests| requests.try_reserve(kind, bytes));
+            if of_tenant.is_some() || requests.is_none() {
+                return Poll::Ready(Held {
+                    of_connection: Some(of_connection),
+                    _of_tenant: of_tenant,
+                });
+            }
         }
         let reserving = self.reserving.get_or_insert_with(|| {
-            let shared = large.map(|client| (client.session(), client.pulsar.frames.clone()));
+            let of_tenant = requests.map(|requests| requests.reserve(kind, bytes, false));
             let budget = self.budget.clone();
             Box::pin(async move {
-                // Never all of it: a producer that waits for exclusive access keeps its request's share.
-                let wanted = (bytes + COMMAND_BYTES).min(CONNECTION_BYTES / 2);
-                let of_connection = Some(budget.acquire(wanted).await);
-                let Some((session, frames)) = shared else {
-                    return Held { of_connection, _of_all: None };
-                };
-                let of_all = (session.reserve_body(bytes).await, frames.acquire(bytes).await);
-                Held { of_connection, _of_all: Some(Box::new(of_all)) }
+                let of_connection = Some(budget.acquire(own_bytes).await);
+                Held { of_connection, _of_tenant: OptionFuture::from(of_tenant).await }
             })
         });
         let Poll::Ready(held) = reserving.poll_unpin(context) else {

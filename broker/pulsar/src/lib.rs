@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::PULSAR};
-use geminga_runtime::budget::ByteBudget;
 
 pub use self::metrics::PulsarMetrics;
 
@@ -38,8 +37,6 @@ pub struct Pulsar {
     metrics: PulsarMetrics,
     /// The largest message or batch that clients are allowed.
     message_bytes: usize,
-    /// Large frames, from their first byte until the core has taken them.
-    frames: ByteBudget,
     discovered: discovered::DiscoveredTopics,
 }
 
@@ -48,10 +45,9 @@ impl Pulsar {
     pub fn new(core: CoreHandle) -> Arc<Self> {
         let config = core.config();
         let message_bytes = config.pulsar.message_bytes.min(config.limits.message_bytes_max);
-        let frames = ByteBudget::new(config.limits.broker_bytes_max);
         let metrics = core.metrics().protocols.get().cloned().unwrap_or_default();
         let (message_bytes, discovered) = (message_bytes as usize, Default::default());
-        Arc::new(Self { core, metrics, message_bytes, frames, discovered })
+        Arc::new(Self { core, metrics, message_bytes, discovered })
     }
 }
 

@@ -258,7 +258,7 @@ async fn json_values_and_null_are_kept_and_a_record_that_was_read_can_be_publish
 #[tokio::test]
 async fn bad_requests_say_what_to_do_next() {
     let cluster = Cluster::start_as(|settings: &mut Settings| {
-        settings.broker.limits.http_bodies_bytes_max = 64 << 20;
+        settings.broker.limits.reading_bytes_max = 64 << 20;
     })
     .await;
     shared_subscription(&cluster).await;
@@ -339,7 +339,7 @@ impl Chunked {
 
 #[tokio::test]
 async fn half_read_bodies_beyond_the_budget_block_neither_each_other_nor_a_small_one() {
-    let cluster = Cluster::start_with(|config| config.limits.http_bodies_bytes_max = 80_000).await;
+    let cluster = Cluster::start_with(|config| config.limits.reading_bytes_max = 80_000).await;
     shared_subscription(&cluster).await;
     let mut large = Vec::new();
     for _ in 0..3 {

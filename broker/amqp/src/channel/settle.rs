@@ -4,11 +4,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use futures::FutureExt;
+use geminga_core::{Share, config::AMQP};
 
 use super::{Channel, Mode, Place};
 use crate::{
-    client::{Client, Part, Reserved},
+    client::{Client, Part},
     codec::{BasicRecoverOk, Method, TxCommitOk, TxRollbackOk, TxSelectOk},
     consumer::{Consumer, Verb},
     content::Publish,
@@ -21,7 +21,7 @@ const MESSAGE_BYTES: u64 = 256;
 
 #[derive(Default)]
 pub(super) struct Transaction {
-    publishes: Vec<(Publish, Reserved)>,
+    publishes: Vec<(Publish, Share)>,
     bytes: u64,
     /// With their delivery tags, for a rollback.
     settles: Vec<(u64, Place, Verb)>,
@@ -94,7 +94,6 @@ impl Channel {
         }
     }
 
-    /// Memory is not waited for, since only other transactions could free it.
     pub(super) async fn publish_at_commit(
         &mut self,
         client: &Client,
@@ -111,8 +110,8 @@ impl Channel {
                 format!("a transaction may have {TRANSACTION_BYTES_MAX} bytes; commit more often");
             return Err(Failure::new(PRECONDITION_FAILED, why));
         }
-        let share = client.host.session().reserve_body(bytes).now_or_never();
-        let Some(reserved) = share.zip(client.amqp.transactions.try_acquire(bytes)) else {
+        let budget = client.host.session().request_budget(AMQP);
+        let Some(reserved) = budget.try_reserve_uncommitted(bytes) else {
             let why = "the broker's memory for open transactions is in use; commit more often, or try again";
             return Err(Failure::new(PRECONDITION_FAILED, why));
         };

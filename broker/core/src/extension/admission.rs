@@ -10,7 +10,7 @@ use super::CoreAccess;
 use crate::{
     auth::{self, Authorized, Needs, Pass},
     catalog::Subscription,
-    config::Mode,
+    config::{AMQP, Mode},
     errors::{Refusal, newer},
     limits::{Pool, Share, Tenant},
     listener::NOWHERE,
@@ -61,7 +61,7 @@ impl Declarer {
     }
 }
 
-/// A tenant's share of the memory for published messages.
+/// A tenant's share of the memory for routed messages.
 #[derive(Debug)]
 pub struct PublishQuota(Tenant);
 
@@ -69,7 +69,7 @@ pub struct PublishQuota(Tenant);
 #[derive(Debug)]
 pub struct PublishMemory {
     _of_connection: Permit,
-    _of_tenant: Share,
+    of_tenant: Share,
 }
 
 impl PublishQuota {
@@ -77,8 +77,15 @@ impl PublishQuota {
     pub async fn reserve(&self, session: &Session, bytes: u64) -> PublishMemory {
         PublishMemory {
             _of_connection: session.connection.bytes().acquire(bytes).await,
-            _of_tenant: self.0.take(Pool::PublishBytes, bytes).await,
+            of_tenant: self.0.take(Pool::RoutingBytes, bytes).await,
         }
+    }
+}
+
+impl PublishMemory {
+    /// Waits for the memory of a batch that begins with this message, in the queue of its tenant. Cancel-safe.
+    pub async fn reserve_batch(&self, bytes: u64) -> Share {
+        self.of_tenant.tenant().take(Pool::RoutedBatchBytes, bytes).await
     }
 }
 
@@ -111,7 +118,13 @@ impl CoreAccess {
     /// The quota that a caller's messages to this namespace use.
     #[must_use]
     pub fn publish_quota(&self, caller: Caller<'_>, namespace: &NamespaceName) -> PublishQuota {
-        PublishQuota(self.0.shared.tenant(caller.0, Some(&Scope::Namespace(namespace.clone()))))
+        let about = Scope::Namespace(namespace.clone());
+        let tenant = self.0.shared.tenant(caller.0, Some(&about));
+        PublishQuota(if tenant.is_limited() {
+            tenant
+        } else {
+            self.0.shared.shares.of_protocol(AMQP)
+        })
     }
 
     /// The number of items on a page of a listing, for a request's `page_size`.

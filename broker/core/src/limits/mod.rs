@@ -3,7 +3,8 @@
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `publish`: throttles producers;
 //! - `producers`: how many producers a segment has; `readers`: the delivery rate of readers without a stream;
 //! - `large_reads`: how many large batches the whole broker reads at once; `threads`: for work that takes long;
-//! - `remote_waits`: how many of its requests wait at other brokers.
+//! - `remote_waits`: how many of its requests wait at other brokers;
+//! - `shares`: divides the broker among tenants; `requests`: the memory of the requests that it reads.
 //!
 //! A stream over its rate waits and is not refused. The core of the dispatcher limits deliveries.
 
@@ -12,6 +13,7 @@ mod producers;
 mod publish;
 mod readers;
 mod remote_waits;
+mod requests;
 mod segment;
 mod shares;
 mod threads;
@@ -21,6 +23,7 @@ pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use publish::PublishRate;
 pub(crate) use readers::ReaderRates;
 pub(crate) use remote_waits::RemoteWaits;
+pub use requests::{RequestBudget, RequestKind, RequestMemory};
 pub(crate) use segment::{SegmentLimits, limits_of};
 pub use shares::Share;
 pub(crate) use shares::{Pool, Shares, Tenant};

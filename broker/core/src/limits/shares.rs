@@ -36,7 +36,13 @@ pub(crate) enum Pool {
     Streams,
     PublishBytes,
     RelayBytes,
-    BodyBytes,
+    ReadingBytes,
+    ControlBytes,
+    /// The permit to read beyond the budget. Its total is 0, so each tenant gets one at a time.
+    Overdraft,
+    UncommittedBytes,
+    RoutingBytes,
+    RoutedBatchBytes,
     InboxBytes,
     SpillBytes,
     Calls,
@@ -104,7 +110,12 @@ impl Shares {
                 streams,
                 limits.broker_bytes_max,
                 limits.relay_bytes_max / 2,
-                limits.http_bodies_bytes_max,
+                limits.reading_bytes_max,
+                limits.reading_bytes_max / 4,
+                0,
+                limits.uncommitted_bytes_max,
+                limits.routing_bytes_max,
+                limits.routing_bytes_max / 2,
                 limits.inboxes_bytes_max,
                 limits.spill_bytes_max,
                 CALLS_MAX,
@@ -120,6 +131,11 @@ impl Shares {
             reached,
         };
         Self { common: Arc::new(common), weights: limits.weights.clone(), known: Mutex::default() }
+    }
+
+    /// The tenant for the memory of a protocol's clients, where they have no other.
+    pub(crate) fn of_protocol(&self, protocol: &str) -> Tenant {
+        self.of(&format!("protocol:{protocol}"))
     }
 
     /// Looks up a tenant by name; requests without a tenant use the principal's name.
@@ -155,8 +171,8 @@ impl Common {
 }
 
 impl Holder {
-    /// A tenant that holds nothing gets the full amount. This, and two concurrent callers, may exceed the total, whose hard limit
-    /// is enforced elsewhere.
+    /// A tenant that holds nothing gets the full amount. So the total may be exceeded by one amount for each tenant, and by
+    /// concurrent callers.
     fn take(&self, pool: Pool, amount: u64) -> bool {
         let (common, at) = (&self.common, pool as usize);
         let left = common.totals[at].saturating_sub(common.used[at].load(SeqCst) + amount);
@@ -178,6 +194,10 @@ impl Holder {
 impl Tenant {
     pub(crate) fn name(&self) -> &str {
         self.0.as_ref().map_or("", |holder| &holder.name)
+    }
+
+    pub(crate) fn is_limited(&self) -> bool {
+        self.0.is_some()
     }
 
     /// None if it would have to wait, or other requests of this tenant are waiting.
@@ -235,6 +255,12 @@ impl Tenant {
                 > common.pipelined_bytes.saturating_mul(holder.weight)
                 && common.now_ms() < common.compete_until_ms.load(SeqCst)
         })
+    }
+}
+
+impl Share {
+    pub(crate) fn tenant(&self) -> &Tenant {
+        &self.of
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
     auth::{Caller, Pass},
     config::Limits,
     errors::Refusal,
-    limits::{Pool, Share, Tenant},
+    limits::{Pool, RequestBudget, Share, Tenant},
 };
 
 /// The peer address of the broker's own internal requests.
@@ -49,6 +49,7 @@ struct Inner {
     streams: AtomicUsize,
     streams_max: AtomicUsize,
     bytes: ByteBudget,
+    requests: OnceLock<RequestBudget>,
 }
 
 #[derive(Debug)]
@@ -85,6 +86,7 @@ impl Connection {
             streams: AtomicUsize::new(0),
             streams_max: AtomicUsize::new(limits.streams_per_connection_max),
             bytes: ByteBudget::new(limits.connection_bytes_max),
+            requests: OnceLock::new(),
         };
         Self {
             inner: Arc::new(inner),
@@ -258,6 +260,11 @@ impl Connection {
     #[must_use]
     pub(crate) fn bytes(&self) -> &ByteBudget {
         &self.inner.bytes
+    }
+
+    /// `create` is called for the connection's first request.
+    pub(crate) fn request_budget(&self, create: impl FnOnce() -> RequestBudget) -> RequestBudget {
+        self.inner.requests.get_or_init(create).for_tenant(self.tenant())
     }
 
     pub(crate) fn allow_streams(&self, streams_max: usize) {

@@ -242,8 +242,8 @@ impl Publishing {
 /// Whether a sender that has batches in flight must wait for their answers before it sends more. That is so while its tenant is
 /// ahead of others (S8), and for the last quarter of the broker's budget: segments that stall must leave space for the others.
 pub(crate) fn stops_pipelining(shared: &Context, tenant: &Tenant) -> bool {
-    let budget = &shared.publish_bytes;
-    budget.in_use() > budget.total() - budget.total() / 4 || tenant.is_ahead()
+    let budget = shared.config.limits.broker_bytes_max;
+    shared.publish_bytes.in_use() > budget - budget / 4 || tenant.is_ahead()
 }
 
 pub(crate) fn not_stored_in_time() -> Refusal {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use geminga_proto::{
+    access::Scope,
     internal::v1::segment_request::StoreRouted,
     names::ProducerName,
     v1::{Batch, PublishResponse},
@@ -33,7 +34,9 @@ pub(crate) async fn store(
     batch::check(&batch, Of::Broker, limits)?;
     let sender = if asked.of_clients {
         segment.unordered_clients().note(Callers::Amqp);
-        Connection::in_process(limits)
+        let client = Connection::in_process(limits);
+        let namespace = Scope::Namespace(segment.topic().namespace().clone());
+        client.with(client.pass().fork(), shared.tenant(client.pass(), Some(&namespace)))
     } else {
         Connection::internal(limits)
     };

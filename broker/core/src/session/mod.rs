@@ -69,13 +69,8 @@ pub(crate) use self::{
     admin::page, half::HalfState, schemas::pulsar as pulsar_schemas, socket::Transport,
 };
 use crate::{
-    auth::ReadMetrics,
-    config::BrokerConfig,
-    context::SharedContext,
-    errors::Refusal,
-    limits::{Pool, Share},
-    listener::Connection,
-    metrics::Metrics,
+    auth::ReadMetrics, config::BrokerConfig, context::SharedContext, errors::Refusal,
+    limits::RequestBudget, listener::Connection, metrics::Metrics,
 };
 
 /// A wire protocol with a port of its own. The core binds the port, accepts and limits connections, terminates TLS and drains.
@@ -162,10 +157,12 @@ impl Session {
         extensions.insert(self.connection);
     }
 
-    /// Waits until the tenant's share of memory has space for more of a request's body, and holds it until the result is dropped.
-    /// Cancel-safe.
-    pub async fn reserve_body(&self, bytes: u64) -> Share {
-        self.connection.tenant().take(Pool::BodyBytes, bytes).await
+    /// The memory for the requests of this connection. Without authentication, the clients of each protocol count as one tenant.
+    #[must_use]
+    pub fn request_budget(&self, protocol: &'static str) -> RequestBudget {
+        self.connection.request_budget(|| {
+            RequestBudget::new(self.shared.shares.of_protocol(protocol), &self.shared.config.limits)
+        })
     }
 
     #[must_use]

@@ -177,7 +177,7 @@ async fn an_anonymous_caller_is_refused_before_its_body_and_keeps_no_connection(
 
 #[tokio::test]
 async fn a_request_without_a_body_reserves_no_memory_for_one() {
-    let cluster = Cluster::start_with(|config| config.limits.http_bodies_bytes_max = 1_000).await;
+    let cluster = Cluster::start_with(|config| config.limits.reading_bytes_max = 1_000).await;
     let mut open = Vec::new();
     for (request, status) in [
         (

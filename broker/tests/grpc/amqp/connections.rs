@@ -240,7 +240,7 @@ async fn a_slow_consumer_of_a_full_exclusive_queue_blocks_its_publisher_and_miss
 async fn interleaved_bodies_beyond_the_budget_do_not_block_their_connection() {
     let cluster = Cluster::start_with(|config| {
         listens(config);
-        config.limits.http_bodies_bytes_max = 300_000;
+        config.limits.reading_bytes_max = 300_000;
         config.limits.broker_bytes_max = 200_000;
     })
     .await;

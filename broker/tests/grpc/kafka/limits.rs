@@ -65,13 +65,14 @@ async fn a_fetch_over_the_rate_is_throttled_unless_it_also_reads_a_topic_without
 async fn a_relayed_batch_does_not_wait_for_the_requests_that_its_owner_has_read() {
     let pair = Pair::start(|config| {
         front(config);
+        config.limits.reading_bytes_max = 1 << 20;
         config.limits.broker_bytes_max = 1 << 20;
     })
     .await;
     let mut wire = Wire::to(pair.cluster.broker()).await;
     wire.create("t", 16, &[]).await;
     let index = pair.segment_of_other(TOPIC).await.cast_signed();
-    // A Produce that lacks its last byte holds the tenant's whole share. The socket's buffers are smaller, so it is being read.
+    // A Produce that lacks its last byte is larger than the budgets. The socket's buffers are smaller, so it is being read.
     let mut unfinished = vec![0; 7 << 20];
     unfinished[..4].copy_from_slice(&((7u32 << 20) - 3).to_be_bytes());
     let mut holder = Wire::to(&pair.other).await;

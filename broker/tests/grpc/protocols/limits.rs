@@ -104,7 +104,8 @@ pub(super) async fn a_tenant_whose_publishes_fill_the_budgets_does_not_hold_up_a
     A: Adapter,
 >() {
     let cluster = one_broker::<A>(|config| {
-        config.limits.http_bodies_bytes_max = 120_000;
+        config.limits.reading_bytes_max = 120_000;
+        config.limits.routing_bytes_max = 120_000;
         config.limits.broker_bytes_max = 120_000;
     })
     .await;
@@ -130,7 +131,7 @@ pub(super) async fn a_tenant_whose_publishes_fill_the_budgets_does_not_hold_up_a
 async fn small_messages_wait_for_the_budget<A: Adapter>() {
     let cluster = one_broker::<A>(|config| {
         config.auth = Default::default();
-        config.limits.http_bodies_bytes_max = 10_000;
+        config.limits.reading_bytes_max = 10_000;
         config.limits.broker_bytes_max = 10_000;
     })
     .await;

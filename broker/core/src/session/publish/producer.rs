@@ -30,7 +30,7 @@ use crate::{
     default_retention,
     errors::Refusal,
     feature_level::Feature,
-    limits::{Pool, ProducerSlot, Share},
+    limits::{Pool, ProducerSlot, RequestKind, RequestMemory, Share},
     ownership::Segment,
     publish::{self, Admission, Appending, Overload, Writer},
     schemas,
@@ -101,7 +101,7 @@ pub struct Appended {
 #[derive(Debug)]
 pub struct RequestBytes {
     _of_connection: Permit,
-    _of_tenant: Share,
+    _reading: RequestMemory,
 }
 
 /// The source of one protocol's producer ids, which are unique in the cluster.
@@ -144,12 +144,24 @@ impl Session {
     }
 
     /// Waits until a request of this size fits the budgets. A protocol calls this before it reads the request's body.
-    pub async fn reserve_request(&self, bytes: u64, is_publish: bool) -> RequestBytes {
-        let pool = if is_publish { Pool::PublishBytes } else { Pool::BodyBytes };
-        RequestBytes {
-            _of_connection: self.connection.bytes().acquire(bytes).await,
-            _of_tenant: self.connection.tenant().take(pool, bytes).await,
-        }
+    pub async fn reserve_request(
+        &self,
+        protocol: &'static str,
+        kind: RequestKind,
+        bytes: u64,
+    ) -> RequestBytes {
+        let of_connection = self.connection.bytes().acquire(bytes).await;
+        let budget = self.request_budget(protocol);
+        let reading = match budget.try_reserve(kind, bytes) {
+            Some(reading) => reading,
+            None => budget.reserve(kind, bytes, false).await,
+        };
+        RequestBytes { _of_connection: of_connection, _reading: reading }
+    }
+
+    /// Waits for the tenant's share of the bytes that are being stored, for all batches of a request that has been read.
+    pub async fn reserve_storing(&self, bytes: u64) -> Share {
+        self.connection.tenant().take(Pool::PublishBytes, bytes).await
     }
 
     /// Whether the tenant has more than its fair share in the bookies' queues (S8), or the broker's budget is nearly used. The next
@@ -237,7 +249,8 @@ impl Producer<'_> {
         session.counted(join(session, &self.segment, holder.clone()).await.map(drop))
     }
 
-    /// Returns once the batch is queued in order. The caller holds its [`RequestBytes`] until the receipt.
+    /// Returns once the batch is queued in order. The caller holds its [`RequestBytes`] and the result of
+    /// [`Session::reserve_storing`] until the receipt.
     ///
     /// # Errors
     /// INVALID_REQUEST, with the fact [`RuleCheck::RULE`] for a batch that breaks a rule of the topic; TOO_MANY_PRODUCERS,
