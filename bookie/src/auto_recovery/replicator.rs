@@ -11,6 +11,7 @@ use geminga_metadata::{
     Compare, Listing, Listings, Op, Revision, StoreError, Txn, TxnOutcome, keys,
 };
 use geminga_proto::ids::{Epoch, LedgerId};
+use geminga_runtime::backoff::Backoff;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -47,11 +48,11 @@ pub(crate) struct Replicator {
     waiting: BTreeSet<LedgerId>,
 }
 
-/// The time of a ledger's next retry, and the pause before it, which doubles each time.
+/// The time of a ledger's next retry, and the number of its retries so far.
 #[derive(Clone, Copy)]
 struct Later {
     at: Instant,
-    pause: Duration,
+    retries: u32,
 }
 
 impl Replicator {
@@ -161,9 +162,9 @@ impl Replicator {
             return;
         }
         let first = self.parts.config.repair_interval;
-        let pause = self.later.get(&ledger).map_or(first, |later| later.pause * 2);
-        let pause = pause.min(PAUSE_MAX.max(first));
-        self.later.insert(ledger, Later { at: Instant::now() + pause, pause });
+        let retries = self.later.get(&ledger).map_or(0, |later| later.retries.saturating_add(1));
+        let pause = Backoff::new(first, PAUSE_MAX.max(first)).nth_pause(retries);
+        self.later.insert(ledger, Later { at: Instant::now() + pause, retries });
     }
 
     /// Works on a ledger under its lock, unless another bookie does. True if nothing is left to be done for it.

@@ -1,8 +1,9 @@
 //! The health of one slot of the last fragment, derived from its answers. Pure.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use geminga_proto::ids::EntryId;
+use geminga_runtime::backoff::Backoff;
 use tokio::time::Instant;
 
 use crate::{config::LedgerClientConfig, metadata::Holder};
@@ -33,7 +34,8 @@ pub(super) struct SlotState {
     pub(super) probing: Option<EntryId>,
     /// Adds that wait for it to answer again.
     pub(super) waiting: BTreeSet<EntryId>,
-    pause: Duration,
+    /// The number of the last pause in the backoff. Only a failed probe raises it.
+    pause_number: Option<u32>,
 }
 
 impl SlotState {
@@ -47,7 +49,7 @@ impl SlotState {
             retry_at: None,
             probing: None,
             waiting: BTreeSet::new(),
-            pause: Duration::ZERO,
+            pause_number: None,
         }
     }
 
@@ -83,12 +85,14 @@ impl SlotState {
             self.probing = None;
         }
         if self.retry_at.is_none() && self.probing.is_none() {
-            self.pause = if probed { self.pause * 2 } else { self.pause };
-            self.pause = self.pause.clamp(config.resend_pause_min, config.resend_pause_max);
+            let number = self.pause_number.map_or(0, |last| last.saturating_add(u32::from(probed)));
+            self.pause_number = Some(number);
+            let backoff = Backoff::new(config.resend_pause_min, config.resend_pause_max);
+            let mut pause = backoff.nth_pause(number);
             if self.hard || self.suspended {
-                self.pause = self.pause.max(config.look_interval);
+                pause = pause.max(config.look_interval);
             }
-            self.retry_at = Some(now + self.pause);
+            self.retry_at = Some(now + pause);
         }
     }
 
