@@ -18,7 +18,7 @@ use super::{always_on, calls::here};
 use crate::{
     catalog::{Coverage, Subscription, Topic},
     context::{Context, SharedContext},
-    dispatchers::deleted,
+    dispatchers::{Acks, deleted},
     errors::{Refusal, provisional},
     ownership::{Segment, open_cursor},
     relay, storage_errors,
@@ -42,8 +42,8 @@ pub(crate) fn first_coverage(shared: &Context, topic: &Topic, segment: Option<u3
 }
 
 /// The only segment that a stream subscribes to. Pulsar's clients, which take whole batches, subscribe to each partition on its own.
-pub(super) fn segment_named_by(open: &OpenConsume) -> Option<u32> {
-    (open.whole_batches != 0).then_some(open.segment)
+pub(super) fn segment_named_by(open: &OpenConsume, acks: &Acks) -> Option<u32> {
+    matches!(acks, Acks::ByBatch { .. }).then_some(open.segment)
 }
 
 /// Widens the subscription for the consumer that opens this stream.
@@ -56,8 +56,11 @@ pub(super) async fn widen_for(
     segment: &Arc<Segment>,
     subscription: &Subscription,
     open: &OpenConsume,
+    acks: &Acks,
 ) -> Result<(), Refusal> {
-    let Some(number) = segment_named_by(open) else { return widen(shared, subscription).await };
+    let Some(number) = segment_named_by(open, acks) else {
+        return widen(shared, subscription).await;
+    };
     if subscription.coverage.covers(number) || open.create_at.is_none() {
         return Ok(());
     }

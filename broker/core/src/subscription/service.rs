@@ -80,7 +80,7 @@ type End = oneshot::Receiver<Result<(), Refusal>>;
 
 /// The source of a stream on a topic.
 enum Source {
-    Reader(Option<Filter>),
+    Reader { filter: Option<Filter>, whole_batches: PayloadFormat },
     Subscription(SubscriptionName, ConsumerSpec),
 }
 
@@ -116,10 +116,14 @@ async fn open_stream(
         }
         Found::Elsewhere(owner) => return Err(elsewhere(&topic, id, owner)),
     };
-    let unordered = splits::list_if_unordered(connection, (&topic, &segment), &open);
+    let is_pulsar = match &source {
+        Source::Reader { whole_batches, .. } => *whole_batches == PayloadFormat::Pulsar,
+        Source::Subscription(_, spec) => matches!(spec.acks, Acks::ByBatch { .. }),
+    };
+    let unordered = splits::list_if_unordered(connection, (&topic, &segment), &open, is_pulsar);
     let (name, spec) = match source {
         Source::Subscription(name, spec) => (name, spec),
-        Source::Reader(filter) => {
+        Source::Reader { filter, whole_batches } => {
             let (next, compacted) = reader::begin(&segment, &open).await?;
             let (shared, layout_epoch) = (shared.clone(), topic.layout_epoch);
             let reader_throttle =
@@ -131,7 +135,7 @@ async fn open_stream(
                 layout_epoch,
                 next,
                 compacted,
-                whole_batches: open.whole_batches(),
+                whole_batches,
                 granted: (0, 0),
                 used: (0, 0),
                 skipped: 0,
@@ -149,7 +153,7 @@ async fn open_stream(
         let _or_the_dispatcher_refuses =
             timeout(shared.config.limits.unary_deadline, followed).await;
     }
-    coverage::widen_for(shared, &segment, &subscription, &open).await?;
+    coverage::widen_for(shared, &segment, &subscription, &open, &spec.acks).await?;
     open_cursor(&shared.catalog, &segment, &subscription).await?;
     takeover::place(shared, &segment, &subscription, open.create_at()).await?;
     let Some(outbox) = outbox.take() else { return Ok(None) };
@@ -184,18 +188,19 @@ async fn parse(
     let (acks, filter) = (parse_acks(open)?, parse_filter(&open.filter)?);
     Box::pin(check_queue(shared, open)).await?;
     let reads_view = open.compacted && open.reader.is_none();
-    if open.whole_batches != 0 || open.priority != 0 || open.temporary || reads_view {
+    let is_pulsar = matches!(acks, Acks::ByBatch { .. });
+    if is_pulsar || open.priority != 0 || open.temporary || reads_view {
         shared.require(Feature::Pulsar).await?;
     }
     let topic = shared.catalog.topic(&topic_name).await?;
     check_layout(&topic, open.layout_epoch)?;
-    splits::check_client(&topic, open)?;
+    splits::check_client(&topic, open, is_pulsar)?;
     let id = topic.segment(open.segment)?;
     if open.reader.is_some() {
         if !open.subscription.is_empty() || open.create_at.is_some() || !open.claims.is_empty() {
             return Err(Refusal::request("a reader has no subscription, and claims nothing"));
         }
-        return Ok((topic, id, Source::Reader(filter)));
+        return Ok((topic, id, Source::Reader { filter, whole_batches: open.whole_batches() }));
     }
     check_compacted(open.compacted, settings.as_ref().map(|it| it.r#type()).unwrap_or_default())?;
     let name = SubscriptionName::parse(&open.subscription)?;
@@ -346,7 +351,8 @@ async fn subscription(
         reads_view: spec.compacted,
         ..Flags::default()
     };
-    let coverage = coverage::first_coverage(shared, topic, coverage::segment_named_by(open));
+    let coverage =
+        coverage::first_coverage(shared, topic, coverage::segment_named_by(open, &spec.acks));
     let start =
         Beginning { flags, coverage, queue: open.queue.clone(), ..(start_of(start)?, true).into() };
     let settings = asked.settings.as_ref();

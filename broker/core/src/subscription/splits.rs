@@ -1,10 +1,6 @@
 //! Consumers and readers that a split does not serve in full: they are listed before it, and some are refused after it.
 
-use geminga_proto::{
-    SPLITS_SINCE,
-    reason::Reason,
-    v1::{OpenConsume, PayloadFormat},
-};
+use geminga_proto::{SPLITS_SINCE, reason::Reason, v1::OpenConsume};
 
 use crate::{
     catalog::Topic,
@@ -14,17 +10,20 @@ use crate::{
 };
 
 /// Whether the client could apply the parent's value of a key after the child's deletion.
-fn misreads_view(open: &OpenConsume) -> bool {
-    open.compacted
-        && (open.feature_level < SPLITS_SINCE || open.whole_batches() == PayloadFormat::Pulsar)
+fn misreads_view(open: &OpenConsume, is_pulsar: bool) -> bool {
+    open.compacted && (open.feature_level < SPLITS_SINCE || is_pulsar)
 }
 
 /// Refuses a compacted read of a split topic to an older SDK, and to a Pulsar client.
 ///
 /// # Errors
 /// CLIENT_TOO_OLD.
-pub(super) fn check_client(topic: &Topic, open: &OpenConsume) -> Result<(), Refusal> {
-    if !misreads_view(open) || !topic.is_split() {
+pub(super) fn check_client(
+    topic: &Topic,
+    open: &OpenConsume,
+    is_pulsar: bool,
+) -> Result<(), Refusal> {
+    if !misreads_view(open, is_pulsar) || !topic.is_split() {
         return Ok(());
     }
     let message = format!(
@@ -39,10 +38,10 @@ pub(super) fn list_if_unordered(
     connection: &Connection,
     (topic, segment): (&Topic, &Segment),
     open: &OpenConsume,
+    is_pulsar: bool,
 ) -> Option<UnorderedStream> {
-    let (is_reader, is_pulsar) =
-        (open.reader.is_some(), open.whole_batches() == PayloadFormat::Pulsar);
-    let cause = if misreads_view(open) {
+    let is_reader = open.reader.is_some();
+    let cause = if misreads_view(open, is_pulsar) {
         "its compacted reads will be refused once it reconnects"
     } else if is_reader && open.feature_level < SPLITS_SINCE {
         UnorderedClients::OLD_SDK
