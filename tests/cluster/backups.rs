@@ -1,11 +1,10 @@
 //! Disaster recovery after etcd has lost all its data.
 
-use std::{io::Write, ops::Range, process::Stdio, time::Duration};
+use std::{io::Write, ops::Range, process::Stdio};
 
 use geminga_client::{Schemas, namespace_name, schemas::avro};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 use crate::harness::{Cluster, ClusterSpec, Load, client, eventually, geminga};
 
@@ -30,6 +29,24 @@ async fn schemas(cluster: &Cluster) -> Schemas {
 async fn schema_id(cluster: &Cluster, primitive: &str) -> u32 {
     let added = schemas(cluster).await.register(primitive, avro(format!("{primitive:?}"))).await;
     added.expect("registered").registered.expect("a schema").id
+}
+
+/// Waits until the topic closes one more ledger.
+async fn a_ledger_is_closed(cluster: &Cluster, topic: &str) {
+    let list = ["ledger", "ls", "--topic", topic];
+    let before = cluster.cli(&list).await;
+    let before = before.as_array().expect("a list");
+    let has_changed =
+        |it: &Value| before.iter().all(|old| old["id"] != it["id"] || old["state"] != it["state"]);
+    eventually("a ledger is closed", async || {
+        let ledgers = cluster.cli(&list).await;
+        ledgers
+            .as_array()?
+            .iter()
+            .any(|it| has_changed(it) && it["state"] == "Closed")
+            .then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +79,8 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     load.goes_on("another broker serves the topic").await;
     cluster.start_member(&owner);
     cluster.ready(&owner).await;
-    sleep(Duration::from_secs(3)).await;
+    a_ledger_is_closed(&cluster, "orders").await;
+    load.goes_on("a ledger has rolled over").await;
     cluster.etcd.wipe().await;
     load.goes_on("etcd is there and empty").await;
     for member in cluster.bookies().into_iter().chain(cluster.brokers()) {
