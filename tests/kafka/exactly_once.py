@@ -16,6 +16,7 @@ PARTITIONS = 2
 SECONDS_PER_MESSAGE = 0.01
 # Clients notice a frozen broker only by their timeouts.
 JAVA_TIMEOUTS = {"request.timeout.ms": 5_000, "metadata.max.age.ms": 2_000, "socket.connection.setup.timeout.ms": 2_000}
+SOCKET_TIMEOUT_MS = 5_000
 
 
 def _settings(cluster: Cluster) -> dict[str, str | int | float | bool]:
@@ -23,7 +24,6 @@ def _settings(cluster: Cluster) -> dict[str, str | int | float | bool]:
         "bootstrap.servers": cluster.kafka,
         "log_level": 0,
         "reconnect.backoff.max.ms": 500,
-        "socket.timeout.ms": 5_000,
         "topic.metadata.refresh.interval.ms": 1_000,
         "metadata.max.age.ms": 900_000,
     }
@@ -35,7 +35,8 @@ def counted(number: int) -> str:
 
 
 def to_topic(cluster: Cluster, topic: str) -> Callable[[int], None]:
-    producer = Producer(_settings(cluster) | {"enable.idempotence": True, "message.timeout.ms": 0, "request.timeout.ms": 5_000})
+    writing = {"enable.idempotence": True, "message.timeout.ms": 0, "request.timeout.ms": 5_000, "socket.timeout.ms": SOCKET_TIMEOUT_MS}
+    producer = Producer(_settings(cluster) | writing)
     return lambda number: producer.produce(topic, str(number), str(number % KEYS))
 
 
@@ -118,7 +119,7 @@ class Flow:
 @contextmanager
 def _flow(cluster: Cluster, send: Callable[[int], None], outputs: Sequence[str]) -> Iterator[tuple[Flow, threading.Thread]]:
     reading = {"group.id": "check", "enable.auto.commit": False, "isolation.level": "read_committed", "auto.offset.reset": "error"}
-    with closing(Consumer(_settings(cluster) | reading | {"fetch.wait.max.ms": 100})) as consumer:
+    with closing(Consumer(_settings(cluster) | reading | {"fetch.wait.max.ms": 100, "socket.timeout.ms": SOCKET_TIMEOUT_MS})) as consumer:
         flow = Flow(cluster, outputs, consumer)
         feeder = threading.Thread(target=flow.feed, args=(send,))
         feeder.start()

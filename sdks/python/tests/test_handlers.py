@@ -131,7 +131,7 @@ def test_a_busy_consumer_that_is_replaced_hears_why_and_does_not_come_back(clien
             assert busy.wait(TIMEOUT)
             with consumer:
                 consumer = client.consumer(topic, "work", name="one", window_messages=4)
-                assert isinstance(working.exception(10), reasons.ConsumerReplaced)
+                assert isinstance(working.exception(TIMEOUT), reasons.ConsumerReplaced)
 
 
 @pytest.mark.parametrize("closed_first", [False, True])
@@ -327,22 +327,30 @@ def test_https_to_a_standalone_without_tls_settings_is_advised_against(server: s
         Client(server.replace("http:", "https:"))
 
 
+def open_fails(address: str, kind: type[Exception], text: str) -> None:
+    """Repeats the open, since on a slow machine it can time out before the port has answered."""
+
+    def is_explained() -> bool:
+        with pytest.raises(kind) as caught:
+            Client(address, open_timeout=2).producer("topic")
+        return text in str(caught.value)
+
+    eventually(is_explained)
+
+
 def test_a_port_without_tls_is_named(tmp_path: Path) -> None:
-    with standalone(tmp_path) as server, pytest.raises(geminga.Unavailable, match="try http://"):
-        Client(f"https://{server.health}", open_timeout=2)
+    with standalone(tmp_path) as server:
+        open_fails(f"https://{server.health}", geminga.Unavailable, "try http://")
 
 
 def test_a_port_that_is_no_grpc_is_named(tmp_path: Path) -> None:
-    with (
-        standalone(tmp_path) as server,
-        pytest.raises(geminga.GemingaError, match=f"{server.health} does not answer as"),
-    ):
-        Client(server.health, open_timeout=2).producer("topic")
+    with standalone(tmp_path) as server:
+        open_fails(server.health, geminga.GemingaError, f"{server.health} does not answer as")
     with http.server.HTTPServer(("127.0.0.1", 0), http.server.BaseHTTPRequestHandler) as web:
         threading.Thread(target=web.serve_forever, daemon=True).start()
         try:
-            with pytest.raises(geminga.Unavailable, match=f"127.0.0.1:{web.server_port}"):
-                Client(f"127.0.0.1:{web.server_port}", open_timeout=1)
+            address = f"127.0.0.1:{web.server_port}"
+            open_fails(address, geminga.Unavailable, address)
         finally:
             web.shutdown()
 
