@@ -257,17 +257,17 @@ impl Standalone {
             metrics: registry.with(ManagedLedgerMetrics::register),
             cold,
         });
-        let broker = Broker::start(BrokerParts {
+        let parts = BrokerParts {
             store: shared,
             managed,
             lease_status: None,
             clock,
             random,
             config: settings.broker,
-            metrics: registry.with(geminga_broker::register_metrics),
-        })
-        .await
-        .map_err(StartError::Broker)?;
+            metrics: registry.with(geminga_broker::metrics::Metrics::register),
+        };
+        let protocols = registry.with(geminga_broker::ProtocolMetrics::register);
+        let broker = Broker::start(parts, protocols).await.map_err(StartError::Broker)?;
 
         access.guard.get_or_init(|| broker.metrics_guard());
         let (ready, is_ready) = watch::channel(false);

@@ -5,7 +5,7 @@ use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use futures::{StreamExt, future::BoxFuture};
 use geminga_amqp::{Amqp, AmqpMetrics};
 use geminga_core::{
-    BrokerParts, Core, Credentials, Held, Metrics, Protocol, RelayService, StartError,
+    BrokerParts, Core, Credentials, Held, Protocol, RelayService, StartError,
     config::{AMQP, KAFKA, PULSAR},
 };
 use geminga_exchanges::{ExchangeMetrics, Exchanges};
@@ -32,16 +32,16 @@ const PLAIN_HTTP: PlainHttp = PlainHttp {
     refuse: |path, refusal| geminga_gateway::refused_at(path, refusal).map(Body::new),
 };
 
-/// Registers the metrics of the core, the exchanges and every protocol, for [`BrokerParts::metrics`].
-pub fn register_metrics(registry: &mut prometheus_client::registry::Registry) -> Metrics {
-    let mut metrics = Metrics::register(registry);
-    let protocols = Arc::make_mut(&mut metrics.protocols);
-    protocols.insert(ExchangeMetrics::register(registry));
-    protocols.insert(KafkaMetrics::register(registry));
-    protocols.insert(PulsarMetrics::register(registry));
-    protocols.insert(AmqpMetrics::register(registry));
-    protocols.insert(RocketMqMetrics::register(registry));
-    metrics
+geminga_runtime::metrics! {
+    /// The metrics of the exchanges and of every protocol.
+    pub struct ProtocolMetrics {}
+    groups {
+        exchanges: ExchangeMetrics;
+        kafka: KafkaMetrics;
+        pulsar: PulsarMetrics;
+        amqp: AmqpMetrics;
+        rocketmq: RocketMqMetrics;
+    }
 }
 
 /// A running broker. Dropping the handle stops nothing: end it with [`Self::shutdown`] or [`Self::kill`].
@@ -67,21 +67,21 @@ impl Broker {
     /// # Errors
     /// [`StartError`]; nothing keeps running then.
     #[boxed]
-    pub async fn start(parts: BrokerParts) -> Result<Self, StartError> {
+    pub async fn start(parts: BrokerParts, metrics: ProtocolMetrics) -> Result<Self, StartError> {
         let mut core = Core::start(parts).await?;
-        let exchanges = core.extend(Exchanges::start);
+        let exchanges = core.extend(|access| Exchanges::start(access, metrics.exchanges));
         let handle = core.handle().clone();
 
-        let kafka = Kafka::new(handle.clone());
+        let kafka = Kafka::new(handle.clone(), metrics.kafka);
         core.register(kafka.clone());
-        core.register(Pulsar::new(handle.clone()));
-        let amqp = Amqp::new(handle.clone(), exchanges.clone());
+        core.register(Pulsar::new(handle.clone(), metrics.pulsar));
+        let amqp = Amqp::new(handle.clone(), exchanges.clone(), metrics.amqp);
         core.register(amqp.clone());
 
         let for_brokers =
             core.broker_services().add_service(RelayService::server(handle.clone(), kafka.clone()));
         let (services, health) = geminga_grpc::routes(&handle, &exchanges, for_brokers);
-        let (answer, rocketmq) = geminga_rocketmq::service(&handle);
+        let (answer, rocketmq) = geminga_rocketmq::service(&handle, metrics.rocketmq);
         let foreign = Foreign {
             service: geminga_rocketmq::SERVICE_NAME,
             answer,

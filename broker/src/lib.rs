@@ -2,7 +2,7 @@
 
 mod broker;
 
-pub use broker::{Broker, register_metrics};
+pub use broker::{Broker, ProtocolMetrics};
 pub use geminga_core::{
     BrokerParts, Held, StartError, config,
     config::{BackupConfig, BrokerConfig, Limits},
@@ -21,7 +21,7 @@ pub mod amqp {
     pub use geminga_exchanges::*;
 }
 
-/// The broker's metrics; [`register_metrics`] makes them.
+/// The core's metrics.
 pub mod metrics {
     pub use geminga_core::Metrics;
 }

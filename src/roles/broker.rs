@@ -91,12 +91,13 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         clock: process.clock.clone(),
         random: process.random.fork(),
         config,
-        metrics: process.registry.with(geminga_broker::register_metrics),
+        metrics: process.registry.with(geminga_broker::metrics::Metrics::register),
         lease_status: Some(lease_status_setter),
     };
+    let protocols = process.registry.with(geminga_broker::ProtocolMetrics::register);
     let started = process
         .wait_for("lease", async |process| {
-            let started = Broker::start(parts.clone()).await;
+            let started = Broker::start(parts.clone(), protocols.clone()).await;
             started.map_err(|error| missing(&process.settings, error))
         })
         .await?;

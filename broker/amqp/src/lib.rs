@@ -43,13 +43,8 @@ pub struct Amqp {
 
 impl Amqp {
     #[must_use]
-    pub fn new(core: CoreHandle, exchanges: Exchanges) -> Arc<Self> {
-        Arc::new(Self {
-            metrics: core.metrics().protocols.get().cloned().unwrap_or_default(),
-            acks_until: watch::Sender::new(None),
-            core,
-            exchanges,
-        })
+    pub fn new(core: CoreHandle, exchanges: Exchanges, metrics: AmqpMetrics) -> Arc<Self> {
+        Arc::new(Self { metrics, acks_until: watch::Sender::new(None), core, exchanges })
     }
 
     fn is_stopping(&self) -> bool {

@@ -57,8 +57,6 @@ pub struct BacklogOf {
 geminga_runtime::metrics! {
     /// The broker's metrics.
     pub struct Metrics {
-        /// The metrics of the protocol crates and the extension, by their types.
-        pub protocols: std::sync::Arc<tonic::Extensions>;
         pub connections: Gauge = "geminga_broker_connections", "Open connections";
         pub connections_refused: Counter = "geminga_broker_connections_refused", "Connections refused because of a connection limit";
         /// `kind`: publish, consume, watch or tier.

@@ -20,6 +20,7 @@ use crate::{
     dead_letters,
     host::{ExchangesAdmin, VirtualHost},
     maintain, membership,
+    metrics::ExchangeMetrics,
     pending::Lanes,
     replica::Replica,
 };
@@ -31,10 +32,10 @@ pub struct Exchanges(SharedContext);
 impl Exchanges {
     /// For [`Core::extend`](geminga_core::Core::extend). No task runs until the first use.
     #[must_use]
-    pub fn start(core: CoreAccess) -> Self {
+    pub fn start(core: CoreAccess, metrics: ExchangeMetrics) -> Self {
         let instance = core.instance();
         Self(Arc::new(Context {
-            metrics: core.handle().metrics().protocols.get().cloned().unwrap_or_default(),
+            metrics,
             lanes: Lanes::new(&instance),
             replica: Replica::new(instance),
             spawn_tasks,

@@ -60,10 +60,10 @@ pub struct Kafka {
 
 impl Kafka {
     #[must_use]
-    pub fn new(core: CoreHandle) -> Arc<Self> {
+    pub fn new(core: CoreHandle, metrics: KafkaMetrics) -> Arc<Self> {
         Arc::new(Self {
             brokers: core.brokers(KAFKA),
-            metrics: core.metrics().protocols.get().cloned().unwrap_or_default(),
+            metrics,
             producer_ids: core.producer_ids(KAFKA),
             groups: groups::Groups::default(),
             share_groups: share::ShareGroups::default(),

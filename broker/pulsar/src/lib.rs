@@ -42,10 +42,9 @@ pub struct Pulsar {
 
 impl Pulsar {
     #[must_use]
-    pub fn new(core: CoreHandle) -> Arc<Self> {
+    pub fn new(core: CoreHandle, metrics: PulsarMetrics) -> Arc<Self> {
         let config = core.config();
         let message_bytes = config.pulsar.message_bytes.min(config.limits.message_bytes_max);
-        let metrics = core.metrics().protocols.get().cloned().unwrap_or_default();
         let (message_bytes, discovered) = (message_bytes as usize, Default::default());
         Arc::new(Self { core, metrics, message_bytes, discovered })
     }

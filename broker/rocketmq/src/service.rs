@@ -21,6 +21,7 @@ use crate::{
     caller::{Caller, Shared},
     failure::Failure,
     heartbeats,
+    metrics::RocketMqMetrics,
     pb::{
         self,
         messaging_service_server::{MessagingService, MessagingServiceServer},
@@ -49,9 +50,8 @@ pub type Calls =
 
 /// Starts the service, for the gRPC port.
 #[must_use]
-pub fn service(core: &CoreHandle) -> (Calls, Stop) {
+pub fn service(core: &CoreHandle, metrics: RocketMqMetrics) -> (Calls, Stop) {
     let stopping = watch::Sender::new(false);
-    let metrics = core.metrics().protocols.get().cloned().unwrap_or_default();
     let shared = Shared {
         core: core.clone(),
         metrics,

@@ -210,9 +210,10 @@ impl Cluster {
             clock: Arc::new(SystemClock),
             random: self.random.fork(),
             config: settings.broker,
-            metrics: self.registry.with(geminga_broker::register_metrics),
+            metrics: self.registry.with(geminga_broker::metrics::Metrics::register),
         };
-        let broker = Broker::start(parts).await;
+        let protocols = self.registry.with(geminga_broker::ProtocolMetrics::register);
+        let broker = Broker::start(parts, protocols).await;
         (broker.expect("the broker starts"), segments)
     }
 

@@ -150,7 +150,7 @@ impl Server {
             use geminga_broker::config::{KAFKA, ListenerConfig};
             config.set_listener(ListenerConfig::new(KAFKA, any_port));
         }
-        let broker = Broker::start(BrokerParts {
+        let parts = BrokerParts {
             store: store.clone(),
             managed,
             lease_status: None,
@@ -158,7 +158,8 @@ impl Server {
             random: world.random.fork(),
             config,
             metrics: Metrics::default(),
-        });
+        };
+        let broker = Broker::start(parts, geminga_broker::ProtocolMetrics::default());
         let broker = broker.await.expect("the broker starts");
         Self { world, store, broker, storage, is_for_kafka }
     }

@@ -140,7 +140,7 @@ impl Brokers {
             metrics: ManagedLedgerMetrics::default(),
             cold: None,
         });
-        let started = Broker::start(BrokerParts {
+        let parts = BrokerParts {
             store: process.store,
             managed,
             lease_status: Some(setter),
@@ -148,7 +148,8 @@ impl Brokers {
             random: world.random.fork(),
             config,
             metrics: self.metrics.clone(),
-        });
+        };
+        let started = Broker::start(parts, geminga_broker::ProtocolMetrics::default());
         let broker = started.await.expect("the broker starts");
         let this = Arc::clone(self);
         process.tasks.spawn("lease status", async move {

@@ -150,7 +150,7 @@ impl Cluster {
             metrics: ManagedLedgerMetrics::default(),
             cold: Some(self.cold.clone()),
         });
-        let broker = Broker::start(BrokerParts {
+        let parts = BrokerParts {
             store,
             managed,
             lease_status: Some(setter),
@@ -158,7 +158,8 @@ impl Cluster {
             random: world.random.fork(),
             config: self.broker_config(plan, number),
             metrics: Metrics::default(),
-        });
+        };
+        let broker = Broker::start(parts, geminga_broker::ProtocolMetrics::default());
         self.calls.attach(number, broker.await.expect("the broker starts"), storage.token());
         self.state().processes.insert(number, Process { store: view, storage });
         world.history.note(format!("broker {number} serves"));
