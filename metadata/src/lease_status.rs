@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use geminga_runtime::{waits::Seldom, watch};
+use geminga_runtime::{waits::PollOnWake, watch};
 
 /// Read side: asked before a metadata change is *started*. Clones share it.
 #[derive(Clone, Debug)]
@@ -52,9 +52,9 @@ impl LeaseStatus {
     }
 
     /// Resolves when [`Self::confirmed`] is no longer `known`.
-    pub fn turns(&self, known: bool) -> Seldom<'static, ()> {
+    pub fn turns(&self, known: bool) -> PollOnWake<'static, ()> {
         let lease_status = self.clone();
-        Seldom::new(async move {
+        PollOnWake::new(async move {
             match known {
                 true => lease_status.until_provisional().await,
                 false => lease_status.until_confirmed().await,

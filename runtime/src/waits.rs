@@ -88,19 +88,19 @@ impl PollFilter {
 }
 
 /// A future that is polled only after it asked for that, however often its task is woken for other reasons.
-pub struct Seldom<'a, T> {
+pub struct PollOnWake<'a, T> {
     future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
     filter: PollFilter,
 }
 
-impl<'a, T> Seldom<'a, T> {
+impl<'a, T> PollOnWake<'a, T> {
     /// It may be polled after it has resolved only if the future itself may.
     pub fn new(future: impl Future<Output = T> + Send + 'a) -> Self {
         Self { future: Box::pin(future), filter: PollFilter::default() }
     }
 }
 
-impl<T> Future for Seldom<'_, T> {
+impl<T> Future for PollOnWake<'_, T> {
     type Output = T;
 
     #[inline]
@@ -132,13 +132,13 @@ pub async fn without_self_wakes<T>(mut poll: impl FnMut(&mut Context<'_>) -> Pol
 }
 
 /// The changes of a `watch` that seldom changes.
-pub struct Changed<T>(Seldom<'static, watch::Receiver<T>>);
+pub struct Changed<T>(PollOnWake<'static, watch::Receiver<T>>);
 
 impl<T: Send + Sync + 'static> Changed<T> {
     /// Begins with what this receiver has not seen.
     #[must_use]
     pub fn new(mut receiver: watch::Receiver<T>) -> Self {
-        Self(Seldom::new(async move {
+        Self(PollOnWake::new(async move {
             if receiver.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -202,16 +202,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_rare_future_is_polled_when_it_wakes_and_when_another_task_waits_for_it() {
         let (polls, (sender, mut receiver)) = (AtomicU32::new(0), oneshot::channel());
-        let mut seldom = Seldom::new(poll_fn(|context| {
+        let mut future = PollOnWake::new(poll_fn(|context| {
             polls.fetch_add(1, Ordering::Relaxed);
             Pin::new(&mut receiver).poll(context)
         }));
-        assert!(Pin::new(&mut seldom).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(Pin::new(&mut future).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         for _ in 0..100 {
-            assert!(timeout(SECOND, &mut seldom).await.is_err());
+            assert!(timeout(SECOND, &mut future).await.is_err());
         }
         assert_eq!(polls.load(Ordering::Relaxed), 2);
-        let (heard, _) = tokio::join!(timeout(SECOND, seldom), async { sender.send(7) });
+        let (heard, _) = tokio::join!(timeout(SECOND, future), async { sender.send(7) });
         assert_eq!(heard, Ok(Ok(7)));
     }
 

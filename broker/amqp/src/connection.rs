@@ -13,7 +13,7 @@ use futures::{FutureExt, future::join_all};
 use geminga_core::{Accepted, Socket};
 use geminga_runtime::{
     metrics::Counted,
-    waits::{Alarm, Seldom, without_self_wakes},
+    waits::{Alarm, PollOnWake, without_self_wakes},
     watch,
 };
 use tokio::{
@@ -78,7 +78,7 @@ pub(crate) async fn serve(amqp: Arc<Amqp>, socket: Socket, accepted: Accepted) {
     tokio::select! {
         biased;
         () = Box::pin(run(&amqp, socket, accepted, &mut acks_until).instrument(span)) => {}
-        () = Seldom::new(amqp.core.drain_deadline()) => {}
+        () = PollOnWake::new(amqp.core.drain_deadline()) => {}
     }
 }
 
@@ -277,7 +277,7 @@ impl Connection {
 
     /// Serves the client until `work` is done, or the connection ends.
     async fn during<T>(&mut self, work: impl Future<Output = T> + Send) -> Result<T, End> {
-        let mut work = Seldom::new(work);
+        let mut work = PollOnWake::new(work);
         without_self_wakes(|context| match work.poll_unpin(context) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
             Poll::Pending => {

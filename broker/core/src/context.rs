@@ -15,7 +15,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{GoAway, OwnerHint},
 };
-use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks, waits::Seldom};
+use geminga_runtime::{budget::ByteBudget, random::Random, tasks::Tasks, waits::PollOnWake};
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -256,7 +256,7 @@ impl Context {
     ) -> Result<(), Refusal> {
         tokio::select! {
             biased;
-            why = Seldom::new(self.authorizer.lapsed(connection.pass())) => {
+            why = PollOnWake::new(self.authorizer.lapsed(connection.pass())) => {
                 cutter.cut(why.clone());
                 Err(why)
             }
@@ -273,7 +273,7 @@ impl Context {
         tokio::select! {
             biased;
             ended = connection.until_over(stream) => ended?,
-            () = Seldom::new(self.draining.over()) => Err(shutting_down()),
+            () = PollOnWake::new(self.draining.over()) => Err(shutting_down()),
         }
     }
 

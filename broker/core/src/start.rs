@@ -14,7 +14,7 @@ use geminga_metadata::{
 use geminga_proto::internal::v1::segments_server::SegmentsServer;
 use geminga_runtime::{
     boxed, budget::ByteBudget, clock::SharedClock, random::Random, reread::FileError, tasks::Tasks,
-    tls::Handshake, waits::Seldom, watch,
+    tls::Handshake, waits::PollOnWake, watch,
 };
 use tokio::{
     io::DuplexStream,
@@ -544,7 +544,7 @@ fn spawn_connection(protocol: Arc<dyn Protocol>, socket: Socket) {
         tokio::select! {
             biased;
             _ = accepted.connection.until_over(serve) => {}
-            () = Seldom::new(accepted.connection.over()) => {}
+            () = PollOnWake::new(accepted.connection.over()) => {}
         }
     });
 }

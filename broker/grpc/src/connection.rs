@@ -14,7 +14,7 @@ use std::{
 
 use futures::FutureExt;
 use geminga_core::{Socket, config::Limits};
-use geminga_runtime::{tasks::Tasks, waits::Seldom};
+use geminga_runtime::{tasks::Tasks, waits::PollOnWake};
 use hyper::{rt::Executor, service::service_fn};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -79,7 +79,7 @@ fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group
     });
     let http = builder.serve_connection(TokioIo::new(socket.clone()), service).into_owned();
     let (mut http, mut closing) =
-        (Some(Box::pin(http)), Seldom::new(closing.cancelled_owned()).fuse());
+        (Some(Box::pin(http)), PollOnWake::new(closing.cancelled_owned()).fuse());
     group.add(Box::pin(poll_fn(move |context| {
         if let Some(open) = &mut http {
             if Pin::new(&mut closing).poll(context).is_ready() {

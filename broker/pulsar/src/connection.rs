@@ -16,7 +16,7 @@ use futures::{
 use geminga_core::{Accepted, Socket};
 use geminga_runtime::{
     metrics::Counted,
-    waits::{Alarm, Seldom, without_self_wakes},
+    waits::{Alarm, PollOnWake, without_self_wakes},
 };
 use tokio::{
     io::AsyncWriteExt,
@@ -51,7 +51,7 @@ pub(crate) async fn serve(pulsar: Arc<Pulsar>, socket: Socket, accepted: Accepte
         ended = Box::pin(run(&pulsar, socket, accepted).instrument(span.clone())) => {
             span.in_scope(|| log(ended));
         }
-        () = Seldom::new(pulsar.core.drain_deadline()) => {}
+        () = PollOnWake::new(pulsar.core.drain_deadline()) => {}
     }
 }
 
@@ -67,7 +67,7 @@ fn log(ended: io::Result<()>) {
 
 async fn run(pulsar: &Arc<Pulsar>, mut socket: Socket, accepted: Accepted) -> io::Result<()> {
     let mut incoming = Incoming::new();
-    let given_up = maybe_done(Seldom::new(accepted.clone().all_given_up()));
+    let given_up = maybe_done(PollOnWake::new(accepted.clone().all_given_up()));
     let (client, login) = tokio::select! {
         biased;
         greeted = Box::pin(login::greet(pulsar, accepted, &mut socket, &mut incoming)) => greeted?,
@@ -83,7 +83,7 @@ async fn run(pulsar: &Arc<Pulsar>, mut socket: Socket, accepted: Accepted) -> io
         ping_at: Instant::now() + core.config().limits.keepalive_interval,
         silent_intervals: 0,
         given_up,
-        drain: Some(Seldom::new(async move { core.drain_started().await })),
+        drain: Some(PollOnWake::new(async move { core.drain_started().await })),
     };
     let ended = without_self_wakes(|context| connection.poll(context)).await;
     let Connection { client, mut socket, router, given_up, .. } = connection;
@@ -114,9 +114,9 @@ struct Connection {
     ping_at: Instant,
     silent_intervals: u32,
     /// Once it is done, the client may have repeated its commands elsewhere, and none is carried out (O9).
-    given_up: MaybeDone<Seldom<'static, ()>>,
+    given_up: MaybeDone<PollOnWake<'static, ()>>,
     /// None once the broker drains.
-    drain: Option<Seldom<'static, ()>>,
+    drain: Option<PollOnWake<'static, ()>>,
 }
 
 impl Connection {

@@ -11,7 +11,7 @@ use std::{
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use geminga_metadata::{StoreError, Txn, commit};
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
-use geminga_runtime::waits::{Alarm, Seldom};
+use geminga_runtime::waits::{Alarm, PollOnWake};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -57,7 +57,7 @@ pub(super) struct Owner {
     pub(super) outcomes: VecDeque<Answer>,
     /// The bytes of the core's entries that are charged to the writer's memory (W5).
     charged: usize,
-    signal: Seldom<'static, Event>,
+    signal: PollOnWake<'static, Event>,
     is_confirmed: bool,
     /// The last handle is gone.
     is_abandoned: bool,
@@ -441,9 +441,9 @@ fn signal(
     shared: &Arc<AppendQueue>,
     token: &CancellationToken,
     is_confirmed: bool,
-) -> Seldom<'static, Event> {
+) -> PollOnWake<'static, Event> {
     let (shared, token) = (Arc::clone(shared), token.clone());
-    Seldom::new(async move {
+    PollOnWake::new(async move {
         let lease = &shared.lease_status;
         tokio::select! {
             biased;

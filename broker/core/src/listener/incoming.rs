@@ -19,7 +19,7 @@ use futures::{
 };
 use geminga_runtime::{
     tls::{self, ServerTls},
-    waits::Seldom,
+    waits::PollOnWake,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -170,7 +170,7 @@ pub(crate) struct Incoming {
     authorizer: Arc<Authorizer>,
     connection: Connection,
     metrics: Metrics,
-    killed: Fuse<Seldom<'static, ()>>,
+    killed: Fuse<PollOnWake<'static, ()>>,
     /// The bytes that the peer must still send at the start, and the deadline for them; none afterwards.
     hello: Option<(usize, Pin<Box<Sleep>>)>,
     write_stall_max: Duration,
@@ -200,7 +200,7 @@ impl Incoming {
             authorizer: Arc::clone(&parts.authorizer),
             connection: Connection::new(peer, handshake, Some(lifetime), &parts.limits),
             metrics: parts.metrics.clone(),
-            killed: Seldom::new(killed.map(drop)).fuse(),
+            killed: PollOnWake::new(killed.map(drop)).fuse(),
             hello: Some((0, Box::pin(sleep(parts.limits.open_deadline)))),
             write_stall_max: parts.limits.write_stall_max,
             stalled: None,

@@ -56,7 +56,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{boxed, tasks::Tasks, waits::Seldom, watch};
+use geminga_runtime::{boxed, tasks::Tasks, waits::PollOnWake, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -405,7 +405,7 @@ impl Ownership {
         tokio::select! {
             biased;
             answer = answer => answer,
-            () = Seldom::new(self.inner.members.gone(self.bundle(id), address)) => {
+            () = PollOnWake::new(self.inner.members.gone(self.bundle(id), address)) => {
                 let message = format!("the owner at {address} has lost its lease, and does not answer");
                 Err(Refusal::new(Reason::SegmentFenced, message))
             }

@@ -18,7 +18,7 @@ use geminga_proto::{
         Batch, GoAway, Ping, PublishFrame, PublishReply, publish_frame::Frame, publish_reply::Reply,
     },
 };
-use geminga_runtime::waits::{Alarm, PollFilter, Seldom};
+use geminga_runtime::waits::{Alarm, PollFilter, PollOnWake};
 use tokio::{task::coop, time::Instant};
 
 use super::{
@@ -111,9 +111,9 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
         let mut in_flight = InFlight::default();
         let mut waiting: Option<(Batch, Reserving)> = None;
         let (mut notified, mut half_closed, mut leaves) = (false, false, false);
-        let mut ended = Seldom::new(segment.ended());
-        let mut asked_to_leave = Seldom::new(shared.asked_to_leave(&segment));
-        let (mut woken, mut alarm) = (Seldom::new(outbox.changed()), Alarm::default());
+        let mut ended = PollOnWake::new(segment.ended());
+        let mut asked_to_leave = PollOnWake::new(shared.asked_to_leave(&segment));
+        let (mut woken, mut alarm) = (PollOnWake::new(outbox.changed()), Alarm::default());
         let mut frames = PollFilter::default();
         let _attending = segment.attend();
         loop {
@@ -159,7 +159,7 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
             });
             match event.await {
                 Event::Ended(why) => return Err(why),
-                Event::Woken => woken = Seldom::new(outbox.changed()),
+                Event::Woken => woken = PollOnWake::new(outbox.changed()),
                 Event::GoAway(go_away) => {
                     notified = true;
                     outbox.push(reply(Reply::GoAway(go_away)), 0);

@@ -19,7 +19,7 @@ use geminga_proto::{
         settle::Verb,
     },
 };
-use geminga_runtime::{budget::Permit, waits::Seldom};
+use geminga_runtime::{budget::Permit, waits::PollOnWake};
 use tokio::{
     task::coop::consume_budget,
     time::{Duration, sleep},
@@ -266,8 +266,8 @@ impl Reader {
     ) -> Result<(), Refusal> {
         let (shared, segment) = (Arc::clone(&self.shared), Arc::clone(&self.segment));
         let mut end = segment.ledger().stable();
-        let mut ended = Seldom::new(segment.ended());
-        let mut asked_to_leave = Seldom::new(shared.stop_notice(&segment));
+        let mut ended = PollOnWake::new(segment.ended());
+        let mut asked_to_leave = PollOnWake::new(shared.stop_notice(&segment));
         outbox.push(self.opened(), 0);
         loop {
             let last = end.borrow_and_update().0;

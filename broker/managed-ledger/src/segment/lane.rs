@@ -15,7 +15,7 @@ use std::{
 use futures::FutureExt;
 use geminga_ledger::{AppendError, Appender, LedgerWriter, Poison, entry::Payload};
 use geminga_proto::ids::EntryId;
-use geminga_runtime::waits::Seldom;
+use geminga_runtime::waits::PollOnWake;
 use tokio::time::Instant;
 
 /// An idle lane keeps space for this many entries.
@@ -35,7 +35,7 @@ pub(super) struct Lane<T> {
     in_flight: usize,
     header: HeaderState,
     /// The writer is full; this resolves when it has capacity again.
-    blocked: Option<Seldom<'static, ()>>,
+    blocked: Option<PollOnWake<'static, ()>>,
     /// The writer can never take the next entry.
     is_stuck: bool,
     has_reported_poison: bool,
@@ -290,7 +290,7 @@ impl<T> Lane<T> {
                 }
                 Err(AppendError::Full) => {
                     let writer = appender.writer().clone();
-                    self.blocked = Some(Seldom::new(async move { writer.ready(bytes).await }));
+                    self.blocked = Some(PollOnWake::new(async move { writer.ready(bytes).await }));
                 }
                 Err(AppendError::TooLarge) => self.is_stuck = true,
                 Err(_) => return, // the poison tells why

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use geminga_proto::storage::v1::entry_header::{Probe, control::Kind};
-use geminga_runtime::waits::Seldom;
+use geminga_runtime::waits::PollOnWake;
 use tokio::time::Instant;
 
 use super::{lane::Lane, owner::Owner};
@@ -26,7 +26,7 @@ impl Owner {
     }
 
     /// Waits until the result of [`Self::may_change`] changes.
-    pub(super) fn lease_status_changes(&self) -> Seldom<'static, ()> {
+    pub(super) fn lease_status_changes(&self) -> PollOnWake<'static, ()> {
         self.shared.resources.client.lease_status().turns(self.may_change())
     }
 

@@ -13,7 +13,7 @@ use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, Poison};
 use geminga_proto::ids::LedgerId;
 use geminga_runtime::{
-    waits::{Alarm, Changed, PollFilter, Seldom},
+    waits::{Alarm, Changed, PollFilter, PollOnWake},
     watch,
 };
 use tokio::{
@@ -72,8 +72,8 @@ pub(super) struct Owner {
 struct Waits {
     commands: mpsc::Receiver<Command>,
     commands_filter: PollFilter,
-    stopped: Seldom<'static, ()>,
-    lease_status: Seldom<'static, ()>,
+    stopped: PollOnWake<'static, ()>,
+    lease_status: PollOnWake<'static, ()>,
     policy: Changed<Option<TierPolicy>>,
     alarm: Alarm,
     ticked_at: Instant,
@@ -122,7 +122,7 @@ impl Owner {
         let mut waits = Waits {
             commands,
             commands_filter: PollFilter::default(),
-            stopped: Seldom::new(self.shared.resources.tasks.token().cancelled_owned()),
+            stopped: PollOnWake::new(self.shared.resources.tasks.token().cancelled_owned()),
             lease_status: self.lease_status_changes(),
             policy: Changed::new(policy),
             alarm: Alarm::default(),
