@@ -188,6 +188,29 @@ async fn a_full_queue_takes_the_first_messages_of_a_batch_and_refuses_the_others
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_exclusive_queue_needs_a_grant_to_publish_unless_the_server_has_named_it() {
+    let cluster = Cluster::start_with(on).await;
+    let user = async |name: &str, grants: &[&str]| {
+        let token = Secret::new(cluster.user(name, grants).await);
+        log_in(cluster.broker(), Credentials::Token(token)).await.expect("opened")
+    };
+    let owner = user("owner", &["consume public/default"]).await;
+    owner.declare_queue(exclusive("commands")).await.expect("declared");
+    let reader = user("reader", &["consume public/default/weather"]).await;
+    assert_eq!(code(reader.publish(&message("", "commands", ""), true).await), 403);
+    let shop = user("shop", &["publish public/default/commands"]).await;
+    assert_eq!(publish(&shop, "", "commands").await, Outcome::Stored);
+
+    let unbound = owner.declare_queue(exclusive("")).await.expect("declared").name;
+    let bound = owner.declare_queue(exclusive("")).await.expect("declared").name;
+    owner.bind(binding("amq.direct", &bound, "k")).await.expect("bound");
+    let replies = owner.reply_queue().await.expect("opened");
+    for name in [&unbound, &bound, &replies.name] {
+        assert_eq!(publish(&reader, "", name).await, Outcome::Stored);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_exchange_has_the_grants_of_its_name_and_repeating_a_declaration_needs_any_role() {
     let cluster = Cluster::start_with(on).await;
     let user = async |name: &str, grants: &[&str]| {
