@@ -193,7 +193,9 @@ pub(crate) fn check_publish(
     }
     let of_queue = |queue: &Arc<Destination>| match queue.id {
         Some(_) => (Action::Publish, Scope::Topic(queue.topic.clone())),
-        None => on_inboxes(shared, caller, namespace),
+        // A name that has the inbox's address cannot be guessed.
+        None if queue.queue.ends_with(queue.topic.topic()) => on_inboxes(shared, caller, namespace),
+        None => (Action::Publish, Scope::Topic(topic_of(namespace, &queue.queue))),
     };
     let needs = match exchange {
         "" => queues.iter().map(of_queue).collect(),
