@@ -177,6 +177,27 @@ async fn a_native_topic_can_be_bound_and_outlives_its_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn binding_an_exclusive_queue_that_refuses_publishers_needs_manage_on_the_exchange() {
+    let cluster = Cluster::start_with(on).await;
+    let user = async |name: &str, grants: &[&str]| {
+        let token = Secret::new(cluster.user(name, grants).await);
+        log_in(cluster.broker(), Credentials::Token(token)).await.expect("opened")
+    };
+    for (role, overflow, expected) in [
+        ("consume", "drop-head", 200),
+        ("consume", "reject-publish", 403),
+        ("manage", "reject-publish", 200),
+    ] {
+        let grant = format!("{role} public/default/amq.fanout");
+        let host = user(&format!("{role}-{overflow}"), &[grant.as_str()]).await;
+        let limit = [("x-max-length", Value::U8(1)), ("x-overflow", Value::text(overflow))];
+        let queue = QueueDeclaration { exclusive: true, ..durable("", &limit) };
+        let name = host.declare_queue(queue).await.expect("declared").name;
+        assert_eq!(code(host.bind(binding("amq.fanout", &name, "")).await), expected, "{grant}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_queue_takes_the_first_messages_of_a_batch_and_refuses_the_others() {
     let cluster = Cluster::start().await;
     let host = connect(cluster.broker()).await;
