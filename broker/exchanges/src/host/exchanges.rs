@@ -8,6 +8,7 @@ use geminga_core::{Call, Refusal};
 use geminga_proto::{
     access::{Action, Scope},
     reason::Reason,
+    v1::Overflow,
 };
 use geminga_runtime::boxed;
 use tokio::time::Instant;
@@ -196,11 +197,16 @@ impl VirtualHost {
         self.change(format!("unbind {binding:?}"), self.needs_of(&binding), plan).await
     }
 
-    /// A binding reads its source, and changes its destination. An exclusive queue belongs to the caller.
+    /// A binding reads its source, and changes its destination. An exclusive queue belongs to the caller, but one that refuses
+    /// publishers changes the source.
     pub(super) fn needs_of(&self, binding: &Binding) -> Vec<(Action, Scope)> {
         let mut needs = vec![self.on(Action::Consume, &binding.source)];
-        if binding.to_exchange || self.own(&binding.destination).is_none() {
-            needs.push(self.on(Action::Configure, &binding.destination));
+        match self.own(&binding.destination).filter(|_| !binding.to_exchange) {
+            None => needs.push(self.on(Action::Configure, &binding.destination)),
+            Some(own) if own.definition.settings().1.overflow() == Overflow::Reject => {
+                needs.push(self.on(Action::Configure, &binding.source));
+            }
+            Some(_) => {}
         }
         needs
     }
