@@ -289,3 +289,36 @@ async fn a_declaration_that_meets_the_expiry_of_its_queue_creates_a_new_one() {
     host.declare_queue(queue).await.expect("declared");
     assert_ne!(cluster.topic_id(&topic).await, expiring);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_grant_ends_the_exclusive_queues_that_need_it_and_no_durable_route() {
+    use futures::FutureExt;
+    let cluster = Cluster::start_with(on).await;
+    let user = async |name: &str, grants: &[&str]| {
+        let token = Secret::new(cluster.user(name, grants).await);
+        log_in(cluster.broker(), Credentials::Token(token)).await.expect("opened")
+    };
+    let deployer = user("deployer", &["manage public/default"]).await;
+    deployer.declare_queue(durable("kept", &[])).await.expect("declared");
+    deployer.bind(binding("amq.fanout", "kept", "")).await.expect("bound");
+    cluster.revoke("user:deployer manage public/default").await;
+    let shop = user("shop", &["publish public/default"]).await;
+    assert_eq!(publish(&shop, "amq.fanout", "").await, Outcome::Stored);
+
+    for (name, revoked) in [("a", "amq.fanout"), ("b", "b")] {
+        let grants =
+            [name, "amq.fanout", "amq.direct"].map(|it| format!("consume {NAMESPACE}/{it}"));
+        let host = user(name, &grants.each_ref().map(String::as_str)).await;
+        host.declare_queue(exclusive(name)).await.expect("declared");
+        for exchange in ["amq.fanout", "amq.direct"] {
+            host.bind(binding(exchange, name, "")).await.expect("bound");
+        }
+        host.unbind(binding("amq.direct", name, "")).await.expect("unbound");
+        cluster.revoke(&format!("user:{name} consume {NAMESPACE}/amq.direct")).await;
+        let mut lost = Box::pin(host.lost());
+        assert!(lost.as_mut().now_or_never().is_none(), "it no longer needs that grant");
+        cluster.revoke(&format!("user:{name} consume {NAMESPACE}/{revoked}")).await;
+        let lost = tokio::time::timeout(crate::harness::TIMEOUT, lost).await;
+        assert_eq!(lost.expect("its connection must close").reason, Reason::AccessEnded);
+    }
+}
