@@ -159,6 +159,14 @@ impl Topology {
         self.inbound.get(&(false, name.to_owned())).map_or(0, BTreeSet::len)
     }
 
+    /// One binding from each exchange that a queue is bound to.
+    pub(crate) fn sources_of_queue(&self, name: &str) -> Vec<Binding> {
+        let ids = self.inbound.get(&(false, name.to_owned())).into_iter().flatten();
+        let bindings = ids.filter_map(|id| self.bindings.get(id));
+        let by_source: BTreeMap<_, _> = bindings.map(|one| (&one.source, one)).collect();
+        by_source.into_values().cloned().collect()
+    }
+
     /// Applies a change of the store. A binding must come after its ends.
     pub(crate) fn apply(&mut self, namespace: &NamespaceName, Edit { entry, name, value }: Edit) {
         let before = match &value {

@@ -8,7 +8,7 @@ use geminga_proto::{
     names::NamespaceName,
     reason::Reason,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Authorized, Authorizer, Caller, Pass, audit::Event};
 use crate::{config::Mode, errors::Refusal};
@@ -191,21 +191,26 @@ impl Authorizer {
     /// Resolves when an admitted request is no longer allowed. Clients retry after this refusal, because their next token may be
     /// valid.
     pub(crate) async fn lapsed(&self, pass: &Pass) -> Refusal {
+        self.until_refused(|| self.still_admits(pass).map(|()| self.time_left(pass))).await
+    }
+
+    /// Repeats a check whenever grants may have changed, until it fails. The check may return a time after which it is due again.
+    pub(crate) async fn until_refused(
+        &self,
+        check: impl Fn() -> Result<Option<Duration>, Refusal> + Send,
+    ) -> Refusal {
         if self.mode() != Mode::On {
             return std::future::pending().await;
         }
         let mut changes = self.rights.clone();
         loop {
             changes.mark_unchanged();
-            if let Err(refusal) = self.still_admits(pass) {
-                return Refusal { reason: Reason::AccessEnded, ..refusal };
-            }
+            let due = match check() {
+                Ok(left) => Instant::now() + left.unwrap_or(LOOK_EVERY).min(LOOK_EVERY),
+                Err(refusal) => return Refusal { reason: Reason::AccessEnded, ..refusal },
+            };
             sleep(LOOK_PAUSE).await;
-            let _changed_or_due = timeout(
-                self.time_left(pass).unwrap_or(LOOK_EVERY).min(LOOK_EVERY),
-                changes.changed(),
-            )
-            .await;
+            let _changed_or_due = timeout_at(due, changes.changed()).await;
         }
     }
 

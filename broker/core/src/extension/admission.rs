@@ -1,5 +1,6 @@
 //! Authorizes, limits and counts the requests that the extension serves.
 
+use futures::future::BoxFuture;
 use geminga_proto::{
     access::{Action, Scope},
     names::NamespaceName,
@@ -102,6 +103,14 @@ impl CoreAccess {
     /// PERMISSION_DENIED, which is audited.
     pub fn check(&self, caller: Caller<'_>, needs: &Needs) -> Result<(), Refusal> {
         self.0.shared.authorizer.check(caller.0, needs)
+    }
+
+    /// Repeats a check whenever grants may have changed, and resolves with ACCESS_ENDED when it fails. Cancel-safe.
+    pub fn until_refused<'a>(
+        &'a self,
+        check: impl Fn() -> Result<(), Refusal> + Send + 'a,
+    ) -> BoxFuture<'a, Refusal> {
+        Box::pin(self.0.shared.authorizer.until_refused(move || check().map(|()| None)))
     }
 
     /// The permission to check if one of these actions, on anything in the namespace, is enough.

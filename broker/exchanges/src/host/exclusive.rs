@@ -16,7 +16,7 @@ use geminga_core::{
     Inbox, Refusal,
     extension::{Caller, Loss, Needs, administer},
 };
-use geminga_proto::{inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
+use geminga_proto::{access::Action, inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -218,9 +218,42 @@ impl VirtualHost {
         Ok(())
     }
 
-    /// Resolves if the cluster has dropped the names and bindings of this connection's exclusive queues, because it had lost this
-    /// broker. The connection must close then, so that its client declares them again. Cancel-safe.
+    /// Resolves if this connection has lost its exclusive queues, by an eviction or with a grant that they need. The connection must
+    /// close then, so that its client declares them again. Cancel-safe.
     pub async fn lost(&self) -> Refusal {
+        tokio::select! {
+            biased;
+            refusal = self.until_evicted() => refusal,
+            refusal = self.0.shared.core.until_refused(|| self.check_grants()) => refusal,
+        }
+    }
+
+    /// Checks that the caller could still declare and bind its exclusive queues.
+    fn check_grants(&self) -> Result<(), Refusal> {
+        let queues: Vec<_> = self.0.exclusive.lock().values().cloned().collect();
+        for queue in queues {
+            let name = queue.name();
+            let bindings = {
+                let state = self.0.shared.replica.state.read();
+                state.topologies.get(&self.0.namespace).map(|all| all.sources_of_queue(name))
+            };
+            let mut needs: Vec<_> =
+                bindings.iter().flatten().flat_map(|one| self.needs_of(one)).collect();
+            if !name.starts_with(names::GENERATED) {
+                needs.push(self.on(Action::Consume, name));
+            }
+            // It may have been deleted meanwhile.
+            if self.own(name).is_some_and(|own| Arc::ptr_eq(&own, &queue)) {
+                // Token expiry is routine, so it is not audited.
+                self.session().check_credentials()?;
+                needs.into_iter().try_for_each(|need| self.check(need))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Resolves if the cluster has lost this broker, and so has dropped the names and bindings of the exclusive queues.
+    async fn until_evicted(&self) -> Refusal {
         let mut evictions = self.0.shared.replica.evictions();
         loop {
             let count = *evictions.borrow_and_update();
