@@ -8,7 +8,8 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     admin::v1::{
-        Bookie, DrainBookieRequest, DrainBookieResponse, ListBookiesResponse, bookie::Drain,
+        Bookie, DrainBookieRequest, DrainBookieResponse, ListBookiesRequest, ListBookiesResponse,
+        bookie::Drain,
     },
     reason::Reason,
     storage::v1::{Available, Cookie, Draining},
@@ -17,14 +18,17 @@ use geminga_proto::{
 use super::drains::{check_id, set_wish};
 use crate::{catalog::Record, context::Context, errors::Refusal, store_watch::read_all};
 
-pub(crate) async fn list(context: &Context) -> Result<ListBookiesResponse, Refusal> {
+pub(crate) async fn list(
+    context: &Context,
+    _: ListBookiesRequest,
+) -> Result<ListBookiesResponse, Refusal> {
     Ok(ListBookiesResponse { bookies: all(context).await?.into_values().collect() })
 }
 
 /// Stores or cancels the operator's request to move all ledgers off a bookie permanently (DC1).
 pub(crate) async fn drain(
     context: &Context,
-    request: &DrainBookieRequest,
+    request: DrainBookieRequest,
 ) -> Result<DrainBookieResponse, Refusal> {
     check_id(&request.id)?;
     let bookies = all(context).await?;

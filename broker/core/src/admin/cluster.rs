@@ -12,8 +12,9 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     admin::v1::{
-        Broker, Cluster, DrainBrokerRequest, DrainBrokerResponse, ListBrokersResponse,
-        LocateTopicRequest, LocateTopicResponse, SegmentPlace,
+        Broker, Cluster, DescribeClusterRequest, DrainBrokerRequest, DrainBrokerResponse,
+        ListBrokersRequest, ListBrokersResponse, LocateTopicRequest, LocateTopicResponse,
+        SegmentPlace,
     },
     ids::Bundle,
     names::TopicName,
@@ -41,7 +42,10 @@ const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows the
 const LATE: u32 = 4;
 
 /// All statistics but the load come from one revision of the store.
-pub(crate) async fn describe(context: &Context) -> Result<Cluster, Refusal> {
+pub(crate) async fn describe(
+    context: &Context,
+    _: DescribeClusterRequest,
+) -> Result<Cluster, Refusal> {
     let store = context.catalog.store();
     let (revision, found) = store.get(&keys::cluster()).await?;
     let found = found.ok_or_else(|| Refusal::internal("the cluster has no record"))?;
@@ -110,7 +114,10 @@ async fn claims(context: &Context) -> Result<BTreeMap<Bundle, Claim>, Refusal> {
     all.iter().filter_map(claim).collect()
 }
 
-pub(crate) async fn list_brokers(context: &Context) -> Result<ListBrokersResponse, Refusal> {
+pub(crate) async fn list_brokers(
+    context: &Context,
+    _: ListBrokersRequest,
+) -> Result<ListBrokersResponse, Refusal> {
     let store = context.catalog.store();
     let mut bundles: BTreeMap<String, u32> = BTreeMap::new();
     for claim in claims(context).await?.into_values() {
@@ -137,7 +144,7 @@ pub(crate) async fn list_brokers(context: &Context) -> Result<ListBrokersRespons
 /// Stores or cancels the request that a broker hands over its bundles. With `balance` busy brokers hand over only some.
 pub(crate) async fn drain_broker(
     context: &Context,
-    request: &DrainBrokerRequest,
+    request: DrainBrokerRequest,
 ) -> Result<DrainBrokerResponse, Refusal> {
     if request.balance {
         if !request.id.is_empty() || request.cancel {
@@ -163,7 +170,7 @@ pub(crate) async fn drain_broker(
 
 pub(crate) async fn locate(
     context: &Context,
-    request: &LocateTopicRequest,
+    request: LocateTopicRequest,
 ) -> Result<LocateTopicResponse, Refusal> {
     let topic = context.catalog.topic(&TopicName::parse(&request.name)?).await?;
     let claims = claims(context).await?;

@@ -23,7 +23,7 @@ use crate::{catalog::Record, context::Context, errors::Refusal, store_watch::rea
 /// One page in the order of the ids: of all ledgers, of a topic's, or of those that lack copies.
 pub(crate) async fn list(
     context: &Context,
-    request: &ListLedgersRequest,
+    request: ListLedgersRequest,
 ) -> Result<ListLedgersResponse, Refusal> {
     let most = context.config.limits.page_items_max;
     let size = if request.page_size == 0 { most } else { most.min(request.page_size as usize) };
@@ -48,7 +48,7 @@ pub(crate) async fn list(
 
 pub(crate) async fn describe(
     context: &Context,
-    request: &DescribeLedgerRequest,
+    request: DescribeLedgerRequest,
 ) -> Result<Ledger, Refusal> {
     let found = read(context, &[LedgerId(request.id)]).await?.pop();
     found.ok_or_else(|| Refusal::request(format!("there is no ledger {}", request.id)))

@@ -11,14 +11,14 @@ use crate::{
 
 pub(crate) async fn get(
     context: &Context,
-    request: &GetPoliciesRequest,
+    request: GetPoliciesRequest,
 ) -> Result<PoliciesResponse, Refusal> {
     Ok(described(&context.catalog.policies(&Scope::parse(&request.scope)?).await?))
 }
 
 pub(crate) async fn set(
     context: &Context,
-    request: &SetPoliciesRequest,
+    request: SetPoliciesRequest,
 ) -> Result<PoliciesResponse, Refusal> {
     let scope = Scope::parse(&request.scope)?;
     let set = request.policies.unwrap_or_default();

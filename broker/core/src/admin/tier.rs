@@ -21,7 +21,7 @@ const SEGMENTS_AT_ONCE: usize = 4;
 
 pub(crate) async fn status(
     context: &SharedContext,
-    request: &TierStatusRequest,
+    request: TierStatusRequest,
 ) -> Result<TierStatusResponse, Refusal> {
     let topic = context.catalog.topic(&TopicName::parse(&request.topic)?).await?;
     let asked = topic.segment_ids().map(|id| async move {

@@ -12,7 +12,7 @@ use geminga_proto::{
 use tokio::task::yield_now;
 
 use super::{
-    snapshot::{LagRow, Snapshot, Snapshots, TOPICS_A_TURN, TopicRow},
+    snapshot::{LagRow, Snapshot, TOPICS_A_TURN, TopicRow},
     time_series::KEPT_MS,
 };
 use crate::{context::SharedContext, errors::Refusal, listener::Connection};
@@ -26,12 +26,12 @@ const POINTS_IN_LIST: u64 = 48;
 pub(crate) async fn topics(
     context: &SharedContext,
     connection: &Connection,
-    snapshots: &Arc<Snapshots>,
+
     request: ListTopicActivityRequest,
 ) -> Result<ListTopicActivityResponse, Refusal> {
     let order = TopicOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
     let size = page_size(request.page_size, PAGE_SIZE_MAX)?;
-    let (snapshot, scopes) = snapshot_for(context, connection, snapshots).await?;
+    let (snapshot, scopes) = snapshot_for(context, connection).await?;
     let matches = |row: &TopicRow| row.shown.name.contains(&request.contains);
     let scope = |row: &TopicRow| Scope::Topic((*row.name).clone());
     let found = visible(&scopes, &snapshot.topics, matches, scope).await;
@@ -65,7 +65,7 @@ pub(crate) async fn topics(
 pub(crate) async fn lag(
     context: &SharedContext,
     connection: &Connection,
-    snapshots: &Arc<Snapshots>,
+
     request: ListLagRequest,
 ) -> Result<ListLagResponse, Refusal> {
     let order = LagOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
@@ -76,7 +76,7 @@ pub(crate) async fn lag(
     if request.course_ms > KEPT_MS {
         return Err(Refusal::request(format!("`course_ms` must be at most {KEPT_MS}")));
     }
-    let (snapshot, scopes) = snapshot_for(context, connection, snapshots).await?;
+    let (snapshot, scopes) = snapshot_for(context, connection).await?;
     let is = |asked: &str, name: &str| asked.is_empty() || asked == name;
     let matches = |LagRow { shown, is_placeholder, .. }: &LagRow| {
         if *is_placeholder && request.topic.is_empty() {
@@ -112,6 +112,7 @@ pub(crate) async fn lag(
         let from = context.catalog.now_ms().saturating_sub(points * step);
         (response.course_from_ms, response.course_step_ms) = (from, step);
         let times = (0..=points).map(|n| from + n * step).collect();
+        let snapshots = &context.services.snapshots;
         courses = snapshots.courses(context, (&page, &snapshot.silent_brokers), times).await;
     }
     let mut courses = courses.into_iter();
@@ -140,14 +141,13 @@ fn page_size(asked: u32, most: u32) -> Result<usize, Refusal> {
 async fn snapshot_for(
     context: &SharedContext,
     connection: &Connection,
-    snapshots: &Arc<Snapshots>,
 ) -> Result<(Arc<Snapshot>, Vec<Scope>), Refusal> {
     let scopes = context.authorizer.scopes(&connection.pass().caller, Action::Describe);
     if scopes.is_empty() {
         return Ok((Arc::default(), scopes));
     }
     connection.count_for(context.tenant(connection.pass(), None))?;
-    Ok((snapshots.current(context).await?, scopes))
+    Ok((context.services.snapshots.current(context).await?, scopes))
 }
 
 /// The rows that match, within these scopes (S17).

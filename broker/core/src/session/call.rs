@@ -16,6 +16,24 @@ use crate::{
 /// The pending result of a call outside the message path. It is boxed, so that only the core compiles its code.
 pub type Call<'a, T> = BoxFuture<'a, Result<T, Refusal>>;
 
+/// Defines methods of [`Session`] that pass an RPC of the admin API through [`Session::call`] to the function after `=`. That gets
+/// the context and the request, and under `with caller` the caller's connection between them.
+macro_rules! admin_calls {
+    (with caller: $($name:ident($request:ty) -> $response:ty = $work:path;)*) => {
+        $(pub fn $name(&self, request: $request) -> Call<'_, $response> {
+            self.call_with(request, |shared, caller, request| async move {
+                $work(&shared, &caller, request).await
+            })
+        })*
+    };
+    ($($name:ident($request:ty) -> $response:ty = $work:path;)*) => {
+        $(pub fn $name(&self, request: $request) -> Call<'_, $response> {
+            self.call(request, |shared, request| async move { $work(&shared, request).await })
+        })*
+    };
+}
+pub(super) use admin_calls;
+
 /// A call that has passed authorization.
 struct Admitted<'a> {
     change: Change<'a>,

@@ -10,58 +10,25 @@ use geminga_proto::admin::v1::{
 
 use crate::{
     console,
-    session::{Call, Session},
+    session::{Call, Session, call::admin_calls},
 };
 
 impl Session {
+    admin_calls! {
+        with caller:
+        list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse = console::topics;
+        list_lag(ListLagRequest) -> ListLagResponse = console::lag;
+        search_messages(SearchMessagesRequest) -> SearchMessagesResponse = console::search;
+        list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = console::dead_letters;
+        discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse = console::discard;
+        replay_dead_letters(ReplayDeadLettersRequest) -> ReplayDeadLettersResponse = console::replay;
+    }
+
     pub fn list_actions(&self, request: ListActionsRequest) -> Call<'_, ListActionsResponse> {
         self.call_with(request, |s, by, r| async move { console::actions(&s, by.pass(), &r.scope) })
     }
 
-    pub fn list_topic_activity(
-        &self,
-        request: ListTopicActivityRequest,
-    ) -> Call<'_, ListTopicActivityResponse> {
-        self.call_with(request, |s, by, r| async move {
-            console::topics(&s, &by, &s.services.snapshots, r).await
-        })
-    }
-
-    pub fn list_lag(&self, request: ListLagRequest) -> Call<'_, ListLagResponse> {
-        self.call_with(request, |s, by, r| async move {
-            console::lag(&s, &by, &s.services.snapshots, r).await
-        })
-    }
-
-    pub fn search_messages(
-        &self,
-        request: SearchMessagesRequest,
-    ) -> Call<'_, SearchMessagesResponse> {
-        self.call_with(request, |s, by, r| async move { console::search(&s, &by, r).await })
-    }
-
     pub fn preview_seek(&self, request: PreviewSeekRequest) -> Call<'_, PreviewSeekResponse> {
         self.call(request, |s, r| async move { console::preview(&s, r).await })
-    }
-
-    pub fn list_dead_letters(
-        &self,
-        request: ListDeadLettersRequest,
-    ) -> Call<'_, ListDeadLettersResponse> {
-        self.call_with(request, |s, by, r| async move { console::dead_letters(&s, &by, r).await })
-    }
-
-    pub fn discard_dead_letters(
-        &self,
-        request: DiscardDeadLettersRequest,
-    ) -> Call<'_, DiscardDeadLettersResponse> {
-        self.call_with(request, |s, by, r| async move { console::discard(&s, &by, r).await })
-    }
-
-    pub fn replay_dead_letters(
-        &self,
-        request: ReplayDeadLettersRequest,
-    ) -> Call<'_, ReplayDeadLettersResponse> {
-        self.call_with(request, |s, by, r| async move { console::replay(&s, &by, r).await })
     }
 }

@@ -8,33 +8,14 @@ mod inspect;
 pub(super) mod topics;
 
 use geminga_proto::{
-    admin::v1::{
-        CancelDelayedRequest, CancelDelayedResponse, CheckPoliciesRequest, CheckPoliciesResponse,
-        Cluster, CompactTopicRequest, CountDueMessagesRequest, CountDueMessagesResponse,
-        CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTopicRequest,
-        DeleteNamespaceRequest, DeleteNamespaceResponse, DeleteSubscriptionRequest,
-        DeleteSubscriptionResponse, DeleteTenantRequest, DeleteTenantResponse, DeleteTopicRequest,
-        DeleteTopicResponse, DescribeClusterRequest, DescribeLedgerRequest,
-        DescribeNamespaceRequest, DescribeSubscriptionRequest, DescribeTenantRequest,
-        DescribeTopicRequest, DrainBookieRequest, DrainBookieResponse, DrainBrokerRequest,
-        DrainBrokerResponse, GetPoliciesRequest, Ledger, ListBookiesRequest, ListBookiesResponse,
-        ListBrokersRequest, ListBrokersResponse, ListDelayedRequest, ListDelayedResponse,
-        ListLedgersRequest, ListLedgersResponse, ListNamespacesRequest, ListNamespacesResponse,
-        ListSubscriptionsRequest, ListSubscriptionsResponse, ListTenantsRequest,
-        ListTenantsResponse, ListTopicsRequest, ListTopicsResponse, LocateTopicRequest,
-        LocateTopicResponse, Namespace, OffloadTopicRequest, PoliciesResponse,
-        PurgeSubscriptionRequest, PurgeSubscriptionResponse, SetPoliciesRequest,
-        SkipBarrierRequest, SkipBarrierResponse, SplitSegmentRequest, SplitSegmentResponse,
-        Subscription, Tenant, TierStatusRequest, TierStatusResponse, Topic,
-        UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
-    },
+    admin::v1 as pb,
     internal::v1::segment_request::{Compact, DescribeCursor, OffloadTier, Verb, VerifyTier},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     reason::Reason,
     v1::Partitioner,
 };
 
-use super::{Call, Session};
+use super::{Call, Session, call::admin_calls};
 use crate::{
     admin::{bookies, cluster, describe, ledgers, policies, splits, tier},
     auth::Authorized,
@@ -80,7 +61,26 @@ pub(crate) fn page(shared: &SharedContext, size: u32, token: String) -> PageRequ
 }
 
 impl Session {
-    pub fn create_tenant(&self, request: CreateTenantRequest) -> Call<'_, Tenant> {
+    admin_calls! {
+        describe_cluster(pb::DescribeClusterRequest) -> pb::Cluster = cluster::describe;
+        list_brokers(pb::ListBrokersRequest) -> pb::ListBrokersResponse = cluster::list_brokers;
+        drain_broker(pb::DrainBrokerRequest) -> pb::DrainBrokerResponse = cluster::drain_broker;
+        list_bookies(pb::ListBookiesRequest) -> pb::ListBookiesResponse = bookies::list;
+        drain_bookie(pb::DrainBookieRequest) -> pb::DrainBookieResponse = bookies::drain;
+        locate_topic(pb::LocateTopicRequest) -> pb::LocateTopicResponse = cluster::locate;
+        list_ledgers(pb::ListLedgersRequest) -> pb::ListLedgersResponse = ledgers::list;
+        describe_ledger(pb::DescribeLedgerRequest) -> pb::Ledger = ledgers::describe;
+        get_policies(pb::GetPoliciesRequest) -> pb::PoliciesResponse = policies::get;
+        set_policies(pb::SetPoliciesRequest) -> pb::PoliciesResponse = policies::set;
+        check_policies(pb::CheckPoliciesRequest) -> pb::CheckPoliciesResponse = check::check;
+        tier_status(pb::TierStatusRequest) -> pb::TierStatusResponse = tier::status;
+        skip_barrier(pb::SkipBarrierRequest) -> pb::SkipBarrierResponse = subscription::skip_barrier;
+        count_due_messages(pb::CountDueMessagesRequest) -> pb::CountDueMessagesResponse = subscription::count_due;
+        list_delayed(pb::ListDelayedRequest) -> pb::ListDelayedResponse = subscription::list_delayed;
+        cancel_delayed(pb::CancelDelayedRequest) -> pb::CancelDelayedResponse = subscription::cancel_delayed;
+    }
+
+    pub fn create_tenant(&self, request: pb::CreateTenantRequest) -> Call<'_, pb::Tenant> {
         self.call(request, |s, r| async move {
             let tenant = s.catalog.create_tenant(&TenantName::parse(&r.name)?).await?;
             let namespaces = s.catalog.namespace_count(&tenant.name).await?;
@@ -88,16 +88,19 @@ impl Session {
         })
     }
 
-    pub fn list_tenants(&self, request: ListTenantsRequest) -> Call<'_, ListTenantsResponse> {
+    pub fn list_tenants(
+        &self,
+        request: pb::ListTenantsRequest,
+    ) -> Call<'_, pb::ListTenantsResponse> {
         self.call(request, |s, r| async move {
             let listing = s.catalog.tenants(&page(&s, r.page_size, r.page_token)).await?;
             let tenants =
                 listing.items.iter().map(|tenant| describe::tenant(tenant, None)).collect();
-            Ok(ListTenantsResponse { tenants, next_page_token: listing.next_page_token })
+            Ok(pb::ListTenantsResponse { tenants, next_page_token: listing.next_page_token })
         })
     }
 
-    pub fn describe_tenant(&self, request: DescribeTenantRequest) -> Call<'_, Tenant> {
+    pub fn describe_tenant(&self, request: pb::DescribeTenantRequest) -> Call<'_, pb::Tenant> {
         self.call(request, |s, r| async move {
             let tenant = s.catalog.tenant(&TenantName::parse(&r.name)?).await?;
             let namespaces = s.catalog.namespace_count(&tenant.name).await?;
@@ -105,7 +108,10 @@ impl Session {
         })
     }
 
-    pub fn delete_tenant(&self, request: DeleteTenantRequest) -> Call<'_, DeleteTenantResponse> {
+    pub fn delete_tenant(
+        &self,
+        request: pb::DeleteTenantRequest,
+    ) -> Call<'_, pb::DeleteTenantResponse> {
         self.call(request, |s, r| async move {
             let name = s.catalog.tenant(&TenantName::parse(&r.name)?).await?.name;
             if s.catalog.namespace_count(&name).await? > 0 {
@@ -115,11 +121,11 @@ impl Session {
             // Rights are deleted first: if the call is interrupted, none are left for the next tenant of this name.
             rights::clear_tenant(&s, &name).await?;
             s.catalog.delete_tenant(&name).await?;
-            Ok(DeleteTenantResponse {})
+            Ok(pb::DeleteTenantResponse {})
         })
     }
 
-    pub fn create_namespace(&self, request: CreateNamespaceRequest) -> Call<'_, Namespace> {
+    pub fn create_namespace(&self, request: pb::CreateNamespaceRequest) -> Call<'_, pb::Namespace> {
         self.call(request, |s, r| async move {
             let name = NamespaceName::parse(&r.name)?;
             let namespace = s.catalog.create_namespace(&name, r.auto_create_topics).await?;
@@ -130,8 +136,8 @@ impl Session {
 
     pub fn list_namespaces(
         &self,
-        request: ListNamespacesRequest,
-    ) -> Call<'_, ListNamespacesResponse> {
+        request: pb::ListNamespacesRequest,
+    ) -> Call<'_, pb::ListNamespacesResponse> {
         self.call(request, |s, r| async move {
             let tenant = TenantName::parse(&r.tenant)?;
             let listing =
@@ -141,11 +147,14 @@ impl Session {
                 .iter()
                 .map(|namespace| describe::namespace(namespace, None))
                 .collect();
-            Ok(ListNamespacesResponse { namespaces, next_page_token: listing.next_page_token })
+            Ok(pb::ListNamespacesResponse { namespaces, next_page_token: listing.next_page_token })
         })
     }
 
-    pub fn describe_namespace(&self, request: DescribeNamespaceRequest) -> Call<'_, Namespace> {
+    pub fn describe_namespace(
+        &self,
+        request: pb::DescribeNamespaceRequest,
+    ) -> Call<'_, pb::Namespace> {
         self.call(request, |s, r| async move {
             let namespace = s.catalog.namespace(&NamespaceName::parse(&r.name)?).await?;
             let topics = s.catalog.topic_count(&namespace.name).await?;
@@ -155,8 +164,8 @@ impl Session {
 
     pub fn delete_namespace(
         &self,
-        request: DeleteNamespaceRequest,
-    ) -> Call<'_, DeleteNamespaceResponse> {
+        request: pb::DeleteNamespaceRequest,
+    ) -> Call<'_, pb::DeleteNamespaceResponse> {
         self.call(request, |s, r| async move {
             let name = NamespaceName::parse(&r.name)?;
             let schemas = s.catalog.schema_log(&name).await?;
@@ -169,11 +178,11 @@ impl Session {
             }
             crate::transactions::forget_namespace(&s, &name).await;
             extension.forget_namespace(&name).await?;
-            Ok(DeleteNamespaceResponse {})
+            Ok(pb::DeleteNamespaceResponse {})
         })
     }
 
-    pub fn create_topic(&self, request: CreateTopicRequest) -> Call<'_, Topic> {
+    pub fn create_topic(&self, request: pb::CreateTopicRequest) -> Call<'_, pb::Topic> {
         let partitioner = known_partitioner(request.partitioner);
         let new = catalog::NewTopic::from(request.segments.max(1));
         let new = partitioner.clone().map(|partitioner| catalog::NewTopic { partitioner, ..new });
@@ -195,7 +204,7 @@ impl Session {
         name: &TopicName,
         new: catalog::NewTopic,
     ) -> Call<'_, catalog::Topic> {
-        let request = CreateTopicRequest {
+        let request = pb::CreateTopicRequest {
             name: name.to_string(),
             segments: new.segments,
             partitioner: new.partitioner.into(),
@@ -206,7 +215,7 @@ impl Session {
     /// An invalid `new` is reported only to a caller who may create the topic.
     fn create(
         &self,
-        request: CreateTopicRequest,
+        request: pb::CreateTopicRequest,
         new: Result<catalog::NewTopic, Refusal>,
     ) -> Call<'_, catalog::Topic> {
         self.call(request, |s, r| async move {
@@ -214,26 +223,30 @@ impl Session {
         })
     }
 
-    pub fn update_topic(&self, request: UpdateTopicRequest) -> Call<'_, Topic> {
+    pub fn update_topic(&self, request: pb::UpdateTopicRequest) -> Call<'_, pb::Topic> {
         let updated = self.update(request);
         Box::pin(async move { Ok(describe::topic(&updated.await?)) })
     }
 
-    pub fn split_segment(&self, request: SplitSegmentRequest) -> Call<'_, SplitSegmentResponse> {
+    pub fn split_segment(
+        &self,
+        request: pb::SplitSegmentRequest,
+    ) -> Call<'_, pb::SplitSegmentResponse> {
         self.call(request, |s, r| async move { Box::pin(splits::split_segment(&s, r)).await })
     }
 
     /// Raises the number of segments of a topic with a modulo partitioner. It splits no range, since its callers cannot say whether
     /// they accept a loss of order.
     pub fn grow_topic(&self, name: &TopicName, segments: u32) -> Call<'_, catalog::Topic> {
-        let request = UpdateTopicRequest { name: name.to_string(), segments, ..Default::default() };
+        let request =
+            pb::UpdateTopicRequest { name: name.to_string(), segments, ..Default::default() };
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
             splits::add_partitions(&s, &topic, r.segments, false).await
         })
     }
 
-    fn update(&self, request: UpdateTopicRequest) -> Call<'_, catalog::Topic> {
+    fn update(&self, request: pb::UpdateTopicRequest) -> Call<'_, catalog::Topic> {
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
             let topic = match known_partitioner(r.partitioner)? {
@@ -256,51 +269,54 @@ impl Session {
         })
     }
 
-    pub fn list_topics(&self, request: ListTopicsRequest) -> Call<'_, ListTopicsResponse> {
+    pub fn list_topics(&self, request: pb::ListTopicsRequest) -> Call<'_, pb::ListTopicsResponse> {
         self.call(request, |s, r| async move {
             let namespace = NamespaceName::parse(&r.namespace)?;
             let listing =
                 s.catalog.topics(&namespace, &page(&s, r.page_size, r.page_token)).await?;
             let topics = listing.items.iter().map(describe::topic).collect();
-            Ok(ListTopicsResponse { topics, next_page_token: listing.next_page_token })
+            Ok(pb::ListTopicsResponse { topics, next_page_token: listing.next_page_token })
         })
     }
 
-    pub fn describe_topic(&self, request: DescribeTopicRequest) -> Call<'_, Topic> {
+    pub fn describe_topic(&self, request: pb::DescribeTopicRequest) -> Call<'_, pb::Topic> {
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
             Ok(describe::topic_with_segments(&s, &topic).await)
         })
     }
 
-    pub fn delete_topic(&self, request: DeleteTopicRequest) -> Call<'_, DeleteTopicResponse> {
+    pub fn delete_topic(
+        &self,
+        request: pb::DeleteTopicRequest,
+    ) -> Call<'_, pb::DeleteTopicResponse> {
         self.call(request, |s, r| async move {
             lifecycle::delete_topic(&s, &TopicName::parse(&r.name)?).await?;
-            Ok(DeleteTopicResponse {})
+            Ok(pb::DeleteTopicResponse {})
         })
     }
 
     pub fn create_subscription(
         &self,
-        request: CreateSubscriptionRequest,
-    ) -> Call<'_, Subscription> {
+        request: pb::CreateSubscriptionRequest,
+    ) -> Call<'_, pb::Subscription> {
         self.create_flagged_subscription(request, catalog::Flags::default())
     }
 
     /// As [`Self::create_subscription`]. A start at the latest message includes the delayed messages that are not due yet.
     pub fn create_subscription_with_delayed(
         &self,
-        request: CreateSubscriptionRequest,
-    ) -> Call<'_, Subscription> {
+        request: pb::CreateSubscriptionRequest,
+    ) -> Call<'_, pb::Subscription> {
         let flags = catalog::Flags { starts_with_delayed: true, ..Default::default() };
         self.create_flagged_subscription(request, flags)
     }
 
     fn create_flagged_subscription(
         &self,
-        request: CreateSubscriptionRequest,
+        request: pb::CreateSubscriptionRequest,
         flags: catalog::Flags,
-    ) -> Call<'_, Subscription> {
+    ) -> Call<'_, pb::Subscription> {
         self.call_with(request, move |s, connection, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
@@ -331,15 +347,15 @@ impl Session {
 
     pub fn list_subscriptions(
         &self,
-        request: ListSubscriptionsRequest,
-    ) -> Call<'_, ListSubscriptionsResponse> {
+        request: pb::ListSubscriptionsRequest,
+    ) -> Call<'_, pb::ListSubscriptionsResponse> {
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let listing =
                 s.catalog.subscriptions(&topic, &page(&s, r.page_size, r.page_token)).await?;
             let subscriptions =
                 listing.items.iter().map(|found| describe::subscription(&topic, found)).collect();
-            Ok(ListSubscriptionsResponse {
+            Ok(pb::ListSubscriptionsResponse {
                 subscriptions,
                 next_page_token: listing.next_page_token,
             })
@@ -348,8 +364,8 @@ impl Session {
 
     pub fn describe_subscription(
         &self,
-        request: DescribeSubscriptionRequest,
-    ) -> Call<'_, Subscription> {
+        request: pb::DescribeSubscriptionRequest,
+    ) -> Call<'_, pb::Subscription> {
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let found = s.catalog.subscription(&topic, &SubscriptionName::parse(&r.name)?).await?;
@@ -367,75 +383,27 @@ impl Session {
 
     pub fn delete_subscription(
         &self,
-        request: DeleteSubscriptionRequest,
-    ) -> Call<'_, DeleteSubscriptionResponse> {
+        request: pb::DeleteSubscriptionRequest,
+    ) -> Call<'_, pb::DeleteSubscriptionResponse> {
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let name = SubscriptionName::parse(&r.name)?;
             refuse_with_kafka_members(&s, &topic, &name).await?;
             lifecycle::delete_subscription(&s, &topic, &name).await?;
-            Ok(DeleteSubscriptionResponse {})
+            Ok(pb::DeleteSubscriptionResponse {})
         })
     }
 
-    pub fn describe_cluster(&self, request: DescribeClusterRequest) -> Call<'_, Cluster> {
-        self.call(request, |s, _r| async move { cluster::describe(&s).await })
-    }
-
-    pub fn list_brokers(&self, request: ListBrokersRequest) -> Call<'_, ListBrokersResponse> {
-        self.call(request, |s, _r| async move { cluster::list_brokers(&s).await })
-    }
-
-    pub fn drain_broker(&self, request: DrainBrokerRequest) -> Call<'_, DrainBrokerResponse> {
-        self.call(request, |s, r| async move { cluster::drain_broker(&s, &r).await })
-    }
-
-    pub fn list_bookies(&self, request: ListBookiesRequest) -> Call<'_, ListBookiesResponse> {
-        self.call(request, |s, _r| async move { bookies::list(&s).await })
-    }
-
-    pub fn drain_bookie(&self, request: DrainBookieRequest) -> Call<'_, DrainBookieResponse> {
-        self.call(request, |s, r| async move { bookies::drain(&s, &r).await })
-    }
-
-    pub fn locate_topic(&self, request: LocateTopicRequest) -> Call<'_, LocateTopicResponse> {
-        self.call(request, |s, r| async move { cluster::locate(&s, &r).await })
-    }
-
-    pub fn list_ledgers(&self, request: ListLedgersRequest) -> Call<'_, ListLedgersResponse> {
-        self.call(request, |s, r| async move { ledgers::list(&s, &r).await })
-    }
-
-    pub fn describe_ledger(&self, request: DescribeLedgerRequest) -> Call<'_, Ledger> {
-        self.call(request, |s, r| async move { ledgers::describe(&s, &r).await })
-    }
-
-    pub fn get_policies(&self, request: GetPoliciesRequest) -> Call<'_, PoliciesResponse> {
-        self.call(request, |s, r| async move { policies::get(&s, &r).await })
-    }
-
-    pub fn set_policies(&self, request: SetPoliciesRequest) -> Call<'_, PoliciesResponse> {
-        self.call(request, |s, r| async move { policies::set(&s, &r).await })
-    }
-
-    pub fn check_policies(&self, request: CheckPoliciesRequest) -> Call<'_, CheckPoliciesResponse> {
-        self.call(request, |s, r| async move { check::check(&s, r).await })
-    }
-
-    pub fn tier_status(&self, request: TierStatusRequest) -> Call<'_, TierStatusResponse> {
-        self.call(request, |s, r| async move { tier::status(&s, &r).await })
-    }
-
-    pub fn offload_topic(&self, request: OffloadTopicRequest) -> Call<'_, Steps> {
+    pub fn offload_topic(&self, request: pb::OffloadTopicRequest) -> Call<'_, Steps> {
         let verb = Verb::OffloadTier(OffloadTier { roll: request.roll });
         self.walk(request.topic.clone(), request, verb)
     }
 
-    pub fn verify_tier(&self, request: VerifyTierRequest) -> Call<'_, Steps> {
+    pub fn verify_tier(&self, request: pb::VerifyTierRequest) -> Call<'_, Steps> {
         self.walk(request.topic.clone(), request, Verb::VerifyTier(VerifyTier {}))
     }
 
-    pub fn compact_topic(&self, request: CompactTopicRequest) -> Call<'_, Steps> {
+    pub fn compact_topic(&self, request: pb::CompactTopicRequest) -> Call<'_, Steps> {
         self.walk(request.topic.clone(), request, Verb::Compact(Compact {}))
     }
 
@@ -451,8 +419,8 @@ impl Session {
 
     pub fn update_subscription(
         &self,
-        request: UpdateSubscriptionRequest,
-    ) -> Call<'_, Subscription> {
+        request: pb::UpdateSubscriptionRequest,
+    ) -> Call<'_, pb::Subscription> {
         self.call_with(request, |s, connection, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
             let name = SubscriptionName::parse(&r.name)?;
@@ -499,30 +467,11 @@ impl Session {
 
     pub fn purge_subscription(
         &self,
-        request: PurgeSubscriptionRequest,
-    ) -> Call<'_, PurgeSubscriptionResponse> {
+        request: pb::PurgeSubscriptionRequest,
+    ) -> Call<'_, pb::PurgeSubscriptionResponse> {
         self.call(request, |s, r| async move {
             let purged = subscription::purge(&s, &r.topic, &r.name).await?;
-            Ok(PurgeSubscriptionResponse { purged })
+            Ok(pb::PurgeSubscriptionResponse { purged })
         })
-    }
-
-    pub fn skip_barrier(&self, request: SkipBarrierRequest) -> Call<'_, SkipBarrierResponse> {
-        self.call(request, |s, r| async move { subscription::skip_barrier(&s, r).await })
-    }
-
-    pub fn count_due_messages(
-        &self,
-        request: CountDueMessagesRequest,
-    ) -> Call<'_, CountDueMessagesResponse> {
-        self.call(request, |s, r| async move { subscription::count_due(&s, r).await })
-    }
-
-    pub fn list_delayed(&self, request: ListDelayedRequest) -> Call<'_, ListDelayedResponse> {
-        self.call(request, |s, r| async move { subscription::list_delayed(&s, r).await })
-    }
-
-    pub fn cancel_delayed(&self, request: CancelDelayedRequest) -> Call<'_, CancelDelayedResponse> {
-        self.call(request, |s, r| async move { subscription::cancel_delayed(&s, r).await })
     }
 }
