@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use geminga_metadata::{Compare, Revision, Txn, keys};
+use geminga_metadata::{Revision, keys};
 use geminga_proto::{
     names::NamespaceName,
     reason::Reason,
@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 use prost::Message as _;
 
-use super::{Catalog, TRIES_MAX, contended, put};
+use super::{Catalog, TRIES_MAX, contended, put_if_unchanged};
 use crate::errors::Refusal;
 
 /// The size limit of a namespace's record: enough for a few thousand groups.
@@ -68,8 +68,7 @@ impl Catalog {
                     "the group configurations of {namespace} would exceed {VALUE_BYTES_MAX} bytes; delete those of unused groups"
                 )));
             }
-            let txn = Txn::new().when(Compare::ModRevision(key.clone(), revision));
-            if self.commit(&txn.then(put(key.clone(), &value))).await? {
+            if self.commit(&put_if_unchanged(key.clone(), revision, &value)).await? {
                 return Ok(());
             }
         }

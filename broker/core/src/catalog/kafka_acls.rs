@@ -1,13 +1,13 @@
 //! Kafka ACL entries that have no equivalent grant. They are stored with their namespace, and have no effect.
 
-use geminga_metadata::{Compare, Txn, keys};
+use geminga_metadata::keys;
 use geminga_proto::{
     names::NamespaceName,
     storage::v1::{KafkaAcl, NamespaceValue},
 };
 use prost::Message;
 
-use super::{Catalog, TRIES_MAX, contended, put};
+use super::{Catalog, TRIES_MAX, contended, put_if_unchanged};
 use crate::errors::Refusal;
 
 /// Every broker caches the namespace's record.
@@ -47,10 +47,7 @@ impl Catalog {
                     "the group and transactional id ACLs of {name} would exceed {RECORD_BYTES_MAX} bytes: delete some, or use prefixes"
                 )));
             }
-            let txn = Txn::new()
-                .when(Compare::ModRevision(key.clone(), revision))
-                .then(put(key.clone(), &value));
-            if self.commit(&txn).await? {
+            if self.commit(&put_if_unchanged(key.clone(), revision, &value)).await? {
                 return Ok(());
             }
         }

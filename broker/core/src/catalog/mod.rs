@@ -30,8 +30,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use geminga_metadata::{
-    Cluster, Committed, Key, KeyValue, LeaseStatus, Op, RangeRequest, Revision, SharedStore,
-    StoreError, Txn, commit, keys,
+    Cluster, Committed, Compare, Key, KeyValue, LeaseStatus, Op, RangeRequest, Revision,
+    SharedStore, StoreError, Txn, commit, keys,
 };
 use geminga_proto::{ids::SegmentId, reason::Reason};
 use geminga_runtime::clock::SharedClock;
@@ -251,14 +251,10 @@ impl Catalog {
     }
 
     /// The condition that a counter has not changed since this read.
-    async fn unchanged(&self, counter: &str) -> Result<geminga_metadata::Compare, Refusal> {
-        use geminga_metadata::Compare;
+    async fn unchanged(&self, counter: &str) -> Result<Compare, Refusal> {
         let key = keys::counter(counter);
         let (_, found) = self.read(self.store.get(&key)).await?;
-        Ok(match found {
-            Some(found) => Compare::ModRevision(key, found.mod_revision),
-            None => Compare::Absent(key),
-        })
+        Ok(as_read(key, found.map(|found| found.mod_revision)))
     }
 
     /// True if the transaction was committed, false if a condition failed. The transaction itself may have caused that, so the
@@ -333,6 +329,19 @@ pub(crate) fn bad_token() -> Refusal {
 
 fn put<R: Record>(key: Key, record: &R) -> Op {
     Op::put(key, Bytes::from(record.encode_value()))
+}
+
+/// The transaction that writes a record, unless its key has changed since it was read at this revision.
+fn put_if_unchanged<R: Record>(key: Key, revision: Revision, record: &R) -> Txn {
+    Txn::new().when(Compare::ModRevision(key.clone(), revision)).then(put(key, record))
+}
+
+/// The condition that a key still has this revision, or is still absent.
+fn as_read(key: Key, revision: Option<Revision>) -> Compare {
+    match revision {
+        Some(revision) => Compare::ModRevision(key, revision),
+        None => Compare::Absent(key),
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use geminga_managed_ledger::{CompactionPolicy, PolicyKeys};
-use geminga_metadata::{Compare, Key, KeyValue, Op, Revision, TXN_OPS_MAX, Txn, keys};
+use geminga_metadata::{Key, KeyValue, Op, Revision, TXN_OPS_MAX, Txn, keys};
 use geminga_proto::{
     ids::TopicId,
     names::{NamespaceName, TenantName, TopicName},
@@ -18,9 +18,9 @@ use geminga_runtime::boxed;
 use prost::Message;
 
 use super::{
-    Catalog, Record, TRIES_MAX, Topic,
+    Catalog, Record, TRIES_MAX, Topic, as_read,
     compaction::compaction_policy,
-    contended, put,
+    contended, put_if_unchanged,
     retention::{default_level, from_stored, has_retention, has_storage_policy, to_stored},
     topics::topic_not_found,
 };
@@ -550,12 +550,12 @@ impl Catalog {
     ) -> Result<(), Refusal> {
         change.check_scope(scope)?;
         for _ in 0..TRIES_MAX {
-            let (key, revision, op) = match scope {
+            let txn = match scope {
                 Scope::Cluster => {
                     let (own, revision) = self.cluster_policies().await?;
                     let key = keys::cluster_policies();
                     let value = to_stored(change.apply(&own)).encode_to_vec();
-                    (key.clone(), revision, Op::put(key, value))
+                    Txn::new().when(as_read(key.clone(), revision)).then(Op::put(key, value))
                 }
                 Scope::Tenant(name) => {
                     self.tenant(name).await?; // gives the right refusal
@@ -564,7 +564,7 @@ impl Catalog {
                         continue;
                     };
                     value.policies = Some(to_stored(change.apply(&own_of(value.policies))));
-                    (key.clone(), Some(revision), put(key, &value))
+                    put_if_unchanged(key, revision, &value)
                 }
                 Scope::Namespace(name) => {
                     self.namespace(name).await?; // gives the right refusal
@@ -574,7 +574,7 @@ impl Catalog {
                         continue;
                     };
                     value.policies = Some(to_stored(change.apply(&own_of(value.policies))));
-                    (key.clone(), Some(revision), put(key, &value))
+                    put_if_unchanged(key, revision, &value)
                 }
                 Scope::Topic(name) => {
                     let key = keys::topic(self.topic(name).await?.id);
@@ -586,10 +586,10 @@ impl Catalog {
                     }
                     let above = self.configured_policies_in(name.namespace()).await?.policies;
                     value.policies = Some(to_stored(change.apply_to_topic(&value, &above)));
-                    (key.clone(), Some(revision), put(key, &value))
+                    put_if_unchanged(key, revision, &value)
                 }
             };
-            if self.commit(&Txn::new().when(as_read(key, revision)).then(op)).await? {
+            if self.commit(&txn).await? {
                 return Ok(());
             }
         }
@@ -608,13 +608,6 @@ fn decode(key: &Key, value: Bytes) -> Result<Policies, Refusal> {
     Policies::decode(value)
         .map(from_stored)
         .map_err(|error| Refusal::internal(format!("{key} cannot be read: {error}")))
-}
-
-fn as_read(key: Key, revision: Option<Revision>) -> Compare {
-    match revision {
-        Some(revision) => Compare::ModRevision(key, revision),
-        None => Compare::Absent(key),
-    }
 }
 
 #[cfg(test)]

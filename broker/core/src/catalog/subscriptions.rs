@@ -16,7 +16,7 @@ use geminga_runtime::boxed;
 
 use super::{
     Catalog, Coverage, Listing, MetadataCache, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX,
-    Topic, bad_token, contended, half, put, queue_settings,
+    Topic, bad_token, contended, half, put, put_if_unchanged, queue_settings,
     records::FORMAT,
     settings::{self, Mismatch},
     topics::topic_not_found,
@@ -244,6 +244,11 @@ impl Subscription {
         Err(Refusal::new(Reason::AlreadyExists, message).with("type", kind))
     }
 
+    /// The transaction that stores it, unless its key has changed since it was read.
+    fn write_back(&self) -> Txn {
+        put_if_unchanged(keys::subscription(self.topic, &self.name), self.revision, &self.value())
+    }
+
     fn value(&self) -> SubscriptionValue {
         let (coverage, cursor_generations) = self.coverage.encode();
         SubscriptionValue {
@@ -303,7 +308,6 @@ impl Catalog {
                     && found.state == State::Ready
                     && !(flags.is_placeholder || flags.is_temporary || of_group)
                 {
-                    let unchanged = Compare::ModRevision(key.clone(), found.revision);
                     let (settings, queue) = (settings.clone(), queue.clone().unwrap_or_default());
                     let (attributes, letters_by) = (attributes.clone(), letters_by.to_vec());
                     let claimed = Subscription {
@@ -315,10 +319,7 @@ impl Catalog {
                         flags,
                         ..found
                     };
-                    self.commit(
-                        &Txn::new().when(unchanged).then(put(key.clone(), &claimed.value())),
-                    )
-                    .await?;
+                    self.commit(&claimed.write_back()).await?;
                     continue;
                 }
                 let agreed = found.agrees(topic, settings);
@@ -431,7 +432,6 @@ impl Catalog {
         name: &SubscriptionName,
         edit: impl Fn(&mut Subscription) -> Result<(), Refusal>,
     ) -> Result<Subscription, Refusal> {
-        let key = keys::subscription(topic.id, name);
         for _ in 0..TRIES_MAX {
             let found = self.subscription(topic, name).await?;
             let mut updated = found.clone();
@@ -441,10 +441,7 @@ impl Catalog {
                     "the type of a subscription cannot be changed: create another subscription";
                 return Err(Refusal::request(message));
             }
-            let txn = Txn::new()
-                .when(Compare::ModRevision(key.clone(), found.revision))
-                .then(put(key.clone(), &updated.value()));
-            if self.commit(&txn).await? {
+            if self.commit(&updated.write_back()).await? {
                 return Ok(updated);
             }
         }
@@ -461,10 +458,9 @@ impl Catalog {
         found: &Subscription,
         kind: SubscriptionType,
     ) -> Result<(), Refusal> {
-        let (key, mut changed) = (keys::subscription(found.topic, &found.name), found.clone());
+        let mut changed = found.clone();
         changed.settings.set_type(kind);
-        let txn = Txn::new().when(Compare::ModRevision(key.clone(), found.revision));
-        self.commit(&txn.then(put(key, &changed.value()))).await.map(drop)
+        self.commit(&changed.write_back()).await.map(drop)
     }
 
     /// The subscription as it is stored now; none if it is gone, or being deleted.
@@ -489,7 +485,6 @@ impl Catalog {
         of: &Subscription,
         change: impl Fn(Coverage, u32) -> Option<Coverage> + Send + Sync,
     ) -> Result<Option<Coverage>, Refusal> {
-        let key = keys::subscription(of.topic, &of.name);
         // A client asks for all partitions at once, and each would make the others' transactions fail.
         let _turn = self.subscribing.lock().await;
         for _ in 0..TRIES_MAX {
@@ -503,11 +498,8 @@ impl Catalog {
                 Some(coverage) => Subscription { coverage, ..found.clone() },
                 None => Subscription { state: State::Deleting, ..found.clone() },
             };
-            let txn = Txn::new()
-                .when(Compare::ModRevision(key.clone(), found.revision))
-                .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))
-                .then(put(key.clone(), &changed.value()));
-            if self.commit(&txn).await? {
+            let same_topic = Compare::ModRevision(keys::topic(topic.id), topic.revision);
+            if self.commit(&changed.write_back().when(same_topic)).await? {
                 return Ok(Some(found.coverage));
             }
         }
@@ -525,7 +517,6 @@ impl Catalog {
         name: &SubscriptionName,
         library: u32,
     ) -> Result<(), Refusal> {
-        let key = keys::subscription(topic, name);
         for _ in 0..TRIES_MAX {
             let found = self.find_subscription(topic, name).await?;
             let Some(mut found) =
@@ -534,8 +525,7 @@ impl Catalog {
                 return Ok(());
             };
             found.flags.batch_index_clients |= library;
-            let txn = Txn::new().when(Compare::ModRevision(key.clone(), found.revision));
-            if self.commit(&txn.then(put(key.clone(), &found.value()))).await? {
+            if self.commit(&found.write_back()).await? {
                 return Ok(());
             }
         }
@@ -553,7 +543,6 @@ impl Catalog {
         of: &Subscription,
         seen_at_ms: Option<u64>,
     ) -> Result<(), Refusal> {
-        let key = keys::subscription(of.topic, &of.name);
         for _ in 0..TRIES_MAX {
             let found = self.find_subscription(of.topic, &of.name).await?;
             let Some(found) = found.filter(|found| found.id == of.id) else { return Ok(()) };
@@ -562,11 +551,7 @@ impl Catalog {
                 used_by_group: found.group_seen_at_ms.is_none() && seen_at_ms.is_some(),
                 ..found.clone()
             };
-            if noted == found {
-                return Ok(());
-            }
-            let txn = Txn::new().when(Compare::ModRevision(key.clone(), found.revision));
-            if self.commit(&txn.then(put(key.clone(), &noted.value()))).await? {
+            if noted == found || self.commit(&noted.write_back()).await? {
                 return Ok(());
             }
         }
@@ -582,14 +567,7 @@ impl Catalog {
         &self,
         found: &Subscription,
     ) -> Result<bool, Refusal> {
-        let key = keys::subscription(found.topic, &found.name);
-        let marked = Subscription { state: State::Deleting, ..found.clone() };
-        self.commit(
-            &Txn::new()
-                .when(Compare::ModRevision(key.clone(), found.revision))
-                .then(put(key, &marked.value())),
-        )
-        .await
+        self.commit(&Subscription { state: State::Deleting, ..found.clone() }.write_back()).await
     }
 
     /// Creating -> Ready, if neither the key nor the topic's layout changed since they were read. False: read again.
@@ -602,13 +580,9 @@ impl Catalog {
         topic: &Topic,
         subscription: &Subscription,
     ) -> Result<bool, Refusal> {
-        let key = keys::subscription(topic.id, &subscription.name);
         let ready = Subscription { state: State::Ready, ..subscription.clone() };
-        let txn = Txn::new()
-            .when(Compare::ModRevision(key.clone(), subscription.revision))
-            .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))
-            .then(put(key, &ready.value()));
-        self.commit(&txn).await
+        let same_topic = Compare::ModRevision(keys::topic(topic.id), topic.revision);
+        self.commit(&ready.write_back().when(same_topic)).await
     }
 
     /// Creating or Ready -> Deleting; returns it, or none when it is gone.

@@ -22,7 +22,7 @@ use geminga_proto::{
 
 use super::{
     Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, bad_token, contended, put,
-    records::FORMAT, retention,
+    put_if_unchanged, records::FORMAT, retention,
 };
 use crate::{
     config::SEGMENTS_MAX,
@@ -166,10 +166,12 @@ impl Topic {
 
     /// The transaction that marks it as being deleted, unless it has changed.
     pub(super) fn marked_deleting(&self) -> Txn {
-        let (key, marked) = (keys::topic(self.id), Self { deleting: true, ..self.clone() });
-        Txn::new()
-            .when(Compare::ModRevision(key.clone(), self.revision))
-            .then(put(key, &marked.value()))
+        self.replaced_by(&Self { deleting: true, ..self.clone() })
+    }
+
+    /// The transaction that stores `changed`, unless the topic has changed since it was read.
+    fn replaced_by(&self, changed: &Self) -> Txn {
+        put_if_unchanged(keys::topic(self.id), self.revision, &changed.value())
     }
 
     /// The layout as clients see it.
@@ -443,10 +445,7 @@ impl Catalog {
             if changed == found {
                 return Ok(found);
             }
-            let key = keys::topic(found.id);
-            let txn = Txn::new()
-                .when(Compare::ModRevision(key.clone(), found.revision))
-                .then(put(key, &changed.value()));
+            let txn = found.replaced_by(&changed);
             let gained = changed.segment_ids().skip(found.segments.len()).collect();
             self.commit_with_lists(txn, gained).await?; // whatever the outcome, the next round reads the current state
         }
@@ -593,10 +592,7 @@ impl Catalog {
     pub(crate) async fn mark_topic_deleting(&self, topic: &Topic) -> Result<(), Refusal> {
         for _ in 0..TRIES_MAX {
             let Some(now) = self.topic_by_id(topic.id).await? else { return Ok(()) };
-            if now.deleting {
-                return Ok(());
-            }
-            if self.commit(&now.marked_deleting()).await? {
+            if now.deleting || self.commit(&now.marked_deleting()).await? {
                 return Ok(());
             }
         }
