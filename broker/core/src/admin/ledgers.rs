@@ -18,7 +18,12 @@ use geminga_proto::{
 use prost::Message;
 
 use super::bookies;
-use crate::{catalog::Record, context::Context, errors::Refusal, store_watch::read_all};
+use crate::{
+    catalog::{Record, bad_token},
+    context::Context,
+    errors::Refusal,
+    store_watch::read_all,
+};
 
 /// One page in the order of the ids: of all ledgers, of a topic's, or of those that lack copies.
 pub(crate) async fn list(
@@ -29,9 +34,7 @@ pub(crate) async fn list(
     let size = if request.page_size == 0 { most } else { most.min(request.page_size as usize) };
     let after = match request.page_token.as_str() {
         "" => None,
-        token => Some(token.parse::<u64>().map(LedgerId).map_err(|_| {
-            Refusal::request("invalid page_token: use one from the previous page of this listing")
-        })?),
+        token => Some(token.parse::<u64>().map(LedgerId).map_err(|_| bad_token())?),
     };
     let (ids, more) = if request.topic.is_empty() {
         page(context, request.under_replicated, after, size).await?

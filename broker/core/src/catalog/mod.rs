@@ -121,6 +121,16 @@ pub(crate) struct PageRequest {
     pub token: String,
 }
 
+impl PageRequest {
+    /// The key after which the page begins. `key_of` is none for a token of another listing.
+    fn after(&self, key_of: impl FnOnce(&str) -> Option<Key>) -> Result<Option<Key>, Refusal> {
+        match self.token.as_str() {
+            "" => Ok(None),
+            token => key_of(token).map(Some).ok_or_else(bad_token),
+        }
+    }
+}
+
 impl Catalog {
     /// A catalog in this store. `initial_list` creates the ledger list of a new segment; `cancel` ends pending changes.
     #[must_use]
@@ -300,17 +310,27 @@ impl Catalog {
         Ok(page.items.is_empty())
     }
 
-    /// Keys below a prefix, counted page by page.
+    /// The number of keys below a prefix.
     async fn count(&self, prefix: Key) -> Result<usize, Refusal> {
-        let mut count = 0;
-        let mut after = None;
+        Ok(self.scan(prefix, |_| Ok(())).await?.len())
+    }
+
+    /// Reads all keys below a prefix, page by page.
+    async fn scan<T>(
+        &self,
+        prefix: Key,
+        read: impl Fn(&KeyValue) -> Result<T, Refusal>,
+    ) -> Result<Vec<T>, Refusal> {
+        let (mut all, mut after) = (Vec::new(), None);
         loop {
             let request = RangeRequest { prefix: prefix.clone(), after, limit: 1_000, at: None };
             let page = self.read(self.store.range(request)).await?;
-            count += page.items.len();
+            for item in &page.items {
+                all.push(read(item)?);
+            }
             match page.items.last() {
                 Some(last) if page.more => after = Some(last.key.clone()),
-                _ => return Ok(count),
+                _ => return Ok(all),
             }
         }
     }

@@ -16,7 +16,7 @@ use geminga_runtime::boxed;
 
 use super::{
     Catalog, Coverage, Listing, MetadataCache, PageRequest, Record, SUBSCRIPTIONS, TRIES_MAX,
-    Topic, bad_token, contended, half, put, put_if_unchanged, queue_settings,
+    Topic, contended, half, put, put_if_unchanged, queue_settings,
     records::FORMAT,
     settings::{self, Mismatch},
     topics::topic_not_found,
@@ -632,19 +632,12 @@ impl Catalog {
         topic: &Topic,
         page: &PageRequest,
     ) -> Result<Listing<Subscription>, Refusal> {
-        let after = match page.token.as_str() {
-            "" => None,
-            token => {
-                let name = SubscriptionName::parse(token).map_err(|_| bad_token())?;
-                Some(keys::subscription(topic.id, &name))
-            }
-        };
+        let after = page.after(|token| {
+            Some(keys::subscription(topic.id, &SubscriptionName::parse(token).ok()?))
+        })?;
         self.page(keys::subscriptions_of(topic.id), after, page.size, |found| {
-            let Some(ParsedKey::Subscription(_, name)) = keys::parse(&found.key) else {
-                return Err(Refusal::internal(format!("unexpected key {}", found.key)));
-            };
-            let token = name.to_string();
-            Ok((Subscription::found(topic.id, &name, found)?, token))
+            let name = name_in(found)?;
+            Ok((Subscription::found(topic.id, &name, found)?, name.to_string()))
         })
         .await
     }
@@ -671,16 +664,14 @@ impl Catalog {
         if let Some(check) = half::subscription(topic) {
             return Ok(vec![check]);
         }
-        let read = |name: &SubscriptionName, found: &KeyValue| match Subscription::found(
-            topic, name, found,
-        ) {
+        let read = |found: &KeyValue| match Subscription::found(topic, &name_in(found)?, found) {
             Err(refusal) if refusal.reason == Reason::NewerVersion => {
                 tracing::warn!(%topic, %refusal, "skipping a subscription that this version cannot read");
                 Ok(None)
             }
             read => read.map(Some),
         };
-        Ok(self.each_subscription(topic, read).await?.into_iter().flatten().collect())
+        Ok(self.scan(keys::subscriptions_of(topic), read).await?.into_iter().flatten().collect())
     }
 
     /// The ids of all subscriptions of a topic; none if one of them cannot be read by this version.
@@ -692,42 +683,18 @@ impl Catalog {
         &self,
         topic: TopicId,
     ) -> Result<Option<Vec<SubscriptionId>>, Refusal> {
-        let read = |name: &SubscriptionName, found: &KeyValue| {
-            Ok(Subscription::found(topic, name, found).ok().map(|subscription| subscription.id))
+        let read = |found: &KeyValue| {
+            Ok(Subscription::found(topic, &name_in(found)?, found).ok().map(|one| one.id))
         };
-        Ok(self.each_subscription(topic, read).await?.into_iter().collect())
+        Ok(self.scan(keys::subscriptions_of(topic), read).await?.into_iter().collect())
     }
+}
 
-    /// The names of all subscriptions of a topic, whatever they are.
-    #[boxed]
-    pub(super) async fn subscription_names(
-        &self,
-        topic: TopicId,
-    ) -> Result<Vec<SubscriptionName>, Refusal> {
-        self.each_subscription(topic, |name, _| Ok(name.clone())).await
-    }
-
-    async fn each_subscription<T>(
-        &self,
-        topic: TopicId,
-        read: impl Fn(&SubscriptionName, &KeyValue) -> Result<T, Refusal>,
-    ) -> Result<Vec<T>, Refusal> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let read = |found: &KeyValue| {
-                let Some(ParsedKey::Subscription(_, name)) = keys::parse(&found.key) else {
-                    return Err(Refusal::internal(format!("unexpected key {}", found.key)));
-                };
-                Ok((read(&name, found)?, name.to_string()))
-            };
-            let page = self.page(keys::subscriptions_of(topic), after.take(), 1_000, read).await?;
-            all.extend(page.items);
-            if page.next_page_token.is_empty() {
-                return Ok(all);
-            }
-            let last = SubscriptionName::parse(&page.next_page_token)?;
-            after = Some(keys::subscription(topic, &last));
-        }
+/// The subscription's name in its key.
+fn name_in(found: &KeyValue) -> Result<SubscriptionName, Refusal> {
+    match keys::parse(&found.key) {
+        Some(ParsedKey::Subscription(_, name)) => Ok(name),
+        _ => Err(Refusal::internal(format!("unexpected key {}", found.key))),
     }
 }
 

@@ -13,7 +13,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use super::{
-    Catalog, Listing, PageRequest, Record, TENANTS, TOPICS, TRIES_MAX, bad_token, contended, put,
+    Catalog, Listing, PageRequest, Record, TENANTS, TOPICS, TRIES_MAX, contended, put,
     records::FORMAT,
 };
 use crate::errors::Refusal;
@@ -87,10 +87,7 @@ impl Catalog {
     /// INVALID_REQUEST for a foreign page token.
     #[boxed]
     pub(crate) async fn tenants(&self, page: &PageRequest) -> Result<Listing<Tenant>, Refusal> {
-        let after = match page.token.as_str() {
-            "" => None,
-            token => Some(keys::tenant(&TenantName::parse(token).map_err(|_| bad_token())?)),
-        };
+        let after = page.after(|token| Some(keys::tenant(&TenantName::parse(token).ok()?)))?;
         self.page(keys::tenants(), after, page.size, |found| {
             let Some(ParsedKey::Tenant(name)) = keys::parse(&found.key) else {
                 return Err(Refusal::internal(format!("unexpected key {}", found.key)));
@@ -194,16 +191,10 @@ impl Catalog {
         page: &PageRequest,
     ) -> Result<Listing<Namespace>, Refusal> {
         self.tenant(tenant).await?;
-        let after = match page.token.as_str() {
-            "" => None,
-            token => {
-                let name = NamespaceName::parse(token).map_err(|_| bad_token())?;
-                if name.tenant() != tenant {
-                    return Err(bad_token());
-                }
-                Some(keys::namespace(&name))
-            }
-        };
+        let after = page.after(|token| {
+            let name = NamespaceName::parse(token).ok()?;
+            (name.tenant() == tenant).then(|| keys::namespace(&name))
+        })?;
         self.page(keys::namespaces_of(tenant), after, page.size, |found| {
             let Some(ParsedKey::Namespace(name)) = keys::parse(&found.key) else {
                 return Err(Refusal::internal(format!("unexpected key {}", found.key)));

@@ -21,8 +21,8 @@ use geminga_proto::{
 };
 
 use super::{
-    Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, bad_token, contended, put,
-    put_if_unchanged, records::FORMAT, retention,
+    Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, contended, put, put_if_unchanged,
+    records::FORMAT, retention,
 };
 use crate::{
     config::SEGMENTS_MAX,
@@ -543,16 +543,10 @@ impl Catalog {
         page: &PageRequest,
     ) -> Result<Listing<Topic>, Refusal> {
         self.namespace(namespace).await?;
-        let after = match page.token.as_str() {
-            "" => None,
-            token => {
-                let name = TopicName::parse(token).map_err(|_| bad_token())?;
-                if name.namespace() != namespace {
-                    return Err(bad_token());
-                }
-                Some(keys::topic_name(&name))
-            }
-        };
+        let after = page.after(|token| {
+            let name = TopicName::parse(token).ok()?;
+            (name.namespace() == namespace).then(|| keys::topic_name(&name))
+        })?;
         let names = self
             .page(keys::topic_names_of(namespace), after, page.size, |found| {
                 let Some(ParsedKey::TopicName(name)) = keys::parse(&found.key) else {
@@ -605,9 +599,8 @@ impl Catalog {
     /// An error of the metadata store.
     #[boxed]
     pub(crate) async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
-        let names = self.subscription_names(topic.id).await?;
-        let mut left: Vec<_> =
-            names.iter().map(|name| keys::subscription(topic.id, name)).collect();
+        let mut left =
+            self.scan(keys::subscriptions_of(topic.id), |found| Ok(found.key.clone())).await?;
         // Lists beyond the layout, from a change that failed.
         let lists = keys::segment_lists_of(topic.id);
         let unused = self.page(lists, None, SEGMENTS_MAX as usize, |found| {

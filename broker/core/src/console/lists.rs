@@ -12,13 +12,14 @@ use geminga_proto::{
 use tokio::task::yield_now;
 
 use super::{
+    search::within,
     snapshot::{LagRow, Snapshot, TOPICS_A_TURN, TopicRow},
     time_series::KEPT_MS,
 };
 use crate::{context::SharedContext, errors::Refusal, listener::Connection};
 
-const PAGE_SIZE: u32 = 100;
-const PAGE_SIZE_MAX: u32 = 500;
+const PAGE_SIZE: u64 = 100;
+const PAGE_SIZE_MAX: u64 = 500;
 /// The points in a time series: for a single subscription, and for each row of a list.
 const POINTS_ALONE: u64 = 240;
 const POINTS_IN_LIST: u64 = 48;
@@ -30,7 +31,7 @@ pub(crate) async fn topics(
     request: ListTopicActivityRequest,
 ) -> Result<ListTopicActivityResponse, Refusal> {
     let order = TopicOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
-    let size = page_size(request.page_size, PAGE_SIZE_MAX)?;
+    let size = within("page_size", request.page_size.into(), PAGE_SIZE, PAGE_SIZE_MAX)? as usize;
     let (snapshot, scopes) = snapshot_for(context, connection).await?;
     let matches = |row: &TopicRow| row.shown.name.contains(&request.contains);
     let scope = |row: &TopicRow| Scope::Topic((*row.name).clone());
@@ -69,10 +70,8 @@ pub(crate) async fn lag(
     request: ListLagRequest,
 ) -> Result<ListLagResponse, Refusal> {
     let order = LagOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
-    let size = page_size(
-        request.page_size,
-        if request.course_ms > 0 { PAGE_SIZE } else { PAGE_SIZE_MAX },
-    )?;
+    let size_max = if request.course_ms > 0 { PAGE_SIZE } else { PAGE_SIZE_MAX };
+    let size = within("page_size", request.page_size.into(), PAGE_SIZE, size_max)? as usize;
     if request.course_ms > KEPT_MS {
         return Err(Refusal::request(format!("`course_ms` must be at most {KEPT_MS}")));
     }
@@ -126,14 +125,6 @@ pub(crate) async fn lag(
 
 fn unknown_order(order: i32) -> Refusal {
     Refusal::request(format!("order {order} is unknown"))
-}
-
-fn page_size(asked: u32, most: u32) -> Result<usize, Refusal> {
-    match asked {
-        0 => Ok(PAGE_SIZE as usize),
-        _ if asked <= most => Ok(asked as usize),
-        _ => Err(Refusal::request(format!("page_size must be at most {most}"))),
-    }
 }
 
 /// The snapshot, and the scopes that the caller may describe. A caller with no such scope triggers no snapshot, and its connection

@@ -31,11 +31,11 @@ use geminga_runtime::boxed;
 use prost::Message;
 use tokio::time::{Instant, timeout};
 
-use super::{Call, ProducerIds, Session, call::too_late};
+use super::{Call, ProducerIds, Session, call::too_late, page};
 pub use crate::transactions::TRANSACTIONAL_ID_KEPT_MS;
 use crate::{
     auth::{Change, EndForeignTransaction, Needs, scope_or_cluster},
-    catalog::Limit,
+    catalog::{Limit, bad_token},
     errors::Refusal,
     feature_level::Feature,
     spans,
@@ -81,8 +81,7 @@ fn place(found: &Found) -> Option<(u64, TxnId)> {
 fn parse_page_token(token: &str) -> Result<Option<(u64, TxnId)>, Refusal> {
     let parsed = token.split_once('.').and_then(|(at, txn)| at.parse().ok().zip(txn.parse().ok()));
     if parsed.is_none() && !token.is_empty() {
-        let message = "invalid page_token: use one from the previous page of this listing";
-        return Err(Refusal::request(message));
+        return Err(bad_token());
     }
     Ok(parsed)
 }
@@ -329,8 +328,7 @@ impl Session {
         self.administer(&Needs(Vec::new()), async move {
             let scope = scope_or_cluster(&request.scope)?;
             let mut after = parse_page_token(&request.page_token)?;
-            let most = self.config().limits.page_items_max;
-            let size = Some(request.page_size as usize).filter(|size| (1..most).contains(size));
+            let size = page(&self.shared, request.page_size, String::new()).size;
             let (mut page, mut bytes) = (ListTransactionsResponse::default(), 0);
             let mut has_more = transactions::exist(&self.shared).await?;
             while has_more {
@@ -341,7 +339,7 @@ impl Session {
                     let shown = self.visible(found).await?;
                     let Some(shown) = shown.filter(|shown| is_in(shown, &scope)) else { continue };
                     if let Some(last) = page.transactions.last()
-                        && (page.transactions.len() >= size.unwrap_or(most) || bytes >= PAGE_BYTES)
+                        && (page.transactions.len() >= size || bytes >= PAGE_BYTES)
                     {
                         page.next_page_token = format!("{}.{}", last.begun_at_ms, last.txn);
                         return Ok(page);

@@ -35,7 +35,7 @@ use tokio::sync::Semaphore;
 use super::{Call, Session};
 use crate::{
     auth::Authorized,
-    catalog::{PoliciesOf, Topic},
+    catalog::{PoliciesOf, Topic, bad_token},
     errors::Refusal,
     half::{HalfId, Logs, batch_of, first_check_ms},
     lifecycle,
@@ -90,9 +90,9 @@ fn page_of(request: &ListHalfRequest) -> Result<(bool, u64), Refusal> {
         return Ok((request.dead_letters, 0));
     }
     let parts = request.page_token.split_once('.');
-    parts.and_then(|(is_dead, from)| is_dead.parse().ok().zip(from.parse().ok())).ok_or_else(|| {
-        Refusal::request("invalid page_token: use one from the previous page of this listing")
-    })
+    parts
+        .and_then(|(is_dead, from)| is_dead.parse().ok().zip(from.parse().ok()))
+        .ok_or_else(bad_token)
 }
 
 impl Session {
