@@ -4,16 +4,15 @@
 use bytes::Bytes;
 use geminga_metadata::{Compare, Revision, Txn, keys};
 use geminga_proto::{
-    ids::{SegmentId, SubscriptionId, TopicId},
-    key_hash::equal_ranges,
+    ids::{SubscriptionId, TopicId},
     names::SubscriptionName,
-    storage::v1::{TopicValue, topic_value},
+    storage::v1::TopicValue,
     v1::{Policies, QueueSettings, RetryPolicy, SubscriptionSettings, SubscriptionType},
 };
 
 use super::{
     Catalog, Flags, Record, Start, State, Subscription, TRIES_MAX, Topic, contended, put,
-    records::FORMAT, topics::topic_not_found, with_defaults,
+    topics::topic_not_found, with_defaults,
 };
 use crate::errors::Refusal;
 
@@ -95,20 +94,12 @@ impl Catalog {
                 if existing.iter().any(|log| log.id == topic) {
                     continue;
                 }
-                let mut value = TopicValue {
-                    format: FORMAT,
-                    name: name.to_string(),
-                    layout_epoch: 1,
-                    created_at_ms: self.now_ms(),
-                    ..TopicValue::default()
-                };
-                let ranges = equal_ranges(if topic.has_half_messages() { 2 } else { 1 });
-                for ((first, last), segment) in ranges.into_iter().zip(0u32..) {
-                    value.segments.push(topic_value::Segment { segment, first, last, split: None });
-                    txn = txn.then((self.initial_list)(SegmentId { topic, segment }));
-                }
+                let segments = if topic.has_half_messages() { 2 } else { 1 };
+                let log =
+                    Topic { created_at_ms: self.now_ms(), ..Topic::hidden(topic, name, segments) };
+                txn = log.segment_ids().map(self.initial_list).fold(txn, Txn::then);
                 let key = keys::topic(topic);
-                txn = txn.when(Compare::Absent(key.clone())).then(put(key, &value));
+                txn = txn.when(Compare::Absent(key.clone())).then(put(key, &log.value()));
             }
             if txn.changes.is_empty() || self.commit(&txn).await? {
                 return Ok(());

@@ -17,7 +17,7 @@ use geminga_proto::{
         self as storage, KafkaTopic, TopicValue, kafka_topic::KeyPlacement, topic_value,
     },
     txn::COORDINATORS,
-    v1::{KeyRange, Layout, Partitioner, Policies, SegmentInfo, Split},
+    v1::{KeyRange, Layout, Partitioner, Policies, SegmentInfo},
 };
 
 use super::{
@@ -95,15 +95,8 @@ fn equal_segments(count: u32) -> Vec<SegmentRange> {
         .collect()
 }
 
-/// A segment and its inclusive range of key hashes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentRange {
-    pub segment: u32,
-    pub first: u32,
-    pub last: u32,
-    /// The split that created it.
-    pub split: Option<Split>,
-}
+/// A segment, its inclusive range of key hashes, and the split that created it.
+pub(crate) type SegmentRange = topic_value::Segment;
 
 impl Topic {
     /// The retention while no level sets one; none means for ever.
@@ -121,11 +114,16 @@ impl Topic {
 
     /// The topic of the transaction coordinators. It has no name key, and no lookup or listing finds it.
     pub(crate) fn of_transactions() -> Self {
+        Self::hidden(TopicId::TRANSACTIONS, TopicName::of_transactions(), COORDINATORS.into())
+    }
+
+    /// A topic that the broker keeps for itself, with equal segments and no settings.
+    pub(super) fn hidden(id: TopicId, name: TopicName, segments: u32) -> Self {
         Self {
-            id: TopicId::TRANSACTIONS,
-            name: TopicName::of_transactions(),
+            id,
+            name,
             layout_epoch: 1,
-            segments: equal_segments(COORDINATORS.into()),
+            segments: equal_segments(segments),
             partitioner: Partitioner::Unspecified,
             kafka: Arc::default(),
             default_retention_ms: None,
@@ -140,8 +138,7 @@ impl Topic {
 
     /// The log of a namespace's schema registry. It has no name key either: the namespace's value has its id.
     pub(crate) fn of_schemas(id: TopicId, namespace: &NamespaceName) -> Self {
-        let name = TopicName::of_schemas(namespace);
-        Self { id, name, segments: equal_segments(1), ..Self::of_transactions() }
+        Self::hidden(id, TopicName::of_schemas(namespace), 1)
     }
 
     /// The offset below which DeleteRecords deleted a segment's messages.
@@ -288,16 +285,7 @@ impl Topic {
     /// # Errors
     /// INTERNAL for a damaged one.
     pub fn of(id: TopicId, value: &TopicValue, revision: Revision) -> Result<Self, Refusal> {
-        let segments: Vec<_> = value
-            .segments
-            .iter()
-            .map(|s| SegmentRange {
-                segment: s.segment,
-                first: s.first,
-                last: s.last,
-                split: s.split,
-            })
-            .collect();
+        let segments = value.segments.clone();
         let mut next = Some(0u32);
         let covers = segments.iter().all(|s| {
             let joins = next == Some(s.first) && s.first <= s.last;
@@ -334,16 +322,7 @@ impl Topic {
             format: FORMAT,
             name: self.name.to_string(),
             layout_epoch: self.layout_epoch,
-            segments: self
-                .segments
-                .iter()
-                .map(|s| topic_value::Segment {
-                    segment: s.segment,
-                    first: s.first,
-                    last: s.last,
-                    split: s.split,
-                })
-                .collect(),
+            segments: self.segments.clone(),
             created_at_ms: self.created_at_ms,
             deleting: self.deleting,
             policies: self.policies.map(retention::to_stored),
