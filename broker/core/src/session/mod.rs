@@ -46,9 +46,8 @@ pub use self::{
     call::Call,
     caller::StreamPermit,
     consume::{
-        inboxes::Inbox,
         leases::{Departure, Leased},
-        queues::{NewQueue, QueueCounts},
+        queues::NewQueue,
         reader::*,
     },
     coordinator::*,
@@ -68,6 +67,7 @@ pub use self::{
 pub(crate) use self::{
     admin::page, half::HalfState, schemas::pulsar as pulsar_schemas, socket::Transport,
 };
+pub use crate::subscription::inboxes::{Opened as Inbox, QueueCounts};
 use crate::{
     auth::ReadMetrics, config::BrokerConfig, context::SharedContext, errors::Refusal,
     limits::RequestBudget, listener::Connection, metrics::Metrics,

@@ -1,7 +1,5 @@
 //! Inboxes and requests. The calls that publish and consume take an inbox's address in place of a topic.
 
-use std::time::Duration;
-
 use geminga_proto::{
     inbox::InboxAddress,
     names::NamespaceName,
@@ -13,61 +11,9 @@ use crate::{
     errors::Refusal,
     listener::Connection,
     messages,
-    session::{Call, NewQueue, QueueCounts, Session},
-    subscription::inboxes::{self, Loss, NewInbox, Opened},
+    session::{Call, Inbox, NewQueue, Session},
+    subscription::inboxes::{self, NewInbox},
 };
-
-/// A queue in this broker's memory. It ends when this is dropped. [`Session::consume`] takes its address as the topic, on the
-/// connection that opened it.
-#[derive(Debug)]
-pub struct Inbox(Opened);
-
-impl Inbox {
-    #[must_use]
-    pub fn address(&self) -> &InboxAddress {
-        self.0.address()
-    }
-
-    /// With `is_use` the idle time begins again.
-    pub fn counts(&self, is_use: bool) -> QueueCounts {
-        let (messages, held, consumers) = self.0.counts(is_use);
-        QueueCounts { messages, held, consumers }
-    }
-
-    /// Drops the messages that no consumer holds, and returns their number.
-    pub fn purge(&self) -> u64 {
-        self.0.purge()
-    }
-
-    /// Resolves when none of its dead letters is on the way to its queues.
-    pub async fn dead_letters_routed(&self) {
-        self.0.dead_letters_routed().await;
-    }
-
-    /// The reason why it has lost a message, and the time for which it has been full without an ack.
-    #[must_use]
-    pub fn fullness(&self) -> (Option<Loss>, Duration) {
-        self.0.fullness()
-    }
-
-    /// Whether one of its dead letters is not stored yet.
-    #[must_use]
-    pub fn has_dead_letters_due(&self) -> bool {
-        self.0.has_dead_letters_due()
-    }
-
-    /// Ends it if it has been unused for this long, in one step with that check.
-    #[must_use]
-    pub fn end_if_idle(&self, after: Duration) -> bool {
-        self.0.end_if_idle(after)
-    }
-
-    /// The time since it was last used; none while it has a consumer.
-    #[must_use]
-    pub fn idle_for(&self) -> Option<Duration> {
-        self.0.idle_for()
-    }
-}
 
 impl Session {
     /// Opens an inbox, which is shared unless its settings name a type. The caller must be allowed to publish or consume something
@@ -84,7 +30,7 @@ impl Session {
             self.counted(
                 shared.admit(&connection, &inboxes::needs(shared, &connection, &namespace)),
             )?;
-            self.counted(inboxes::open(shared, &connection, &namespace, new).await).map(Inbox)
+            self.counted(inboxes::open(shared, &connection, &namespace, new).await)
         })
     }
 

@@ -1,7 +1,7 @@
 //! Consuming from subscriptions: streams, pulls, and the calls that settle, seek and inspect.
 
 mod coverage;
-pub(super) mod inboxes;
+mod inboxes;
 pub(super) mod leases;
 pub(super) mod queues;
 pub(super) mod reader;

@@ -16,7 +16,7 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     lifecycle,
-    session::{Call, Session},
+    session::{Call, QueueCounts, Session},
     subscription,
 };
 
@@ -32,15 +32,6 @@ pub struct NewQueue {
     pub attributes: Bytes,
     /// The extension routes its dead letters.
     pub routes_dead_letters: bool,
-}
-
-/// The messages and consumers of a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueCounts {
-    /// Those that no consumer holds.
-    pub messages: u64,
-    pub held: u64,
-    pub consumers: u32,
 }
 
 impl NewQueue {

@@ -148,46 +148,67 @@ impl Inbox {
     }
 }
 
-/// An inbox, which ends when this is dropped.
-pub(crate) struct Opened {
+/// The messages and consumers of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueCounts {
+    /// Those that no consumer holds.
+    pub messages: u64,
+    pub held: u64,
+    pub consumers: u32,
+}
+
+/// A queue in this broker's memory. It ends when this is dropped. `Session::consume` takes its address as the topic, on the
+/// connection that opened it.
+pub struct Opened {
     inbox: Arc<Inbox>,
     shared: SharedContext,
 }
 
 impl Opened {
-    pub(crate) fn address(&self) -> &InboxAddress {
+    #[must_use]
+    pub fn address(&self) -> &InboxAddress {
         &self.inbox.address
     }
 
-    /// The messages that wait, those that are held, and the consumers.
-    pub(crate) fn counts(&self, is_use: bool) -> (u64, u64, u32) {
-        self.inbox.change(|queue| queue.counts(is_use))
+    /// With `is_use` the idle time begins again.
+    pub fn counts(&self, is_use: bool) -> QueueCounts {
+        let (messages, held, consumers) = self.inbox.change(|queue| queue.counts(is_use));
+        QueueCounts { messages, held, consumers }
     }
 
-    pub(crate) fn purge(&self) -> u64 {
+    /// Drops the messages that no consumer holds, and returns their number.
+    pub fn purge(&self) -> u64 {
         self.inbox.change(|queue| queue.core.purge().map_or(0, |(purged, _)| purged))
     }
 
-    pub(crate) async fn dead_letters_routed(&self) {
+    /// Resolves when none of its dead letters is on the way to its queues.
+    pub async fn dead_letters_routed(&self) {
         let mut is_routing = self.inbox.change(|queue| queue.is_routing.subscribe());
         let _never_closed = is_routing.wait_for(|is_routing| !is_routing).await;
     }
 
     /// The reason why it has lost a message, and the time for which it has been full without an ack.
-    pub(crate) fn fullness(&self) -> (Option<Loss>, Duration) {
+    #[must_use]
+    pub fn fullness(&self) -> (Option<Loss>, Duration) {
         let queue = self.inbox.queue.lock();
         (queue.loss, queue.full_since.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
-    pub(crate) fn idle_for(&self) -> Option<Duration> {
+    /// The time since it was last used; none while it has a consumer.
+    #[must_use]
+    pub fn idle_for(&self) -> Option<Duration> {
         self.inbox.queue.lock().idle_for()
     }
 
-    pub(crate) fn has_dead_letters_due(&self) -> bool {
+    /// Whether one of its dead letters is not stored yet.
+    #[must_use]
+    pub fn has_dead_letters_due(&self) -> bool {
         self.inbox.change(|queue| queue.core.has_dead_letters_due())
     }
 
-    pub(crate) fn end_if_idle(&self, after: Duration) -> bool {
+    /// Ends it if it has been unused for this long, in one step with that check.
+    #[must_use]
+    pub fn end_if_idle(&self, after: Duration) -> bool {
         self.inbox.change(|queue| {
             let is_idle = queue.idle_for().is_some_and(|idle| idle >= after);
             if is_idle {
