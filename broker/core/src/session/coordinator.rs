@@ -33,35 +33,12 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A coordinator may use the low bits of a fence to count changes that it has not stored yet.
 const UNSTORED_BITS: u32 = 16;
 
-/// A key space of the state store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StateKind {
-    ConsumerGroup,
-}
-
-impl StateKind {
-    fn prefix(self) -> Key {
-        match self {
-            Self::ConsumerGroup => keys::kafka_groups(),
-        }
-    }
-
-    fn key(self, (namespace, id): &StateKey) -> Key {
-        match self {
-            Self::ConsumerGroup => keys::kafka_group(namespace, id),
-        }
-    }
-
-    fn parse(self, key: &Key) -> Option<StateKey> {
-        match (self, keys::parse(key)?) {
-            (Self::ConsumerGroup, ParsedKey::KafkaGroup(namespace, id)) => Some((namespace, id)),
-            _ => None,
-        }
-    }
-}
-
 /// An id within a namespace.
 pub type StateKey = (NamespaceName, String);
+
+fn store_key((namespace, id): &StateKey) -> Key {
+    keys::kafka_group(namespace, id)
+}
 
 /// A version of the state store.
 #[derive(Clone, Copy, Debug)]
@@ -92,11 +69,10 @@ pub struct StatePage {
 #[derive(Debug)]
 pub struct StatePageToken(Key);
 
-/// The state store for one kind of coordinator.
+/// The state store for the coordinators of consumer groups.
 #[derive(Clone, Copy, Debug)]
 pub struct StateStore<'a> {
     core: &'a CoreHandle,
-    kind: StateKind,
 }
 
 impl CoreHandle {
@@ -156,8 +132,8 @@ impl CoreHandle {
     }
 
     #[must_use]
-    pub fn state_store(&self, kind: StateKind) -> StateStore<'_> {
-        StateStore { core: self, kind }
+    pub fn state_store(&self) -> StateStore<'_> {
+        StateStore { core: self }
     }
 }
 
@@ -174,7 +150,7 @@ impl StateStore<'_> {
     /// # Errors
     /// NEWER_VERSION for a state in a later format; an error of the metadata store.
     pub async fn read(self, key: &StateKey) -> Result<StateRead, Refusal> {
-        let (read_at, found) = self.core.shared.catalog.store().get(&self.kind.key(key)).await?;
+        let (read_at, found) = self.core.shared.catalog.store().get(&store_key(key)).await?;
         let Some(found) = found else {
             return Ok(StateRead { version: self.version(read_at), state: None });
         };
@@ -197,10 +173,13 @@ impl StateStore<'_> {
         limit: usize,
     ) -> Result<StatePage, Refusal> {
         let after = after.map(|token| token.0);
-        let request = RangeRequest { prefix: self.kind.prefix(), after, limit, at: None };
+        let request = RangeRequest { prefix: keys::kafka_groups(), after, limit, at: None };
         let page = self.core.shared.catalog.store().range(request).await?;
         let keys = page.items.iter().filter_map(|found| {
-            Some((self.kind.parse(&found.key)?, self.version(found.mod_revision)))
+            let ParsedKey::KafkaGroup(namespace, id) = keys::parse(&found.key)? else {
+                return None;
+            };
+            Some(((namespace, id), self.version(found.mod_revision)))
         });
         let last = page.items.last().filter(|_| page.more);
         Ok(StatePage {
@@ -226,7 +205,7 @@ impl StateStore<'_> {
             let message = format!("a coordinator's state has at most {STATE_BYTES_MAX} bytes");
             return Err(Refusal::request(message));
         }
-        let (shared, (namespace, id), key) = (&self.core.shared, key, self.kind.key(key));
+        let (shared, (namespace, id), key) = (&self.core.shared, key, store_key(key));
         let value = state.map(|members| {
             let (nonce, cluster_generation) = (shared.random.u64(), self.cluster_generation());
             let value = KafkaGroupValue { format: FORMAT, nonce, cluster_generation, members };
@@ -247,7 +226,7 @@ impl StateStore<'_> {
                     if found.as_ref().map(|found| &found.value) == value.as_ref() {
                         break Some(found.map_or(revision, |found| found.mod_revision));
                     }
-                    tracing::info!(%namespace, id, kind = ?self.kind, "another broker has taken over as the coordinator");
+                    tracing::info!(%namespace, id, "another broker has taken over as the coordinator");
                     break None;
                 }
                 Committed::Undecided => break None,
