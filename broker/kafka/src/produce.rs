@@ -14,6 +14,7 @@ use geminga_kafka_protocol::{
         RecordError,
     },
 };
+use geminga_proto::KAFKA_APPLICATIONS_SINCE;
 use geminga_records::kafka::Batch;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -220,7 +221,8 @@ impl Producing {
                 Ok(appending)
             }
             Routed::Remote(owner) => {
-                if !client.session.owners_check_records() {
+                // An older owner does not check the records of a relayed batch.
+                if client.kafka.core.feature_level() < KAFKA_APPLICATIONS_SINCE {
                     let checked = Box::pin(records::check(publisher.rule_check(segment), &batch));
                     checked.await?.rules.verdict().map_err(append::not_sent)?;
                 }

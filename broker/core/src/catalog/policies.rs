@@ -463,16 +463,12 @@ impl Catalog {
         self.configured_policies_at(&Scope::Namespace(namespace.clone())).await
     }
 
-    /// # Errors
-    /// An error of the metadata store.
+    /// As [`Self::configured_policies_in`], for any scope.
     #[boxed]
-    pub(crate) async fn configured_policies_of_cluster(
+    pub(super) async fn configured_policies_at(
         &self,
+        scope: &Scope,
     ) -> Result<ConfiguredPolicies, Refusal> {
-        self.configured_policies_at(&Scope::Cluster).await
-    }
-
-    async fn configured_policies_at(&self, scope: &Scope) -> Result<ConfiguredPolicies, Refusal> {
         let levels = self.levels(scope).await?;
         let (policies, sources) = laid_over(Policies::default(), &levels);
         Ok(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })

@@ -9,7 +9,7 @@ use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::{Catalog, ConfiguredPolicies, Topic};
+use super::{Catalog, ConfiguredPolicies, Scope, Topic};
 use crate::errors::Refusal;
 
 /// The time that the store has to answer before a scope's fallback is used, and the time until it is asked again.
@@ -66,7 +66,7 @@ impl PolicyCache {
             known = Some(entry.result.clone());
         }
         let (read, fallback) = match scope {
-            PoliciesOf::Namespace(None) => (catalog.configured_policies_of_cluster(), known),
+            PoliciesOf::Namespace(None) => (catalog.configured_policies_at(&Scope::Cluster), known),
             PoliciesOf::Namespace(Some(name)) => (catalog.configured_policies_in(name), known),
             PoliciesOf::Topic(topic) => {
                 let refusal = Refusal::new(Reason::MetadataUnavailable, "policies cannot be read");

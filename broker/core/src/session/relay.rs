@@ -83,12 +83,6 @@ impl Session {
         shared.metrics.relayed_bytes.inc_by(answer.body.len() as u64);
         Ok(answer.body)
     }
-
-    /// Whether an owner checks the records of a relayed batch. Below feature level 11 the relaying broker must.
-    #[must_use]
-    pub fn owners_check_records(&self) -> bool {
-        self.shared.feature_level.get() >= KAFKA_APPLICATIONS_SINCE
-    }
 }
 
 /// One connection's streams of batches to other brokers, by address. Each stream keeps the order of its batches.

@@ -423,12 +423,7 @@ impl Session {
         }
         let transaction = Some(TransactionRef { by: Some(By::Txn(txn.to_bytes())) });
         // Nothing is approved, so the coordinator leaves another principal's transaction alone.
-        let request = CoordinatorRequest {
-            principal: transactions::principal_of(&self.connection).to_owned(),
-            kind: Some(Kind::End(End { transaction, commit: false })),
-            ..CoordinatorRequest::default()
-        };
-        let abort = transactions::request(&self.shared, txn.coordinator, request);
+        let abort = self.ask(txn.coordinator, Kind::End(End { transaction, commit: false }));
         match timeout(self.config().limits.unary_deadline, abort).await {
             Ok(Ok(_) | Err(Refusal { reason: Reason::TxnUnknown | Reason::TxnCommitted, .. })) => {
                 result
@@ -456,7 +451,7 @@ impl Session {
         self.shared.admit(&self.connection.for_request(), &Needs(needs))
     }
 
-    fn within(&self, namespace: &NamespaceName, actions: &[Action]) -> (Action, Scope) {
+    pub(super) fn within(&self, namespace: &NamespaceName, actions: &[Action]) -> (Action, Scope) {
         self.shared.authorizer.within(&self.connection.pass().caller, namespace, actions)
     }
 

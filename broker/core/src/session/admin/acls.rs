@@ -20,18 +20,14 @@ impl Session {
         &self,
         namespace: &NamespaceName,
     ) -> Result<(Vec<Grant>, Vec<KafkaAcl>), Refusal> {
-        let (shared, pass) = (&self.shared, self.connection.pass());
+        let shared = &self.shared;
         let _turn = self.connection.tenant().take(Pool::Calls, 1).await;
         rights::current(shared).await?;
-        let inert = match shared.authorizer.may(
-            pass,
-            Action::Grant,
-            &Scope::Namespace(namespace.clone()),
-        ) {
+        let inert = match self.may(Action::Grant, &Scope::Namespace(namespace.clone())) {
             true => shared.catalog.kafka_acls(namespace).await?,
             false => Vec::new(),
         };
-        let own = shared.authorizer.scopes(&pass.caller, Action::Grant);
+        let own = self.scopes(Action::Grant);
         let is_own = |grant: &&Grant| own.iter().any(|own| own.contains(&grant.scope));
         let grants = shared.authorizer.rights().grants.iter().filter(is_own).cloned().collect();
         Ok((grants, inert))

@@ -223,11 +223,6 @@ impl Session {
         })
     }
 
-    pub fn update_topic(&self, request: pb::UpdateTopicRequest) -> Call<'_, pb::Topic> {
-        let updated = self.update(request);
-        Box::pin(async move { Ok(describe::topic(&updated.await?)) })
-    }
-
     pub fn split_segment(
         &self,
         request: pb::SplitSegmentRequest,
@@ -246,7 +241,7 @@ impl Session {
         })
     }
 
-    fn update(&self, request: pb::UpdateTopicRequest) -> Call<'_, catalog::Topic> {
+    pub fn update_topic(&self, request: pb::UpdateTopicRequest) -> Call<'_, pb::Topic> {
         self.call(request, |s, r| async move {
             let topic = s.catalog.topic(&TopicName::parse(&r.name)?).await?;
             let topic = match known_partitioner(r.partitioner)? {
@@ -262,10 +257,11 @@ impl Session {
                 Some(is_strict) => crate::publish::set_strict(&s, &topic, is_strict).await?,
                 None => topic,
             };
-            match r.segments {
-                0 => Ok(topic),
-                segments => Box::pin(splits::grow_topic(&s, topic, segments, r.unordered)).await,
-            }
+            let topic = match r.segments {
+                0 => topic,
+                segments => Box::pin(splits::grow_topic(&s, topic, segments, r.unordered)).await?,
+            };
+            Ok(describe::topic(&topic))
         })
     }
 
@@ -322,20 +318,9 @@ impl Session {
             let (name, start) = (SubscriptionName::parse(&r.name)?, start_of(r.start)?);
             let settings = catalog::settings(&r.settings.unwrap_or_default())?;
             lifecycle::check_queue(&s, r.queue.as_ref(), settings.r#type()).await?;
-            lifecycle::check_refusing_limit(
-                &s,
-                connection.pass(),
-                (&topic, &name),
-                r.queue.as_ref(),
-            )
-            .await?;
-            let by = lifecycle::check_dead_letter_topic(
-                &s,
-                connection.pass(),
-                (&topic, &name),
-                &settings,
-            )
-            .await?;
+            let (pass, of) = (connection.pass(), (&topic, &name));
+            lifecycle::check_refusing_limit(&s, pass, of, r.queue.as_ref()).await?;
+            let by = lifecycle::check_dead_letter_topic(&s, pass, of, &settings).await?;
             default_retention::note_use_by(&s, &connection, &topic).await;
             let start = catalog::Beginning { queue: r.queue, flags, ..(start, false).into() };
             let subscription =
@@ -367,8 +352,7 @@ impl Session {
         request: pb::DescribeSubscriptionRequest,
     ) -> Call<'_, pb::Subscription> {
         self.call(request, |s, r| async move {
-            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
-            let found = s.catalog.subscription(&topic, &SubscriptionName::parse(&r.name)?).await?;
+            let (topic, found) = subscription::subscription_of(&s, &r.topic, &r.name).await?;
             let mut described = describe::subscription(&topic, &found);
             for id in found.segments(&topic) {
                 let call = DescribeCursor { subscription: found.id.0 };
@@ -427,16 +411,14 @@ impl Session {
             if r.settings.is_none() && r.queue.is_none() {
                 return Err(Refusal::request("settings are missing"));
             }
+            let (pass, of) = (connection.pass(), (&topic, &name));
             let by = match &r.settings {
-                Some(asked) => {
-                    let (pass, of) = (connection.pass(), (&topic, &name));
-                    lifecycle::check_dead_letter_topic(&s, pass, of, asked).await?
-                }
+                Some(asked) => lifecycle::check_dead_letter_topic(&s, pass, of, asked).await?,
                 None => Vec::new(),
             };
             let stored = s.catalog.subscription(&topic, &name).await?.settings;
             lifecycle::check_queue(&s, r.queue.as_ref(), stored.r#type()).await?;
-            lifecycle::check_refusing_limit(&s, connection.pass(), (&topic, &name), r.queue.as_ref()).await?;
+            lifecycle::check_refusing_limit(&s, pass, of, r.queue.as_ref()).await?;
             let settings = r.settings.map(|mut asked| {
                 if asked.r#type == 0 {
                     asked.r#type = stored.r#type; // the type never changes

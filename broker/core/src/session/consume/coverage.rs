@@ -75,8 +75,7 @@ impl Session {
         name: &SubscriptionName,
         segment: u32,
     ) -> Call<'_, bool> {
-        let (topic, subscription) = (topic.to_string(), name.to_string());
-        let request = OpenConsume { topic, subscription, segment, ..OpenConsume::default() };
+        let request = OpenConsume { segment, ..super::consume_request(topic, name) };
         self.call(request, |s, r| async move {
             uncover(&s, &r.topic, &r.subscription, r.segment, true).await
         })

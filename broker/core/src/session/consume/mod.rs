@@ -28,6 +28,11 @@ use crate::{
     messages, relay, subscription,
 };
 
+/// The request that authorizes a call for which the caller must be allowed to consume a subscription.
+fn consume_request(topic: &TopicName, name: &SubscriptionName) -> OpenConsume {
+    OpenConsume { topic: topic.to_string(), subscription: name.to_string(), ..Default::default() }
+}
+
 impl Session {
     /// Opens a consumer or a reader. The first frame says which; the later ones grant credit and settle.
     ///
@@ -52,11 +57,7 @@ impl Session {
         subscription: &SubscriptionName,
     ) -> Call<'_, ()> {
         let (topic, name) = (topic.clone(), subscription.clone());
-        let request = OpenConsume {
-            topic: topic.to_string(),
-            subscription: name.to_string(),
-            ..OpenConsume::default()
-        };
+        let request = consume_request(&topic, &name);
         self.call(request, |shared, _| async move {
             subscription::delete_if_unused(&shared, &topic, &name).await
         })

@@ -6,7 +6,7 @@ use geminga_proto::{
     internal::v1::{Waiting, segment_request::CountWaiting},
     names::{SubscriptionName, TopicName},
     reason::Reason,
-    v1::{OpenConsume, QueueSettings, SubscriptionSettings, SubscriptionStart},
+    v1::{QueueSettings, SubscriptionSettings, SubscriptionStart},
 };
 
 use crate::{
@@ -130,11 +130,7 @@ impl Session {
     /// consumer is attached. The caller must be allowed to consume it.
     pub fn make_temporary(&self, topic: &TopicName, name: &SubscriptionName) -> Call<'_, ()> {
         let (topic, name) = (topic.clone(), name.clone());
-        let request = OpenConsume {
-            topic: topic.to_string(),
-            subscription: name.to_string(),
-            ..OpenConsume::default()
-        };
+        let request = super::consume_request(&topic, &name);
         self.call(request, move |shared, _| async move {
             let topic = shared.catalog.topic(&topic).await?;
             if shared.catalog.subscription(&topic, &name).await?.flags.is_temporary {

@@ -53,10 +53,7 @@ impl Session {
     ) -> Option<Subscription> {
         let found = self.shared.metadata_cache.subscription(topic.id, name)?;
         let scope = Scope::Subscription(topic.name.clone(), name.clone());
-        self.shared
-            .authorizer
-            .may(self.connection.pass(), Action::Describe, &scope)
-            .then_some(found)
+        self.may(Action::Describe, &scope).then_some(found)
     }
 
     /// As [`Self::cached_subscription`], for all subscriptions of a topic.

@@ -154,13 +154,8 @@ impl Session {
             let (size, caller) =
                 (page(&self.shared, request.page_size, String::new()).size, self.clone());
             let may_read = move |subject: &str| {
-                schemas::topic_of(&namespace, subject).is_none_or(|topic| {
-                    caller.shared.authorizer.may(
-                        caller.connection.pass(),
-                        Action::Lookup,
-                        &Scope::Topic(topic),
-                    )
-                })
+                schemas::topic_of(&namespace, subject)
+                    .is_none_or(|topic| caller.may(Action::Lookup, &Scope::Topic(topic)))
             };
             view.reading(move |view| view.list(&request, size, may_read)).await
         })
@@ -210,12 +205,8 @@ impl Session {
     }
 
     fn check_reads_schemas(&self, topic: &TopicName) -> Result<(), Refusal> {
-        let needs = Needs(vec![self.any_grant_in(topic.namespace())]);
+        let needs = Needs(vec![self.within(topic.namespace(), &[Action::Lookup])]);
         self.counted(self.shared.authorizer.check(self.connection.pass(), &needs))
-    }
-
-    fn any_grant_in(&self, namespace: &NamespaceName) -> (Action, Scope) {
-        self.shared.authorizer.within(&self.connection.pass().caller, namespace, &[Action::Lookup])
     }
 
     /// Counts a call, and returns its namespace with the permission to read the subject, or schemas by id.
@@ -230,7 +221,7 @@ impl Session {
         subject.map(check_subject).transpose()?;
         let need = match subject.and_then(|subject| schemas::topic_of(&namespace, subject)) {
             Some(topic) => (Action::Lookup, Scope::Topic(topic)),
-            None => self.any_grant_in(&namespace),
+            None => self.within(&namespace, &[Action::Lookup]),
         };
         Ok((namespace, Needs(vec![need])))
     }
