@@ -691,7 +691,7 @@ impl Catalog {
 }
 
 /// The subscription's name in its key.
-fn name_in(found: &KeyValue) -> Result<SubscriptionName, Refusal> {
+pub(super) fn name_in(found: &KeyValue) -> Result<SubscriptionName, Refusal> {
     match keys::parse(&found.key) {
         Some(ParsedKey::Subscription(_, name)) => Ok(name),
         _ => Err(Refusal::internal(format!("unexpected key {}", found.key))),

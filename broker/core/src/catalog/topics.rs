@@ -22,7 +22,7 @@ use geminga_proto::{
 
 use super::{
     Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, contended, put, put_if_unchanged,
-    records::FORMAT, retention,
+    records::FORMAT, retention, subscriptions::name_in,
 };
 use crate::{
     config::SEGMENTS_MAX,
@@ -578,8 +578,9 @@ impl Catalog {
     /// An error of the metadata store.
     #[boxed]
     pub(crate) async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
-        let mut left =
-            self.scan(keys::subscriptions_of(topic.id), |found| Ok(found.key.clone())).await?;
+        let names = self.scan(keys::subscriptions_of(topic.id), name_in).await?;
+        let mut left: Vec<_> =
+            names.iter().map(|name| keys::subscription(topic.id, name)).collect();
         // Lists beyond the layout, from a change that failed.
         let lists = keys::segment_lists_of(topic.id);
         let unused = self.page(lists, None, SEGMENTS_MAX as usize, |found| {

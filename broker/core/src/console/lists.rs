@@ -27,7 +27,6 @@ const POINTS_IN_LIST: u64 = 48;
 pub(crate) async fn topics(
     context: &SharedContext,
     connection: &Connection,
-
     request: ListTopicActivityRequest,
 ) -> Result<ListTopicActivityResponse, Refusal> {
     let order = TopicOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;
@@ -66,7 +65,6 @@ pub(crate) async fn topics(
 pub(crate) async fn lag(
     context: &SharedContext,
     connection: &Connection,
-
     request: ListLagRequest,
 ) -> Result<ListLagResponse, Refusal> {
     let order = LagOrder::try_from(request.order).map_err(|_| unknown_order(request.order))?;

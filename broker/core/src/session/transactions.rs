@@ -423,7 +423,12 @@ impl Session {
         }
         let transaction = Some(TransactionRef { by: Some(By::Txn(txn.to_bytes())) });
         // Nothing is approved, so the coordinator leaves another principal's transaction alone.
-        let abort = self.ask(txn.coordinator, Kind::End(End { transaction, commit: false }));
+        let request = CoordinatorRequest {
+            principal: transactions::principal_of(&self.connection).to_owned(),
+            kind: Some(Kind::End(End { transaction, commit: false })),
+            ..CoordinatorRequest::default()
+        };
+        let abort = transactions::request(&self.shared, txn.coordinator, request);
         match timeout(self.config().limits.unary_deadline, abort).await {
             Ok(Ok(_) | Err(Refusal { reason: Reason::TxnUnknown | Reason::TxnCommitted, .. })) => {
                 result

@@ -9,7 +9,7 @@
 use std::{io::Read as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_core::{STATE_BYTES_MAX, StateRead, StateVersion};
+use geminga_core::{STATE_BYTES_MAX, StateRead, StateStore, StateVersion};
 use geminga_kafka_protocol::Code;
 use geminga_proto::{KAFKA_APPLICATIONS_SINCE, reason::Reason};
 use geminga_runtime::watch;
@@ -102,6 +102,10 @@ impl Entry {
     }
 }
 
+fn store_of(kafka: &Kafka) -> StateStore<'_> {
+    kafka.core.state_store()
+}
+
 /// Puts a group into the table, as it is stored, unless it is there.
 pub(super) async fn load(kafka: &Arc<Kafka>, key: &Key) -> Result<(), Failure> {
     let mut changes = kafka.groups.enter(key, |entry| {
@@ -139,7 +143,7 @@ pub(super) async fn flush(kafka: &Arc<Kafka>, key: &Key) -> Result<(), Failure> 
 /// Proves by a read of the store that no other broker had begun to coordinate the group when this was called.
 pub(super) async fn confirm(kafka: &Kafka, key: &Key) -> Result<(), Failure> {
     let had_key = kafka.groups.look(key, |entry| entry.stored.version.is_some());
-    let StateRead { version, state } = kafka.core.state_store().read(key).await?;
+    let StateRead { version, state } = store_of(kafka).read(key).await?;
     let is_outdated = |entry: &Entry| match state {
         Some(_) => entry.stored.fence < version.fence,
         None => had_key == Some(true) && entry.stored.version.is_some(),
@@ -179,7 +183,7 @@ pub(super) async fn load_all(kafka: &Arc<Kafka>) {
 async fn scan(kafka: &Arc<Kafka>) -> Option<StateVersion> {
     let (mut after, mut began, mut is_complete) = (None, None, true);
     while !kafka.core.is_draining() {
-        let page = kafka.core.state_store().list(after, AT_ONCE).await.ok()?;
+        let page = store_of(kafka).list(after, AT_ONCE).await.ok()?;
         began = began.or(Some(page.read_at));
         let loaded =
             in_turns(page.keys.into_iter().map(|found| adopt(kafka, found)).collect()).await;
@@ -252,8 +256,7 @@ impl Task {
 
     async fn load(&self) -> Option<()> {
         let (kafka, (namespace, id)) = (&*self.kafka, &self.key);
-        let read =
-            timeout(Duration::from_millis(STORE_WAIT_MS), kafka.core.state_store().read(&self.key));
+        let read = timeout(Duration::from_millis(STORE_WAIT_MS), store_of(kafka).read(&self.key));
         let StateRead { version, state } = match read.await {
             Ok(Ok(read)) => read,
             Ok(Err(refusal)) if refusal.reason == Reason::NewerVersion => {
@@ -367,12 +370,7 @@ impl Task {
         members: Option<Bytes>,
     ) -> Option<StateVersion> {
         self.kafka.metrics.group_writes.inc();
-        self.kafka
-            .core
-            .state_store()
-            .replace(&self.key, known, members, &self.dropped)
-            .await
-            .ok()?
+        store_of(&self.kafka).replace(&self.key, known, members, &self.dropped).await.ok()?
     }
 }
 
