@@ -281,6 +281,22 @@ async fn prepare_refuses_what_no_commit_could_publish_and_more_than_the_limit() 
     assert_eq!(refused(service(&client).prepare(request).await), Reason::SchemaViolation);
 }
 
+#[tokio::test]
+async fn a_topics_new_schema_policy_applies_to_prepare_at_another_broker() {
+    let pair = Pair::start(|_| {}).await;
+    let (admin, other) = (pair.cluster.client().await, Client::of(&pair.other).await);
+    prepared(&other, "no schema").await;
+    let schema_validation = Some(SchemaValidation::Id.into());
+    let policies = Some(Policies { schema_validation, ..Policies::default() });
+    let request = SetPoliciesRequest { scope: TOPIC.into(), policies, unset: Vec::new() };
+    admin.admin().set_policies(request).await.expect("set");
+    let is_refused = async || {
+        let answer = prepare(&other, message("k", "no schema"), HOUR_MS).await;
+        answer.is_err_and(|status| reason(&status) == Reason::SchemaViolation)
+    };
+    eventually("the policy applies", is_refused).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_grant_to_publish_is_enough_and_the_hidden_topics_go_with_their_topic() {
     let cluster = Cluster::start_with(on).await;

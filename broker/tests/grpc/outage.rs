@@ -10,8 +10,8 @@ use geminga_proto::{
     storage::v1::{LedgerMetadata, ledger_metadata::State},
     txn::COORDINATORS,
     v1::{
-        Accept, ExplainRequest, OpenConsume, OpenPublish, PublishRequest, PullRequest, Settle,
-        SettleRequest, WatchRequest, WatchTopicsRequest, settle::Verb,
+        Accept, ExplainRequest, OpenConsume, OpenPublish, Policies, PublishRequest, PullRequest,
+        Settle, SettleRequest, WatchRequest, WatchTopicsRequest, settle::Verb,
     },
 };
 use prost::Message;
@@ -213,6 +213,9 @@ async fn quiet_topics_with_clients_and_transactions_work_without_the_store() {
     let mut consumer = client.consumer(&consumed, "s").await;
     call(&called).await;
     client.commit(&client.begin().await).await;
+    // The last known limits must outlast a change of policies.
+    let policies = Policies { transactions_max: Some(1_000), ..Policies::default() };
+    client.limit_txns("public", policies).await.expect("set");
     let mut wanted = vec![(TopicId::TRANSACTIONS, true, usize::from(COORDINATORS))];
     for (topic, is_open) in
         [(&called, false), (&called, true), (&streamed, true), (&consumed, true)]

@@ -215,3 +215,21 @@ async fn cached_policies_are_read_again_after_a_reported_change_and_outlast_an_o
     tokio::time::advance(Duration::from_secs(5)).await;
     assert_eq!(limits().await, [Some(7); 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_times_out_does_not_bring_older_policies_back() {
+    use geminga_proto::v1::Policies;
+
+    let catalog = with_namespace().await;
+    let stuck = Catalog { reading: Arc::new(Semaphore::new(0)), ..catalog.clone() };
+    let (cache, scope) = (PolicyCache::new(), PoliciesOf::Namespace(None));
+    cache.get(&catalog, scope).await.expect("read");
+    let set = Policies { transactions_max: Some(7), ..Policies::default() };
+    let change = PolicyChange::new(set, &[]).expect("valid");
+    catalog.change_policies(&Scope::Cluster, &change).await.expect("changed");
+    cache.version.send_modify(|version| *version += 1);
+
+    let both = futures::future::try_join(cache.get(&stuck, scope), cache.get(&catalog, scope));
+    both.await.expect("answered");
+    assert_eq!(cache.get(&stuck, scope).await.expect("cached").policies.transactions_max, Some(7));
+}

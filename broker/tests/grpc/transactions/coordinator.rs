@@ -232,6 +232,32 @@ async fn a_tenants_limit_holds_across_the_coordinators_of_two_brokers() {
 }
 
 #[tokio::test]
+async fn another_broker_follows_the_policy_of_each_level_and_of_a_recreated_namespace() {
+    const NAME: &str = "public/again";
+    let pair = Pair::start(|_| {}).await;
+    let (admin, other) = (pair.cluster.client().await, Client::of(&pair.other).await);
+    let too_long = async || {
+        let (namespace, timeout_ms) = (NAME.into(), 7_200_000);
+        let request = BeginTransactionRequest { namespace, timeout_ms, ..Default::default() };
+        other.transactions().begin(request).await.expect_err("too long")
+    };
+    let create = CreateNamespaceRequest { name: NAME.into(), ..Default::default() };
+    admin.admin().create_namespace(create.clone()).await.expect("created");
+    assert_eq!(fact(&too_long().await, "level"), "default");
+    let policies = Policies { transaction_timeout_ms_max: Some(50_000), ..Policies::default() };
+    for (scope, level) in [("", "cluster"), ("public", "tenant"), (NAME, "namespace")] {
+        admin.limit_txns(scope, policies).await.expect("set");
+        eventually(level, async || fact(&too_long().await, "level") == level).await;
+    }
+
+    let delete = DeleteNamespaceRequest { name: NAME.into() };
+    admin.admin().delete_namespace(delete).await.expect("deleted");
+    eventually("it is gone", async || reason(&too_long().await) == Reason::NamespaceNotFound).await;
+    admin.admin().create_namespace(create).await.expect("created");
+    assert_eq!(fact(&too_long().await, "level"), "tenant");
+}
+
+#[tokio::test]
 async fn a_listing_has_the_open_transactions_of_its_scope_the_oldest_first() {
     let (_cluster, client) = started().await;
     let mut txns = Vec::new();
