@@ -33,8 +33,8 @@ type PolicyResult = Result<Arc<ConfiguredPolicies>, Refusal>;
 struct CacheEntry {
     result: PolicyResult,
     is_fallback: bool,
-    /// Of the levels above the topics, and of the topic.
-    version: (u64, Option<Revision>),
+    /// Of the levels above the topics, and of the topic. None after a change through this broker.
+    version: Option<(u64, Option<Revision>)>,
     read_at: Instant,
 }
 
@@ -54,8 +54,8 @@ impl PolicyCache {
             PoliciesOf::Namespace(name) => ((name.cloned(), None), None),
             PoliciesOf::Topic(topic) => ((None, Some(topic.id)), Some(topic.revision)),
         };
-        let version = (*self.version.borrow(), revision);
-        let mut known = None;
+        let (version, is_topic) = (Some((*self.version.borrow(), revision)), revision.is_some());
+        let mut has_fallback = is_topic;
         if let Some(entry) = self.entries.lock().get_mut(&key) {
             let is_due = entry.is_fallback && entry.read_at.elapsed() >= RETRY_AFTER;
             if entry.version == version && !is_due {
@@ -63,38 +63,43 @@ impl PolicyCache {
             }
             // Only this caller repeats a failed read.
             entry.read_at = Instant::now();
-            known = Some(entry.result.clone());
+            has_fallback = true;
         }
-        let (read, fallback) = match scope {
-            PoliciesOf::Namespace(None) => (catalog.configured_policies_at(&Scope::Cluster), known),
-            PoliciesOf::Namespace(Some(name)) => (catalog.configured_policies_in(name), known),
-            PoliciesOf::Topic(topic) => {
-                let refusal = Refusal::new(Reason::MetadataUnavailable, "policies cannot be read");
-                (catalog.configured_policies(topic), Some(Err(refusal)))
-            }
+        let read = match scope {
+            PoliciesOf::Namespace(None) => catalog.configured_policies_at(&Scope::Cluster),
+            PoliciesOf::Namespace(Some(name)) => catalog.configured_policies_in(name),
+            PoliciesOf::Topic(topic) => catalog.configured_policies(topic),
         };
-        let (result, is_fallback) = match fallback {
-            None => (read.await.map(Arc::new), false),
-            Some(fallback) => match timeout(READ_TIMEOUT, read).await {
-                Ok(Err(Refusal { reason: Reason::MetadataUnavailable, .. })) | Err(_) => {
-                    (fallback, true)
-                }
-                Ok(result) => (result.map(Arc::new), false),
-            },
-        };
-        let (mut entries, read_at) = (self.entries.lock(), Instant::now());
-        entries.retain(|(_, topic), old| topic.is_none() || read_at < old.read_at + TOPIC_KEPT_FOR);
-        if result.is_ok() || is_fallback {
-            entries
-                .insert(key, CacheEntry { result: result.clone(), is_fallback, version, read_at });
+        let read = if has_fallback {
+            let late =
+                |_| Err(Refusal::new(Reason::MetadataUnavailable, "policies cannot be read"));
+            timeout(READ_TIMEOUT, read).await.unwrap_or_else(late)
         } else {
-            entries.remove(&key);
+            read.await
+        };
+        let is_fallback = matches!(read, Err(Refusal { reason: Reason::MetadataUnavailable, .. }));
+        let (mut entries, read_at) = (self.entries.lock(), Instant::now());
+        // Another caller may have read later policies meanwhile.
+        let result = match entries.remove(&key) {
+            Some(last) if is_fallback && !is_topic => last.result,
+            _ => read.map(Arc::new),
+        };
+        if is_topic {
+            entries.retain(|(_, id), old| id.is_none() || read_at < old.read_at + TOPIC_KEPT_FOR);
+        }
+        if result.is_ok() || (is_fallback && is_topic) {
+            let entry = CacheEntry { result: result.clone(), is_fallback, version, read_at };
+            entries.insert(key, entry);
         }
         result
     }
 
-    /// Makes a change through this broker apply at once.
-    pub(crate) fn clear(&self) {
-        self.entries.lock().clear();
+    /// Makes a change through this broker apply at once. The entries stay, for an outage of the store.
+    pub(crate) fn invalidate(&self) {
+        self.entries.lock().values_mut().for_each(|entry| entry.version = None);
+    }
+
+    pub(crate) fn forget(&self, deleted: &NamespaceName) {
+        self.entries.lock().remove(&(Some(deleted.clone()), None));
     }
 }

@@ -116,7 +116,7 @@ pub(crate) async fn serve(
 
 /// Aborts a deleted namespace's transactions and forgets its transactional ids. If a coordinator does not answer, they expire.
 pub(crate) async fn forget_namespace(context: &SharedContext, namespace: &NamespaceName) {
-    context.services.policies.clear();
+    context.services.policies.forget(namespace);
     if exist(context).await == Ok(false) {
         return;
     }
