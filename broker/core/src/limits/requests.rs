@@ -143,6 +143,17 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_reads_one_large_request_at_a_time_while_its_share_is_full() {
+        let [flood, same, _] = connections();
+        let _held: Vec<_> = from_fn(|| flood.try_reserve(Publish, 1_000)).collect();
+        let large = |budget: &RequestBudget| budget.reserve(Publish, 100_000, false).now_or_never();
+        let first = large(&same).expect("the reserve");
+        assert!(large(&same).is_none() && large(&flood).is_none());
+        drop(first);
+        assert!(large(&same).is_some());
+    }
+
+    #[test]
     fn an_oversized_request_delays_only_the_oversized_requests_of_its_tenant() {
         let [slow, same, other] = connections();
         let oversized = |budget: &RequestBudget| budget.reserve(Publish, 100 << 20, false);

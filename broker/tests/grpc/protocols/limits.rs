@@ -153,6 +153,32 @@ async fn small_messages_beyond_the_allowance_wait_for_the_budget_also_without_au
     Box::pin(small_messages_wait_for_the_budget::<crate::pulsar::adapter::Pulsar>()).await;
 }
 
+async fn a_large_message_passes_a_held_topic<A: Adapter>() {
+    let cluster = one_broker::<A>(|config| {
+        (config.auth, config.limits.reading_bytes_max) = (Default::default(), 200_000);
+    })
+    .await;
+    let healthy = Segment { topic: "public/default/healthy", number: 0 };
+    cluster.client().await.topic(healthy.topic, 1).await;
+    let mut flood = connect_and_publish::<A>(cluster.broker(), None, FIRST).await.expect("stored");
+    let mut other =
+        connect_and_publish::<A>(cluster.broker(), None, healthy).await.expect("stored");
+    set_publish_rate(&cluster, Some(0)).await;
+    until("the share is full", async || {
+        flood.send(FIRST, Message::of(&"x".repeat(10_000))).await.expect("sent");
+        (metric(&cluster, "shares_reached_total") > 0).then_some(())
+    })
+    .await;
+    other.send(healthy, Message::of(&"x".repeat(80_000))).await.expect("sent");
+    assert_eq!(other.stored().await, Ok(()));
+}
+
+#[tokio::test]
+async fn small_messages_for_a_held_topic_do_not_stop_the_large_ones_of_another_connection() {
+    Box::pin(a_large_message_passes_a_held_topic::<crate::amqp::adapter::Amqp>()).await;
+    Box::pin(a_large_message_passes_a_held_topic::<crate::pulsar::adapter::Pulsar>()).await;
+}
+
 pub(super) async fn a_publish_rate_slows_a_producer_down_and_loses_nothing<A: Adapter>() {
     let cluster = one_broker::<A>(|_| {}).await;
     let (mut client, mut offsets) = (admin::<A>(cluster.broker()).await, 0..);
