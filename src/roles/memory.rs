@@ -160,7 +160,7 @@ mod tests {
         let per = |bytes: u64, user: &str| format!("; {} per {user}", bytes / MIB);
         vec![
             (
-                "publish requests that are read over REST, Kafka, Pulsar and AMQP; other requests take a quarter as much again",
+                "publish requests that are read over REST, Kafka, Pulsar and AMQP; other requests and a reserve each take a quarter as much again",
                 limits.reading_bytes_max,
                 String::new(),
             ),

@@ -114,7 +114,7 @@ pub struct BackupConfig {
 pub struct Limits {
     /// Largest single message, bytes of key, value and headers.
     pub message_bytes_max: u64,
-    /// Bytes of publish requests, from the time that they are read. Other requests take a quarter as much again.
+    /// Bytes of publish requests, from the time that they are read. Other requests and a reserve each take a quarter as much again.
     pub reading_bytes_max: u64,
     /// Bytes of messages that wait in memory for their transaction's commit.
     pub uncommitted_bytes_max: u64,

@@ -23,7 +23,7 @@ pub enum RequestKind {
     Control,
 }
 
-/// The memory that a connection may read requests into: its allowance, then its tenant's share. Clones share both.
+/// The memory that a connection may read requests into: its allowance, then its tenant's share, then the reserve. Clones share them.
 #[derive(Clone, Debug)]
 pub struct RequestBudget {
     allowance: ByteBudget,
@@ -40,6 +40,7 @@ pub struct RequestMemory(Source);
 enum Source {
     Allowance { _permit: Permit },
     Pool { _share: Share },
+    Reserve { _allowance: Permit, _share: Share },
     Overdraft(Arc<Share>),
 }
 
@@ -85,11 +86,21 @@ impl RequestBudget {
         let (pool, Self { allowance, tenant, .. }) = (self.pool(kind, bytes), self.clone());
         Box::pin(async move {
             let pooled = OptionFuture::from(pool.map(|pool| tenant.take(pool, bytes)));
+            let beyond_pool = async {
+                if has_unfinished || pool.is_none() {
+                    return Source::Overdraft(Arc::new(tenant.take(Pool::Overdraft, 1).await));
+                }
+                // With the whole allowance, so that a connection has one request in the reserve at a time.
+                Source::Reserve {
+                    _allowance: allowance.acquire(ALLOWANCE_BYTES).await,
+                    _share: tenant.take(Pool::ReserveBytes, bytes).await,
+                }
+            };
             let source = tokio::select! {
                 biased;
                 permit = allowance.acquire(bytes), if bytes <= ALLOWANCE_BYTES => Source::Allowance { _permit: permit },
                 Some(share) = pooled => Source::Pool { _share: share },
-                share = tenant.take(Pool::Overdraft, 1), if has_unfinished || pool.is_none() => Source::Overdraft(Arc::new(share)),
+                source = beyond_pool => source,
             };
             RequestMemory(source)
         })

@@ -38,6 +38,8 @@ pub(crate) enum Pool {
     RelayBytes,
     ReadingBytes,
     ControlBytes,
+    /// One request of each connection, while the two pools above are full. The producers of a held topic can fill them for long.
+    ReserveBytes,
     /// The permit to read beyond the budget. Its total is 0, so each tenant gets one at a time.
     Overdraft,
     UncommittedBytes,
@@ -111,6 +113,7 @@ impl Shares {
                 limits.broker_bytes_max,
                 limits.relay_bytes_max / 2,
                 limits.reading_bytes_max,
+                limits.reading_bytes_max / 4,
                 limits.reading_bytes_max / 4,
                 0,
                 limits.uncommitted_bytes_max,
