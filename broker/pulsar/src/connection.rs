@@ -157,8 +157,9 @@ impl Connection {
     fn read(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let mut bytes = 0;
         while bytes < PASS_BYTES {
-            // A small request, as for a namespace's topics, may have a large answer.
-            if !self.client.out.takes_replies() {
+            // A small request, as for a namespace's topics, may have a large answer. A wait for memory goes on, since other
+            // connections are queued behind it.
+            if !self.client.out.takes_replies() && self.incoming.blocked_at().is_none() {
                 return Ok(());
             }
             let polled =
