@@ -41,7 +41,7 @@ impl Refused {
         Self::new(Reason::InvalidRequest, message)
     }
 
-    /// With the status that another product's clients expect.
+    /// With another status than that of its reason.
     pub(crate) fn with_status(mut self, status: StatusCode) -> Self {
         self.0.status = status;
         self
