@@ -236,3 +236,30 @@ async fn quiet_topics_with_clients_and_transactions_work_without_the_store() {
     producer.publish_in(&txn, 1, "x").await;
     client.commit(&txn).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_replaced_another_runs_its_first_transaction_without_the_store() {
+    let quick = |settings: &mut Settings| {
+        settings.broker.sample_interval = Duration::from_millis(50);
+        settings.managed.tick = Duration::from_millis(50);
+    };
+    let cluster = Cluster::start_as(quick).await;
+    let (replaced, _segments) = cluster.another_broker("replaced", quick).await;
+    let before = Client::of(&replaced).await;
+    before.commit(&before.begin().await).await;
+    replaced.shutdown(TIMEOUT).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut producer = client.producer(TOPIC).await;
+    producer.publish(1, "x").await;
+    eventually("each coordinator has a ledger at its new owner", async || {
+        segments_with(&cluster, TopicId::TRANSACTIONS, true).await == usize::from(COORDINATORS)
+    })
+    .await;
+
+    cluster.store.set_partitioned(true);
+    provisional(&cluster).await;
+    let txn = client.begin().await;
+    producer.publish_in(&txn, 1, "y").await;
+    client.commit(&txn).await;
+}
