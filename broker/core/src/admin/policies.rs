@@ -38,7 +38,7 @@ pub(crate) async fn set(
         context.feature_level.check(level, message, context.catalog.store()).await?;
     }
     context.catalog.change_policies(&scope, &change).await?;
-    context.services.policies.invalidate();
+    context.services.policies.catch_up(&context.catalog, &context.metadata_cache, &scope).await;
     Ok(described(&context.catalog.policies(&scope).await?))
 }
 

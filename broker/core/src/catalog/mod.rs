@@ -51,7 +51,7 @@ pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
 pub use policies::inheriting;
 pub(crate) use policies::{BUILT_IN, ConfiguredPolicies, Effective, Limit, PolicyChange, Scope};
 pub(crate) use policies::{TOPICS_PER_READ, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX};
-pub(crate) use policy_cache::{PoliciesOf, PolicyCache};
+pub(crate) use policy_cache::{Hint, PolicyCache};
 pub(crate) use records::Record;
 pub(crate) use retention::has_storage_policy;
 pub use retention::{LOG_RETENTION_MS, default_retention_ms};

@@ -295,7 +295,7 @@ fn is_log(topic: &TopicValue) -> bool {
 }
 
 /// The policies that a record sets.
-fn own_of(stored: Option<Policies>) -> Policies {
+pub(super) fn own_of(stored: Option<Policies>) -> Policies {
     from_stored(stored.unwrap_or_default())
 }
 
@@ -314,7 +314,7 @@ pub fn inheriting(own: Policies, above: Policies) -> Policies {
 }
 
 /// Merges levels, the nearest first, over the given defaults.
-fn laid_over(
+pub(super) fn laid_over(
     mut policies: Policies,
     levels: &[(&'static str, Policies)],
 ) -> (Policies, Vec<(&'static str, &'static str)>) {
@@ -600,7 +600,7 @@ impl Catalog {
     }
 }
 
-fn decode(key: &Key, value: Bytes) -> Result<Policies, Refusal> {
+pub(super) fn decode(key: &Key, value: Bytes) -> Result<Policies, Refusal> {
     Policies::decode(value)
         .map(from_stored)
         .map_err(|error| Refusal::internal(format!("{key} cannot be read: {error}")))

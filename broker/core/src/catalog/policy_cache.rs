@@ -1,105 +1,162 @@
-//! Policies for requests that should not wait for the metadata store. They are read again after a watch has reported a change. No
-//! change is missed, because the version is taken before the read. The result is a hint (MD2).
+//! The policies of the cluster, the tenants and the namespaces, as watches last saw them, for requests that should not wait for the
+//! metadata store. They are hints (MD2): the levels may be of different revisions.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use geminga_metadata::Revision;
-use geminga_proto::{ids::TopicId, names::NamespaceName, reason::Reason};
-use geminga_runtime::watch;
+use geminga_metadata::{Change, Key, KeyValue, Revision, SharedStore, keys};
+use geminga_proto::{
+    names::{NamespaceName, TopicName},
+    storage::v1::{NamespaceValue, TenantValue},
+    v1::Policies,
+};
+use geminga_runtime::{boxed, tasks::Tasks, watch};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::{Catalog, ConfiguredPolicies, Scope, Topic};
-use crate::errors::Refusal;
+use super::{
+    Catalog, ConfiguredPolicies, MetadataCache, Record, Scope,
+    policies::{decode, laid_over, own_of},
+};
+use crate::{
+    errors::Refusal,
+    store_watch::{self, Seen},
+};
 
-/// The time that the store has to answer before a scope's fallback is used, and the time until it is asked again.
-const READ_TIMEOUT: Duration = Duration::from_millis(500);
-const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// Older entries of topics are evicted, so that those of deleted topics do not pile up.
-const TOPIC_KEPT_FOR: Duration = Duration::from_secs(60);
+/// The longest time that a change waits for its watch.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
-/// Whose policies are read, and what happens if they may have changed and the store does not answer.
-#[derive(Clone, Copy)]
-pub(crate) enum PoliciesOf<'a> {
-    /// A namespace, or else the cluster. The last known policies apply; without any, the caller waits for the store.
-    Namespace(Option<&'a NamespaceName>),
-    /// METADATA_UNAVAILABLE: the caller can ask the topic's owner instead.
-    Topic(&'a Topic),
+/// When cluster, tenant, namespace and topic were last changed, as last seen.
+pub(crate) type Hint = [Option<Revision>; 4];
+
+type Decode = fn(&KeyValue) -> Option<Policies>;
+
+struct Level {
+    /// None for a cluster whose policies were never set.
+    revision: Option<Revision>,
+    /// None if the record cannot be read.
+    policies: Option<Policies>,
 }
 
-type CacheKey = (Option<NamespaceName>, Option<TopicId>);
-type PolicyResult = Result<Arc<ConfiguredPolicies>, Refusal>;
-
-struct CacheEntry {
-    result: PolicyResult,
-    is_fallback: bool,
-    /// Of the levels above the topics, and of the topic. None after a change through this broker.
-    version: Option<(u64, Option<Revision>)>,
-    read_at: Instant,
-}
-
+/// Clones share it.
+#[derive(Clone)]
 pub(crate) struct PolicyCache {
-    /// The watches of the cluster's policies, the tenants and the namespaces raise it.
+    /// Rises after every change of a level.
     pub version: watch::Sender<u64>,
-    entries: Mutex<BTreeMap<CacheKey, CacheEntry>>,
+    levels: Arc<Mutex<BTreeMap<Key, Level>>>,
 }
 
 impl PolicyCache {
     pub(crate) fn new() -> Self {
-        Self { version: watch::Sender::new(0), entries: Mutex::default() }
+        Self { version: watch::Sender::new(0), levels: Arc::default() }
     }
 
-    pub(crate) async fn get(&self, catalog: &Catalog, scope: PoliciesOf<'_>) -> PolicyResult {
-        let (key, revision) = match scope {
-            PoliciesOf::Namespace(name) => ((name.cloned(), None), None),
-            PoliciesOf::Topic(topic) => ((None, Some(topic.id)), Some(topic.revision)),
+    /// Starts the watches; they end with `tasks`.
+    pub(crate) fn start(&self, store: &SharedStore, tasks: &Tasks) {
+        let follow = |name: &'static str, prefix: Key, decode: Decode| {
+            let (range, this) = (prefix.clone(), self.clone());
+            let apply = move |seen: Seen<'_>| this.apply(&range, decode, seen);
+            tasks.spawn(name, store_watch::follow(store.clone(), prefix, apply));
         };
-        let (version, is_topic) = (Some((*self.version.borrow(), revision)), revision.is_some());
-        let mut has_fallback = is_topic;
-        if let Some(entry) = self.entries.lock().get_mut(&key) {
-            let is_due = entry.is_fallback && entry.read_at.elapsed() >= RETRY_AFTER;
-            if entry.version == version && !is_due {
-                return entry.result.clone();
+        follow("tenant watch", keys::tenants(), |item| {
+            Some(own_of(TenantValue::decode_value(item).ok()?.policies))
+        });
+        follow("namespace watch", keys::namespaces(), |item| {
+            Some(own_of(NamespaceValue::decode_value(item).ok()?.policies))
+        });
+        follow("cluster policy watch", keys::cluster_policies(), |item| {
+            decode(&item.key, item.value.clone()).ok()
+        });
+    }
+
+    /// The merged policies of a namespace, or else of the cluster. Reads the store only if a level is not cached.
+    pub(crate) async fn get(
+        &self,
+        catalog: &Catalog,
+        namespace: Option<&NamespaceName>,
+    ) -> Result<ConfiguredPolicies, Refusal> {
+        if let Some(set) = self.cached(namespace) {
+            return Ok(set);
+        }
+        let scope = namespace.cloned().map_or(Scope::Cluster, Scope::Namespace);
+        catalog.configured_policies_at(&scope).await
+    }
+
+    /// As [`Self::get`], without the store.
+    pub(crate) fn cached(&self, namespace: Option<&NamespaceName>) -> Option<ConfiguredPolicies> {
+        let own = |key: Key| self.levels.lock().get(&key)?.policies;
+        let unset = Policies::default();
+        let (namespace, tenant) = match namespace {
+            Some(name) => (own(keys::namespace(name))?, own(keys::tenant(name.tenant()))?),
+            None => (unset, unset),
+        };
+        let cluster = own(keys::cluster_policies())?;
+        let levels = [("namespace", namespace), ("tenant", tenant), ("cluster", cluster)];
+        let (policies, sources) = laid_over(unset, &levels);
+        Some(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
+    }
+
+    /// For a topic that was last changed at this revision.
+    pub(crate) fn hint(&self, topic: &TopicName, revision: Option<Revision>) -> Hint {
+        let namespace = self.revision(&keys::namespace(topic.namespace()));
+        let tenant = self.revision(&keys::tenant(topic.namespace().tenant()));
+        [self.revision(&keys::cluster_policies()), tenant, namespace, revision]
+    }
+
+    /// Waits briefly until the scope is cached as it is stored, so that a change through this broker applies here at once.
+    #[boxed]
+    pub(crate) async fn catch_up(&self, catalog: &Catalog, topics: &MetadataCache, scope: &Scope) {
+        let wait = async {
+            let key = match scope {
+                Scope::Cluster => keys::cluster_policies(),
+                Scope::Tenant(name) => keys::tenant(name),
+                Scope::Namespace(name) => keys::namespace(name),
+                Scope::Topic(name) => {
+                    let mut changes = topics.version();
+                    let topic = catalog.topic(name).await.ok()?;
+                    while topics.revision(topic.id) < Some(topic.revision) {
+                        changes.changed().await.ok()?;
+                    }
+                    return Some(());
+                }
+            };
+            let mut changes = self.version.subscribe();
+            let (read_at, stored) = catalog.read(catalog.store().get(&key)).await.ok()?;
+            let stored = stored.map(|item| item.mod_revision);
+            while self.revision(&key) != stored && self.revision(&key) <= Some(read_at) {
+                changes.changed().await.ok()?;
             }
-            // Only this caller repeats a failed read.
-            entry.read_at = Instant::now();
-            has_fallback = true;
-        }
-        let read = match scope {
-            PoliciesOf::Namespace(None) => catalog.configured_policies_at(&Scope::Cluster),
-            PoliciesOf::Namespace(Some(name)) => catalog.configured_policies_in(name),
-            PoliciesOf::Topic(topic) => catalog.configured_policies(topic),
+            Some(())
         };
-        let read = if has_fallback {
-            let late =
-                |_| Err(Refusal::new(Reason::MetadataUnavailable, "policies cannot be read"));
-            timeout(READ_TIMEOUT, read).await.unwrap_or_else(late)
-        } else {
-            read.await
-        };
-        let is_fallback = matches!(read, Err(Refusal { reason: Reason::MetadataUnavailable, .. }));
-        let (mut entries, read_at) = (self.entries.lock(), Instant::now());
-        // Another caller may have read later policies meanwhile.
-        let result = match entries.remove(&key) {
-            Some(last) if is_fallback && !is_topic => last.result,
-            _ => read.map(Arc::new),
-        };
-        if is_topic {
-            entries.retain(|(_, id), old| id.is_none() || read_at < old.read_at + TOPIC_KEPT_FOR);
-        }
-        if result.is_ok() || (is_fallback && is_topic) {
-            let entry = CacheEntry { result: result.clone(), is_fallback, version, read_at };
-            entries.insert(key, entry);
-        }
-        result
+        let _or_late = timeout(CATCH_UP_MAX, wait).await;
     }
 
-    /// Makes a change through this broker apply at once. The entries stay, for an outage of the store.
-    pub(crate) fn invalidate(&self) {
-        self.entries.lock().values_mut().for_each(|entry| entry.version = None);
+    fn revision(&self, key: &Key) -> Option<Revision> {
+        self.levels.lock().get(key)?.revision
     }
 
-    pub(crate) fn forget(&self, deleted: &NamespaceName) {
-        self.entries.lock().remove(&(Some(deleted.clone()), None));
+    fn apply(&self, prefix: &Key, decode: Decode, seen: Seen<'_>) {
+        let level =
+            |item: &KeyValue| Level { revision: Some(item.mod_revision), policies: decode(item) };
+        let mut levels = self.levels.lock();
+        match seen {
+            Seen::All(all, _) => {
+                levels.retain(|key, _| !key.0.starts_with(&prefix.0));
+                levels.extend(all.iter().map(|item| (item.key.clone(), level(item))));
+            }
+            Seen::Changes(changes) => {
+                for change in changes {
+                    match change {
+                        Change::Put(item) => levels.insert(item.key.clone(), level(item)),
+                        Change::Deleted { key, .. } => levels.remove(key),
+                    };
+                }
+            }
+        }
+        if *prefix == keys::cluster_policies() {
+            let unset = Level { revision: None, policies: Some(Policies::default()) };
+            levels.entry(prefix.clone()).or_insert(unset);
+        }
+        drop(levels);
+        self.version.send_modify(|version| *version += 1);
     }
 }

@@ -21,7 +21,8 @@ use crate::context::SharedContext;
 
 /// Starts all; they end with `tasks`.
 pub(crate) fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
-    let levels = policies::Levels::start(store, shared.services.policies.version.clone(), tasks);
+    let levels = shared.services.policies.clone();
+    levels.start(store, tasks);
     tasks.spawn("unasked segments", unasked::keep_loading(shared.clone(), levels.clone()));
     tasks.spawn("policy keeper", policies::keep(shared.clone(), levels));
     tasks.spawn("object sweep", sweep::keep_sweeping(shared.clone()));

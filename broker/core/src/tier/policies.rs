@@ -9,30 +9,27 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_managed_ledger::{BacklogAction, TierPolicy};
-use geminga_metadata::{
-    Change, Key, KeyValue, Revision, SharedStore,
-    keys::{self, ParsedKey},
-};
 use geminga_proto::{
     ids::{Epoch, Offset, SegmentId, TopicId},
-    names::{NamespaceName, TenantName, TopicName},
+    names::TopicName,
     v1::{self as pb, Policies},
 };
-use geminga_runtime::{tasks::Tasks, watch};
-use parking_lot::Mutex;
 use tokio::{
     task::coop::consume_budget,
     time::{Instant, sleep, timeout},
 };
 
 use crate::{
-    catalog::{BUILT_IN, ConfiguredPolicies, READ_DEADLINE, TOPICS_PER_READ, has_storage_policy},
+    catalog::{
+        BUILT_IN, ConfiguredPolicies, Hint, PolicyCache, READ_DEADLINE, TOPICS_PER_READ,
+        has_storage_policy,
+    },
     context::SharedContext,
     errors::Refusal,
     limits::limits_of,
     ownership::Segment,
     restore,
-    store_watch::{self, Seen, pause_after_pass},
+    store_watch::pause_after_pass,
 };
 
 /// The shortest pause after a round in which a policy could not be read.
@@ -40,106 +37,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// `compact_after_bytes` of a compacted Kafka topic on which it was unset: the default of `segment.bytes`.
 const COMPACT_AFTER_BYTES: u64 = 128 << 20;
 
-/// When the levels above the topics were last changed, as last seen. Clones share it.
-#[derive(Clone, Debug)]
-pub(super) struct Levels {
-    seen: Arc<Mutex<SeenLevels>>,
-    version: watch::Sender<u64>,
-}
-
-#[derive(Debug, Default)]
-struct SeenLevels {
-    cluster: Option<Revision>,
-    tenants: BTreeMap<TenantName, Revision>,
-    namespaces: BTreeMap<NamespaceName, Revision>,
-}
-
-impl Levels {
-    /// Each change raises `version`, which also invalidates the policy cache.
-    pub(super) fn start(store: &SharedStore, version: watch::Sender<u64>, tasks: &Tasks) -> Self {
-        let this = Self { seen: Arc::default(), version };
-        let watched = [
-            ("tenant watch", keys::tenants()),
-            ("namespace watch", keys::namespaces()),
-            ("cluster policy watch", keys::cluster_policies()),
-        ];
-        for (name, prefix) in watched {
-            let (range, that) = (prefix.clone(), this.clone());
-            let apply = move |seen: Seen<'_>| that.apply(&range, seen);
-            tasks.spawn(name, store_watch::follow(store.clone(), prefix, apply));
-        }
-        this
-    }
-
-    /// Rises with every change of a level.
-    pub(super) fn version(&self) -> u64 {
-        *self.version.borrow()
-    }
-
-    /// For a topic that was last changed at this revision.
-    pub(super) fn hint(&self, topic: &TopicName, revision: Option<Revision>) -> Hint {
-        let (levels, name) = (self.seen.lock(), topic.namespace());
-        let namespace = levels.namespaces.get(name).copied();
-        let tenant = levels.tenants.get(name.tenant()).copied();
-        [levels.cluster, tenant, namespace, revision]
-    }
-
-    fn apply(&self, prefix: &Key, seen: Seen<'_>) {
-        let mut levels = self.seen.lock();
-        match seen {
-            Seen::All(all, _) => {
-                if *prefix == keys::namespaces() {
-                    levels.namespaces.clear();
-                } else if *prefix == keys::tenants() {
-                    levels.tenants.clear();
-                } else {
-                    levels.cluster = None;
-                }
-                all.iter().for_each(|item| levels.put(item));
-            }
-            Seen::Changes(changes) => {
-                for change in changes {
-                    match change {
-                        Change::Put(item) => levels.put(item),
-                        Change::Deleted { key, .. } => levels.delete(key),
-                    }
-                }
-            }
-        }
-        drop(levels);
-        self.version.send_modify(|version| *version += 1);
-    }
-}
-
-impl SeenLevels {
-    fn put(&mut self, item: &KeyValue) {
-        match keys::parse(&item.key) {
-            Some(ParsedKey::Namespace(name)) => {
-                self.namespaces.insert(name, item.mod_revision);
-            }
-            Some(ParsedKey::Tenant(name)) => {
-                self.tenants.insert(name, item.mod_revision);
-            }
-            _ if item.key == keys::cluster_policies() => self.cluster = Some(item.mod_revision),
-            _ => {}
-        }
-    }
-
-    fn delete(&mut self, key: &Key) {
-        match keys::parse(key) {
-            Some(ParsedKey::Namespace(name)) => drop(self.namespaces.remove(&name)),
-            Some(ParsedKey::Tenant(name)) => drop(self.tenants.remove(&name)),
-            _ if *key == keys::cluster_policies() => self.cluster = None,
-            _ => {}
-        }
-    }
-}
-
-/// When cluster, tenant, namespace and topic were last changed, as last seen. If this differs, the policy is read again.
-pub(super) type Hint = [Option<Revision>; 4];
-
 /// Sends segments their policies until it is dropped.
-pub(super) async fn keep(shared: SharedContext, levels: Levels) {
+pub(super) async fn keep(shared: SharedContext, levels: PolicyCache) {
     let (mut topics, mut loads) = (shared.metadata_cache.version(), shared.ownership.loads());
     let mut above = levels.version.subscribe();
     let cluster = shared.catalog.cluster();
@@ -181,7 +80,7 @@ pub(super) async fn keep(shared: SharedContext, levels: Levels) {
 
 struct Keeper {
     shared: SharedContext,
-    levels: Levels,
+    levels: PolicyCache,
     /// Segments that have their policy, with the hint from before it was read.
     reported: BTreeMap<(SegmentId, Epoch), Hint>,
     /// A restore may have brought back older, shorter policies, so nothing expires.

@@ -17,12 +17,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    abandoned,
-    policies::{Hint, Levels, policy_of},
-};
+use super::{abandoned, policies::policy_of};
 use crate::{
-    catalog::{TOPICS_PER_READ, Topic},
+    catalog::{Hint, PolicyCache, TOPICS_PER_READ, Topic},
     context::{Context, SharedContext},
     errors::Refusal,
     half::Logs,
@@ -74,7 +71,7 @@ struct Candidate {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn keep_loading(shared: SharedContext, levels: Levels) {
+pub(super) async fn keep_loading(shared: SharedContext, levels: PolicyCache) {
     let (mut needless, mut placed) = (Needless::new(), Placed::default());
     let (bundles, mut versions) = (shared.catalog.bundles(), Versions::default());
     for round in (0..ROUNDS_KEPT).cycle() {
@@ -128,11 +125,11 @@ impl Placed {
         *self = Self { topics_version, bundles, segments, of_queues };
     }
 
-    fn versions(&self, context: &Context, levels: &Levels) -> Versions {
+    fn versions(&self, context: &Context, levels: &PolicyCache) -> Versions {
         let tenures = self.bundles.iter().map(|bundle| (*bundle, tenure(context, *bundle)));
         Versions {
             topics: self.topics_version,
-            levels: levels.version(),
+            levels: *levels.version.borrow(),
             tenures: tenures.collect(),
         }
     }
@@ -152,7 +149,7 @@ fn tenure(context: &Context, bundle: Bundle) -> Tenure {
 /// return to `needless` if their hints are still the same.
 async fn candidates(
     context: &Context,
-    levels: &Levels,
+    levels: &PolicyCache,
     placed: &[SegmentId],
     doubtful: Needless,
     needless: &mut Needless,

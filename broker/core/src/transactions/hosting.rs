@@ -21,6 +21,7 @@ use super::{
     connections::Connections, coordinator::Coordinator, coordinator_segment, participant, request,
 };
 use crate::{
+    catalog::Scope,
     context::{Context, SharedContext},
     errors::Refusal,
     feature_level::Feature,
@@ -116,7 +117,8 @@ pub(crate) async fn serve(
 
 /// Aborts a deleted namespace's transactions and forgets its transactional ids. If a coordinator does not answer, they expire.
 pub(crate) async fn forget_namespace(context: &SharedContext, namespace: &NamespaceName) {
-    context.services.policies.forget(namespace);
+    let scope = Scope::Namespace(namespace.clone());
+    context.services.policies.catch_up(&context.catalog, &context.metadata_cache, &scope).await;
     if exist(context).await == Ok(false) {
         return;
     }

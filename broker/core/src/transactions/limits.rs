@@ -3,7 +3,7 @@
 use geminga_proto::names::NamespaceName;
 
 use crate::{
-    catalog::{Limit, PoliciesOf, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX},
+    catalog::{Limit, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX},
     context::Context,
     errors::Refusal,
 };
@@ -47,8 +47,7 @@ impl TransactionLimits {
         context: &Context,
         namespace: Option<&NamespaceName>,
     ) -> Result<Self, Refusal> {
-        let scope = PoliciesOf::Namespace(namespace);
-        let set = context.services.policies.get(&context.catalog, scope).await?;
+        let set = context.services.policies.get(&context.catalog, namespace).await?;
         let limit = |name, most| set.limit(name).unwrap_or(Limit { most, level: "default" });
         Ok(Self {
             timeout_ms_max: match namespace {

@@ -35,7 +35,7 @@ use tokio::sync::Semaphore;
 use super::{Call, Session};
 use crate::{
     auth::Authorized,
-    catalog::{PoliciesOf, Topic, bad_token},
+    catalog::{Topic, bad_token},
     errors::Refusal,
     half::{HalfId, Logs, batch_of, first_check_ms},
     lifecycle,
@@ -152,7 +152,7 @@ impl Session {
                 (Reason::TooManyTransactions, "the tenant may open no transaction");
             return Err(limits.open_max.reached(reason, "transactions_max", words));
         }
-        if self.may_validate(&topic).await {
+        if self.may_validate(&topic) {
             let any_segment = topic.segment(topic.segment_of(nonce as u32))?;
             self.ask_half(any_segment, Ask::Validate(sent)).await?;
         }
@@ -183,10 +183,10 @@ impl Session {
     }
 
     /// False if the topic has no schema policy, so that `Prepare` needs none of its segments. A commit checks the policy again.
-    async fn may_validate(&self, topic: &Topic) -> bool {
-        let shared = &self.shared;
-        let cached = shared.services.policies.get(&shared.catalog, PoliciesOf::Topic(topic)).await;
-        !cached.is_ok_and(|set| set.policies.schema_validation.is_none())
+    fn may_validate(&self, topic: &Topic) -> bool {
+        let above = self.shared.services.policies.cached(Some(topic.name.namespace()));
+        topic.policies.is_some_and(|own| own.schema_validation.is_some())
+            || above.is_none_or(|set| set.policies.schema_validation.is_some())
     }
 
     /// The session of one request that has passed authorization.
