@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
+use geminga_broker::amqp::Credentials;
 use geminga_kafka_protocol::{
     Code,
     messages::{MetadataRequest, MetadataTopic},
 };
-use geminga_metadata::{Key, MetadataStore, RangeRequest};
-use geminga_proto::admin::v1::{DeleteTopicRequest, DescribeTopicRequest};
+use geminga_metadata::{Change, Key, MetadataStore, RangeRequest, keys};
+use geminga_proto::{
+    admin::v1::{DeleteTopicRequest, DescribeTopicRequest},
+    names::{NamespaceName, TopicName},
+};
+use tokio::time::timeout;
 
 use super::{Wire, listens, plain};
 use crate::{
@@ -133,4 +138,32 @@ async fn a_topic_is_unloaded_once_its_activity_has_expired() {
     .await;
     eventually("its key is gone", async || active_topics(&cluster).await == 0).await;
     eventually("it is unloaded", async || loaded_partitions(&cluster).await == Some(0)).await;
+}
+
+/// Another broker would remove its key again after each write.
+#[tokio::test]
+async fn a_topic_that_is_deleted_before_the_next_sample_never_becomes_active() {
+    const DELETED: &str = "public/default/deleted";
+    let cluster = Cluster::start_as(quick).await;
+    let client = cluster.client().await;
+    let namespace = NamespaceName::parse("public/default").expect("a name");
+    let session = cluster.broker().accept().log_in(Credentials::Certificate, &namespace).await;
+    let session = session.expect("let in");
+    let cached = |name: &str| session.cached_topic(&TopicName::parse(name).expect("a name"));
+    client.topic(DELETED, 1).await;
+    eventually("it is cached", || std::future::ready(cached(DELETED).is_some())).await;
+    let deleted = cached(DELETED).expect("cached");
+    let request = DeleteTopicRequest { name: DELETED.into() };
+    client.admin().delete_topic(request).await.expect("deleted");
+    client.topic(TOPIC, 1).await;
+    eventually("the cache is past the deletion", || std::future::ready(cached(TOPIC).is_some()))
+        .await;
+
+    let key = keys::active_topic(cluster.topic_id(TOPIC).await);
+    let (revision, _) = cluster.store.get(&key).await.expect("read");
+    let mut watch = cluster.store.watch(&keys::active_topics(), revision).await.expect("watched");
+    session.note_producer(&deleted);
+    session.note_producer(&cached(TOPIC).expect("cached"));
+    let changes = timeout(TIMEOUT, watch.next()).await.expect("in time").expect("changes");
+    assert!(matches!(&changes[..], [Change::Put(item)] if item.key == key), "{changes:?}");
 }
