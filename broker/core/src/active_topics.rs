@@ -98,8 +98,11 @@ async fn run_writer(shared: SharedContext, stored: SharedActivities) {
     };
     // A time stays here until the watch shows it, so a write that failed or lost a race is repeated.
     let mut unwritten = BTreeMap::<TopicId, u64>::new();
+    let exists = |topic: TopicId| shared.metadata_cache.revision(topic).is_some();
     loop {
         sleep(shared.ownership.sample_pause()).await;
+        // A deleted topic's key would be removed after each write. A new topic has had one sample to reach the cache.
+        unwritten.retain(|topic, _| exists(*topic));
         let produced = shared.ownership.take_produced_topics().await;
         let watched = shared.metadata_cache.followed_topics();
         let (now_ms, stored) = (shared.catalog.now_ms(), stored.lock().clone());
@@ -117,7 +120,9 @@ async fn run_writer(shared: SharedContext, stored: SharedActivities) {
         }
         let mut raises = Vec::new();
         for (topic, until_ms) in &unwritten {
-            raises.push(raise(*topic, stored.get(topic), until_ms + millis(WRITE_AHEAD)));
+            if exists(*topic) {
+                raises.push(raise(*topic, stored.get(topic), until_ms + millis(WRITE_AHEAD)));
+            }
         }
         commit(&shared, raises).await;
         let mut removals = Vec::new();
