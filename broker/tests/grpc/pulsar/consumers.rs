@@ -559,3 +559,24 @@ async fn a_seek_and_a_send_that_were_given_up_in_a_short_pause_change_nothing() 
     wire.open(&producer(0, "t")).await.expect("opened");
     assert_eq!((next(&mut wire).await.0, wire.publish(&single("c")).await.1), (0, 10));
 }
+
+#[tokio::test]
+async fn a_consumer_that_hangs_up_in_a_short_pause_leaves_without_a_grace_period() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.consumer_grace = Duration::from_secs(3_600);
+    })
+    .await;
+    let mut gone = Wire::to(cluster.broker()).await;
+    four_entries(&mut gone).await;
+    let shared = consumer(0, "t", Sharing::Shared);
+    gone.subscribe(&shared, 10).await.expect("subscribed");
+    assert_eq!(next(&mut gone).await.0, 0);
+    gone.socket.shutdown().await.expect("closed");
+    // The broker shares this thread.
+    std::thread::sleep(STALE_AFTER / 3);
+    eventually("its streams have ended", async || cluster.broker().held().streams == 0).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.subscribe(&shared, 10).await.expect("subscribed");
+    assert_eq!(next(&mut wire).await.0, 0);
+}
