@@ -120,6 +120,13 @@ pub(crate) async fn serve(
     sought
 }
 
+/// No client can resume a dropped consumer, so it leaves instead of keeping its messages for the grace period.
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.send(Frame::Leave(Leave {}), None);
+    }
+}
+
 impl Consumer {
     fn is_reader(&self) -> bool {
         self.log.subscription.is_empty()
