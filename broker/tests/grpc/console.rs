@@ -7,7 +7,9 @@ use geminga_proto::{
         SearchMessagesRequest, SubscriptionLag, TopicOrder, console_client::ConsoleClient,
     },
     reason::Reason,
-    v1::{DoneRequest, ReadFrom, SeekRequest, SubscriptionType, read_from::From},
+    v1::{
+        DoneRequest, OpenPublish, ReadFrom, Route, SeekRequest, SubscriptionType, read_from::From,
+    },
 };
 
 use crate::{
@@ -44,15 +46,24 @@ async fn topics(client: &Client, order: TopicOrder, skip: u32) -> Vec<String> {
     listed.into_inner().topics.into_iter().map(|topic| topic.name).collect()
 }
 
+async fn publish_on_stream(client: &Client, segment: u32, messages: u32) {
+    let (topic, route) = (TOPIC.into(), Route::Relay.into());
+    let open = OpenPublish { topic, segment, route, stream_number: 1, ..OpenPublish::default() };
+    client.open_producer(open).await.expect("opened").publish(messages, "x").await;
+}
+
 #[tokio::test]
 async fn any_broker_reports_the_statistics_of_all_and_a_moved_segment_leaves_a_gap() {
     let pair = Pair::start(|_| {}).await;
     let client = subscribed(&pair.cluster, 16, SubscriptionType::Shared).await;
-    send(&client, sending((0..200).map(|n| message(n, n)))).await.expect("stored");
+    // Calls would make the topic active, and the other's segments would be loaded again before the gap is seen.
+    for segment in 0..16 {
+        publish_on_stream(&client, segment, 10).await;
+    }
     for client in [&client, &Client::of(&pair.other).await] {
         eventually("the time series has begun", async || {
             let now = lag(client).await.course.pop().and_then(|point| point.lag);
-            now.is_some_and(|lag| lag.messages == 200 && lag.bytes > 0)
+            now.is_some_and(|lag| lag.messages == 160 && lag.bytes > 0)
         })
         .await;
         assert_eq!(
@@ -63,7 +74,7 @@ async fn any_broker_reports_the_statistics_of_all_and_a_moved_segment_leaves_a_g
         assert_eq!(topics(client, TopicOrder::Backlog, 1).await, ["public/default/both"]);
     }
     eventually("what is published has a rate", async || {
-        send(&client, sending([message(0, 0)])).await.expect("stored");
+        publish_on_stream(&client, 0, 1).await;
         topics(&client, TopicOrder::Rate, 0).await[0] == TOPIC
     })
     .await;

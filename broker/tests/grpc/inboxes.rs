@@ -75,7 +75,8 @@ pub(crate) async fn force(wanted: Reason) -> Status {
 
 #[tokio::test]
 async fn a_reply_comes_through_any_broker_and_nothing_is_written_to_the_metadata_store() {
-    let pair = Pair::start(|_| {}).await;
+    // A sample would record the topic as active.
+    let pair = Pair::start(|config| config.sample_interval = Duration::from_secs(3_600)).await;
     let first = subscribed(&pair.cluster, 1, SubscriptionType::Shared).await;
     let clients = [first, Client::of(&pair.other).await];
     let revision = async || pair.cluster.store.get(&keys::cluster()).await.expect("read").0;
