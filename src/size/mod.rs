@@ -4,19 +4,29 @@ mod model;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use geminga_cli::{
     exit::Failure,
     output::{self, Format},
 };
-use geminga_runtime::units::{ByteSize, Period};
+use geminga_runtime::units::{ByteSize, Period, UnitError};
 use serde_json::{Value, json};
 
-use self::model::{Machines, Nodes, Plan, Workload};
+use self::model::{Nodes, Plan};
 
 const MACHINES: &str = "Machines";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    #[command(flatten)]
+    workload: Workload,
+    #[command(flatten)]
+    machines: Machines,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct Workload {
     /// Messages per second that are published, at the peak, such as 5000, 200k or 1.5M.
     #[arg(long, value_parser = rate)]
     rate: u64,
@@ -24,23 +34,27 @@ pub(crate) struct Args {
     #[arg(long, value_name = "RATE", value_parser = rate)]
     average_rate: Option<u64>,
     /// Mean size of a message after compression, such as 1KiB; a bare number means bytes.
-    #[arg(long, default_value = "1KiB", value_name = "SIZE")]
-    size: ByteSize,
+    #[arg(long = "size", default_value = "1KiB", value_name = "SIZE", value_parser = bytes)]
+    message_bytes: u64,
     /// Number of subscriptions that receive each message.
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     fan_out: u32,
     /// Time that a message is kept, such as 7d.
-    #[arg(long, default_value = "1d", value_name = "TIME")]
-    retention: Period,
+    #[arg(long, default_value = "1d", value_name = "TIME", value_parser = time)]
+    retention: Duration,
     /// Plan with tiered storage: a message stays on the bookies for this long, and in object storage until its retention ends.
-    #[arg(long, value_name = "TIME")]
-    time_on_bookies: Option<Period>,
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    time_on_bookies: Option<Duration>,
     /// Mean size of the batches that producers send. Slow producers do not fill theirs; with 1, each message is a batch.
-    #[arg(long, default_value = "64KiB", value_name = "SIZE")]
-    batch_bytes: ByteSize,
+    #[arg(long, default_value = "64KiB", value_name = "SIZE", value_parser = bytes)]
+    batch_bytes: u64,
     /// Number of replicas of each message (ledger.write_quorum).
     #[arg(long, default_value_t = 3, value_name = "COUNT")]
     copies: u32,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct Machines {
     /// CPU cores of a broker.
     #[arg(long, default_value_t = 8, value_name = "COUNT", help_heading = MACHINES)]
     broker_cores: u32,
@@ -51,11 +65,11 @@ pub(crate) struct Args {
     #[arg(long, default_value = "10", value_name = "GBITS", value_parser = gbits, help_heading = MACHINES)]
     network_gbits: f64,
     /// Bytes that a bookie's disk writes in a second, such as 600MB; a bare number means bytes.
-    #[arg(long, default_value = "600MB", value_name = "SIZE", help_heading = MACHINES)]
-    disk_bandwidth: ByteSize,
+    #[arg(long = "disk-bandwidth", default_value = "600MB", value_name = "SIZE", value_parser = bytes, help_heading = MACHINES)]
+    disk_bytes_per_second: u64,
     /// Size of a bookie's disk, such as 8TB; a bare number means bytes.
-    #[arg(long, default_value = "8TB", value_name = "SIZE", help_heading = MACHINES)]
-    disk_size: ByteSize,
+    #[arg(long = "disk-size", default_value = "8TB", value_name = "SIZE", value_parser = bytes, help_heading = MACHINES)]
+    disk_bytes: u64,
     /// Number of availability zones.
     #[arg(long, default_value_t = 3, value_name = "COUNT", help_heading = MACHINES)]
     zones: u32,
@@ -72,31 +86,21 @@ fn rate(text: &str) -> Result<u64, String> {
     rate.ok_or_else(|| "expected messages per second, such as 5000, 200k or 1.5M".to_owned())
 }
 
+fn bytes(text: &str) -> Result<u64, UnitError> {
+    text.parse().map(|ByteSize(bytes)| bytes)
+}
+
+fn time(text: &str) -> Result<Duration, UnitError> {
+    text.parse().map(|Period(time)| time)
+}
+
 fn gbits(text: &str) -> Result<f64, String> {
     let gbits = text.parse::<f64>().ok().filter(|gbits| gbits.is_finite());
     gbits.ok_or_else(|| "expected Gbit/s without a unit, such as 10 or 2.5".to_owned())
 }
 
 pub(crate) fn run(args: &Args, format: Format) -> Result<(), Failure> {
-    let workload = Workload {
-        rate: args.rate,
-        average_rate: args.average_rate,
-        message_bytes: args.size.0,
-        fan_out: args.fan_out,
-        batch_bytes: args.batch_bytes.0,
-        copies: args.copies,
-        retention: args.retention.0,
-        time_on_bookies: args.time_on_bookies.map(|time| time.0),
-    };
-    let machines = Machines {
-        broker_cores: args.broker_cores,
-        bookie_cores: args.bookie_cores,
-        network_gbits: args.network_gbits,
-        disk_bytes_per_second: args.disk_bandwidth.0,
-        disk_bytes: args.disk_size.0,
-        zones: args.zones,
-    };
-    let plan = model::plan(&workload, &machines)
+    let plan = model::plan(&args.workload, &args.machines)
         .map_err(|error| Failure::usage(error.to_string(), "size"))?;
     match format {
         Format::Table => output::fields(&rows(&plan))?,
@@ -107,7 +111,7 @@ pub(crate) fn run(args: &Args, format: Format) -> Result<(), Failure> {
             "Disk writes are doubled, because a bookie writes data again that it keeps for more than an hour.",
         );
     }
-    if args.copies == 1 {
+    if args.workload.copies == 1 {
         output::note(
             "warning: with --copies 1, a lost disk loses messages, and a stopped bookie makes its messages unreadable.",
         );

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use geminga_broker::config::{Limits, Prices, Work};
 
+use super::{Machines, Workload};
+
 /// The part of a node's cores, network and disk bandwidth that is planned for. The rest is for failures, catch-up reads and peaks.
 const PLANNED: f64 = 0.5;
 /// The part of a disk that may fill before its alert fires.
@@ -20,34 +22,6 @@ const SEGMENTS_PER_BROKER: u64 = 4;
 const BROKERS_MIN: u64 = 3;
 /// The most brokers, and the most bookies, of an answer.
 const NODES_MAX: u64 = 1_000_000;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Workload {
-    /// Messages a second, at the peak.
-    pub(super) rate: u64,
-    /// The rate that fills the storage. None: the peak lasts.
-    pub(super) average_rate: Option<u64>,
-    pub(super) message_bytes: u64,
-    /// Subscriptions that receive each message.
-    pub(super) fan_out: u32,
-    /// The mean size of a batch. A larger message is a batch of its own.
-    pub(super) batch_bytes: u64,
-    pub(super) copies: u32,
-    pub(super) retention: Duration,
-    /// None without tiered storage.
-    pub(super) time_on_bookies: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Machines {
-    pub(super) broker_cores: u32,
-    pub(super) bookie_cores: u32,
-    /// Of every node, in each direction.
-    pub(super) network_gbits: f64,
-    pub(super) disk_bytes_per_second: u64,
-    pub(super) disk_bytes: u64,
-    pub(super) zones: u32,
-}
 
 /// A workload or machines that cannot be sized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -107,9 +81,10 @@ pub(super) fn plan(workload: &Workload, machines: &Machines) -> Result<Plan, Uns
     check(workload, machines)?;
     let (rate, copies) = (workload.rate as f64, f64::from(workload.copies));
     let (bytes, fan_out) = (rate * workload.message_bytes as f64, f64::from(workload.fan_out));
+    // A message that is larger than a batch is a batch of its own.
     let batches = rate / (workload.batch_bytes / workload.message_bytes).max(1) as f64;
     let work = Work::new(rate, batches, bytes, fan_out);
-    let network = machines.network_gbits * 1e9 / 8.0 * PLANNED;
+    let network = machines.network_gbits * 1e9 / 8.0 * PLANNED; // in each direction
     // A broker reads each offloaded byte from a bookie, uploads it, and reads it back to verify it.
     let offloaded = if workload.time_on_bookies.is_some() { bytes } else { 0.0 };
 

@@ -2,7 +2,10 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::model::{Count, Machines, Plan, Unsized, Workload, plan};
+use super::{
+    Machines, Workload,
+    model::{Count, Plan, Unsized, plan},
+};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const TEN_MILLION: Workload = Workload {
