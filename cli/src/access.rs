@@ -153,7 +153,7 @@ pub(crate) async fn auth(command: AuthCommand, global: &Global) -> Result<(), Fa
             let page = json!({"principal": me.principal, "groups": me.groups, "expires": expires, "mode": me.mode, "problem": me.problem, "grants": grants});
             output::page(global.output, &["principal", "groups", "expires", "mode"], &page)?;
             if global.output == Format::Table && !grants.is_empty() {
-                output::list(global.output, &GRANT_COLUMNS, &grants)?;
+                output::list(global.output, &GRANT_COLUMNS, grants)?;
             }
             if !me.problem.is_empty() {
                 output::note(&format!("your credentials are invalid: {}", me.problem));
@@ -195,7 +195,7 @@ pub(crate) async fn grant(command: GrantCommand, global: &Global) -> Result<(), 
                 grant.role,
                 grant.scope.in_words()
             ));
-            return Ok(output::page(global.output, &GRANT_COLUMNS, &grant_row(&(&grant).into()))?);
+            return output::page(global.output, &GRANT_COLUMNS, &grant_row(&(&grant).into()));
         }
         GrantCommand::Rm(args) => {
             let grant = parse(args)?;
@@ -203,11 +203,7 @@ pub(crate) async fn grant(command: GrantCommand, global: &Global) -> Result<(), 
         }
         GrantCommand::Ls { scope, principal } => admin.grants(principal.as_ref(), &scope).await?,
     };
-    Ok(output::list(
-        global.output,
-        &GRANT_COLUMNS,
-        &grants.iter().map(grant_row).collect::<Vec<_>>(),
-    )?)
+    output::list(global.output, &GRANT_COLUMNS, grants.iter().map(grant_row))
 }
 
 pub(crate) async fn token(command: TokenCommand, global: &Global) -> Result<(), Failure> {
@@ -217,11 +213,11 @@ pub(crate) async fn token(command: TokenCommand, global: &Global) -> Result<(), 
             let made = admin.create_token(&user, valid.map(|valid| valid.0)).await?;
             if global.output == Format::Table {
                 output::note(&format!("a token of {user}; it is not shown again"));
-                return Ok(output::line(&made.token)?);
+                return output::line(&made.token);
             }
             let mut row = token_row(user.as_str(), &made.stored.unwrap_or_default());
             row["token"] = made.token.into();
-            Ok(output::document(global.output, &row)?)
+            output::document(global.output, &row)
         }
         TokenCommand::Revoke { user, hash } => {
             let hash = TokenHash::parse(&hash).map_err(|_| {
@@ -238,7 +234,7 @@ pub(crate) async fn token(command: TokenCommand, global: &Global) -> Result<(), 
             for user in users {
                 rows.extend(user.tokens.iter().map(|token| token_row(&user.name, token)));
             }
-            Ok(output::list(global.output, &["principal", "hash", "created", "expires"], &rows)?)
+            output::list(global.output, &["principal", "hash", "created", "expires"], rows)
         }
     }
 }
@@ -252,8 +248,7 @@ pub(crate) async fn principal(command: PrincipalCommand, global: &Global) -> Res
                 Some(tenant) => admin.users_of(&tenant).await?,
                 None => admin.principals(None).await?,
             };
-            let rows: Vec<_> = principals.iter().map(principal_row).collect();
-            return Ok(output::list(global.output, &COLUMNS, &rows)?);
+            return output::list(global.output, &COLUMNS, principals.iter().map(principal_row));
         }
         PrincipalCommand::Rm(Named { principal }) => {
             return removed(admin.delete_principal(&principal).await?, "principal", principal);
@@ -271,9 +266,5 @@ pub(crate) async fn principal(command: PrincipalCommand, global: &Global) -> Res
         void_tokens: disabled.is_none(),
         add_token_hashes: Vec::new(),
     };
-    Ok(output::page(
-        global.output,
-        &COLUMNS,
-        &principal_row(&admin.update_principal(request).await?),
-    )?)
+    output::page(global.output, &COLUMNS, &principal_row(&admin.update_principal(request).await?))
 }

@@ -158,7 +158,7 @@ pub(crate) async fn tenant(command: TenantCommand, global: &Global) -> Result<()
         }
         TenantCommand::Ls => {
             let rows: Vec<Value> = admin.tenants().await?.iter().map(tenant_row).collect();
-            output::list(global.output, &["name", "created_at"], &rows)?;
+            output::list(global.output, &["name", "created_at"], rows)?;
         }
         TenantCommand::Describe { name } => {
             let found = admin.tenant(&TenantName::parse(&name)?).await?;
@@ -182,8 +182,8 @@ pub(crate) async fn namespace(command: NamespaceCommand, global: &Global) -> Res
         }
         NamespaceCommand::Ls { tenant } => {
             let found = admin.namespaces(&TenantName::parse(&tenant)?).await?;
-            let rows: Vec<Value> = found.iter().map(namespace_row).collect();
-            output::list(global.output, &["name", "auto_create_topics", "created_at"], &rows)?;
+            let rows = found.iter().map(namespace_row);
+            output::list(global.output, &["name", "auto_create_topics", "created_at"], rows)?;
         }
         NamespaceCommand::Describe { name } => {
             let found = admin.namespace(&namespace_name(&name)?).await?;
@@ -275,12 +275,8 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
         TopicCommand::Half(command) => half::run(&admin, command, global.output).await?,
         TopicCommand::Ls { namespace } => {
             let found = listing::topics(&admin, namespace.as_deref()).await?;
-            let rows: Vec<Value> = found.iter().map(|topic| topic_row(topic, false)).collect();
-            output::list(
-                global.output,
-                &["name", "segments", "layout_epoch", "created_at"],
-                &rows,
-            )?;
+            let rows = found.iter().map(|topic| topic_row(topic, false));
+            output::list(global.output, &["name", "segments", "layout_epoch", "created_at"], rows)?;
         }
         TopicCommand::Describe { name } => {
             let found = admin.topic(&topic_name(&name)?).await?;
@@ -288,20 +284,17 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
         }
         TopicCommand::Where { name } => {
             let places = admin.locate_topic(&topic_name(&name)?).await?;
-            let rows: Vec<Value> = places
-                .iter()
-                .map(|place| {
-                    json!({
-                        "segment": place.segment,
-                        "bundle": place.bundle,
-                        "broker": place.broker,
-                        "address": place.address,
-                        "placed": place.placed,
-                    })
+            let rows = places.iter().map(|place| {
+                json!({
+                    "segment": place.segment,
+                    "bundle": place.bundle,
+                    "broker": place.broker,
+                    "address": place.address,
+                    "placed": place.placed,
                 })
-                .collect();
+            });
             let columns = ["segment", "bundle", "broker", "address", "placed"];
-            output::list(global.output, &columns, &rows)?;
+            output::list(global.output, &columns, rows)?;
         }
         TopicCommand::Compact { name } => {
             let name = topic_name(&name)?;
@@ -381,9 +374,8 @@ fn print_updated(topic: &Topic, format: Format) -> Result<(), Failure> {
     let mut row = topic_row(topic, false);
     row["ranges"] = ranges.clone().into();
     output::page(format, &TOPIC, &row)?;
-    if format == Format::Table && !ranges.is_empty() {
-        output::line("\n")?;
-        output::list(format, &["segment", "hashes", "parent", "cut"], &ranges)?;
+    if format == Format::Table {
+        output::section("", &["segment", "hashes", "parent", "cut"], &ranges)?;
     }
     Ok(())
 }
@@ -392,7 +384,7 @@ fn print_updated(topic: &Topic, format: Format) -> Result<(), Failure> {
 fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     let row = topic_row(topic, true);
     if format != Format::Table {
-        return Ok(output::document(format, &row)?);
+        return output::document(format, &row);
     }
     let sum = |of: fn(&SegmentState) -> u64| topic.segments.iter().map(of).sum::<u64>();
     let kept = sum(|state| state.next_offset.saturating_sub(state.first_offset));
@@ -429,7 +421,7 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     }
     columns.extend(["loaded", "epoch"]);
     output::line("\n")?;
-    Ok(output::list(format, &columns, &segments)?)
+    output::list(format, &columns, segments)
 }
 
 fn topic_row(topic: &Topic, full: bool) -> Value {

@@ -35,12 +35,12 @@ pub(super) async fn run(dry_run: bool, global: &Global) -> Result<(), Failure> {
     output::page(global.output, &fields, &row)?;
     if global.output == Format::Table {
         for (name, heading, columns) in LISTS {
-            let Some(rows) = row[name].as_array().filter(|rows| !rows.is_empty()) else { continue };
+            let Some(rows) = row[name].as_array() else { continue };
             let note = match name == "moves" && !balance.is_applied {
                 true => " that `geminga cluster balance` would make",
                 false => "",
             };
-            output::line(&format!("\n{heading}{note}:\n{}", output::table(columns, rows)))?;
+            output::section(&format!("{heading}{note}:"), columns, rows)?;
         }
     }
     Ok(())

@@ -406,8 +406,7 @@ fn report(check: &Check, steps: &Steps, healthy: bool, format: Format) -> Result
             };
             json!({"step": step.name, "took": shown(step.took), "result": result})
         };
-        let rows: Vec<Value> = steps.0.iter().map(row).collect();
-        return Ok(output::list(format, &["step", "took", "result"], &rows)?);
+        return output::list(format, &["step", "took", "result"], steps.0.iter().map(row));
     }
     let row = |step: &Step| {
         let mut row = json!({"step": step.name, "took_ms": millis(step.took)});
@@ -427,7 +426,7 @@ fn report(check: &Check, steps: &Steps, healthy: bool, format: Format) -> Result
         "took_ms": millis(took),
         "steps": steps.0.iter().map(row).collect::<Vec<Value>>(),
     });
-    Ok(output::document(format, &document)?)
+    output::document(format, &document)
 }
 
 /// In milliseconds, with one digit behind the point.

@@ -92,15 +92,14 @@ pub fn broker(command: BrokerCommand, global: &Global) -> RunningCommand<'_> {
             BrokerCommand::Ls => {
                 let rows: Vec<Value> = admin.brokers().await?.iter().map(broker_row).collect();
                 let columns = ["id", "address", "bundles", "draining", "started_at", "version"];
-                output::list(global.output, &columns, &rows)?;
+                output::list(global.output, &columns, rows)
             }
             BrokerCommand::Drain { id, cancel } => {
                 let bundles_left = admin.drain_broker(&id, cancel).await?;
                 let row = json!({"id": id, "draining": !cancel, "bundles_left": bundles_left});
-                output::object(global.output, &row)?;
+                output::object(global.output, &row)
             }
         }
-        Ok(())
     })
 }
 
@@ -114,14 +113,13 @@ pub fn bookie(command: BookieCommand, global: &Global) -> RunningCommand<'_> {
                     bookies.iter().map(|one| bookie_row(one, global.output)).collect();
                 let columns =
                     ["id", "incarnation", "state", "address", "zone", "disk_free_bytes", "drain"];
-                output::list(global.output, &columns, &rows)?;
+                output::list(global.output, &columns, rows)
             }
             BookieCommand::Drain { id, cancel } => {
                 let bookie = admin.drain_bookie(&id, cancel).await?;
-                output::object(global.output, &bookie_row(&bookie, global.output))?;
+                output::object(global.output, &bookie_row(&bookie, global.output))
             }
         }
-        Ok(())
     })
 }
 
@@ -152,7 +150,7 @@ pub(crate) async fn cluster(command: ClusterCommand, global: &Global) -> Result<
         "id",
         "advice",
     ];
-    Ok(output::page(global.output, &fields, &cluster_row(&status))?)
+    output::page(global.output, &fields, &cluster_row(&status))
 }
 
 /// Polls until the cluster has this many brokers and bookies.
@@ -211,7 +209,6 @@ pub(crate) async fn ledger(command: LedgerCommand, global: &Global) -> Result<()
         LedgerCommand::Ls { topic, under_replicated } => {
             let topic = topic.as_deref().map(topic_name).transpose()?;
             let found = admin.ledgers(topic.as_ref(), under_replicated).await?;
-            let rows: Vec<Value> = found.iter().map(ledger_row).collect();
             let columns = [
                 "id",
                 "state",
@@ -222,7 +219,7 @@ pub(crate) async fn ledger(command: LedgerCommand, global: &Global) -> Result<()
                 "copies",
                 "under_replicated",
             ];
-            output::list(global.output, &columns, &rows)?;
+            output::list(global.output, &columns, found.iter().map(ledger_row))
         }
         LedgerCommand::Describe { id } => {
             let ledger = admin.ledger(id).await?;
@@ -240,10 +237,9 @@ pub(crate) async fn ledger(command: LedgerCommand, global: &Global) -> Result<()
                 "under_replicated",
                 "fragments",
             ];
-            output::page(global.output, &fields, &row)?;
+            output::page(global.output, &fields, &row)
         }
     }
-    Ok(())
 }
 
 fn broker_row(broker: &pb::Broker) -> Value {

@@ -9,7 +9,7 @@ use std::{
 use clap::Subcommand;
 use geminga_runtime::reread::read_text;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     Global,
@@ -107,9 +107,9 @@ pub(crate) fn run(command: ContextCommand, global: &Global) -> Result<(), Failur
                     "server": context.server,
                 })
             };
-            let rows: Vec<Value> = known.contexts.iter().map(row).collect();
-            output::list(global.output, &["current", "name", "server"], &rows)?;
-            if rows.is_empty() {
+            let rows = known.contexts.iter().map(row);
+            output::list(global.output, &["current", "name", "server"], rows)?;
+            if known.contexts.is_empty() {
                 output::note("no contexts; add one: geminga context set NAME URL");
             }
         }

@@ -4,7 +4,7 @@ use geminga_client::{Reason, Retry};
 use serde_json::{Value, json};
 
 use super::{
-    exit::Failure,
+    exit::{Code, Failure},
     output::{self, Format},
 };
 
@@ -17,16 +17,14 @@ pub struct ExplainArgs {
 pub(crate) fn run(args: &ExplainArgs, format: Format) -> Result<(), Failure> {
     let Some(text) = &args.reason else {
         let rows: Vec<Value> = Reason::ALL.iter().map(|reason| row(*reason)).collect();
-        return Ok(output::list(format, &["reason", "code", "retry", "meaning"], &rows)?);
+        return output::list(format, &["reason", "code", "retry", "meaning"], rows);
     };
     let wanted = text.trim().to_uppercase().replace('-', "_");
     let reason = Reason::parse(&wanted).ok_or_else(|| {
         let shown: String = text.chars().take(60).flat_map(char::escape_default).collect();
-        let mut failure = Failure::usage(format!("{shown} is not a known error reason"), "explain");
-        failure.next = "geminga explain".into();
-        failure
+        Failure::new(Code::Usage, format!("{shown} is not a known error reason"), "geminga explain")
     })?;
-    Ok(output::object(format, &row(reason))?)
+    output::object(format, &row(reason))
 }
 
 fn row(reason: Reason) -> Value {

@@ -52,7 +52,7 @@ pub(super) async fn run(
             // A table leaves the unit out of a heading, and VALUE would promise the value itself.
             let size = if format == Format::Table { "size_bytes" } else { "value_bytes" };
             let rows: Vec<Value> = listed.into_iter().map(|half| row(half, size)).collect();
-            output::list(format, &COLUMNS, &rows)?;
+            output::list(format, &COLUMNS, rows)?;
         }
         HalfCommand::Commit { topic, ids } => {
             let topic = topic_name(&topic)?;

@@ -16,6 +16,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::exit::Failure;
+
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -29,11 +31,25 @@ pub enum Format {
 }
 
 /// Rows with named columns, each a JSON object; shown as a table or as a document.
-pub fn list(format: Format, columns: &[&str], rows: &[Value]) -> io::Result<()> {
+pub fn list(
+    format: Format,
+    columns: &[&str],
+    rows: impl IntoIterator<Item = Value>,
+) -> Result<(), Failure> {
+    let rows = Vec::from_iter(rows);
     match format {
-        Format::Table => line(&table(columns, rows).to_string()),
+        Format::Table => line(&table(columns, &rows).to_string()),
         Format::Json | Format::Yaml => document(format, &rows),
     }
+}
+
+/// A further table for people, below an empty line and a heading, which may be empty. Nothing if there are no rows.
+pub(crate) fn section(heading: &str, columns: &[&str], rows: &[Value]) -> Result<(), Failure> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    line(&format!("\n{heading}"))?;
+    line(&table(columns, rows).to_string())
 }
 
 /// A table of rows. Columns that count bytes or milliseconds show values with their unit, which their headings leave out.
@@ -48,15 +64,17 @@ pub fn table(columns: &[&str], rows: &[Value]) -> Table {
 }
 
 /// One object; for people one line for each field.
-pub fn object(format: Format, object: &Value) -> io::Result<()> {
-    let names: Vec<&str> =
-        object.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-    page(format, &names, object)
+pub fn object(format: Format, object: &Value) -> Result<(), Failure> {
+    page(format, &names(object), object)
+}
+
+fn names(object: &Value) -> Vec<&str> {
+    object.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect()
 }
 
 /// One object. For people: these fields in this order, a line each, without null ones, and a table for each list of objects.
 /// Programs get everything.
-pub fn page(format: Format, fields: &[&str], object: &Value) -> io::Result<()> {
+pub fn page(format: Format, fields: &[&str], object: &Value) -> Result<(), Failure> {
     let Format::Table = format else { return document(format, object) };
     let rows_of = |name: &str| {
         let rows = object[name].as_array()?;
@@ -69,15 +87,13 @@ pub fn page(format: Format, fields: &[&str], object: &Value) -> io::Result<()> {
     let mut text = fields_table(shown.iter().map(|(name, value)| (title(name), value.as_str())));
     for name in lists {
         let rows = rows_of(name).expect("it has rows");
-        let columns: Vec<&str> =
-            rows[0].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-        let _ = write!(text, "\n\n{}", table(&columns, rows)); // a String takes everything
+        let _ = write!(text, "\n\n{}", table(&names(&rows[0]), rows)); // a String takes everything
     }
     line(&text)
 }
 
 /// Prints named values for people, one per line.
-pub fn fields(rows: &[(&str, String)]) -> io::Result<()> {
+pub fn fields(rows: &[(&str, String)]) -> Result<(), Failure> {
     line(&fields_table(rows.iter().map(|(name, value)| ((*name).to_owned(), value.as_str()))))
 }
 
@@ -91,7 +107,7 @@ fn fields_table<'a>(rows: impl Iterator<Item = (String, &'a str)>) -> String {
 }
 
 /// A serializable value as one document.
-pub fn document(format: Format, value: &impl Serialize) -> io::Result<()> {
+pub fn document(format: Format, value: &impl Serialize) -> Result<(), Failure> {
     match format {
         Format::Yaml => {
             let text = serde_saphyr::to_string(value).map_err(io::Error::other)?;
@@ -104,12 +120,12 @@ pub fn document(format: Format, value: &impl Serialize) -> io::Result<()> {
 }
 
 /// A line of text.
-pub fn line(text: &str) -> io::Result<()> {
+pub fn line(text: &str) -> Result<(), Failure> {
     let mut out = Stream::stdout();
     for row in text.lines() {
         out.line(row.trim_end().as_bytes())?;
     }
-    out.flush()
+    Ok(out.flush()?)
 }
 
 /// A stream of data, a line each. Lines are visible once they are flushed.

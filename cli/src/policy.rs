@@ -282,7 +282,7 @@ pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<()
     let rows = rows(&answer, effective, global.output);
     let columns = ["policy", "effective", "source", "own"];
     let columns = if effective { &columns[..3] } else { &columns[..] };
-    output::list(global.output, columns, &rows)?;
+    output::list(global.output, columns, rows)?;
     note_limits_above_retention(&set, &answer.effective.unwrap_or_default());
     Ok(())
 }

@@ -31,7 +31,6 @@ pub(crate) async fn tier(command: TierCommand, global: &Global) -> Result<(), Fa
     match command {
         TierCommand::Status { topic } => {
             let segments = admin.tier_status(&topic_name(&topic)?).await?;
-            let rows: Vec<Value> = segments.iter().map(segment_row).collect();
             let columns = [
                 "segment",
                 "ledgers",
@@ -42,7 +41,7 @@ pub(crate) async fn tier(command: TierCommand, global: &Global) -> Result<(), Fa
                 "bytes_objects",
                 "last_error",
             ];
-            Ok(output::list(global.output, &columns, &rows)?)
+            output::list(global.output, &columns, segments.iter().map(segment_row))
         }
         TierCommand::Offload { topic, roll } => {
             let walk = admin.offload_topic(&topic_name(&topic)?, roll).await?;

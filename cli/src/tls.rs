@@ -89,7 +89,7 @@ pub(crate) fn run(command: TlsCommand, global: &Global) -> Result<(), Failure> {
         let (certificate, key) = issued.save(&directory, &file).map_err(failed)?;
         rows.push(json!({"certificate": certificate.to_string_lossy(), "key": key.to_string_lossy(), "names": names}));
     }
-    Ok(output::list(global.output, &["certificate", "key", "names"], &rows)?)
+    output::list(global.output, &["certificate", "key", "names"], rows)
 }
 
 fn authority(directory: &Path) -> Result<Authority, Failure> {

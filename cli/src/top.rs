@@ -149,10 +149,10 @@ pub(crate) async fn run(args: TopArgs, global: &Global) -> Result<(), Failure> {
         }
         let rows = sorted(&shown, sort);
         match &screen {
-            _ if args.once => return Ok(output::list(global.output, &COLUMNS, &rows)?),
+            _ if args.once => return output::list(global.output, &COLUMNS, rows),
             Some(screen) => screen.draw(&fit(&rows, sort, screen.size()))?,
             None if global.output == Format::Table => {
-                output::list(Format::Table, &COLUMNS, &rows)?;
+                output::list(Format::Table, &COLUMNS, rows)?;
             }
             None => {
                 let mut out = Stream::stdout();

@@ -61,8 +61,7 @@ pub(crate) async fn run(command: TxnCommand, global: &Global) -> Result<(), Fail
             if listed.is_empty() && !scope.is_empty() && !scope.contains('/') {
                 listed = admin.transactions(&topic_name(&scope)?.to_string()).await?;
             }
-            let rows: Vec<Value> = listed.iter().map(row).collect();
-            return Ok(output::list(global.output, &COLUMNS, &rows)?);
+            return output::list(global.output, &COLUMNS, listed.iter().map(row));
         }
         TxnCommand::Recover { coordinator, .. } => {
             let report = admin.recover_transactions(coordinator).await?;
@@ -71,7 +70,7 @@ pub(crate) async fn run(command: TxnCommand, global: &Global) -> Result<(), Fail
                 "entries_lost": report.entries_lost,
                 "aborted": report.aborted,
             });
-            return Ok(output::object(global.output, &row)?);
+            return output::object(global.output, &row);
         }
         TxnCommand::Abort { txn } => {
             admin.abort_transaction(txn).await?;
@@ -86,7 +85,7 @@ pub(crate) async fn run(command: TxnCommand, global: &Global) -> Result<(), Fail
     };
     let mut more = vec!["abort_reason", "producer_id", "epoch"];
     more.extend((!described.participants.is_empty()).then_some("participants"));
-    Ok(output::page(global.output, &[&COLUMNS[..], &more[..]].concat(), &row(&described))?)
+    output::page(global.output, &[&COLUMNS[..], &more[..]].concat(), &row(&described))
 }
 
 /// The last word of an enum value's name.

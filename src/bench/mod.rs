@@ -165,7 +165,7 @@ pub(crate) async fn run(command: Command, global: &Global) -> Result<(), Failure
 
 fn print(report: &Report, format: Format) -> Result<(), Failure> {
     if format != Format::Table {
-        return Ok(output::document(format, report)?);
+        return output::document(format, report);
     }
     let mut rows = vec![
         ("messages", report.messages.to_string()),
@@ -187,7 +187,7 @@ fn print(report: &Report, format: Format) -> Result<(), Failure> {
     if let Some(rss) = report.server_rss_mb {
         rows.push(("server RSS MB", format!("{rss:.0}")));
     }
-    Ok(output::fields(&rows)?)
+    output::fields(&rows)
 }
 
 async fn run_control(args: &ControlArgs, global: &Global) -> Result<(), Failure> {
@@ -215,7 +215,7 @@ async fn run_control(args: &ControlArgs, global: &Global) -> Result<(), Failure>
     let wire =
         Report::new("control socket", messages, bytes, socket.elapsed, settings("loopback socket"));
     if global.output != Format::Table {
-        return Ok(output::document(global.output, &json!({"journal": disk, "socket": wire}))?);
+        return output::document(global.output, &json!({"journal": disk, "socket": wire}));
     }
     print(&disk, global.output)?;
     print(&wire, global.output)

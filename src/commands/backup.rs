@@ -287,7 +287,7 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
                 }
             };
             let (_, written) = read(&settings, &store, &name).await?;
-            Ok(output::object(global.output, &described(&name, &written))?)
+            output::object(global.output, &described(&name, &written))
         }
         BackupCommand::Ls { flags } => {
             let settings = settings(&flags)?;
@@ -296,14 +296,13 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
             let storage = storage(&settings, &store, cluster_id(&store).await).await?;
             let all = storage.all().await.map_err(|error| failed(&error))?;
             let row = |file: &geminga_broker::backup_files::BackupFile| json!({"backup": file.name, "written_at": output::time(file.written_ms)});
-            let rows: Vec<_> = all.iter().map(row).collect();
-            Ok(output::list(global.output, &["backup", "written_at"], &rows)?)
+            output::list(global.output, &["backup", "written_at"], all.iter().map(row))
         }
         BackupCommand::Verify { backup, flags } => {
             let settings = settings(&flags)?;
             let store = roles::store(&settings).await?;
             let (name, backup) = read(&settings, &store, &backup).await?;
-            Ok(output::object(global.output, &described(&name, &backup))?)
+            output::object(global.output, &described(&name, &backup))
         }
     }
 }
@@ -346,7 +345,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
         Some(named) => {
             let (name, backup) = read(&settings, &store, named).await?;
             if args.dry_run {
-                return Ok(output::object(global.output, &described(&name, &backup))?);
+                return output::object(global.output, &described(&name, &backup));
             }
             output::note(&format!("{name} was written at {}", output::time(backup.at_ms)));
             Some(backup)
@@ -540,7 +539,7 @@ async fn status(store: &SharedStore, global: &Global) -> Result<(), Failure> {
         "confirmed": cluster.confirmed == cluster.generation,
         "newest_backup_at": output::time_or_none(newest),
     });
-    Ok(output::object(global.output, &page)?)
+    output::object(global.output, &page)
 }
 
 fn not_restored(error: &RestoreError) -> Failure {

@@ -6,7 +6,7 @@ use geminga_cli::{
     exit::Failure,
     output::{self, Format},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::roles;
 use crate::settings::{AllFlags, Effective, Reader};
@@ -40,21 +40,18 @@ pub(crate) fn run(command: ConfigCommand, global: &Global) -> Result<(), Failure
     };
     let settings = Effective::load(role, &flags.0, |name| std::env::var(name).ok())?;
     roles::check(role, &settings)?;
-    let rows: Vec<Value> = settings
-        .rows()
-        .map(|(setting, value)| {
-            let shown = match global.output {
-                Format::Table => setting.shown(&value.text),
-                Format::Json | Format::Yaml => setting.plain(&value.text),
-            };
-            json!({
-                "key": setting.key,
-                "value": shown,
-                "source": value.source.to_string(),
-                "variable": setting.variable(),
-                "meaning": setting.help,
-            })
+    let rows = settings.rows().map(|(setting, value)| {
+        let shown = match global.output {
+            Format::Table => setting.shown(&value.text),
+            Format::Json | Format::Yaml => setting.plain(&value.text),
+        };
+        json!({
+            "key": setting.key,
+            "value": shown,
+            "source": value.source.to_string(),
+            "variable": setting.variable(),
+            "meaning": setting.help,
         })
-        .collect();
-    Ok(output::list(global.output, &["key", "value", "source"], &rows)?)
+    });
+    output::list(global.output, &["key", "value", "source"], rows)
 }

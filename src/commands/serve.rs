@@ -166,7 +166,7 @@ fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(
                 .to_string()
         }
     };
-    Ok(output::line(&line)?)
+    output::line(&line)
 }
 
 impl From<StartError> for Failure {

@@ -243,11 +243,11 @@ async fn consume(
 
 fn report(statistics: &Statistics, format: Format) -> Result<(), Failure> {
     if format != Format::Table {
-        return Ok(output::document(format, statistics)?);
+        return output::document(format, statistics);
     }
     let proof = &statistics.proof;
     let rate = |messages: f64, seconds: f64| format!("{messages:.0} messages/s, {seconds:.2} s");
-    Ok(output::fields(&[
+    output::fields(&[
         ("flights published", statistics.flights.to_string()),
         ("publish", rate(statistics.publish_messages_per_second, statistics.publish_seconds)),
         ("bookie killed after", format!("{} receipts", statistics.bookie_killed_after)),
@@ -260,5 +260,5 @@ fn report(statistics: &Statistics, format: Format) -> Result<(), Failure> {
             "checksum sent / received",
             format!("{} / {}", statistics.checksum_sent, statistics.checksum_received),
         ),
-    ])?)
+    ])
 }

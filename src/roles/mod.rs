@@ -262,7 +262,7 @@ impl Process {
                 line.to_string()
             }
         };
-        Ok(output::line(&line)?)
+        output::line(&line)
     }
 
     /// Sets the readiness, by which load balancers go.

@@ -269,31 +269,16 @@ impl Import<'_> {
 }
 
 impl Report {
-    fn print(&self, format: Format, is_dry_run: bool) -> Result<(), Failure> {
+    fn print(self, format: Format, is_dry_run: bool) -> Result<(), Failure> {
         let row = |(host, note): &(Option<String>, Note)| json!({"virtual_host": host, "kind": note.kind, "name": note.name, "failed": note.is_failure, "why": note.why});
         let left_out = Vec::from_iter(self.notes.iter().map(row));
         if format == Format::Table {
-            output::list(
-                format,
-                &["virtual_host", "namespace", "kind", "new", "existing"],
-                &self.imported,
-            )?;
-            if !self.changed.is_empty() {
-                output::line("\nChanged policies:")?;
-                output::list(
-                    format,
-                    &["virtual_host", "kind", "name", "from", "to"],
-                    &self.changed,
-                )?;
-            }
-            if !left_out.is_empty() {
-                output::line("\nNot imported:")?;
-                output::list(
-                    format,
-                    &["virtual_host", "kind", "name", "failed", "why"],
-                    &left_out,
-                )?;
-            }
+            let columns = ["virtual_host", "namespace", "kind", "new", "existing"];
+            output::list(format, &columns, self.imported)?;
+            let columns = ["virtual_host", "kind", "name", "from", "to"];
+            output::section("Changed policies:", &columns, &self.changed)?;
+            let columns = ["virtual_host", "kind", "name", "failed", "why"];
+            output::section("Not imported:", &columns, &left_out)?;
         } else {
             let report = json!({"dry_run": is_dry_run, "imported": self.imported, "changed_policies": self.changed, "not_imported": left_out});
             output::document(format, &report)?;

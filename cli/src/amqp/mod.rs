@@ -111,7 +111,7 @@ async fn list(
     if format == Format::Table {
         rows.iter_mut().for_each(reword_for_table);
     }
-    Ok(output::list(format, columns, &rows)?)
+    output::list(format, columns, rows)
 }
 
 fn reword_for_table(row: &mut Value) {

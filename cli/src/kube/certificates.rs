@@ -126,7 +126,7 @@ pub(super) async fn run(
     )
     .await?;
     rows.push(json!({"object": format!("configmap/{}", args.name), "done": "published"}));
-    Ok(output::list(format, &["object", "done"], &rows)?)
+    output::list(format, &["object", "done"], rows)
 }
 
 struct Secrets {

@@ -85,7 +85,7 @@ pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Re
     let asked = |done: bool, pool: &BookiePool| row(args, pool, wanted, done);
     if args.no_wait {
         output::note(&format!("check the progress: geminga kube status{}", access.flags()));
-        return Ok(output::object(format, &asked(false, pool))?);
+        return output::object(format, &asked(false, pool));
     }
     let (mut terminate, mut interrupt) =
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use geminga_metadata::{Defragmented, EtcdConfig, EtcdMembers, EtcdTls};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Place, access::Access};
 use crate::{
@@ -72,8 +72,7 @@ pub(super) async fn run(
                 let Defragmented { endpoint, before_bytes, after_bytes } = member;
                 json!({"member": endpoint, "before_bytes": before_bytes, "after_bytes": after_bytes})
             };
-            let rows: Vec<Value> = done.iter().map(row).collect();
-            Ok(output::list(format, &["member", "before_bytes", "after_bytes"], &rows)?)
+            output::list(format, &["member", "before_bytes", "after_bytes"], done.iter().map(row))
         }
     }
 }

@@ -179,7 +179,7 @@ async fn one(word: &str, access: &Access) -> Result<Subject, Failure> {
 fn print(made: &[(Object, Preview)], access: &Access, format: Format) -> Result<(), Failure> {
     if format != Format::Table {
         let rows: Vec<Value> = made.iter().map(|(object, preview)| row(object, preview)).collect();
-        return Ok(output::document(format, &rows)?);
+        return output::document(format, &rows);
     }
     let quiet = |preview: &Preview| {
         preview.actions.is_empty() && preview.report.reason == Reason::AsSpecified

@@ -87,7 +87,7 @@ pub(super) async fn run(
         }
         ReplacementState::Done => {
             output::note(&format!("its ledgers are being copied back: {status}"));
-            Ok(output::object(format, &json!({"pod": args.pod, "pool": name, "done": true}))?)
+            output::object(format, &json!({"pod": args.pod, "pool": name, "done": true}))
         }
     }
 }

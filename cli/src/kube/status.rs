@@ -61,7 +61,7 @@ pub(super) async fn run(args: &StatusArgs, access: &Access, format: Format) -> R
         sleep(LOOK_EVERY).await;
     };
     match format {
-        Format::Table => view::print(&state)?,
+        Format::Table => output::line(&view::text(&state))?,
         Format::Json | Format::Yaml => output::document(format, &state)?,
     }
     match state.first_trouble() {

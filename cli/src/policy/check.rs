@@ -104,7 +104,7 @@ pub(super) async fn dry_run(
         "unacknowledged_messages",
     ];
     if !rows.is_empty() || !matches!(format, Format::Table) {
-        output::list(format, &columns, &rows)?;
+        output::list(format, &columns, rows)?;
     }
     all_checked(&topics)?;
     output::note(&format!("Nothing was changed. The change would delete {}.", losses(&topics)));

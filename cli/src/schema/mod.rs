@@ -115,7 +115,7 @@ pub(crate) async fn run(args: SchemaArgs, global: &Global) -> Result<(), Failure
             };
             let columns: Vec<&str> =
                 COLUMNS.into_iter().chain(deleted.then_some("deleted")).collect();
-            output::list(format, &columns, &found.iter().map(row).collect::<Vec<_>>())?;
+            output::list(format, &columns, found.iter().map(row))?;
         }
         SchemaCommand::Check { source, version } => {
             check(&schemas, &source, version, format).await?
@@ -186,12 +186,12 @@ fn show(format: Format, mut row: Value, registered: &RegisteredSchema) -> Result
             .map(|to| format!(" --ref {}={}:{}", to.name, to.subject, to.version))
             .collect();
         output::note(&format!("id {}, {}{references}", registered.id, registered.type_name));
-        return Ok(output::line(&schema.text)?);
+        return output::line(&schema.text);
     }
     let references = schema.references.iter();
     row["references"] = references
         .map(|to| json!({"name": to.name, "subject": to.subject, "version": to.version}))
         .collect();
     row["schema"] = schema.text.into();
-    Ok(output::document(format, &row)?)
+    output::document(format, &row)
 }

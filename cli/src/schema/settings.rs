@@ -68,7 +68,7 @@ impl Config {
         let row =
             |n: usize| json!({"setting": SETTINGS[n], "effective": effective[n], "own": own[n]});
         let rows: Vec<Value> = (0..SETTINGS.len()).map(row).collect();
-        Ok(output::list(format, &["setting", "effective", "own"], &rows)?)
+        output::list(format, &["setting", "effective", "own"], rows)
     }
 }
 

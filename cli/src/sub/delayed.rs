@@ -51,8 +51,8 @@ pub(super) async fn run(
                 }));
             }
             rows.sort_by_key(|(due, _)| *due);
-            let rows: Vec<Value> = rows.into_iter().map(|(_, row)| row).collect();
-            output::list(global.output, &["message", "due", "attempt"], &rows)?;
+            let rows = rows.into_iter().map(|(_, row)| row);
+            output::list(global.output, &["message", "due", "attempt"], rows)
         }
         DelayedCommand::Cancel { topic, name, messages } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
@@ -61,10 +61,9 @@ pub(super) async fn run(
                 let ranges = [(first, last)];
                 cancelled += admin.cancel_delayed(&topic, &name, segment, &ranges).await?;
             }
-            output::object(global.output, &json!({ "cancelled": cancelled }))?;
+            output::object(global.output, &json!({ "cancelled": cancelled }))
         }
     }
-    Ok(())
 }
 
 /// The given segment, or all of them.

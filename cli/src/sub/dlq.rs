@@ -177,8 +177,7 @@ pub(super) async fn run(
             if letters.iter().any(|letter| letter.foreign) {
                 columns.splice(1..1, ["topic", "subscription"]);
             }
-            let rows: Vec<Value> = letters.into_iter().map(row).collect();
-            output::list(global.output, &columns, &rows)?;
+            output::list(global.output, &columns, letters.into_iter().map(row))?;
             if cut {
                 output::note(&format!(
                     "showing the first {limit} per segment; there may be more: raise --limit"

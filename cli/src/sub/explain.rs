@@ -8,7 +8,7 @@ use super::{Failure, Global, output};
 pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<(), Failure> {
     if global.output != output::Format::Table {
         let all: Vec<Value> = segments.iter().map(explained).collect();
-        return Ok(output::document(global.output, &all)?);
+        return output::document(global.output, &all);
     }
     let held = |segment: &SegmentExplained| {
         let rows = segment.held.iter().map(|held| {
@@ -34,7 +34,7 @@ pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<()
     if segments.iter().flat_map(|segment| &segment.held).any(|held| held.blocker.is_some()) {
         columns.push("waits_for");
     }
-    output::list(global.output, &columns, &rows)?;
+    output::list(global.output, &columns, rows)?;
     notes(segments).iter().for_each(|note| output::note(note));
     Ok(())
 }

@@ -209,7 +209,7 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
                 row["backlog_messages"] = backlog.into();
             }
             let columns = ["name", "topic", "type", "backlog_messages", "start", "created_at"];
-            output::list(global.output, &columns, &rows)?;
+            output::list(global.output, &columns, rows)?;
         }
         SubCommand::Describe { topic, name } => {
             let name = SubscriptionName::parse(&name)?;
@@ -238,8 +238,8 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             args::check_offset(&client, &topic, segment, to).await?;
             let places = client.seek(&topic, &name, segment, to).await?;
             let place = |place: &geminga_client::Place| json!({ "segment": place.segment, "mark_delete_next": place.mark_delete_next });
-            let rows: Vec<Value> = places.iter().map(place).collect();
-            output::list(global.output, &["segment", "mark_delete_next"], &rows)?;
+            let rows = places.iter().map(place);
+            output::list(global.output, &["segment", "mark_delete_next"], rows)?;
             if let Position::Offset(offset) = to {
                 let short = places.iter().filter(|place| place.mark_delete_next < offset);
                 let short: Vec<String> = short.map(|place| place.segment.to_string()).collect();
@@ -265,8 +265,8 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             if opened.is_empty() {
                 output::note("no segment was waiting for its parent");
             }
-            let rows: Vec<Value> = opened.iter().map(|one| json!({ "segment": one })).collect();
-            output::list(global.output, &["segment"], &rows)?;
+            let rows = opened.iter().map(|one| json!({ "segment": one }));
+            output::list(global.output, &["segment"], rows)?;
             if !opened.is_empty() {
                 output::note(
                     "these segments no longer wait for their parents: their messages can overtake earlier ones of the same key",
@@ -283,7 +283,7 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
 fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failure> {
     let row = row(sub, full);
     if format != Format::Table {
-        return Ok(output::document(format, &row)?);
+        return output::document(format, &row);
     }
     let settings = sub.settings.clone().unwrap_or_default();
     let retry = settings.retry.clone().unwrap_or_default();
@@ -331,11 +331,10 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
         let columns =
             ["segment", "backlog_messages", "mark_delete_next", "holes", "consumers", "consumer"];
         output::line("\n")?;
-        output::list(format, &columns, &cursors)?;
+        output::list(format, &columns, cursors)?;
     }
-    if let Some(members) = row["kafka_group"]["members"].as_array().filter(|all| !all.is_empty()) {
-        output::line("\n")?;
-        output::list(format, &["client_id", "host", "segments", "id"], members)?;
+    if let Some(members) = row["kafka_group"]["members"].as_array() {
+        output::section("", &["client_id", "host", "segments", "id"], members)?;
     }
     Ok(())
 }

@@ -114,7 +114,7 @@ pub(super) async fn run(
     let mut config = json!(args.etcd_config);
     config["initial-cluster-state"] = json!(state);
     fs::write(directory.join("config.json"), config.to_string())?;
-    Ok(output::line(&format!("{} {words}", args.etcd_config.name))?)
+    output::line(&format!("{} {words}", args.etcd_config.name))
 }
 
 async fn is_founder(

@@ -1,20 +1,15 @@
 //! Formats a status for people.
 
-use std::{fmt::Write, io};
+use std::fmt::Write;
 
 use geminga_operator::crd::{ConditionStatus, DrainNote};
 
 use super::facts::{Cluster, Pool, Said, State, Warning};
-use crate::output;
 
 /// Objects that are not Ready: so many are shown for each status.
 const SHOWN_MAX: usize = 50;
 
-pub(super) fn print(state: &State) -> io::Result<()> {
-    output::line(&text(state))
-}
-
-fn text(state: &State) -> String {
+pub(super) fn text(state: &State) -> String {
     let mut out = String::new();
     for cluster in &state.clusters {
         cluster_text(&mut out, cluster);
