@@ -17,14 +17,11 @@ use geminga_client::{
 use geminga_proto::v1::Policies;
 use geminga_runtime::{random::Random, units::Period};
 use serde_json::{Value, json};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{Instant, sleep, timeout, timeout_at},
-};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::judge::{Judge, Place};
 use super::{
-    Global,
+    Global, StopSignals,
     credentials::Credentials,
     exit::{Code, Failure},
     output::{self, Format},
@@ -70,12 +67,10 @@ pub(crate) async fn run(args: CheckArgs, global: &Global) -> Result<(), Failure>
     let check = Check::new(&args, global)?;
     let mut steps = Steps::default();
     let mut used = None;
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut signals = StopSignals::catch()?;
     let outcome = tokio::select! {
         outcome = Box::pin(check.all(&mut steps, &mut used)) => outcome,
-        _ = terminate.recv() => Err(interrupted()),
-        _ = interrupt.recv() => Err(interrupted()),
+        () = signals.recv() => Err(interrupted()),
     };
     if let Some(client) = used {
         check.clean_up(&client, &mut steps).await;

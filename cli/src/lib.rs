@@ -31,6 +31,7 @@ mod produce;
 mod record;
 mod request;
 mod schema;
+mod signals;
 mod split;
 mod sub;
 mod tier;
@@ -45,7 +46,7 @@ use geminga_runtime::telemetry::{SpanExport, init_spans};
 use self::exit::Failure;
 #[cfg(feature = "kubernetes")]
 pub use self::kube::as_plugin;
-pub use self::{global::Global, produce::CompressionArg};
+pub use self::{global::Global, produce::CompressionArg, signals::StopSignals};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

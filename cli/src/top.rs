@@ -9,17 +9,11 @@ use geminga_client::{Admin, Error, TopicName, topic_name};
 use geminga_proto::admin::v1::{Subscription, Topic};
 use geminga_runtime::units::Period;
 use serde_json::{Value, json};
-use tokio::{
-    signal::{
-        ctrl_c,
-        unix::{SignalKind, signal},
-    },
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 
 use self::screen::Screen;
 use super::{
-    Global,
+    Global, StopSignals,
     exit::{Code, Failure},
     listing,
     output::{self, Format, Stream},
@@ -124,14 +118,11 @@ pub(crate) async fn run(args: TopArgs, global: &Global) -> Result<(), Failure> {
     };
     let mut key = std::pin::pin!(pressed());
     // These signals are caught, so that the terminal is restored before the end.
-    let (mut terminate, mut hang_up) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+    let mut signals = StopSignals::catch()?.with_hangup()?;
     loop {
         tokio::select! {
             biased;
-            _ = ctrl_c() => return Ok(()),
-            _ = terminate.recv() => return Ok(()),
-            _ = hang_up.recv() => return Ok(()),
+            () = signals.recv() => return Ok(()),
             pressed_key = &mut key => {
                 key.set(pressed());
                 match Sort::of_key(pressed_key) {

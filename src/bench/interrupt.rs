@@ -2,9 +2,8 @@
 
 use std::io;
 
-use geminga_cli::exit::Failure;
+use geminga_cli::{StopSignals, exit::Failure};
 use geminga_runtime::tasks::Tasks;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// Ctrl-C, SIGTERM and SIGHUP alike.
@@ -18,19 +17,13 @@ pub(super) struct Interrupts {
 
 impl Interrupts {
     pub(super) fn catch() -> io::Result<Self> {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut hangup = signal(SignalKind::hangup())?;
+        let mut signals = StopSignals::catch()?.with_hangup()?;
         let tokens = [CancellationToken::new(), CancellationToken::new()];
         let [first, second] = tokens.clone();
         let tasks = Tasks::new("bench");
         tasks.spawn("signals", async move {
             for token in tokens {
-                tokio::select! {
-                    _ = interrupt.recv() => {}
-                    _ = terminate.recv() => {}
-                    _ = hangup.recv() => {}
-                }
+                signals.recv().await;
                 token.cancel();
             }
         });

@@ -5,14 +5,13 @@ use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
 use clap::ValueEnum;
 use geminga_broker::BrokerConfig;
 use geminga_cli::{
-    Global,
+    Global, StopSignals,
     args::bare,
     exit::{Code, Failure},
     output::{self, Format},
 };
 use geminga_runtime::telemetry::{LogFormat, init_logging};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::standalone::{BOOKIES_MAX, Settings, Standalone, StartError};
 use crate::{
@@ -90,8 +89,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         },
         "info",
     );
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut signals = StopSignals::catch()?;
     let unusable = |error: SettingsError| Failure::usage(error.to_string(), "standalone");
     let access =
         Effective::load(Reader::Standalone, &args.access.0, |name| std::env::var(name).ok())?;
@@ -126,16 +124,14 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     say_ready(&standalone, has_tls, global.output)?;
     let failure = tokio::select! {
         biased;
-        _ = terminate.recv() => None,
-        _ = interrupt.recv() => None,
+        () = signals.recv() => None,
         failure = standalone.failed() => Some(failure),
     };
     tracing::info!("stopping: draining streams; a second signal exits at once");
     tokio::select! {
         biased;
         () = standalone.shutdown(DRAIN) => {}
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+        () = signals.recv() => {}
     }
     match failure {
         None => Ok(()),

@@ -73,7 +73,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let process_outdated = process.outdated();
     let failure = tokio::select! {
         biased;
-        () = process.signalled() => None,
+        () = process.signals.recv() => None,
         failure = bookie.failed() => Some(failure),
         () = process_outdated => return Err(start_again()),
     };

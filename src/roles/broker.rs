@@ -122,7 +122,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let failure = loop {
         tokio::select! {
             biased;
-            () = process.signalled() => break None,
+            () = process.signals.recv() => break None,
             failure = broker.failed() => break Some(failure.to_string()),
             () = &mut outdated => return Err(start_again()),
             Ok(()) = ready.changed() => process.set_ready(*ready.borrow_and_update()),

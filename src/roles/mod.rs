@@ -19,6 +19,7 @@ use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Durat
 
 use futures::future::join_all;
 use geminga_cli::{
+    StopSignals,
     exit::{Code, Failure},
     output::{self, Format},
 };
@@ -51,10 +52,7 @@ use geminga_runtime::{
 };
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use serde_json::json;
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::access::{configure_access, links, offer_tls};
 use crate::settings::{Effective, Reader, SettingsError};
@@ -89,8 +87,7 @@ pub(crate) struct Process {
     /// The metadata store was restored from a backup, so this process's state is stale (G4).
     outdated: watch::Sender<bool>,
     health: SocketAddr,
-    terminate: Signal,
-    interrupt: Signal,
+    signals: StopSignals,
 }
 
 impl Process {
@@ -107,8 +104,7 @@ impl Process {
         let name = member.as_str();
         let access =
             MetricsAccess { links: links(&settings, Some(member))?, ..MetricsAccess::default() };
-        let (terminate, interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let signals = StopSignals::catch()?;
         let service = if name == "broker" { "geminga-broker" } else { "geminga-bookie" };
         export_spans(&settings, service, instance)?;
         let tasks = Tasks::new(name);
@@ -142,8 +138,7 @@ impl Process {
             ready,
             outdated: watch::Sender::new(false),
             health,
-            terminate,
-            interrupt,
+            signals,
         })
     }
 
@@ -180,7 +175,7 @@ impl Process {
             }
             tokio::select! {
                 biased;
-                () = self.signalled() => return Ok(None),
+                () = self.signals.recv() => return Ok(None),
                 () = sleep(WAIT_PAUSE) => {}
             }
         }
@@ -270,14 +265,6 @@ impl Process {
         self.ready.send_replace(ready);
     }
 
-    /// Resolves when a signal asks the process to end.
-    pub(crate) async fn signalled(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
-
     /// Runs `drain`; a second signal ends it at once.
     pub(crate) async fn drain(mut self, drain: impl Future<Output = ()>) {
         self.ready.send_replace(false);
@@ -285,7 +272,7 @@ impl Process {
         tokio::select! {
             biased;
             () = drain => {}
-            () = self.signalled() => return,
+            () = self.signals.recv() => return,
         }
         self.tasks.shutdown(STOP_GRACE).await;
     }

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use geminga_cli::{
-    Global,
+    Global, StopSignals,
     exit::{Code, Failure},
     output::{self, Format},
 };
@@ -22,7 +22,6 @@ use geminga_runtime::{
     watch,
 };
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{STOP_GRACE, cannot_listen, links, member_id};
@@ -38,8 +37,7 @@ const RESYNC_MIN: Duration = Duration::from_millis(100);
 /// Runs until a signal. If several run, one works and the others stand by.
 pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Failure> {
     limits::raise();
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut signals = StopSignals::catch()?;
     let config = config(&settings)?;
     let access = MetricsAccess { links: links(&settings, None)?, ..Default::default() };
     let id = config.id.clone();
@@ -82,14 +80,12 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let mut running = std::pin::pin!(run_operator(parts, stop.clone()));
     tokio::select! {
         () = &mut running => {}
-        _ = terminate.recv() => stop.cancel(),
-        _ = interrupt.recv() => stop.cancel(),
+        () = signals.recv() => stop.cancel(),
     }
     if stop.is_cancelled() {
         tokio::select! {
             () = running => {}
-            _ = terminate.recv() => return Ok(()),
-            _ = interrupt.recv() => return Ok(()),
+            () = signals.recv() => return Ok(()),
         }
     }
     tasks.shutdown(STOP_GRACE).await;

@@ -11,16 +11,14 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{
     access::{Access, failure},
     status::drain_words,
 };
 use crate::{
+    StopSignals,
     exit::{Code, Failure},
     output::{self, Format},
 };
@@ -87,12 +85,10 @@ pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Re
         output::note(&format!("check the progress: geminga kube status{}", access.flags()));
         return output::object(format, &asked(false, pool));
     }
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut signals = StopSignals::catch()?;
     let (done, last) = tokio::select! {
         followed = follow(args, access, wanted) => followed?,
-        _ = terminate.recv() => return Err(left(args, access)),
-        _ = interrupt.recv() => return Err(left(args, access)),
+        () = signals.recv() => return Err(left(args, access)),
     };
     output::object(format, &asked(done, &last))?;
     if done {

@@ -14,13 +14,11 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::json;
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::sleep,
-};
+use tokio::time::sleep;
 
 use super::access::{Access, failure};
 use crate::{
+    StopSignals,
     exit::{Code, Failure},
     output::{self, Format},
 };
@@ -58,15 +56,13 @@ pub(super) async fn run(
     let pool = pool_of(&args.pod, access).await?;
     let request = request(args, &pool, access).await?.to_string();
     let (api, name) = (access.within::<BookiePool>(&access.namespace), pool.name_any());
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut signals = StopSignals::catch()?;
     annotate(&api, &name, Some(&request)).await?;
     let mut answer = None;
     let followed = tokio::select! {
         followed = follow(&api, &name, &request, &mut answer) => followed,
         () = sleep(args.timeout.0) => Ok(()),
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        () = signals.recv() => Ok(()),
     };
     // A request that nobody waits for must not take effect later. An accepted one continues from the pool's status.
     let withdrawn = annotate(&api, &name, None).await;
