@@ -1,6 +1,6 @@
 //! Access to the Kubernetes API, and the translation of its errors for the user.
 
-use std::time::Duration;
+use std::{fmt::Debug, time::Duration};
 
 use geminga_operator::crd::{self, GemingaCluster};
 use k8s_openapi::NamespaceResourceScope;
@@ -23,6 +23,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE_ITEMS: u32 = 500;
 /// Most objects of one kind that are listed.
 pub(super) const OBJECTS_MAX: usize = 100_000;
+
+/// A kind of object that lives in a namespace.
+pub(super) trait Namespaced:
+    Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned
+{
+}
+
+impl<K> Namespaced for K where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + Debug
+        + DeserializeOwned
+{
+}
 
 /// A Kubernetes cluster and the namespace in question.
 #[derive(Clone)]
@@ -47,35 +61,23 @@ impl Access {
         config.connect_timeout = Some(CONNECT_TIMEOUT);
         config.read_timeout = Some(READ_TIMEOUT);
         let namespace = place.namespace.clone().unwrap_or(config.default_namespace.clone());
-        let client = Client::try_from(config).map_err(|error| failure(&error))?;
+        let client = Client::try_from(config)?;
         Ok(Self { client, namespace, all: place.all_namespaces })
     }
 
     /// Objects of one namespace.
-    pub(super) fn within<K>(&self, namespace: &str) -> Api<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
-    {
+    pub(super) fn within<K: Namespaced>(&self, namespace: &str) -> Api<K> {
         Api::namespaced(self.client.clone(), namespace)
     }
 
     /// Objects in the namespace in question, or in all.
-    pub(super) fn api<K>(&self) -> Api<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
-    {
+    pub(super) fn api<K: Namespaced>(&self) -> Api<K> {
         if self.all { Api::all(self.client.clone()) } else { self.within(&self.namespace) }
     }
 
     /// All objects of one of Geminga's kinds in the namespace. If the kind is unknown, Geminga is not installed.
-    pub(super) async fn list<K>(&self) -> Result<Vec<K>, Failure>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + std::fmt::Debug
-            + DeserializeOwned,
-    {
-        all(&self.api(), "").await.map_err(|error| of_our_kinds(&error))
+    pub(super) async fn list<K: Namespaced>(&self) -> Result<Vec<K>, Failure> {
+        all(&self.api(), "").await.map_err(of_our_kinds)
     }
 
     /// The namespace in question, in words.
@@ -88,10 +90,17 @@ impl Access {
         if self.all { " -A".into() } else { format!(" -n {}", self.namespace) }
     }
 
-    /// The failure for a GemingaCluster that does not exist, with those that do.
-    pub(super) fn no_cluster(&self, name: &str, there: &[GemingaCluster]) -> Failure {
-        let there: Vec<String> = there.iter().map(ResourceExt::name_any).collect();
-        self.not_found("GemingaCluster", name, &there)
+    /// All GemingaClusters. Fails if the `named` one is not among them.
+    pub(super) async fn clusters(
+        &self,
+        named: Option<&str>,
+    ) -> Result<Vec<GemingaCluster>, Failure> {
+        let clusters: Vec<GemingaCluster> = self.list().await?;
+        let there: Vec<String> = clusters.iter().map(ResourceExt::name_any).collect();
+        match named.filter(|name| !there.iter().any(|found| found.as_str() == *name)) {
+            Some(missing) => Err(self.not_found("GemingaCluster", missing, &there)),
+            None => Ok(clusters),
+        }
     }
 
     /// The failure for an object that does not exist, with those that do.
@@ -110,7 +119,7 @@ impl Access {
 /// Everything that a label selector matches, page by page.
 pub(super) async fn all<K>(api: &Api<K>, selector: &str) -> kube::Result<Vec<K>>
 where
-    K: Clone + std::fmt::Debug + DeserializeOwned,
+    K: Clone + Debug + DeserializeOwned,
 {
     let mut params = ListParams::default().labels(selector).limit(PAGE_ITEMS);
     let mut found = Vec::new();
@@ -137,12 +146,10 @@ async fn named(context: &str) -> Result<Config, Failure> {
     Config::from_kubeconfig(&options).await.map_err(|error| {
         let known = Kubeconfig::read().map(|config| config.contexts).unwrap_or_default();
         let known: Vec<String> = known.into_iter().map(|context| context.name).collect();
-        let words = match known.as_slice() {
-            [] => format!("the context {context} cannot be used: {}", causes(&error)),
-            known if known.iter().any(|name| name == context) => {
-                format!("the context {context} cannot be used: {}", causes(&error))
-            }
-            known => format!("there is no context {context}; there are: {}", known.join(", ")),
+        let words = if known.is_empty() || known.iter().any(|name| name == context) {
+            format!("the context {context} cannot be used: {}", causes(&error))
+        } else {
+            format!("there is no context {context}; there are: {}", known.join(", "))
         };
         Failure::new(Code::Usage, words, "kubectl config get-contexts")
     })
@@ -167,37 +174,39 @@ pub(super) fn kind_of(word: &str) -> Option<ApiResource> {
 }
 
 /// The failure of a request for one of Geminga's kinds. If the kind is unknown, Geminga is not installed.
-pub(super) fn of_our_kinds(error: &kube::Error) -> Failure {
+pub(super) fn of_our_kinds(error: kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) if status.code == 404 => Failure::new(
             Code::NotFound,
             "this Kubernetes does not know Geminga's kinds: the operator's chart is not installed",
             "helm install geminga-operator charts/geminga-operator --namespace geminga --create-namespace",
         ),
-        _ => failure(error),
+        other => other.into(),
     }
 }
 
 /// The failure that a refusal means to the user.
-pub(super) fn failure(error: &kube::Error) -> Failure {
-    let (code, next) = match error {
-        kube::Error::Api(status) if status.is_forbidden() => {
-            (Code::Refused, "kubectl auth can-i --list")
-        }
-        kube::Error::Api(status) if status.code == 401 => {
-            (Code::Refused, "kubectl config get-contexts")
-        }
-        kube::Error::Api(status) if status.is_not_found() => {
-            (Code::NotFound, "geminga kube status -A")
-        }
-        kube::Error::Api(status) if status.code >= 500 || status.code == 429 => {
-            (Code::Unavailable, "kubectl get --raw /readyz")
-        }
-        kube::Error::Api(_) => (Code::Refused, "kubectl explain gemingacluster.spec"),
-        kube::Error::Auth(_) => (Code::Usage, "kubectl config get-contexts"),
-        _ => (Code::Unavailable, "kubectl cluster-info"),
-    };
-    Failure::new(code, format!("Kubernetes: {}", words(error)), next)
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        let (code, next) = match &error {
+            kube::Error::Api(status) if status.is_forbidden() => {
+                (Code::Refused, "kubectl auth can-i --list")
+            }
+            kube::Error::Api(status) if status.code == 401 => {
+                (Code::Refused, "kubectl config get-contexts")
+            }
+            kube::Error::Api(status) if status.is_not_found() => {
+                (Code::NotFound, "geminga kube status -A")
+            }
+            kube::Error::Api(status) if status.code >= 500 || status.code == 429 => {
+                (Code::Unavailable, "kubectl get --raw /readyz")
+            }
+            kube::Error::Api(_) => (Code::Refused, "kubectl explain gemingacluster.spec"),
+            kube::Error::Auth(_) => (Code::Usage, "kubectl config get-contexts"),
+            _ => (Code::Unavailable, "kubectl cluster-info"),
+        };
+        Self::new(code, format!("Kubernetes: {}", words(&error)), next)
+    }
 }
 
 /// The API's answer, or the reason why there was none.

@@ -2,7 +2,7 @@
 //!
 //! Everything is written by server-side apply, the one way of creating that a Role can limit to names.
 
-use std::{fmt::Debug, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use geminga_operator::crd::CA_KEY;
 use geminga_runtime::{
@@ -17,13 +17,12 @@ use k8s_openapi::{
     api::core::v1::{ConfigMap, Secret},
 };
 use kube::{
-    Api, Resource, ResourceExt,
+    Api, ResourceExt,
     api::{Patch, PatchParams},
 };
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::access::{Access, failure};
+use super::access::{Access, Namespaced};
 use crate::{
     exit::{Code, Failure},
     output::{self, Format},
@@ -112,7 +111,7 @@ pub(super) async fn run(
     }
     // Last, since the operator takes it as the sign that pods can start.
     let maps: Api<ConfigMap> = access.within(&access.namespace);
-    let before = maps.get_opt(&args.name).await.map_err(|error| failure(&error))?;
+    let before = maps.get_opt(&args.name).await?;
     let mut bundle = before.and_then(|map| map.data?.remove(CA_KEY)).unwrap_or_default();
     // Only added to: while a CA is changed, members must trust both.
     if let Some(new) = public.filter(|new| !bundle.contains(new.trim())) {
@@ -137,7 +136,7 @@ struct Secrets {
 
 impl Secrets {
     async fn get(&self, name: &str) -> Result<Option<Secret>, Failure> {
-        let found = self.api.get_opt(name).await.map_err(|error| failure(&error))?;
+        let found = self.api.get_opt(name).await?;
         if found.as_ref().is_some_and(|found| !found.annotations().contains_key(NAMES)) {
             return Err(self.in_the_way(name, "was created by somebody else"));
         }
@@ -224,20 +223,15 @@ fn secret(issued: &Issued, root: &Issued, annotations: &Value) -> Value {
     })
 }
 
-async fn apply<K>(
+async fn apply<K: Namespaced>(
     api: &Api<K>,
     name: &str,
     mut object: Value,
     params: PatchParams,
-) -> Result<(), Failure>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
-{
+) -> Result<(), Failure> {
     object["apiVersion"] = json!(K::api_version(&()));
     object["kind"] = json!(K::kind(&()));
     object["metadata"]["name"] = json!(name);
-    api.patch(name, &params, &Patch::Apply(&object))
-        .await
-        .map(drop)
-        .map_err(|error| failure(&error))
+    api.patch(name, &params, &Patch::Apply(&object)).await?;
+    Ok(())
 }

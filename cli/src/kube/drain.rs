@@ -13,10 +13,7 @@ use kube::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    access::{Access, failure},
-    status::drain_words,
-};
+use super::{access::Access, status::drain_words};
 use crate::{
     StopSignals,
     exit::{Code, Failure},
@@ -72,14 +69,15 @@ pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Re
     let wanted = if args.cancel {
         raised(args, pool)?
     } else {
-        let cluster = cluster_of(access, pool).await?;
+        let clusters = access.within::<GemingaCluster>(&access.namespace);
+        let cluster = clusters.get_opt(&pool.spec.cluster).await?;
         lowered(args, pool, &pools, cluster.as_ref())?
     };
     announce(args, pool, wanted, access);
     let api = access.within::<BookiePool>(&access.namespace);
     let patch = json!({"spec": {"replicas": wanted}});
     let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-    api.patch_scale(&args.pool, &params, &patch).await.map_err(|error| failure(&error))?;
+    api.patch_scale(&args.pool, &params, &patch).await?;
     let asked = |done: bool, pool: &BookiePool| row(args, pool, wanted, done);
     if args.no_wait {
         output::note(&format!("check the progress: geminga kube status{}", access.flags()));
@@ -96,11 +94,6 @@ pub(super) async fn run(args: &DrainArgs, access: &Access, format: Format) -> Re
     }
     let words = format!("not done within {}, and still running: {}", args.timeout, progress(&last));
     Err(Failure::new(Code::NotReady, words, format!("geminga kube status{}", access.flags())))
-}
-
-async fn cluster_of(access: &Access, pool: &BookiePool) -> Result<Option<GemingaCluster>, Failure> {
-    let clusters = access.within::<GemingaCluster>(&access.namespace);
-    clusters.get_opt(&pool.spec.cluster).await.map_err(|error| failure(&error))
 }
 
 /// The lower number of bookies, if new ledgers still find enough.
@@ -192,8 +185,8 @@ async fn follow(
                 return Err(Failure::new(Code::NotFound, words, "geminga kube status"));
             }
             // Only a refusal ends this: the API server may be away for a while.
-            Err(error @ kube::Error::Api(_)) => return Err(failure(&error)),
-            Err(error) => output::note(&failure(&error).message),
+            Err(error @ kube::Error::Api(_)) => return Err(error.into()),
+            Err(error) => output::note(&Failure::from(error).message),
         }
         if let Some(pool) = &last {
             if is_done(pool, wanted) {

@@ -75,15 +75,11 @@ impl Servers for Outside {
             let made = Forward::to(&self.kubernetes, namespace, cluster).await;
             forwards.insert(addresses.to_owned(), made);
         }
-        match forwards.get(addresses) {
-            Some(Ok(forward)) => {
-                let scheme = if way.ca.is_some() { "https" } else { "http" };
-                let addresses = format!("{scheme}://{}", forward.address);
-                self.clients.connect(&Way { addresses, ..way.clone() }).await
-            }
-            Some(Err(why)) => Err(ServerError::Unreachable(why.clone())),
-            None => Err(ServerError::Unreachable("no connection was set up".into())),
-        }
+        let forward =
+            forwards[addresses].as_ref().map_err(|why| ServerError::Unreachable(why.clone()))?;
+        let scheme = if way.ca.is_some() { "https" } else { "http" };
+        let addresses = format!("{scheme}://{}", forward.address);
+        self.clients.connect(&Way { addresses, ..way.clone() }).await
     }
 }
 

@@ -71,22 +71,17 @@ enum KubeCommand {
 
 pub(crate) async fn run(args: KubeArgs, global: &Global) -> Result<(), Failure> {
     let KubeArgs { place, command } = args;
-    if let KubeCommand::Plugin(command) = command {
-        return plugin::run(&command, global.output);
-    }
-    if let KubeCommand::Etcd(command) = command {
-        return Box::pin(etcd::run(&command, &place, global.output)).await;
-    }
-    let access = Access::open(&place).await?;
+    let (open, format) = (|| Access::open(&place), global.output);
     match command {
-        KubeCommand::Status(args) => status::run(&args, &access, global.output).await,
-        KubeCommand::Plan(args) => Box::pin(plan::run(&args, &access, global)).await,
-        KubeCommand::Drain(args) => drain::run(&args, &access, global.output).await,
-        KubeCommand::Replace(args) => Box::pin(replace::run(&args, &access, global.output)).await,
-        KubeCommand::Report(args) => Box::pin(report::run(&args, &access, global.output)).await,
+        KubeCommand::Status(args) => status::run(&args, &open().await?, format).await,
+        KubeCommand::Plan(args) => Box::pin(plan::run(&args, &open().await?, global)).await,
+        KubeCommand::Drain(args) => drain::run(&args, &open().await?, format).await,
+        KubeCommand::Replace(args) => Box::pin(replace::run(&args, &open().await?, format)).await,
+        KubeCommand::Report(args) => Box::pin(report::run(&args, &open().await?, format)).await,
         KubeCommand::Certificates(args) => {
-            Box::pin(certificates::run(&args, &access, global.output)).await
+            Box::pin(certificates::run(&args, &open().await?, format)).await
         }
-        KubeCommand::Etcd(_) | KubeCommand::Plugin(_) => Ok(()),
+        KubeCommand::Etcd(command) => Box::pin(etcd::run(&command, &place, format)).await,
+        KubeCommand::Plugin(command) => plugin::run(&command, format),
     }
 }

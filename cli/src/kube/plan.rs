@@ -17,7 +17,7 @@ use kube::{Api, ResourceExt, api::DynamicObject, core::ApiResource};
 use serde_json::{Value, json};
 
 use super::{
-    access::{self, Access, all, failure},
+    access::{self, Access, all},
     forward::Outside,
 };
 use crate::{
@@ -91,7 +91,7 @@ async fn made(previewer: &Previewer, subject: Subject) -> Result<(Object, Previe
     let Subject { object, cluster } = subject;
     let preview = match previewer.preview(&object, cluster.as_ref()).await {
         Ok(preview) => preview,
-        Err(OperatorError::Kubernetes(error)) => return Err(failure(&error)),
+        Err(OperatorError::Kubernetes(error)) => return Err(Failure::from(*error)),
         Err(error) => Preview { actions: Vec::new(), report: error.report() },
     };
     Ok((object, preview))
@@ -144,7 +144,7 @@ async fn everything(access: &Access) -> Result<Vec<Subject>, Failure> {
         if matches!(kind, "schema" | "grant" | "principal") {
             found = access::if_offered(found);
         }
-        let found = found.map_err(|error| access::of_our_kinds(&error))?;
+        let found = found.map_err(access::of_our_kinds)?;
         for object in found {
             let object = parsed(&resource.kind, json!(object))?;
             subjects.extend(object.map(|object| Subject { object, cluster: None }));
@@ -165,9 +165,9 @@ async fn one(word: &str, access: &Access) -> Result<Subject, Failure> {
         return Err(wrong("a single object is in one namespace: omit -A".into()));
     }
     let api = dynamic(access, &resource, &access.namespace);
-    let found = api.get_opt(name).await.map_err(|error| failure(&error))?;
+    let found = api.get_opt(name).await?;
     let Some(found) = found else {
-        let there = all(&api, "").await.map_err(|error| access::of_our_kinds(&error))?;
+        let there = all(&api, "").await.map_err(access::of_our_kinds)?;
         let there: Vec<String> = there.iter().map(ResourceExt::name_any).collect();
         return Err(access.not_found(&resource.kind, name, &there));
     };

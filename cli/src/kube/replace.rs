@@ -16,7 +16,7 @@ use kube::{
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::access::{Access, failure};
+use super::access::Access;
 use crate::{
     StopSignals,
     exit::{Code, Failure},
@@ -123,7 +123,7 @@ async fn request(
     }
     let claim = format!("data-{}", args.pod);
     let claims = access.within::<PersistentVolumeClaim>(&access.namespace);
-    let Some(found) = claims.get_opt(&claim).await.map_err(|error| failure(&error))? else {
+    let Some(found) = claims.get_opt(&claim).await? else {
         let words = format!("there is no claim {claim}; a StatefulSet recreates it with its pod");
         return Err(Failure::new(Code::NotFound, words, format!("kubectl get pods,pvc{flags}")));
     };
@@ -141,8 +141,8 @@ fn answer_of(pool: &BookiePool) -> Option<&Replacement> {
 
 async fn annotate(api: &Api<BookiePool>, pool: &str, request: Option<&str>) -> Result<(), Failure> {
     let patch = json!({"metadata": {"annotations": {REPLACE: request}}});
-    let patched = api.patch(pool, &PatchParams::default(), &Patch::Merge(&patch)).await;
-    patched.map(drop).map_err(|error| failure(&error))
+    api.patch(pool, &PatchParams::default(), &Patch::Merge(&patch)).await?;
+    Ok(())
 }
 
 /// Waits until the request is done or refused, and keeps the operator's latest answer in `answer`.
@@ -167,8 +167,8 @@ async fn follow(
                 }
             }
             // Only a refusal ends this: the API server may be away for a while.
-            Err(error @ kube::Error::Api(_)) => return Err(failure(&error)),
-            Err(error) => output::note(&failure(&error).message),
+            Err(error @ kube::Error::Api(_)) => return Err(error.into()),
+            Err(error) => output::note(&Failure::from(error).message),
         }
         sleep(POLL_EVERY).await;
     }

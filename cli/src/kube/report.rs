@@ -10,7 +10,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use geminga_operator::crd::GemingaCluster;
 use geminga_runtime::{
     clock::{Clock, SystemClock},
     units::ByteSize,
@@ -47,12 +46,7 @@ pub(super) async fn run(args: &ReportArgs, access: &Access, format: Format) -> R
     if access.all {
         return Err(Failure::usage("a report covers one namespace: name it", "kube report"));
     }
-    let clusters: Vec<GemingaCluster> = access.list().await?;
-    if let Some(name) = &args.name
-        && !clusters.iter().any(|cluster| cluster.name_any() == *name)
-    {
-        return Err(access.no_cluster(name, &clusters));
-    }
+    let clusters = access.clusters(args.name.as_deref()).await?;
     let title = match (&args.name, clusters.as_slice()) {
         (Some(name), _) => name.clone(),
         (None, [only]) => only.name_any(),

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     exit::{Code, Failure},
-    kube::access::{Access, failure},
+    kube::access::Access,
     output,
 };
 
@@ -141,7 +141,7 @@ async fn is_founder(
                     access.flags()
                 ),
             ),
-            Err(error) => failure(&error),
+            Err(error) => Failure::from(error),
         };
         if Instant::now() >= deadline {
             return Err(waits);

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Subject, dynamic, parsed};
 use crate::{
     exit::{Code, Failure},
-    kube::access::{Access, all, failure, kind_of, words},
+    kube::access::{Access, all, kind_of, words},
     output,
 };
 
@@ -78,7 +78,7 @@ async fn as_applied(mut document: Value, access: &Access) -> Result<Option<Objec
     };
     document["metadata"]["namespace"] = json!(namespace);
     let api = dynamic(access, &resource, &namespace);
-    let live = api.get_opt(&name).await.map_err(|error| failure(&error))?;
+    let live = api.get_opt(&name).await?;
     let wished = merged(document, live.as_ref().map(|live| json!(live)));
     parsed(&resource.kind, checked(&api, &name, wished, live.is_some()).await?)
 }
@@ -124,7 +124,7 @@ async fn checked(
             let words = format!("the API server would refuse it: {}", words(&error));
             Err(Failure::new(Code::Refused, words, "kubectl explain bookiepool.spec"))
         }
-        Err(error) => Err(failure(&error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -141,7 +141,7 @@ async fn followers(objects: &[Object], access: &Access) -> Result<Vec<Object>, F
     for cluster in objects.iter().filter(|object| matches!(object, Object::GemingaCluster(_))) {
         let (namespace, name) = key(cluster);
         let api = dynamic(access, &resource, &namespace);
-        for pool in all(&api, "").await.map_err(|error| failure(&error))? {
+        for pool in all(&api, "").await? {
             let Some(object) = parsed("BookiePool", json!(pool))? else { continue };
             let follows = matches!(&object, Object::BookiePool(pool) if pool.spec.cluster == name);
             if follows && !named.contains(&key(&object)) {

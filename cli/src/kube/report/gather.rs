@@ -4,20 +4,17 @@ use std::{collections::BTreeSet, fs::File, future::Future, io::BufWriter, time::
 
 use futures::{AsyncBufRead, AsyncReadExt};
 use geminga_operator::{crd::definitions, workloads::CLUSTER_LABEL};
-use k8s_openapi::{
-    NamespaceResourceScope,
-    api::{
-        apps::v1::{Deployment, ReplicaSet, StatefulSet},
-        core::v1::{Event, PersistentVolumeClaim, Pod, Service},
-        policy::v1::PodDisruptionBudget,
-    },
+use k8s_openapi::api::{
+    apps::v1::{Deployment, ReplicaSet, StatefulSet},
+    core::v1::{Event, PersistentVolumeClaim, Pod, Service},
+    policy::v1::PodDisruptionBudget,
 };
 use kube::{
-    Api, Resource, ResourceExt,
+    Api, ResourceExt,
     api::{DynamicObject, GetParams, LogParams},
     core::Request,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -25,7 +22,7 @@ use super::redact;
 use crate::{
     exit::Failure,
     kube::{
-        access::{Access, all, kind_of, words},
+        access::{Access, Namespaced, all, kind_of, words},
         archive::{Archive, PutError},
     },
     output,
@@ -164,14 +161,10 @@ impl<'a> Gather<'a> {
     }
 
     /// Adds and returns Geminga's objects of a kind in the namespace.
-    async fn objects<K>(&mut self, plural: &str) -> Result<Vec<K>, Failure>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + std::fmt::Debug
-            + DeserializeOwned
-            + Serialize,
-    {
+    async fn objects<K: Namespaced + Serialize>(
+        &mut self,
+        plural: &str,
+    ) -> Result<Vec<K>, Failure> {
         let name = format!("objects/{plural}.yaml");
         let api = self.access.within::<K>(&self.access.namespace);
         let Some(mut found) = self.asked(&name, all(&api, "")).await else { return Ok(Vec::new()) };

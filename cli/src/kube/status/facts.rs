@@ -22,7 +22,7 @@ use k8s_openapi::{
 use kube::{ResourceExt, api::ListParams};
 use serde::Serialize;
 
-use super::super::access::{Access, all, failure, if_offered, words};
+use super::super::access::{Access, Namespaced, all, if_offered, words};
 use crate::{
     exit::{Code, Failure},
     output,
@@ -168,12 +168,13 @@ impl Said {
 }
 
 impl ObjectState {
-    fn new(kind: &str, meta: &ObjectMeta, conditions: &[Condition]) -> Self {
+    fn new<K: Namespaced>(object: &K, conditions: Option<&[Condition]>) -> Self {
+        let meta = object.meta();
         Self {
-            kind: kind.to_owned(),
+            kind: K::kind(&()).into_owned(),
             namespace: meta.namespace.clone().unwrap_or_default(),
             name: meta.name.clone().unwrap_or_default(),
-            said: Said::of(meta, conditions),
+            said: Said::of(meta, conditions.unwrap_or_default()),
         }
     }
 }
@@ -181,20 +182,15 @@ impl ObjectState {
 impl State {
     /// Reads the state; `name`: only what belongs to this cluster.
     pub(super) async fn read(access: &Access, name: Option<&str>) -> Result<Self, Failure> {
-        let clusters: Vec<GemingaCluster> = access.list().await?;
+        let clusters = access.clusters(name).await?;
         let ours = |found: &str| name.is_none_or(|name| name == found);
-        if let Some(name) = name
-            && !clusters.iter().any(|cluster| cluster.name_any() == name)
-        {
-            return Err(access.no_cluster(name, &clusters));
-        }
         let pools: Vec<BookiePool> = access.list().await?;
         let mut state = Self::default();
         if name.is_none() {
             let connections: Vec<GemingaConnection> = access.list().await?;
             let object = |one: &GemingaConnection| {
                 let conditions = one.status.as_ref().map(|status| status.conditions.as_slice());
-                ObjectState::new("GemingaConnection", &one.metadata, conditions.unwrap_or_default())
+                ObjectState::new(one, conditions)
             };
             state.connections = connections.iter().map(object).collect();
         }
@@ -215,7 +211,8 @@ impl State {
             })
         };
         for pool in pools.iter().filter(|pool| name.is_none() && !there(pool)) {
-            state.not_ready.push(ObjectState::new("BookiePool", &pool.metadata, conditions(pool)));
+            let conditions = pool.status.as_ref().map(|status| status.conditions.as_slice());
+            state.not_ready.push(ObjectState::new(pool, conditions));
         }
         state.others::<Tenant>(access, name).await?;
         state.others::<TopicNamespace>(access, name).await?;
@@ -236,20 +233,15 @@ impl State {
     ) -> Result<(), Failure> {
         for object in access.list::<K>().await? {
             let conditions = object.status().map(|status| status.conditions.as_slice());
-            let state =
-                ObjectState::new(&K::kind(&()), object.meta(), conditions.unwrap_or_default());
-            self.count(state, object.cluster_ref(), name);
+            self.count(ObjectState::new(&object, conditions), object.cluster_ref(), name);
         }
         Ok(())
     }
 
     async fn schemas(&mut self, access: &Access, name: Option<&str>) -> Result<(), Failure> {
-        let listed = if_offered(all(&access.api::<Schema>(), "").await);
-        for object in listed.map_err(|error| failure(&error))? {
+        for object in if_offered(all(&access.api::<Schema>(), "").await)? {
             let conditions = object.status.as_ref().map(|status| status.conditions.as_slice());
-            let state =
-                ObjectState::new("Schema", &object.metadata, conditions.unwrap_or_default());
-            self.count(state, &object.spec.cluster_ref, name);
+            self.count(ObjectState::new(&object, conditions), &object.spec.cluster_ref, name);
         }
         Ok(())
     }
@@ -259,13 +251,9 @@ impl State {
         access: &Access,
         name: Option<&str>,
     ) -> Result<(), Failure> {
-        for object in
-            if_offered(all(&access.api::<K>(), "").await).map_err(|error| failure(&error))?
-        {
+        for object in if_offered(all(&access.api::<K>(), "").await)? {
             let conditions = object.status().map(|status| status.conditions.as_slice());
-            let state =
-                ObjectState::new(&K::kind(&()), object.meta(), conditions.unwrap_or_default());
-            self.count(state, object.cluster_ref(), name);
+            self.count(ObjectState::new(&object, conditions), object.cluster_ref(), name);
         }
         Ok(())
     }
@@ -307,10 +295,6 @@ impl State {
 
 fn trouble(kind: &str, name: &str, said: &Said) -> Option<String> {
     (!said.is_ready()).then(|| format!("{kind}/{name}: {}", said.words()))
-}
-
-fn conditions(pool: &BookiePool) -> &[Condition] {
-    pool.status.as_ref().map_or(&[], |status| &status.conditions)
 }
 
 fn cluster_state(cluster: &GemingaCluster, pools: &[BookiePool], pods: &[Pod]) -> Cluster {
@@ -391,33 +375,24 @@ async fn warnings(access: &Access, state: &State, name: Option<&str>) -> Vec<War
         }
     };
     // Names of these objects begin with that of their cluster or pool: demo-broker-..., main-bookie-0, data-main-bookie-0.
-    let parts: Vec<String> = state
-        .clusters
-        .iter()
-        .flat_map(|cluster| {
-            let pools = cluster.pools.iter().map(|pool| format!("{}-bookie", pool.name));
-            [format!("{}-broker", cluster.name)].into_iter().chain(pools)
-        })
-        .collect();
-    let named: Vec<&str> = state
-        .clusters
-        .iter()
-        .flat_map(|cluster| {
-            let pools = cluster.pools.iter().map(|pool| pool.name.as_str());
-            [cluster.name.as_str()].into_iter().chain(pools)
-        })
-        .collect();
+    let (mut named, mut parts) = (Vec::new(), Vec::new());
+    for cluster in &state.clusters {
+        named.push(cluster.name.as_str());
+        parts.push(format!("{}-broker", cluster.name));
+        for pool in &cluster.pools {
+            named.push(pool.name.as_str());
+            parts.push(format!("{}-bookie", pool.name));
+        }
+    }
     let ours = |event: &Event| {
         let about = &event.involved_object;
         let object = about.name.as_deref().unwrap_or_default();
         let of_ours = about.api_version.as_deref().unwrap_or_default().starts_with("geminga.io/");
         let object = object.strip_prefix("data-").unwrap_or(object);
-        match name {
-            None if of_ours => true,
-            _ => {
-                (of_ours && named.contains(&object))
-                    || (!of_ours && parts.iter().any(|part| object.starts_with(part.as_str())))
-            }
+        if of_ours {
+            name.is_none() || named.contains(&object)
+        } else {
+            parts.iter().any(|part| object.starts_with(part.as_str()))
         }
     };
     let now = i64::try_from(SystemClock.now().0 / 1_000).unwrap_or(i64::MAX);
