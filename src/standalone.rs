@@ -137,13 +137,14 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 
 /// A running standalone: all parts of Geminga in this process.
 pub(crate) struct Standalone {
-    broker: Broker,
+    pub(crate) broker: Broker,
     bookies: BTreeMap<u32, Bookie>,
     loopback: Loopback,
     store: EmbeddedStore,
     tasks: Tasks,
     ready: watch::Sender<bool>,
-    health: Option<SocketAddr>,
+    /// The bound address for metrics and health checks.
+    pub(crate) health: Option<SocketAddr>,
     /// Held as long as the process uses the directory.
     _lock: File,
 }
@@ -292,37 +293,11 @@ impl Standalone {
         })
     }
 
-    /// The bound address of the gRPC listener.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.broker.address()
-    }
-
-    /// The bound address of the Kafka listener.
-    pub(crate) fn kafka_address(&self) -> Option<SocketAddr> {
-        self.broker.kafka_address()
-    }
-
-    /// The bound address of the Pulsar listener.
-    pub(crate) fn pulsar_address(&self) -> Option<SocketAddr> {
-        self.broker.pulsar_address()
-    }
-
-    /// The bound address of the AMQP listener.
-    pub(crate) fn amqp_address(&self) -> Option<SocketAddr> {
-        self.broker.amqp_address()
-    }
-
-    /// The bound address for metrics and health checks.
-    pub(crate) fn health(&self) -> Option<SocketAddr> {
-        self.health
-    }
-
     /// Ends one bookie as `kill -9` would, and cuts its connections.
-    pub(crate) fn kill_bookie(&mut self, number: u32) -> bool {
-        let Some(bookie) = self.bookies.remove(&number) else { return false };
+    pub(crate) fn kill_bookie(&mut self, number: u32) {
+        let Some(bookie) = self.bookies.remove(&number) else { return };
         bookie.kill();
         self.loopback.detach(bookie.incarnation());
-        true
     }
 
     /// Resolves with a message when the process can no longer do its work: the broker failed, or the only bookie. If one of

@@ -101,12 +101,9 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         feature_level_max: roles::feature_level_max(&access).map_err(unusable)?,
         http_hosts: args.http_hosts,
         links,
-        kafka: roles::kafka_config(&access).map_err(unusable)?,
-        pulsar: roles::pulsar_config(&access).map_err(unusable)?,
         ..defaults
     };
-    broker.limits.segments_max = roles::segments_max(&access).map_err(unusable)?;
-    roles::configure_amqp(&access, &mut broker).map_err(unusable)?;
+    roles::configure_protocols(&access, &mut broker).map_err(unusable)?;
     roles::configure_access(&access, &mut broker).map_err(unusable)?;
     roles::export_spans(&access, "geminga-standalone", &broker.id).map_err(unusable)?;
     let settings = Settings {
@@ -140,29 +137,23 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
 }
 
 fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(), Failure> {
-    let listen = standalone.address().to_string();
-    let health = standalone.health().map(|address| address.to_string());
-    let (ip, port) = (standalone.address().ip(), standalone.address().port());
+    let listen = standalone.broker.address();
+    let (ip, port) = (listen.ip(), listen.port());
     // Certificates have that name, and no browser goes to 0.0.0.0.
     let is_local = ip.is_unspecified() || (has_tls && ip.is_loopback());
-    let host = if is_local { format!("localhost:{port}") } else { listen.clone() };
+    let host = if is_local { format!("localhost:{port}") } else { listen.to_string() };
     let console = format!("{}://{host}/console/", if has_tls { "https" } else { "http" });
-    let kafka = standalone.kafka_address().map(|address| address.to_string());
-    let pulsar = standalone.pulsar_address().map(|address| address.to_string());
-    let amqp = standalone.amqp_address().map(|address| address.to_string());
-    let line = match format {
-        Format::Table => {
-            let kafka = kafka.map(|address| format!("; Kafka clients connect to {address}")).unwrap_or_default();
-            let pulsar = pulsar.map(|address| format!("; Pulsar clients connect to {address}")).unwrap_or_default();
-            let amqp = amqp.map(|address| format!("; AMQP clients connect to {address}")).unwrap_or_default();
-            format!("geminga is ready on {listen}{kafka}{pulsar}{amqp}; its console is {console}")
-        }
-        Format::Json | Format::Yaml => {
-            json!({"ready": true, "listen": listen, "health": health, "console": console, "kafka": kafka, "pulsar": pulsar, "amqp": amqp})
-                .to_string()
-        }
-    };
-    output::line(&line)
+    let mut text = format!("geminga is ready on {listen}");
+    let mut object =
+        json!({"ready": true, "listen": listen, "health": standalone.health, "console": console});
+    for (protocol, address) in roles::broker::protocol_addresses(&standalone.broker) {
+        text.extend(address.map(|address| format!("; {protocol} clients connect to {address}")));
+        object[protocol.to_lowercase()] = json!(address);
+    }
+    match format {
+        Format::Table => output::line(&format!("{text}; its console is {console}")),
+        Format::Json | Format::Yaml => output::line(&object.to_string()),
+    }
 }
 
 impl From<StartError> for Failure {

@@ -102,7 +102,8 @@ async fn fly(
     server: &mut Standalone,
     flights: Vec<flights::Flight>,
 ) -> Result<Statistics, Failure> {
-    let client = Client::builder().server(format!("http://{}", server.address())).build().await?;
+    let client =
+        Client::builder().server(format!("http://{}", server.broker.address())).build().await?;
     client.admin().create_topic(&topic_name(TOPIC)?, SEGMENTS).await?;
 
     let total = flights.len();

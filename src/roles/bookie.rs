@@ -68,7 +68,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     if config.runs_auto_recovery {
         start_auto_recovery(&process, &cluster, &bookie, &id)?;
     }
-    process.say_ready("bookie", &id, (address, &[]), global.output)?;
+    process.say_ready("bookie", &id, address, &[], global.output)?;
 
     let process_outdated = process.outdated();
     let failure = tokio::select! {

@@ -103,19 +103,8 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         .await?;
     let Some(broker) = started else { return Ok(()) };
     process.access.guard.get_or_init(|| broker.metrics_guard());
-    process.say_ready(
-        "broker",
-        &parts.config.id,
-        (
-            broker.address(),
-            &[
-                ("Kafka", broker.kafka_address()),
-                ("Pulsar", broker.pulsar_address()),
-                ("AMQP", broker.amqp_address()),
-            ],
-        ),
-        global.output,
-    )?;
+    let others = protocol_addresses(&broker);
+    process.say_ready("broker", &parts.config.id, broker.address(), &others, global.output)?;
 
     let mut ready = broker.ready();
     let mut outdated = pin!(process.outdated());
@@ -133,6 +122,15 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         None => Ok(()),
         Some(failure) => Err(Failure::new(Code::Failed, failure, "geminga broker")),
     }
+}
+
+/// The protocols beside gRPC, each with the bound address of its listener.
+pub(crate) fn protocol_addresses(broker: &Broker) -> [(&'static str, Option<SocketAddr>); 3] {
+    [
+        ("Kafka", broker.kafka_address()),
+        ("Pulsar", broker.pulsar_address()),
+        ("AMQP", broker.amqp_address()),
+    ]
 }
 
 /// An empty metadata store is a new one, unless there are backups: then it was lost.
@@ -221,10 +219,7 @@ fn broker_config(settings: &Effective) -> Result<BrokerConfig, SettingsError> {
     config.successor_wait = SUCCESSOR_WAIT;
     config.lease_ttl = settings.time("metadata.lease_ttl_ms")?;
     config.auto_create_topics = settings.parse("broker.auto_create_topics")?;
-    config.kafka = super::kafka_config(settings)?;
-    config.pulsar = super::pulsar_config(settings)?;
-    super::configure_amqp(settings, &mut config)?;
-    config.limits.segments_max = super::segments_max(settings)?;
+    super::configure_protocols(settings, &mut config)?;
     access::configure_access(settings, &mut config)?;
     access::check_way_in(settings, &config.auth)?;
     Ok(config)

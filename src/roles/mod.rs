@@ -5,15 +5,13 @@
 //! grace period, and exits; a second signal ends it at once.
 
 mod access;
-mod amqp;
 pub(crate) mod bookie;
 pub(crate) mod broker;
-mod kafka;
 mod listeners;
 mod memory;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod operator;
-mod pulsar;
+mod protocols;
 
 use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Duration};
 
@@ -56,12 +54,10 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::access::{configure_access, links, offer_tls};
 use crate::settings::{Effective, Reader, SettingsError};
-pub(crate) use amqp::configure_amqp;
 pub(crate) use broker::feature_level_max;
-pub(crate) use kafka::{kafka_config, segments_max};
 pub(crate) use listeners::listeners;
 pub(crate) use memory::Memory;
-pub(crate) use pulsar::pulsar_config;
+pub(crate) use protocols::configure_protocols;
 
 /// The interval at which a waiting process logs what it is waiting for.
 const WAIT_NOTE: Duration = Duration::from_secs(5);
@@ -114,11 +110,9 @@ impl Process {
             let help = "1 while the process waits for this part before it can serve";
             registry.register("geminga_process_waiting", help, waiting.clone());
         });
-        let store = EtcdStore::connect(etcd_config(&settings)?)
-            .await
-            .map_err(|error| not_usable(&error))?;
+        let store = store(&settings).await?;
         let metrics = registry.with(MetadataMetrics::register);
-        let store: SharedStore = Arc::new(MeteredStore::new(Arc::new(store), metrics));
+        let store: SharedStore = Arc::new(MeteredStore::new(store, metrics));
         tasks.spawn("metadata-space", watch_space(Arc::clone(&store), tasks.token()));
         let (ready, is_ready) = watch::channel(false);
         let listen = settings.parse::<SocketAddr>(health_key)?;
@@ -236,7 +230,8 @@ impl Process {
         &self,
         role: &str,
         id: &str,
-        (listen, others): (SocketAddr, &[(&str, Option<SocketAddr>)]),
+        listen: SocketAddr,
+        others: &[(&str, Option<SocketAddr>)],
         format: Format,
     ) -> Result<(), Failure> {
         self.ready.send_replace(true);
