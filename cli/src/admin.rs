@@ -205,11 +205,8 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
         TopicCommand::Peek { name, from, segment, count, decode } => {
             args::check_offset(&client, &name, segment, from).await?;
             let name = topic_name(&name)?;
-            let found = admin.topic(&name).await?;
-            let layout = found.layout.unwrap_or_default();
-            let segments = layout.segments.iter().map(|info| info.segment);
-            for of in segments.filter(|of| segment.is_none_or(|segment| segment == *of)) {
-                let peeked = client.peek_records(&found.name, of, from, count).await?;
+            for of in listing::segments(&admin, &name, segment).await? {
+                let peeked = client.peek_records(&name.to_string(), of, from, count).await?;
                 let mut out = Printer::new(global.output, decode.then_some(&client), Some(&name));
                 for StoredRecord { id, record, publish_time_ms, .. } in &peeked.messages {
                     let (id, publish_time_ms) = (*id, *publish_time_ms);
@@ -315,10 +312,8 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
         }
         TopicCommand::Delete { name, yes } => {
             let name = topic_name(&name)?;
-            if !yes {
-                let question = format!("Delete {name} with all its messages and subscriptions?");
-                confirm(&question, &format!("geminga topic delete {name} --yes"))?;
-            }
+            let question = format!("Delete {name} with all its messages and subscriptions?");
+            confirm(yes, &question, &format!("geminga topic delete {name} --yes"))?;
             admin.delete_topic(&name).await?;
             output::note(&format!("deleted topic {name}"));
         }

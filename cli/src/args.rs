@@ -1,5 +1,11 @@
 //! Parsers for flag values that several commands share.
 
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
 use clap::ValueEnum;
 use geminga_client::{Client, Position, Start, topic_name};
 use geminga_runtime::{
@@ -7,7 +13,10 @@ use geminga_runtime::{
     units::{ByteSize, Period},
 };
 
-use super::{exit::Failure, output};
+use super::{
+    exit::{Code, Failure},
+    listing, output,
+};
 
 /// The start position of a new subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -107,13 +116,9 @@ pub(crate) async fn check_offset(
     position: Position,
 ) -> Result<(), Failure> {
     let Position::Offset(offset) = position else { return Ok(()) };
-    let layout = client.admin().topic(&topic_name(topic)?).await?.layout.unwrap_or_default();
     let mut end = 0;
-    for info in layout.segments {
-        if segment.is_none_or(|segment| segment == info.segment) {
-            let found = client.peek(topic, info.segment, Position::Latest, 1).await?;
-            end = end.max(found.next_offset);
-        }
+    for segment in listing::segments(&client.admin(), &topic_name(topic)?, segment).await? {
+        end = end.max(client.peek(topic, segment, Position::Latest, 1).await?.next_offset);
     }
     if offset <= end {
         return Ok(());
@@ -121,7 +126,7 @@ pub(crate) async fn check_offset(
     let time = offset.checked_mul(1_000).filter(|ms| since_1970(*ms).is_some()).map(output::time);
     let hint = time.map(|time| format!("; for the time write {time}")).unwrap_or_default();
     let words = format!("{offset} is beyond the end, the next message gets offset {end}{hint}");
-    Err(Failure::new(super::exit::Code::Usage, words, format!("geminga topic describe {topic}")))
+    Err(Failure::new(Code::Usage, words, format!("geminga topic describe {topic}")))
 }
 
 /// As [`time_ms`], or a span back such as `15m-ago`.
@@ -139,6 +144,16 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
         format!("expected a time such as {example}")
     })?;
     u64::try_from(time.as_millisecond()).map_err(|_| "the time must not be before 1970".to_owned())
+}
+
+/// The bytes of a file; `-` is standard input. Of a longer file it returns one byte more than `bytes_max`.
+pub(crate) fn read_file(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
+    match path == Path::new("-") {
+        true => io::stdin().take(limit).read_to_end(&mut bytes)?,
+        false => File::open(path)?.take(limit).read_to_end(&mut bytes)?,
+    };
+    Ok(bytes)
 }
 
 /// `NAME=VALUE`; the value may be empty, and may contain `=`.

@@ -16,12 +16,12 @@ fn is_typed() -> bool {
     is_job && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Asks `question` if a person typed the command.
+/// Asks `question` if a person typed the command, and has not said `yes` with a flag.
 ///
 /// # Errors
 /// The answer was not yes; `next` is the command that does not ask.
-pub(super) fn confirm(question: &str, next: &str) -> Result<(), Failure> {
-    if !is_typed() {
+pub(super) fn confirm(yes: bool, question: &str, next: &str) -> Result<(), Failure> {
+    if yes || !is_typed() {
         return Ok(());
     }
     output::note(&format!("{question} [y/N]"));

@@ -1,10 +1,10 @@
-//! Lists topics and subscriptions for commands that name no topic.
+//! Lists topics, segments and subscriptions for commands that name none.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_client::{
-    Admin, Error, NamespaceName, Reason, SubscriptionName,
+    Admin, Error, NamespaceName, Reason, SubscriptionName, TopicName,
     access::{Action, Role, Scope},
     namespace_name, topic_name,
 };
@@ -82,7 +82,23 @@ pub(super) async fn backlogs(admin: &Admin, subscriptions: &[Subscription]) -> V
         let topic = topic_name(&listed.topic).ok()?;
         let name = SubscriptionName::parse(&listed.name).ok()?;
         let described = tokio::time::timeout(DESCRIBE_TIMEOUT, admin.subscription(&topic, &name));
-        Some(described.await.ok()?.ok()?.cursors.iter().map(|cursor| cursor.backlog_messages).sum())
+        Some(backlog_of(&described.await.ok()?.ok()?))
     };
     stream::iter(subscriptions).map(backlog).buffered(DESCRIBED_AT_ONCE).collect().await
+}
+
+/// The backlog of a described subscription, in messages.
+pub(super) fn backlog_of(described: &Subscription) -> u64 {
+    described.cursors.iter().map(|cursor| cursor.backlog_messages).sum()
+}
+
+/// The numbers of a topic's segments; with `only`, at most that one.
+pub(super) async fn segments(
+    admin: &Admin,
+    topic: &TopicName,
+    only: Option<u32>,
+) -> Result<Vec<u32>, Error> {
+    let layout = admin.topic(topic).await?.layout.unwrap_or_default();
+    let all = layout.segments.iter().map(|info| info.segment);
+    Ok(all.filter(|segment| only.is_none_or(|only| only == *segment)).collect())
 }

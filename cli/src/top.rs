@@ -78,18 +78,11 @@ impl Sort {
     }
 }
 
-/// The counts of a topic or a subscription.
-#[derive(Clone, Copy, Debug, Default)]
-struct Counts {
-    /// Published, or settled.
-    messages: u64,
-    backlog: u64,
-}
-
 /// One look: the rows in order, and the counts from which rates are computed.
 struct Look {
     at: Instant,
-    counts: BTreeMap<(String, String), Counts>,
+    /// The messages that a topic has published, or a subscription has settled.
+    counts: BTreeMap<(String, String), u64>,
     topics: Vec<(Topic, Vec<Subscription>)>,
 }
 
@@ -250,12 +243,10 @@ async fn look(
             }
         }
         let published: u64 = topic.segments.iter().map(|state| state.next_offset).sum();
-        let key = (topic.name.clone(), String::new());
-        look.counts.insert(key, Counts { messages: published, backlog: 0 });
+        look.counts.insert((topic.name.clone(), String::new()), published);
         for sub in &subs {
-            let backlog: u64 = sub.cursors.iter().map(|cursor| cursor.backlog_messages).sum();
-            let counts = Counts { messages: published.saturating_sub(backlog), backlog };
-            look.counts.insert((topic.name.clone(), sub.name.clone()), counts);
+            let settled = published.saturating_sub(listing::backlog_of(sub));
+            look.counts.insert((topic.name.clone(), sub.name.clone()), settled);
         }
         look.topics.push((topic, subs));
     }
@@ -274,7 +265,7 @@ fn rows(before: &Look, now: &Look) -> Vec<Value> {
         let key = (topic.to_owned(), sub.to_owned());
         let (old, new) = (before.counts.get(&key), now.counts.get(&key));
         let (Some(old), Some(new)) = (old, new) else { return 0.0 };
-        let rate = new.messages.saturating_sub(old.messages) as f64 / seconds;
+        let rate = new.saturating_sub(*old) as f64 / seconds;
         (rate * 10.0).round() / 10.0
     };
     let mut rows = Vec::new();
@@ -291,8 +282,6 @@ fn rows(before: &Look, now: &Look) -> Vec<Value> {
             "stored_bytes": topic.segments.iter().map(|state| state.stored_bytes).sum::<u64>(),
         }));
         for found in subs {
-            let key = (topic.name.clone(), found.name.clone());
-            let backlog = now.counts.get(&key).copied().unwrap_or_default().backlog;
             let consumers: u64 = found
                 .cursors
                 .iter()
@@ -305,7 +294,7 @@ fn rows(before: &Look, now: &Look) -> Vec<Value> {
                 "subscription": found.name,
                 "type": sub::kind(kind),
                 "rate": rate(&topic.name, &found.name),
-                "backlog": backlog,
+                "backlog": listing::backlog_of(found),
                 "consumers": consumers,
             }));
         }

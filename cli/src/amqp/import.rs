@@ -2,8 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::File,
-    io::{self, Read},
     path::{Path, PathBuf},
 };
 
@@ -17,11 +15,12 @@ use super::{
 };
 use crate::{
     Global,
+    args::read_file,
     exit::{Code, Failure, code_of},
     output::{self, Format},
 };
 
-const FILE_BYTES_MAX: u64 = 128 << 20;
+const FILE_BYTES_MAX: usize = 128 << 20;
 const DECLARED_AT_ONCE: usize = 16;
 
 #[derive(Debug, clap::Args)]
@@ -75,13 +74,8 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
         let notes = match namespace {
             Ok(namespace) if used.insert(namespace.clone()) => {
                 let plan = Plan::new(&file, host, &namespace.to_string(), args.dry_run);
-                let mut import = Import {
-                    host,
-                    namespace: &namespace,
-                    imported: &mut report.imported,
-                    changed: &mut report.changed,
-                    notes: Vec::new(),
-                };
+                let mut import =
+                    Import { host, namespace: &namespace, report: &mut report, notes: Vec::new() };
                 import.run(&admin, plan, args.dry_run).await?;
                 import.notes
             }
@@ -105,12 +99,8 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let (mut bytes, most) = (Vec::new(), FILE_BYTES_MAX + 1);
-    let read = match path == Path::new("-") {
-        true => io::stdin().take(most).read_to_end(&mut bytes),
-        false => File::open(path).and_then(|file| file.take(most).read_to_end(&mut bytes)),
-    };
-    if read.map_err(|error| error.to_string())? as u64 == most {
+    let bytes = read_file(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+    if bytes.len() > FILE_BYTES_MAX {
         return Err(format!(
             "it has more than {} MiB: export each virtual host by itself",
             FILE_BYTES_MAX >> 20
@@ -166,8 +156,7 @@ type Policies = BTreeMap<String, String>;
 struct Import<'a> {
     host: &'a str,
     namespace: &'a NamespaceName,
-    imported: &'a mut Vec<Value>,
-    changed: &'a mut Vec<Value>,
+    report: &'a mut Report,
     notes: Vec<Note>,
 }
 
@@ -227,13 +216,13 @@ impl Import<'_> {
         names: &BTreeSet<String>,
         (old, new): (&Policies, &Policies),
     ) {
-        let parsed = |text: &String| serde_json::from_str(text).unwrap_or_else(|_| json!({}));
+        let parsed = |text: &String| super::table(text);
         for name in names {
             if let (Some(from), Some(to)) = (old.get(name).map(parsed), new.get(name).map(parsed))
                 && from != to
             {
                 let host = self.host;
-                self.changed.push(json!({"virtual_host": host, "kind": kind, "name": name, "from": from, "to": to}));
+                self.report.changed.push(json!({"virtual_host": host, "kind": kind, "name": name, "from": from, "to": to}));
             }
         }
     }
@@ -257,7 +246,7 @@ impl Import<'_> {
                 Err(why) => self.notes.push(Note::failure(kind, &name, why)),
             }
         }
-        self.imported.push(json!({
+        self.report.imported.push(json!({
             "virtual_host": self.host,
             "namespace": self.namespace.to_string(),
             "kind": kind,

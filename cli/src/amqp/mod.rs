@@ -139,10 +139,8 @@ async fn delete(
     };
     let (shown, host) =
         (format!("{kind} {name} in {namespace}"), format!("--namespace {namespace}"));
-    if !yes {
-        let next = format!("geminga amqp delete {kind} '{name}' {host} --yes");
-        confirm(&format!("Delete the {shown}, with its {with}?"), &next)?;
-    }
+    let next = format!("geminga amqp delete {kind} '{name}' {host} --yes");
+    confirm(yes, &format!("Delete the {shown}, with its {with}?"), &next)?;
     let namespace = namespace.to_string();
     let existed = match what {
         Deleted::Queue => {

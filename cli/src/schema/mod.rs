@@ -121,11 +121,11 @@ pub(crate) async fn run(args: SchemaArgs, global: &Global) -> Result<(), Failure
             check(&schemas, &source, version, format).await?
         }
         SchemaCommand::Rm { subject, version, permanent, yes } => {
-            if permanent && !yes {
+            if permanent {
                 let what = version.map_or("all versions".to_owned(), |n| format!("version {n}"));
                 let question =
                     format!("Remove {what} of {subject}? Their messages can no longer be decoded.");
-                confirm(&question, "geminga schema rm --help")?;
+                confirm(yes, &question, "geminga schema rm --help")?;
             }
             let versions = schemas.delete(&subject, version, permanent).await?;
             let row = json!({"subject": subject, "versions": versions, "permanent": permanent});

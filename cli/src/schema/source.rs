@@ -1,17 +1,13 @@
 //! Reads the schema that a command names: its file, its type and its references.
 
-use std::{
-    fs::File,
-    io::{self, Read},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use geminga_client::schemas::{self, Schema, SchemaReference};
 use geminga_runtime::reread::text_of;
 use serde_json::Value;
 
-use crate::exit::Failure;
+use crate::{args::read_file, exit::Failure};
 
 /// The registry's limit on a schema's text.
 const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -54,14 +50,8 @@ impl Source {
             };
             Failure::usage(format!("{name} cannot be used: {why}"), &format!("schema {command}"))
         };
-        let (mut bytes, most) = (Vec::new(), FILE_BYTES_MAX as u64 + 1);
-        let read = match is_input {
-            true => io::stdin().take(most).read_to_end(&mut bytes),
-            false => {
-                File::open(&self.file).and_then(|file| file.take(most).read_to_end(&mut bytes))
-            }
-        };
-        read.map_err(|error| unusable(&error.to_string()))?;
+        let bytes =
+            read_file(&self.file, FILE_BYTES_MAX).map_err(|error| unusable(&error.to_string()))?;
         let text = text(&bytes).map_err(&unusable)?;
         let schema = match self.kind.or_else(|| kind_of(&self.file, &text)) {
             Some(Kind::Avro) => schemas::avro(text),

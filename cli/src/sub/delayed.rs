@@ -1,10 +1,10 @@
 //! `geminga sub delayed`: lists and cancels messages whose delivery time has not come.
 
 use clap::Subcommand;
-use geminga_client::{Admin, SubscriptionName, TopicName, topic_name};
+use geminga_client::{Admin, SubscriptionName, topic_name};
 use serde_json::{Value, json};
 
-use super::{Failure, Global, args, output};
+use super::{Failure, Global, args, listing, output};
 
 #[derive(Debug, Subcommand)]
 pub enum DelayedCommand {
@@ -39,7 +39,11 @@ pub(super) async fn run(
         DelayedCommand::Ls { topic, name, segment, limit } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
             let mut rows: Vec<(u64, Value)> = Vec::new();
-            for segment in segments(admin, &topic, segment).await? {
+            let segments = match segment {
+                Some(segment) => vec![segment],
+                None => listing::segments(admin, &topic, None).await?,
+            };
+            for segment in segments {
                 let found = admin.delayed(&topic, &name, segment, limit as usize).await?;
                 rows.extend(found.iter().map(|message| {
                     let row = json!({
@@ -64,17 +68,4 @@ pub(super) async fn run(
             output::object(global.output, &json!({ "cancelled": cancelled }))
         }
     }
-}
-
-/// The given segment, or all of them.
-async fn segments(
-    admin: &Admin,
-    topic: &TopicName,
-    segment: Option<u32>,
-) -> Result<Vec<u32>, Failure> {
-    if let Some(segment) = segment {
-        return Ok(vec![segment]);
-    }
-    let layout = admin.topic(topic).await?.layout.unwrap_or_default();
-    Ok(layout.segments.iter().map(|info| info.segment).collect())
 }

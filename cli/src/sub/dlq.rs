@@ -16,7 +16,7 @@ use geminga_proto::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{Failure, Global, args, output};
+use super::{Failure, Global, args, listing, output};
 use crate::exit::Code;
 
 /// The most letters that the server lists in one call.
@@ -188,9 +188,7 @@ pub(super) async fn run(
             let queue = Queue::open(&admin, letters).await?;
             let replayed = match (queue.is_older, &queue.filter) {
                 (false, _) => replay(&admin, &queue, all_subscriptions).await?,
-                (true, None) if all_subscriptions => {
-                    older::replay(client, &queue.dead, &queue.topic, &queue.name).await?
-                }
+                (true, None) if all_subscriptions => older::replay(client, &queue).await?,
                 (true, None) => return Err(queue.needs_upgrade("a replay to one subscription")),
                 (true, Some(_)) => return Err(queue.needs_upgrade("picking dead letters")),
             };
@@ -330,12 +328,8 @@ pub(super) fn topic_of(sub: &Subscription) -> Result<TopicName, Failure> {
 
 /// The segments of the dead-letter topic; empty before the first message died.
 async fn dead_segments(admin: &Admin, dead: &TopicName) -> Result<Vec<u32>, Failure> {
-    match admin.topic(dead).await {
-        Ok(found) => {
-            let layout = found.layout.unwrap_or_default();
-            Ok(layout.segments.iter().map(|info| info.segment).collect())
-        }
+    match listing::segments(admin, dead, None).await {
         Err(error) if error.reason() == Some(Reason::TopicNotFound) => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
+        listed => Ok(listed?),
     }
 }

@@ -223,10 +223,8 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
         }
         SubCommand::Purge { topic, name, yes } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
-            if !yes {
-                let question = format!("Drop all waiting messages of {name} on {topic}?");
-                confirm(&question, &format!("geminga sub purge {topic} {name} --yes"))?;
-            }
+            let question = format!("Drop all waiting messages of {name} on {topic}?");
+            confirm(yes, &question, &format!("geminga sub purge {topic} {name} --yes"))?;
             let purged = admin.purge_subscription(&topic, &name).await?;
             output::object(global.output, &json!({"purged": purged}))?;
         }
@@ -253,14 +251,10 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
         }
         SubCommand::SkipBarrier { topic, name, segment, yes } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
-            if !yes {
-                let only = segment.map(|only| format!(" --segment {only}")).unwrap_or_default();
-                let question = format!("Give up key order across splits for {name} on {topic}?");
-                confirm(
-                    &question,
-                    &format!("geminga sub skip-barrier {topic} {name}{only} --yes"),
-                )?;
-            }
+            let only = segment.map(|only| format!(" --segment {only}")).unwrap_or_default();
+            let question = format!("Give up key order across splits for {name} on {topic}?");
+            let next = format!("geminga sub skip-barrier {topic} {name}{only} --yes");
+            confirm(yes, &question, &next)?;
             let opened = admin.skip_barrier(&topic, &name, segment).await?;
             if opened.is_empty() {
                 output::note("no segment was waiting for its parent");
@@ -371,8 +365,7 @@ fn row(sub: &Subscription, full: bool) -> Value {
         queue::add_to(&mut row, queue);
     }
     if full {
-        row["backlog_messages"] =
-            sub.cursors.iter().map(|cursor| cursor.backlog_messages).sum::<u64>().into();
+        row["backlog_messages"] = listing::backlog_of(sub).into();
         row["dead_letters"] =
             sub.cursors.iter().map(|cursor| cursor.dead_letters).sum::<u64>().into();
         let cursors: Vec<Value> = sub

@@ -1,7 +1,7 @@
 //! The objects of a file as they would be after `kubectl apply`. The API server fills in defaults and checks its rules in a dry
 //! run; status and finalizers come from the live objects.
 
-use std::{io::Read, path::Path};
+use std::{io, path::Path};
 
 use geminga_operator::controllers::preview::Object;
 use kube::{
@@ -12,13 +12,14 @@ use serde_json::{Value, json};
 
 use super::{Subject, dynamic, parsed};
 use crate::{
+    args::read_file,
     exit::{Code, Failure},
     kube::access::{Access, all, kind_of, words},
     output,
 };
 
 /// Largest file that is read, bytes.
-const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const FILE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The file's objects. Each cluster is followed by its live pools that the file does not name, since its spec concerns them.
 pub(super) async fn subjects(file: &Path, access: &Access) -> Result<Vec<Subject>, Failure> {
@@ -44,15 +45,9 @@ fn documents(file: &Path) -> Result<Vec<Value>, Failure> {
         let words = format!("{}: {error}", file.display());
         Failure::new(Code::Usage, words, "geminga kube plan --help")
     };
-    let mut text = String::new();
-    let read = if file == Path::new("-") {
-        std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_string(&mut text)
-    } else {
-        std::fs::File::open(file)
-            .and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
-    };
-    let bytes = read.map_err(|error| unusable(&error))?;
-    if bytes as u64 > FILE_BYTES_MAX {
+    let bytes = read_file(file, FILE_BYTES_MAX).map_err(|error| unusable(&error))?;
+    let text = io::read_to_string(bytes.as_slice()).map_err(|error| unusable(&error))?;
+    if text.len() > FILE_BYTES_MAX {
         return Err(unusable(&"it is too large"));
     }
     let found: Vec<Value> = serde_saphyr::from_multiple(&text).map_err(|error| unusable(&error))?;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{Failure, Queue, dead_segments};
-use crate::exit::Code;
+use crate::{exit::Code, listing};
 
 /// The interval at which a replay checks whether any dead letter is left.
 const REPLAY_LOOK: std::time::Duration = std::time::Duration::from_millis(300);
@@ -78,12 +78,8 @@ async fn outstanding(admin: &Admin, dead: &TopicName) -> Result<Vec<(u32, Positi
 
 /// Publishes dead letters again, under a named producer. The place in the dead-letter topic is the sequence, so each one is
 /// published once, however often a replay is started.
-pub(super) async fn replay(
-    client: &Client,
-    dead: &TopicName,
-    topic: &TopicName,
-    name: &SubscriptionName,
-) -> Result<u64, Failure> {
+pub(super) async fn replay(client: &Client, queue: &Queue) -> Result<u64, Failure> {
+    let Queue { topic, name, dead, .. } = queue;
     if dead_segments(&client.admin(), dead).await?.is_empty() {
         return Ok(0);
     }
@@ -111,9 +107,7 @@ pub(super) async fn replay(
         loop {
             tokio::time::sleep(REPLAY_LOOK).await;
             match client.admin().subscription(dead, &replay).await {
-                Ok(found) if found.cursors.iter().all(|cursor| cursor.backlog_messages == 0) => {
-                    return Ok::<(), Failure>(());
-                }
+                Ok(found) if listing::backlog_of(&found) == 0 => return Ok::<(), Failure>(()),
                 Ok(_) => {}
                 // The processor creates the subscription, or ends with the reason.
                 Err(error) if error.reason() == Some(Reason::SubscriptionNotFound) => {}
