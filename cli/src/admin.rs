@@ -1,8 +1,11 @@
 //! `geminga tenant|namespace|topic create|ls|describe|update|delete`, and commands that inspect a topic.
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
-use geminga_client::{Partitioner, Position, StoredRecord, TenantName, namespace_name, topic_name};
-use geminga_proto::admin::v1::{Namespace, SegmentState, Tenant, Topic};
+use geminga_client::{Partitioner, Position, TenantName, namespace_name, topic_name};
+use geminga_proto::{
+    admin::v1::{Namespace, SegmentState, Tenant, Topic},
+    v1::{Layout, SegmentInfo},
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -208,17 +211,8 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
             for of in listing::segments(&admin, &name, segment).await? {
                 let peeked = client.peek_records(&name.to_string(), of, from, count).await?;
                 let mut out = Printer::new(global.output, decode.then_some(&client), Some(&name));
-                for StoredRecord { id, record, publish_time_ms, .. } in &peeked.messages {
-                    let (id, publish_time_ms) = (*id, *publish_time_ms);
-                    let shown = Shown {
-                        id,
-                        record,
-                        publish_time_ms,
-                        topic: None,
-                        attempt: None,
-                        decoded: None,
-                    };
-                    out.print(&shown)?;
+                for stored in &peeked.messages {
+                    out.print(&Shown::from(stored))?;
                 }
                 out.show().await?;
                 let (shown, first) = (peeked.messages.len(), peeked.first_offset);
@@ -237,7 +231,7 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
                 PartitionerArg::Pulsar => Partitioner::Pulsar,
             };
             let created = admin.create_topic_as(&topic_name(&name)?, segments, partitioner).await?;
-            output::page(global.output, &TOPIC, &topic_row(&created, false))?;
+            output::page(global.output, &TOPIC, &topic_row(&created))?;
         }
         TopicCommand::Update { name, strict_publish: Some(is_strict), .. } => {
             let updated = admin.set_strict_publish(&topic_name(&name)?, is_strict).await?;
@@ -245,7 +239,7 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
                 output::note("the server is too old for this setting, and has changed nothing");
             }
             let columns = ["name", "strict_publish"];
-            output::page(global.output, &columns, &topic_row(&updated, false))?;
+            output::page(global.output, &columns, &topic_row(&updated))?;
         }
         TopicCommand::Update { name, segments, partitioner, unordered, strict_publish: None } => {
             let name = topic_name(&name)?;
@@ -272,7 +266,7 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
         TopicCommand::Half(command) => half::run(&admin, command, global.output).await?,
         TopicCommand::Ls { namespace } => {
             let found = listing::topics(&admin, namespace.as_deref()).await?;
-            let rows = found.iter().map(|topic| topic_row(topic, false));
+            let rows = found.iter().map(topic_row);
             output::list(global.output, &["name", "segments", "layout_epoch", "created_at"], rows)?;
         }
         TopicCommand::Describe { name } => {
@@ -366,7 +360,7 @@ fn print_updated(topic: &Topic, format: Format) -> Result<(), Failure> {
         })
     });
     let ranges: Vec<Value> = ranges.collect();
-    let mut row = topic_row(topic, false);
+    let mut row = topic_row(topic);
     row["ranges"] = ranges.clone().into();
     output::page(format, &TOPIC, &row)?;
     if format == Format::Table {
@@ -377,7 +371,11 @@ fn print_updated(topic: &Topic, format: Format) -> Result<(), Failure> {
 
 /// A page for people, everything for programs.
 fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
-    let row = topic_row(topic, true);
+    let layout = topic.layout.clone().unwrap_or_default();
+    let segments =
+        Vec::from_iter(layout.segments.iter().map(|info| segment_row(topic, &layout, info)));
+    let mut row = topic_row(topic);
+    row["segments"] = segments.clone().into();
     if format != Format::Table {
         return output::document(format, &row);
     }
@@ -405,7 +403,6 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         ("strict publish", topic.strict_publish.to_string()),
         ("layout epoch", row["layout_epoch"].to_string()),
     ])?;
-    let segments = row["segments"].as_array().cloned().unwrap_or_default();
     let mut columns =
         vec!["segment", "keys", "first_offset", "next_offset", "stored_bytes", "ledgers"];
     if segments.iter().any(|segment| !segment["parent"].is_null()) {
@@ -419,14 +416,13 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     output::list(format, &columns, segments)
 }
 
-fn topic_row(topic: &Topic, full: bool) -> Value {
+fn topic_row(topic: &Topic) -> Value {
     let layout = topic.layout.clone().unwrap_or_default();
-    let partitioner = Partitioner::try_from(layout.partitioner).ok();
-    let mut row = json!({
+    json!({
         "name": topic.name,
         "id": topic.id,
         "segments": layout.segments.len(),
-        "partitioner": match partitioner {
+        "partitioner": match Partitioner::try_from(layout.partitioner).ok() {
             Some(Partitioner::Unspecified) => "ranges",
             Some(Partitioner::Kafka) => "kafka",
             Some(Partitioner::Pulsar) => "pulsar",
@@ -435,46 +431,34 @@ fn topic_row(topic: &Topic, full: bool) -> Value {
         "strict_publish": topic.strict_publish,
         "layout_epoch": layout.epoch,
         "created_at": output::time(topic.created_at_ms),
-    });
-    if full {
-        let states: Vec<Value> = layout
-            .segments
-            .iter()
-            .map(|info| {
-                let keys = if partitioner == Some(Partitioner::Kafka) {
-                    format!("murmur2%{}={}", layout.segments.len(), info.segment)
-                } else if partitioner == Some(Partitioner::Pulsar) {
-                    format!("hashCode%{}={}", layout.segments.len(), info.segment)
-                } else {
-                    let keys = info.keys.unwrap_or_default();
-                    format!("{:08x}-{:08x}", keys.first, keys.last)
-                };
-                let mut state = json!({ "segment": info.segment, "keys": keys });
-                if let Some(split) = info.split {
-                    (state["parent"], state["cut"]) = (split.parent.into(), split.cut.into());
-                }
-                if let Some(found) =
-                    topic.segments.iter().find(|state| state.segment == info.segment)
-                {
-                    state["loaded"] = found.loaded.into();
-                    let known = |value: u64| if found.loaded { value.into() } else { Value::Null };
-                    state["epoch"] = known(found.epoch);
-                    state["first_offset"] = known(found.first_offset);
-                    state["next_offset"] = known(found.next_offset);
-                    state["stable_offset"] =
-                        known(found.stable_offset.unwrap_or(found.next_offset));
-                    state["stored_bytes"] = known(found.stored_bytes);
-                    state["ledgers"] = known(found.ledgers.into());
-                    if found.compacted_to > 0 {
-                        state["compacted_to"] = found.compacted_to.into();
-                        state["compacted_messages"] = found.compacted_messages.into();
-                        state["compacted_bytes"] = found.compacted_bytes.into();
-                    }
-                }
-                state
-            })
-            .collect();
-        row["segments"] = states.into();
+    })
+}
+
+fn segment_row(topic: &Topic, layout: &Layout, info: &SegmentInfo) -> Value {
+    let (count, range) = (layout.segments.len(), info.keys.unwrap_or_default());
+    let keys = match layout.partitioner() {
+        Partitioner::Kafka => format!("murmur2%{count}={}", info.segment),
+        Partitioner::Pulsar => format!("hashCode%{count}={}", info.segment),
+        Partitioner::Unspecified => format!("{:08x}-{:08x}", range.first, range.last),
+    };
+    let mut state = json!({ "segment": info.segment, "keys": keys });
+    if let Some(split) = info.split {
+        (state["parent"], state["cut"]) = (split.parent.into(), split.cut.into());
     }
-    row
+    if let Some(found) = topic.segments.iter().find(|state| state.segment == info.segment) {
+        state["loaded"] = found.loaded.into();
+        let known = |value: u64| if found.loaded { value.into() } else { Value::Null };
+        state["epoch"] = known(found.epoch);
+        state["first_offset"] = known(found.first_offset);
+        state["next_offset"] = known(found.next_offset);
+        state["stable_offset"] = known(found.stable_offset.unwrap_or(found.next_offset));
+        state["stored_bytes"] = known(found.stored_bytes);
+        state["ledgers"] = known(found.ledgers.into());
+        if found.compacted_to > 0 {
+            state["compacted_to"] = found.compacted_to.into();
+            state["compacted_messages"] = found.compacted_messages.into();
+            state["compacted_bytes"] = found.compacted_bytes.into();
+        }
+    }
+    state
 }

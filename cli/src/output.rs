@@ -199,18 +199,21 @@ pub fn time_or_none(ms: u64) -> Value {
     if ms == 0 { Value::Null } else { time(ms).into() }
 }
 
-/// A number of bytes for people, in the largest unit in which it is at least 1.
+/// A number of milliseconds for people, such as 90s.
+pub(crate) fn period(ms: u64) -> String {
+    Period(std::time::Duration::from_millis(ms)).to_string()
+}
+
+/// A number of bytes for people.
 pub fn size(bytes: u64) -> String {
+    scaled(bytes).map_or_else(|| format!("{bytes}B"), |(number, unit)| format!("{number:.1}{unit}"))
+}
+
+/// A number of bytes in the largest unit in which it is at least 1; none below 1 KiB.
+pub(crate) fn scaled(bytes: u64) -> Option<(f64, &'static str)> {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let mut left = bytes as f64;
-    let mut unit = "B";
-    for next in UNITS {
-        if left < 1024.0 {
-            break;
-        }
-        (left, unit) = (left / 1024.0, next);
-    }
-    if unit == "B" { format!("{bytes}B") } else { format!("{left:.1}{unit}") }
+    let power = bytes.checked_ilog(1024).filter(|power| *power > 0)?;
+    Some((bytes as f64 / 1024_u64.pow(power) as f64, UNITS[power as usize - 1]))
 }
 
 /// Text that a terminal only shows: control characters, and those that change the direction of writing, are written as in JSON.
@@ -259,9 +262,7 @@ fn cell(name: &str, value: &Value) -> String {
         Value::String(text) => written_out(text, |_| false).into_owned(),
         Value::Number(number) => match number.as_u64() {
             Some(bytes) if name.split('_').any(|word| word == "bytes") => size(bytes),
-            Some(ms) if name.ends_with("_ms") => {
-                Period(std::time::Duration::from_millis(ms)).to_string()
-            }
+            Some(ms) if name.ends_with("_ms") => period(ms),
             _ => number.to_string(),
         },
         Value::Array(items) => {

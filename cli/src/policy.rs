@@ -179,7 +179,7 @@ fn parse(unit: Unit, text: &str, value_max: u64) -> Result<u64, String> {
 fn shown(unit: Unit, value: u64) -> String {
     match unit {
         Unit::Time if value == TIME_MAX_MS => FOREVER.to_owned(),
-        Unit::Time => Period(std::time::Duration::from_millis(value)).to_string(),
+        Unit::Time => output::period(value),
         Unit::Size => ByteSize(value).to_string(),
         Unit::Count => value.to_string(),
         // A newer server's number has no word here, and is shown as the default.
@@ -189,8 +189,8 @@ fn shown(unit: Unit, value: u64) -> String {
     }
 }
 
-impl Values {
-    fn augment(command: Command) -> Command {
+impl Args for Values {
+    fn augment_args(command: Command) -> Command {
         FIELDS.iter().fold(command, |command, field| {
             let arg = Arg::new(field.name).long(flag(field)).help(help(field.name));
             let value_max = field.value_max;
@@ -216,6 +216,10 @@ impl Values {
             })
         })
     }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
 }
 
 impl FromArgMatches for Values {
@@ -232,16 +236,6 @@ impl FromArgMatches for Values {
             }
         }
         Ok(())
-    }
-}
-
-impl Args for Values {
-    fn augment_args(command: Command) -> Command {
-        Self::augment(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment(command)
     }
 }
 
@@ -354,7 +348,7 @@ mod tests {
     use super::*;
 
     fn set(args: &[&str]) -> Result<Policies, Error> {
-        let command = Values::augment(Command::new("set"));
+        let command = Values::augment_args(Command::new("set"));
         let matches = command.try_get_matches_from([&["set"], args].concat())?;
         Ok(*Values::from_arg_matches(&matches)?.0)
     }

@@ -8,11 +8,11 @@
 //! ```
 //! Fields that the server adds (topic, offset, times, decoded) are ignored when a line is read, so that consumed lines can be published.
 
-use std::{borrow::Cow, collections::BTreeSet, fmt};
+use std::{borrow::Cow, collections::BTreeSet, fmt, str::FromStr};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use geminga_client::{MessageId, Record, TopicName, schemas::DecodedRecord};
+use geminga_client::{MessageId, Record, StoredRecord, TopicName, schemas::DecodedRecord};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, Visitor},
@@ -28,6 +28,7 @@ const SHOWN_MAX: usize = 60;
 /// # Errors
 /// A message that says what is wrong with the line, and what to write instead.
 pub(crate) fn read(line: &[u8]) -> Result<Record, String> {
+    const TIME: &str = "whole milliseconds since 1970";
     let Pairs(fields) = serde_json::from_slice(line).map_err(|error| no_object(line, &error))?;
     let mut record = Record::null();
     let (mut has_value, mut subject) = (false, None);
@@ -52,11 +53,11 @@ pub(crate) fn read(line: &[u8]) -> Result<Record, String> {
             }
             "headers" => headers(raw, &mut record)?,
             "more_headers" => more_headers(raw, &mut record)?,
-            "event_time_ms" => record.event_time_ms = time(&name, raw)?,
-            "deliver_at_ms" => record.deliver_at_ms = time(&name, raw)?,
+            "event_time_ms" => record.event_time_ms = whole(&name, raw, TIME)?,
+            "deliver_at_ms" => record.deliver_at_ms = whole(&name, raw, TIME)?,
             "subject" => subject = text(&name, raw)?.map(Cow::into_owned),
-            "priority" => record.priority = whole(&name, raw)?.unwrap_or(0),
-            "ttl_ms" => record.ttl_ms = whole(&name, raw)?,
+            "priority" => record.priority = whole(&name, raw, "a whole number")?.unwrap_or(0),
+            "ttl_ms" => record.ttl_ms = whole(&name, raw, "a whole number")?,
             "topic" | "segment" | "offset" | "publish_time_ms" | "producer_name" | "attempt"
             | "handle" | "lease_ms" | "decoded" => {}
             _ => {
@@ -124,20 +125,8 @@ fn text<'a>(name: &str, raw: &'a RawValue) -> Result<Option<Cow<'a, str>>, Strin
     }
 }
 
-fn time(name: &str, raw: &RawValue) -> Result<Option<u64>, String> {
-    match raw.get() {
-        "null" => Ok(None),
-        number => number.parse().map(Some).map_err(|_| {
-            format!(
-                "{name} is {}: write whole milliseconds since 1970, without quotes",
-                cut(number)
-            )
-        }),
-    }
-}
-
-fn whole<T: std::str::FromStr>(name: &str, raw: &RawValue) -> Result<Option<T>, String> {
-    let wrong = |_| format!("{name} is {}: write a whole number, without quotes", cut(raw.get()));
+fn whole<T: FromStr>(name: &str, raw: &RawValue, expected: &str) -> Result<Option<T>, String> {
+    let wrong = |_| format!("{name} is {}: write {expected}, without quotes", cut(raw.get()));
     (raw.get() != "null").then(|| raw.get().parse::<T>()).transpose().map_err(wrong)
 }
 
@@ -222,6 +211,13 @@ pub(crate) struct Shown<'a> {
     pub(crate) attempt: Option<u32>,
     /// Set if the broker was asked to decode it.
     pub(crate) decoded: Option<&'a DecodedRecord>,
+}
+
+impl<'a> From<&'a StoredRecord> for Shown<'a> {
+    fn from(stored: &'a StoredRecord) -> Self {
+        let (id, record, publish_time_ms) = (stored.id, &stored.record, stored.publish_time_ms);
+        Self { id, record, publish_time_ms, topic: None, attempt: None, decoded: None }
+    }
 }
 
 impl Serialize for Shown<'_> {

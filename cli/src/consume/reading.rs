@@ -72,13 +72,10 @@ pub(super) async fn run(
             out.show().await?;
         }
         let Some(stored) = item.transpose()? else { break };
-        let (id, record, publish_time_ms) = (stored.id, &stored.record, stored.publish_time_ms);
-        let shown =
-            Shown { id, record, publish_time_ms, topic: None, attempt: None, decoded: None };
-        out.print(&shown)?;
+        out.print(&Shown::from(&stored))?;
         (count, idle) = (count + 1, Duration::ZERO);
         if let Some(ends) = &mut ends {
-            ends.saw(id);
+            ends.saw(stored.id);
         }
     }
     out.show().await?;

@@ -10,23 +10,14 @@ pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<()
         let all: Vec<Value> = segments.iter().map(explained).collect();
         return output::document(global.output, &all);
     }
-    let held = |segment: &SegmentExplained| {
-        let rows = segment.held.iter().map(|held| {
-            json!({
-                "segment": segment.segment,
-                "held_by": held_by(held.by()),
-                "messages": held.messages,
-                "first_offset": held.first_offset,
-                "consumer": held.consumer,
-                "until": output::time_or_none(held.until_ms),
-                "transaction": held.txn,
-                "principal": held.principal,
-                "waits_for": blocker(held),
-            })
-        });
-        rows.collect::<Vec<Value>>()
-    };
-    let rows: Vec<Value> = segments.iter().flat_map(held).collect();
+    let mut rows = Vec::new();
+    for segment in segments {
+        for mut row in segment.held.iter().map(held_row) {
+            row["segment"] = segment.segment.into();
+            row["held_by"] = row["by"].take();
+            rows.push(row);
+        }
+    }
     let mut columns = vec!["segment", "held_by", "messages", "first_offset", "consumer", "until"];
     if segments.iter().flat_map(|segment| &segment.held).any(|held| !held.txn.is_empty()) {
         columns.extend(["transaction", "principal"]);
@@ -90,37 +81,30 @@ fn notes(segments: &[SegmentExplained]) -> Vec<String> {
     notes
 }
 
+fn held_row(held: &Held) -> Value {
+    json!({
+        "by": held_by(held.by()),
+        "messages": held.messages,
+        "first_offset": held.first_offset,
+        "consumer": held.consumer,
+        "until": output::time_or_none(held.until_ms),
+        "transaction": held.txn,
+        "principal": held.principal,
+        "waits_for": blocker(held),
+    })
+}
+
 fn explained(segment: &SegmentExplained) -> Value {
-    let held: Vec<Value> = segment
-        .held
-        .iter()
-        .map(|held| {
-            json!({
-                "by": held_by(held.by()),
-                "messages": held.messages,
-                "first_offset": held.first_offset,
-                "consumer": held.consumer,
-                "until": output::time_or_none(held.until_ms),
-                "transaction": held.txn,
-                "principal": held.principal,
-                "waits_for": blocker(held),
-            })
+    let consumers = segment.consumers.iter().map(|consumer| {
+        json!({
+            "name": consumer.name,
+            "active": consumer.active,
+            "connected": consumer.connected,
+            "credit_messages": consumer.credit_messages,
+            "credit_bytes": consumer.credit_bytes,
+            "held_messages": consumer.held_messages,
         })
-        .collect();
-    let consumers: Vec<Value> = segment
-        .consumers
-        .iter()
-        .map(|consumer| {
-            json!({
-                "name": consumer.name,
-                "active": consumer.active,
-                "connected": consumer.connected,
-                "credit_messages": consumer.credit_messages,
-                "credit_bytes": consumer.credit_bytes,
-                "held_messages": consumer.held_messages,
-            })
-        })
-        .collect();
+    });
     json!({
         "segment": segment.segment,
         "broker": segment.broker,
@@ -133,8 +117,8 @@ fn explained(segment: &SegmentExplained) -> Value {
         "filtered": segment.filtered,
         "expired": segment.expired,
         "overflowed": segment.overflowed,
-        "held": held,
-        "consumers": consumers,
+        "held": segment.held.iter().map(held_row).collect::<Value>(),
+        "consumers": consumers.collect::<Value>(),
     })
 }
 

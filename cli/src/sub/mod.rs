@@ -21,7 +21,7 @@ use super::{
     confirm::confirm,
     exit::Failure,
     listing,
-    output::{self, Format},
+    output::{self, Format, period},
 };
 
 #[derive(Debug, Subcommand)]
@@ -281,7 +281,6 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
     }
     let settings = sub.settings.clone().unwrap_or_default();
     let retry = settings.retry.clone().unwrap_or_default();
-    let time = |ms: u64| Period(std::time::Duration::from_millis(ms)).to_string();
     let word = |name: &str| row[name].as_str().unwrap_or_default().to_owned();
     let attempts = match retry.attempts_max {
         0 => "no limit".to_owned(),
@@ -289,11 +288,11 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
     };
     let backoff = match (retry.backoff_ms, retry.backoff_ms_max) {
         (0, _) => "none".to_owned(),
-        (first, 0) => time(first),
-        (first, max) => format!("{}..{}", time(first), time(max)),
+        (first, 0) => period(first),
+        (first, max) => format!("{}..{}", period(first), period(max)),
     };
     let lease =
-        if settings.lease_ms == 0 { "the server's".to_owned() } else { time(settings.lease_ms) };
+        if settings.lease_ms == 0 { "the server's".to_owned() } else { period(settings.lease_ms) };
     let mut fields = vec![
         ("subscription", sub.name.clone()),
         ("topic", sub.topic.clone()),
@@ -368,21 +367,17 @@ fn row(sub: &Subscription, full: bool) -> Value {
         row["backlog_messages"] = listing::backlog_of(sub).into();
         row["dead_letters"] =
             sub.cursors.iter().map(|cursor| cursor.dead_letters).sum::<u64>().into();
-        let cursors: Vec<Value> = sub
-            .cursors
-            .iter()
-            .map(|cursor| {
-                json!({
-                    "segment": cursor.segment,
-                    "mark_delete_next": cursor.mark_delete_next,
-                    "backlog_messages": cursor.backlog_messages,
-                    "holes": cursor.holes,
-                    "consumer": cursor.consumer,
-                    "consumers": cursor.consumers,
-                })
+        let cursors = sub.cursors.iter().map(|cursor| {
+            json!({
+                "segment": cursor.segment,
+                "mark_delete_next": cursor.mark_delete_next,
+                "backlog_messages": cursor.backlog_messages,
+                "holes": cursor.holes,
+                "consumer": cursor.consumer,
+                "consumers": cursor.consumers,
             })
-            .collect();
-        row["cursors"] = cursors.into();
+        });
+        row["cursors"] = cursors.collect();
     }
     if let Some(group) = &sub.kafka_group {
         let members = group.members.iter().map(|member| {

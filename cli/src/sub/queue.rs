@@ -1,13 +1,16 @@
 //! The flags and the output for a subscription's filter, priorities, expiry and length limits.
 
-use std::{str::FromStr, time::Duration};
+use std::str::FromStr;
 
 use clap::ValueEnum;
 use geminga_client::{ExpiredAction, Overflow, PRIORITY_MAX, QueueSettings};
 use geminga_runtime::units::{ByteSize, Period};
 use serde_json::Value;
 
-use crate::{args, output::printable};
+use crate::{
+    args,
+    output::{period, printable},
+};
 
 /// The queue settings of `sub create` and `sub update`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
@@ -123,20 +126,19 @@ pub(super) fn add_to(row: &mut Value, queue: &QueueSettings) {
 
 /// The settings that are in use, for people.
 pub(super) fn fields(queue: &QueueSettings) -> Vec<(&'static str, String)> {
-    let time = |ms: u64| Period(Duration::from_millis(ms)).to_string();
     let messages = queue.backlog_max_messages.map(|most| format!("{most} messages"));
     let bytes = queue.backlog_max_bytes.map(|most| ByteSize(most).to_string());
     let limits = messages.into_iter().chain(bytes).collect::<Vec<_>>().join(" and ");
     let all = [
         ("filter", (!queue.filter.is_empty()).then(|| printable(&queue.filter).to_string())),
         ("priorities", (queue.priority_max > 0).then(|| format!("0 to {}", queue.priority_max))),
-        ("TTL", queue.ttl_ms.map(time)),
+        ("TTL", queue.ttl_ms.map(period)),
         (
             "length limit",
             (!limits.is_empty()).then(|| format!("{limits} per segment, then {}", overflow(queue))),
         ),
         ("expired messages", Some(expired(queue).to_owned())),
-        ("deleted when idle for", (queue.expires_ms > 0).then(|| time(queue.expires_ms))),
+        ("deleted when idle for", (queue.expires_ms > 0).then(|| period(queue.expires_ms))),
         ("active consumer", queue.keeps_active.then(|| "the longest connected".to_owned())),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use geminga_operator::crd::{ConditionStatus, DrainNote};
 
 use super::facts::{Cluster, Pool, Said, State, Warning};
+use crate::output;
 
 /// Objects that are not Ready: so many are shown for each status.
 const SHOWN_MAX: usize = 50;
@@ -135,19 +136,10 @@ pub(in crate::kube) fn drain_words(drain: &DrainNote) -> String {
 
 /// A size with its unit.
 fn size(bytes: i64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if bytes < 1_024 {
-        return format!("{bytes} bytes");
+    match u64::try_from(bytes).ok().and_then(output::scaled) {
+        Some((number, unit)) => format!("{number:.1} {unit}"),
+        None => format!("{bytes} bytes"),
     }
-    let mut value = bytes as f64 / 1_024.0;
-    let mut unit = UNITS[0];
-    for larger in &UNITS[1..] {
-        if value < 1_024.0 {
-            break;
-        }
-        (value, unit) = (value / 1_024.0, larger);
-    }
-    format!("{value:.1} {unit}")
 }
 
 fn warning_head(warning: &Warning) -> String {
