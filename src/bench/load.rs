@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, VecDeque},
     future::poll_fn,
     pin::pin,
-    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -140,7 +139,7 @@ impl Unanswered {
 /// One producer's share of the load.
 async fn publish_share(
     producer: Producer,
-    args: Arc<LoadArgs>,
+    args: &LoadArgs,
     share: u64,
     rate: Option<f64>,
     epoch: Instant,
@@ -177,19 +176,16 @@ async fn publish(
     epoch: Instant,
 ) -> Result<Published, Failure> {
     let shares = u64::from(args.topics) * u64::from(args.producers);
-    let args = Arc::new(args.clone());
+    let rate = rate.filter(|rate| *rate > 0).map(|rate| rate as f64 / shares as f64);
     let mut tasks = Vec::new();
     for (n, topic) in
         topics.iter().flat_map(|t| std::iter::repeat_n(t, args.producers as usize)).enumerate()
     {
         let share = args.count / shares + u64::from((n as u64) < args.count % shares);
-        let rate = rate.filter(|rate| *rate > 0).map(|rate| rate as f64 / shares as f64);
-        tasks.push((producer(client, topic, &args.common).await?, share, rate));
+        let producer = producer(client, topic, &args.common).await?;
+        tasks.push(publish_share(producer, args, share, rate, epoch));
     }
     let begun = Instant::now();
-    let tasks = tasks.into_iter().map(|(producer, share, rate)| {
-        publish_share(producer, Arc::clone(&args), share, rate, epoch)
-    });
     let measured = try_join_all(tasks).await?;
     let elapsed = begun.elapsed();
     let mut latencies = Latencies::new();
@@ -197,13 +193,13 @@ async fn publish(
     Ok(Published { messages: measured.iter().map(|(n, _)| n).sum(), elapsed, latencies })
 }
 
-/// Reads `expected` messages from the start of every topic; returns their number and the latencies since `epoch`.
+/// Reads `expected` messages from the start of every topic; returns their latencies since `epoch`.
 async fn consume_all(
     client: &Client,
     topics: &[String],
     expected: u64,
     epoch: Instant,
-) -> Result<(u64, Latencies), Failure> {
+) -> Result<Latencies, Failure> {
     let mut messages = futures::stream::select_all(consumers(client, topics).await?);
     let mut latencies = Latencies::new();
     for received in 0..expected {
@@ -211,7 +207,7 @@ async fn consume_all(
         latencies.record(epoch.elapsed().saturating_sub(Stamp::of(&message.value).at));
     }
     all(messages.into_iter().map(Consumer::close)).await?;
-    Ok((expected, latencies))
+    Ok(latencies)
 }
 
 pub(super) fn settings(args: &impl serde::Serialize) -> serde_json::Value {
@@ -236,12 +232,12 @@ pub(super) async fn produce(args: &LoadArgs, global: &Global) -> Result<Report, 
 pub(super) async fn consume(args: &LoadArgs, global: &Global) -> Result<Report, Failure> {
     args.check()?;
     on_topics(args.topics, args.segments, &args.common, global, async |client, topics| {
-        let published = publish(client, topics, args, args.rate, Instant::now()).await?;
+        let count = publish(client, topics, args, args.rate, Instant::now()).await?.messages;
         let meter = Meter::start(&args.common.metrics, client, global).await;
         let begun = Instant::now();
-        let (received, _) = consume_all(client, topics, published.messages, begun).await?;
-        let bytes = received * args.common.size as u64;
-        let mut report = Report::new("consume", received, bytes, begun.elapsed(), settings(args));
+        consume_all(client, topics, count, begun).await?;
+        let bytes = count * args.common.size as u64;
+        let mut report = Report::new("consume", count, bytes, begun.elapsed(), settings(args));
         meter.stop(report.messages, &mut report).await;
         Ok(report)
     })
@@ -263,9 +259,9 @@ pub(super) async fn end_to_end(args: &LoadArgs, global: &Global) -> Result<Repor
         let whole = LoadArgs { duration: None, ..args.clone() };
         let publishing = publish(client, topics, &whole, Some(rate), epoch);
         let consuming = consume_all(client, topics, args.count, epoch);
-        let (published, (received, latencies)) = tokio::try_join!(publishing, consuming)?;
-        let bytes = received * args.common.size as u64;
-        let mut report = Report::new("e2e", received, bytes, epoch.elapsed(), settings(&args));
+        let (published, latencies) = tokio::try_join!(publishing, consuming)?;
+        let bytes = args.count * args.common.size as u64;
+        let mut report = Report::new("e2e", args.count, bytes, epoch.elapsed(), settings(&args));
         report.publish_ms = published.latencies.percentiles();
         report.end_to_end_ms = latencies.percentiles();
         meter.stop(report.messages, &mut report).await;

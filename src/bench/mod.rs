@@ -132,7 +132,7 @@ struct CommonArgs {
     metrics: String,
 }
 
-#[derive(Clone, Debug, clap::Args, serde::Serialize)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ControlArgs {
     /// Size of a message, such as 1KiB; a bare number means bytes.
     #[arg(long, default_value = "1KiB", value_name = "SIZE", value_parser = args::bytes)]

@@ -129,8 +129,8 @@ fn settings(flags: &BrokerFlags) -> Result<Effective, Failure> {
 const LS: &str = "geminga backup ls";
 const SHOW: &str = "geminga config show broker";
 
-fn failed(error: &BackupFileError) -> Failure {
-    let (code, next) = match error {
+fn failed(error: BackupFileError) -> Failure {
+    let (code, next) = match &error {
         BackupFileError::Store(_) | BackupFileError::Storage(_) | BackupFileError::Marker(_) => {
             (Code::Unavailable, SHOW)
         }
@@ -158,7 +158,7 @@ fn must_exist(settings: &Effective, location: Option<Location<'_>>) -> Result<()
     Ok(found.map(drop).map_err(|error| settings.invalid(key, error.to_string()))?)
 }
 
-fn unanswered(error: &StoreError) -> Failure {
+fn unanswered(error: StoreError) -> Failure {
     Failure::new(Code::Unavailable, error.to_string(), SHOW)
 }
 
@@ -177,9 +177,7 @@ async fn storage(
         None => {
             // One that was made in the empty store has nothing worth a restore.
             let made = restore::state(store).await.map(|cluster| cluster.id).ok();
-            let mut all = BackupStorage::clusters(url, config.clone())
-                .await
-                .map_err(|error| failed(&error))?;
+            let mut all = BackupStorage::clusters(url, config.clone()).await.map_err(failed)?;
             all.retain(|cluster| Some(cluster) != made.as_ref());
             match &all[..] {
                 [only] => only.clone(),
@@ -220,7 +218,7 @@ async fn read(
     let file = Path::new(named);
     if file.is_file() || named.starts_with(['/', '.']) {
         let packed = std::fs::read(file).map_err(|error| file_failed(file, &error))?;
-        let backup = unpack(&packed).map_err(|error| failed(&error.into()))?;
+        let backup = unpack(&packed).map_err(|error| failed(error.into()))?;
         return Ok((named.to_owned(), backup));
     }
     must_exist(settings, roles::broker::backup_location(settings))?;
@@ -231,7 +229,7 @@ async fn read(
     let storage = storage(settings, store, cluster).await?;
     let name = match name {
         "latest" => {
-            let all = storage.all().await.map_err(|error| failed(&error))?;
+            let all = storage.all().await.map_err(failed)?;
             let newest = all.first().map(|newest| newest.name.clone());
             newest.ok_or_else(|| {
                 let url = roles::broker::backup_location(settings).map_or("", |at| at.url);
@@ -244,7 +242,7 @@ async fn read(
         }
         name => name.to_owned(),
     };
-    let backup = storage.read(&name).await.map_err(|error| failed(&error))?;
+    let backup = storage.read(&name).await.map_err(failed)?;
     Ok((name, backup))
 }
 
@@ -270,7 +268,7 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
             let settings = settings(&flags)?;
             let store = roles::store(&settings).await?;
             let reader = BackupReader::new(store.clone(), SystemClock.now().0).await;
-            let reader = reader.map_err(|error| unanswered(&error))?;
+            let reader = reader.map_err(unanswered)?;
             let cluster = Cluster::decode(&reader.head.cluster);
             let cluster = cluster.map_err(|error| Failure::failed(error.to_string()))?;
             let revision = geminga_metadata::Revision(reader.head.revision);
@@ -282,7 +280,7 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
                 None => {
                     let name = BackupStorage::name(cluster.generation, revision);
                     let storage = storage(&settings, &store, Some(cluster.id)).await?;
-                    storage.write(&name, reader).await.map_err(|error| failed(&error))?;
+                    storage.write(&name, reader).await.map_err(failed)?;
                     name
                 }
             };
@@ -294,7 +292,7 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
             must_exist(&settings, roles::broker::backup_location(&settings))?;
             let store = roles::store(&settings).await?;
             let storage = storage(&settings, &store, cluster_id(&store).await).await?;
-            let all = storage.all().await.map_err(|error| failed(&error))?;
+            let all = storage.all().await.map_err(failed)?;
             let row = |file: &geminga_broker::backup_files::BackupFile| json!({"backup": file.name, "written_at": output::time(file.written_ms)});
             output::list(global.output, &["backup", "written_at"], all.iter().map(row))
         }
@@ -319,7 +317,7 @@ async fn write_file(file: &Path, reader: BackupReader) -> Result<(), Failure> {
     let unwritten = |error: io::Error| file_failed(file, &error);
     let mut out = File::create(&part).map_err(unwritten)?;
     let mut packed = Packed::new(reader)?;
-    while let Some(next) = packed.next().await.map_err(|error| unanswered(&error))? {
+    while let Some(next) = packed.next().await.map_err(unanswered)? {
         out.write_all(&next).map_err(unwritten)?;
     }
     out.sync_all().map_err(unwritten)?;
@@ -330,7 +328,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
     match &args.command {
         Some(RestoreCommand::Confirm { flags }) => {
             let store = roles::store(&settings(flags)?).await?;
-            restore::confirm(&store).await.map_err(|error| not_restored(&error))?;
+            restore::confirm(&store).await.map_err(not_restored)?;
             return status(&store, global).await;
         }
         Some(RestoreCommand::Status { flags }) => {
@@ -365,15 +363,14 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
     if backup.is_none() && !args.yes {
         in_place::must_be_needed(&store, links.clone(), random.fork()).await?;
     }
-    let begun = restore::begin(&store, &random, backup.as_ref()).await;
-    let cluster = begun.map_err(|error| not_restored(&error))?;
+    let cluster = restore::begin(&store, &random, backup.as_ref()).await.map_err(not_restored)?;
     output::note(&format!(
         "the cluster moves to generation {}; bookies restart automatically and join it",
         cluster.generation
     ));
     let cold = roles::broker::cold_storage(&settings, &cluster.id)?;
     let away = wait_for_bookies(&store, &args, quorum).await?;
-    let cluster = restore::state(&store).await.map_err(|error| not_restored(&error))?;
+    let cluster = restore::state(&store).await.map_err(not_restored)?;
     let tasks = Tasks::new("restore");
     let bookies =
         roles::registered_bookies(store.clone(), &cluster.id, links, random.fork(), &tasks).await;
@@ -391,7 +388,7 @@ pub(crate) async fn restore(args: RestoreArgs, global: &Global) -> Result<(), Fa
         random,
         now_ms,
     };
-    let report = restore::finish(parts).await.map_err(|error| not_restored(&error))?;
+    let report = restore::finish(parts).await.map_err(not_restored)?;
     tasks.abort();
     show(&report, global)
 }
@@ -474,8 +471,7 @@ async fn wait_for_bookies(
     let began = Instant::now();
     let (mut deadline, mut reported, mut has_given_up) = (began + wait, Vec::new(), false);
     loop {
-        let Away { missing, lost, there } =
-            restore::away(store).await.map_err(|error| not_restored(&error))?;
+        let Away { missing, lost, there } = restore::away(store).await.map_err(not_restored)?;
         let away = missing.len() + lost;
         let may_go_on = away < quorum.ack() || args.accept_loss;
         if missing.is_empty() && may_go_on && there >= needed {
@@ -508,8 +504,7 @@ async fn wait_for_bookies(
             output::note(&format!(
                 "giving up {missing_ones}: new bookies may reuse their names; if one returns later, only another restore into an empty metadata store recovers its messages"
             ));
-            let given_up = restore::give_up(store, &missing, SystemClock.now().0).await;
-            given_up.map_err(|error| not_restored(&error))?;
+            restore::give_up(store, &missing, SystemClock.now().0).await.map_err(not_restored)?;
             (wait, has_given_up) = (wait.max(REPLACEMENTS_AWAITED), true);
             deadline = Instant::now() + wait;
             continue;
@@ -524,11 +519,11 @@ async fn wait_for_bookies(
 }
 
 async fn status(store: &SharedStore, global: &Global) -> Result<(), Failure> {
-    let cluster = restore::state(store).await.map_err(|error| not_restored(&error))?;
-    let found = store.get(&keys::backup()).await.map_err(|error| unanswered(&error))?.1;
+    let cluster = restore::state(store).await.map_err(not_restored)?;
+    let found = store.get(&keys::backup()).await.map_err(unanswered)?.1;
     let newest = found.as_ref().and_then(newest_backup).map_or(0, |backup| backup.at_ms);
     let missing = match cluster.restoring {
-        true => restore::away(store).await.map_err(|error| not_restored(&error))?.missing,
+        true => restore::away(store).await.map_err(not_restored)?.missing,
         false => Vec::new(),
     };
     let page = json!({
@@ -542,8 +537,8 @@ async fn status(store: &SharedStore, global: &Global) -> Result<(), Failure> {
     output::object(global.output, &page)
 }
 
-fn not_restored(error: &RestoreError) -> Failure {
-    let (code, next) = match error {
+fn not_restored(error: RestoreError) -> Failure {
+    let (code, next) = match &error {
         RestoreError::Store(_) => (Code::Unavailable, SHOW),
         RestoreError::InUse { .. } => (Code::Refused, "geminga cluster status"),
         RestoreError::Empty => (Code::NotFound, LS),

@@ -21,10 +21,10 @@ pub(super) async fn must_be_needed(
     links: Links,
     random: Random,
 ) -> Result<(), Failure> {
-    let cluster = restore::state(store).await.map_err(|error| not_restored(&error))?;
+    let cluster = restore::state(store).await.map_err(not_restored)?;
     let all = RangeRequest { prefix: keys::availables(), after: None, limit: 0, at: None };
-    let there = store.range(all).await.map_err(|error| unanswered(&error))?.items;
-    let counter = store.get(&cluster.changes_key()).await.map_err(|error| unanswered(&error))?.1;
+    let there = store.range(all).await.map_err(unanswered)?.items;
+    let counter = store.get(&cluster.changes_key()).await.map_err(unanswered)?.1;
     if cluster.restoring || there.is_empty() || ChangeCounter::value(counter.as_ref()).is_none() {
         return Ok(());
     }
@@ -37,7 +37,7 @@ pub(super) async fn must_be_needed(
         Some(seen) => match seen.is_newer_than(store, &cluster).await {
             Ok(true) => return Ok(()),
             Ok(false) => "no bookie has seen a newer state of the metadata store",
-            Err(error) => return Err(unanswered(&error)),
+            Err(error) => return Err(unanswered(error)),
         },
         None => {
             "bookies are registered, but none reports whether the metadata store is out of date"
