@@ -102,14 +102,10 @@ impl From<Refusal> for Refused {
         let status = Status::from(refusal);
         let info = status.get_details_error_info();
         let reason = info.as_ref().and_then(|info| Reason::parse(&info.reason));
-        let facts = info.map(|info| info.metadata.into_iter().collect::<Vec<_>>());
-        let mut details = serde_json::Map::new();
-        for (name, value) in facts.into_iter().flatten() {
-            details.insert(name, value.into());
-        }
+        let details = info.map_or_else(|| json!({}), |info| json!(info.metadata));
         let delay = status.get_details_retry_info().and_then(|info| info.retry_delay);
         let seconds = delay.map(|delay| delay.as_secs() + u64::from(delay.subsec_nanos() > 0));
-        Self::build(status.code(), reason, status.message().to_owned(), details.into(), seconds)
+        Self::build(status.code(), reason, status.message().to_owned(), details, seconds)
     }
 }
 
@@ -130,9 +126,7 @@ impl IntoResponse for Refused {
 /// For a path that has no such method.
 pub(crate) async fn not_allowed() -> Response {
     let message = "this path does not support this method; see docs/clients/rest.md";
-    let mut response = Refused::request(message).into_response();
-    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
-    response
+    Refused::request(message).with_status(StatusCode::METHOD_NOT_ALLOWED).into_response()
 }
 
 /// The answer for an unknown path, in gRPC or HTTP, as the request was.
@@ -143,18 +137,14 @@ pub(crate) fn unknown(request: &axum::extract::Request) -> Response {
     }
     let message =
         format!("{} is not a path of the API; see docs/clients/rest.md", request.uri().path());
-    let mut response = Refused::request(message).into_response();
-    *response.status_mut() = StatusCode::NOT_FOUND;
-    response
+    Refused::request(message).with_status(StatusCode::NOT_FOUND).into_response()
 }
 
 /// The answer to a request that calls a gRPC service without gRPC.
 pub(crate) fn not_grpc() -> Response {
     let message =
         "this path speaks gRPC only, over HTTP/2; docs/clients/rest.md lists the paths for JSON";
-    let mut response = Refused::request(message).into_response();
-    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response
+    Refused::request(message).with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE).into_response()
 }
 
 /// The HTTP status of a gRPC code; a conflict of states is 409, so that 400 always means "correct the request".

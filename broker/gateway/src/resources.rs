@@ -5,8 +5,7 @@ use std::pin::Pin;
 use axum::{
     Json, Router,
     extract::{FromRequestParts, RawPathParams, Request},
-    http::Method,
-    response::{IntoResponse, Response},
+    http::{Method, request::Parts},
     routing::{MethodFilter, MethodRouter, on},
 };
 use geminga_core::{Refusal, Session};
@@ -202,26 +201,23 @@ impl Row {
         on(method, async move |request: Request| self.serve(&gateway, request).await)
     }
 
-    async fn serve(self, gateway: &Gateway, request: Request) -> Response {
-        let answered = async {
-            let mut taken = guard::take(gateway, request).await?;
-            let of = json::descriptor(self.request);
-            let mut fields = asked_fields(&taken, &of)?;
-            for (field, text) in path_fields(&mut taken.parts, self.fields).await? {
-                fields.insert(field.to_owned(), text.into());
-            }
-            // An unset shell variable must not acknowledge outside the transaction.
-            if fields.get("txn").is_some_and(|txn| txn.is_null() || txn == "") {
-                return Err(Refused::request("txn is empty"));
-            }
-            if self.request == "geminga.admin.v1.UpdateSubscriptionRequest" {
-                complete(&taken.session, &mut fields).await?;
-            }
-            let answer =
-                (self.call)(gateway, &taken.session, (of, fields), json::descriptor(self.answer));
-            Ok(Json(answer.await?).into_response())
-        };
-        answered.await.unwrap_or_else(|refused: Refused| refused.into_response())
+    async fn serve(self, gateway: &Gateway, request: Request) -> Result<Json<Value>, Refused> {
+        let mut taken = guard::take(gateway, request).await?;
+        let of = json::descriptor(self.request);
+        let mut fields = asked_fields(&taken, &of)?;
+        for (field, text) in path_fields(&mut taken.parts, self.fields).await? {
+            fields.insert(field.to_owned(), text.into());
+        }
+        // An unset shell variable must not acknowledge outside the transaction.
+        if fields.get("txn").is_some_and(|txn| txn.is_null() || txn == "") {
+            return Err(Refused::request("txn is empty"));
+        }
+        if self.request == "geminga.admin.v1.UpdateSubscriptionRequest" {
+            complete(&taken.session, &mut fields).await?;
+        }
+        let answer =
+            (self.call)(gateway, &taken.session, (of, fields), json::descriptor(self.answer));
+        answer.await.map(Json)
     }
 }
 
@@ -262,8 +258,8 @@ fn merged(stands: Value, asked: Value) -> Value {
 ///
 /// # Errors
 /// INVALID_REQUEST for a path that is not valid text.
-pub(crate) async fn path_fields(
-    parts: &mut axum::http::request::Parts,
+async fn path_fields(
+    parts: &mut Parts,
     fields: &[PathField],
 ) -> Result<Vec<(&'static str, String)>, Refused> {
     let params = RawPathParams::from_request_parts(parts, &())
@@ -276,25 +272,18 @@ pub(crate) async fn path_fields(
     let value = |wanted: &str| {
         params.iter().find(|(name, _)| *name == wanted).map_or("", |(_, value)| value)
     };
-    Ok(fields
-        .iter()
-        .map(|(field, parts)| {
-            let texts: Vec<&str> = parts.iter().map(|part| value(part)).collect();
-            (*field, texts.join("/"))
-        })
-        .collect())
+    let text = |parts: &[&str]| Vec::from_iter(parts.iter().map(|part| value(part))).join("/");
+    Ok(fields.iter().map(|(field, parts)| (*field, text(parts))).collect())
 }
 
 /// The topic that a path names.
-pub(crate) async fn topic(parts: &mut axum::http::request::Parts) -> Result<String, Refused> {
+pub(crate) async fn topic(parts: &mut Parts) -> Result<String, Refused> {
     let mut fields = path_fields(parts, &[OF_TOPIC]).await?;
     Ok(fields.remove(0).1)
 }
 
 /// The topic and the subscription that a path names.
-pub(crate) async fn subscription(
-    parts: &mut axum::http::request::Parts,
-) -> Result<(String, String), Refused> {
+pub(crate) async fn subscription(parts: &mut Parts) -> Result<(String, String), Refused> {
     let mut fields = path_fields(parts, &[OF_TOPIC, OF_SUBSCRIPTION]).await?;
     let subscription = fields.remove(1).1;
     Ok((fields.remove(0).1, subscription))

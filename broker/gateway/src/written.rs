@@ -7,10 +7,10 @@ use axum::http::{HeaderMap, header::CONTENT_ENCODING};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{
-    Deserialize, Deserializer,
+    Deserialize, Deserializer, Serialize,
     de::{Error, MapAccess, SeqAccess, Visitor},
 };
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 
 /// Most fields of an object, and elements of a list without another limit: otherwise a small body could take much memory.
 pub(crate) const FIELDS_MAX: usize = 10_000;
@@ -65,6 +65,11 @@ pub(crate) fn body<'a>(headers: &HeaderMap, body: &'a [u8]) -> Result<&'a RawVal
 /// Parses a value.
 pub(crate) fn read<'a, T: Deserialize<'a>>(written: &'a RawValue) -> Result<T, Wrong> {
     Ok(serde_json::from_str(written.get())?)
+}
+
+/// Writes a value.
+pub(crate) fn raw(value: impl Serialize) -> Box<RawValue> {
+    to_raw_value(&value).expect("texts, numbers and JSON can be written as JSON")
 }
 
 /// Whether it is `null`.

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use geminga_core::messages::{Seen, Undecodable};
 use geminga_proto::v1::Record;
-use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 use super::{
     ATTRIBUTE, CONTENT_ENCODING, CONTENT_TYPE, ENCODING, FORMS, OF_READING, REQUIRED, STRUCTURED,
@@ -14,7 +13,7 @@ use super::{
     data::{Data, PLAIN, media_type},
     is_name, one,
 };
-use crate::written::{self, Fields};
+use crate::written::{self, Fields, raw};
 
 type Event = BTreeMap<String, Box<RawValue>>;
 
@@ -35,10 +34,6 @@ pub(crate) fn show(topic: &str, seen: Seen<'_>) -> Box<RawValue> {
         event.extend(OF_READING.map(str::to_owned).into_iter().zip(values));
     }
     raw(event)
-}
-
-fn raw(value: impl Serialize) -> Box<RawValue> {
-    to_raw_value(&value).expect("texts, numbers and JSON can be written as JSON")
 }
 
 /// The stored bytes of a message that cannot be decoded.

@@ -17,14 +17,12 @@ use geminga_proto::{
     v1::{DecodedRecord, Delivery, Record},
 };
 use serde::Serialize;
-use serde_json::{
-    Map, Value,
-    value::{RawValue, to_raw_value},
-};
+use serde_json::{Map, Value, value::RawValue};
 
 use crate::{
     events::{self, Wanted},
     record,
+    written::raw,
 };
 
 /// The limit on the decompressed messages of one response, and again on the JSON of those that have a schema.
@@ -157,7 +155,7 @@ fn show(seen: Seen<'_>, decoded: DecodedRecord) -> Box<RawValue> {
         message.insert("received_id".to_owned(), id.to_string().into());
         message.insert("lease_ms".to_owned(), delivery.lease_ms.into());
     }
-    raw(&Shown { message, decoded: decoded_fields(decoded) })
+    raw(Shown { message, decoded: decoded_fields(decoded) })
 }
 
 /// The JSON of a key and a value, or why there is none, and the ids of their schemas. The JSON is not parsed again, which would
@@ -166,15 +164,11 @@ fn decoded_fields(decoded: DecodedRecord) -> BTreeMap<String, Box<RawValue>> {
     let mut fields = BTreeMap::new();
     for (name, part) in [("key", decoded.key), ("value", decoded.value)] {
         let Some(part) = part else { continue };
-        fields.insert(format!("{name}_schema_id"), raw(&part.schema_id));
+        fields.insert(format!("{name}_schema_id"), raw(part.schema_id));
         match RawValue::from_string(part.json) {
             Ok(json) => fields.insert(name.to_owned(), json),
-            Err(_) => fields.insert(format!("{name}_error"), raw(&part.error)),
+            Err(_) => fields.insert(format!("{name}_error"), raw(part.error)),
         };
     }
     fields
-}
-
-fn raw(value: &impl Serialize) -> Box<RawValue> {
-    to_raw_value(value).expect("texts, numbers and JSON can be written as JSON")
 }

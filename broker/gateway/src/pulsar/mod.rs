@@ -45,10 +45,8 @@ struct Asked<'a> {
 pub(crate) fn routes(gateway: &Gateway) -> Router {
     let gateway = gateway.clone();
     let handler = any(async move |request: Request| {
-        let refused = |refused: Refused| {
-            refused.with_body(|message| json!({"reason": message})).into_response()
-        };
-        Box::pin(serve(&gateway, request)).await.unwrap_or_else(refused)
+        let answer = Box::pin(serve(&gateway, request)).await;
+        answer.map_err(|refused| refused.with_body(|message| json!({"reason": message})))
     });
     Router::new().route("/admin/{*rest}", handler.clone()).route("/lookup/{*rest}", handler)
 }

@@ -65,9 +65,7 @@ pub(crate) fn routes(gateway: &Gateway) -> Router {
     let gateway = gateway.clone();
     let handler = any(async move |request: Request| {
         let traceparent = header(request.headers(), "traceparent").unwrap_or_default().to_owned();
-        let answer =
-            trace_schema_call("schemas.rest", &traceparent, Box::pin(serve(&gateway, request)));
-        answer.await.unwrap_or_else(IntoResponse::into_response)
+        trace_schema_call("schemas.rest", &traceparent, Box::pin(serve(&gateway, request))).await
     });
     let paths =
         ROOTS.iter().flat_map(|root| ["", "/", "/{*rest}"].map(|rest| format!("/{root}{rest}")));
