@@ -6,11 +6,7 @@ use geminga_proto::{admin::v1 as pb, names::TenantName};
 use geminga_runtime::units::Period;
 use serde_json::{Value, json};
 
-use super::{
-    Global,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, Global, output};
 
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {

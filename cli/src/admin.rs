@@ -9,14 +9,8 @@ use geminga_proto::{
 use serde_json::{Value, json};
 
 use super::{
-    Global, args,
-    confirm::confirm,
-    consume::Printer,
-    exit::{Code, Failure},
-    half, listing,
-    output::{self, Format},
-    record::Shown,
-    split, tier,
+    Code, Failure, Format, Global, args, confirm::confirm, consume::Printer, half, listing, output,
+    record::Shown, split, tier,
 };
 
 const TENANT: [&str; 3] = ["name", "namespaces", "created_at"];

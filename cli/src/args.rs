@@ -13,10 +13,7 @@ use geminga_runtime::{
     units::{ByteSize, Period},
 };
 
-use super::{
-    exit::{Code, Failure},
-    listing, output,
-};
+use super::{Code, Failure, listing, output};
 
 /// The start position of a new subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

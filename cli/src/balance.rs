@@ -6,11 +6,7 @@ use geminga_proto::admin::v1::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    Global,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, Global, output};
 
 /// The lists of the output, each with its heading and columns.
 const LISTS: [(&str, &str, &[&str]); 3] = [

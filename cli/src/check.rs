@@ -20,12 +20,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::judge::{Judge, Place};
-use super::{
-    Global, StopSignals,
-    credentials::Credentials,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, Global, StopSignals, credentials::Credentials, output};
 
 /// The topic of checks that name no other.
 const TOPIC: &str = "geminga-check";

@@ -8,11 +8,7 @@ use geminga_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Global, RunningCommand, args, balance, check,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, Global, RunningCommand, args, balance, check, output};
 
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {

@@ -4,10 +4,7 @@ use std::io::{self, IsTerminal};
 
 use rustix::process::{getpgrp, getpid, getsid};
 
-use super::{
-    exit::{Code, Failure},
-    output,
-};
+use super::{Code, Failure, output};
 
 /// Whether a person typed this command. An interactive shell makes it the leader of a process group; a script, even one that runs
 /// on a terminal, does not. `ssh -t` and `kubectl exec -t`, which scripts also use, make it the leader of a session.

@@ -23,9 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::printed::{Next, Printed, Source, print_all};
 pub(crate) use self::printer::Printer;
 use super::{
-    Global, args,
-    exit::Failure,
-    output,
+    Failure, Global, args, output,
     sub::{self, Kind},
 };
 

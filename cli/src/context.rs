@@ -11,12 +11,7 @@ use geminga_runtime::reread::read_text;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{
-    Global,
-    credentials::Credentials,
-    exit::{Code, Failure},
-    output,
-};
+use super::{Code, Failure, Global, credentials::Credentials, output};
 
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {

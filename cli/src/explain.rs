@@ -3,10 +3,7 @@
 use geminga_client::{Reason, Retry};
 use serde_json::{Value, json};
 
-use super::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, output};
 
 #[derive(Debug, clap::Args)]
 pub struct ExplainArgs {

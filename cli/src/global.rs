@@ -4,11 +4,7 @@ use std::time::Duration;
 
 use geminga_client::{Client, ClientBuilder, Error};
 
-use crate::{
-    context, credentials,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, context, credentials, output};
 
 /// The options that every command accepts.
 #[derive(Clone, Debug, clap::Args)]

@@ -7,10 +7,7 @@ use geminga_client::{Admin, topic_name};
 use geminga_proto::v1::HalfMessage;
 use serde_json::{Value, json};
 
-use super::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, output};
 
 const COLUMNS: [&str; 6] = ["id", "state", "prepared", "principal", "key", "size_bytes"];
 

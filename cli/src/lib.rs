@@ -43,10 +43,15 @@ use clap::Subcommand;
 use futures::future::LocalBoxFuture;
 use geminga_runtime::telemetry::{SpanExport, init_spans};
 
-use self::exit::Failure;
 #[cfg(feature = "kubernetes")]
 pub use self::kube::as_plugin;
-pub use self::{global::Global, produce::CompressionArg, signals::StopSignals};
+pub use self::{
+    exit::{Code, Failure},
+    global::Global,
+    output::Format,
+    produce::CompressionArg,
+    signals::StopSignals,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

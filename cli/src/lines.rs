@@ -11,7 +11,7 @@ use std::{
 use geminga_runtime::io::Io;
 use parking_lot::Mutex;
 
-use super::exit::{Code, Failure};
+use super::{Code, Failure};
 
 /// Longest line, bytes: the largest message, each of whose bytes may take six in JSON (`\u0001`), with its other fields.
 const LINE_BYTES_MAX: u64 = 32 * 1024 * 1024;

@@ -10,7 +10,7 @@ use geminga_client::{
 };
 use geminga_proto::admin::v1::{Subscription, Topic};
 
-use super::exit::Failure;
+use super::Failure;
 
 /// Subscriptions that are described at a time.
 const DESCRIBED_AT_ONCE: usize = 16;

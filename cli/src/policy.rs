@@ -15,11 +15,7 @@ use geminga_proto::{
 use geminga_runtime::units::{ByteSize, Period};
 use serde_json::{Value, json};
 
-use super::{
-    Global, args,
-    exit::Failure,
-    output::{self, Format},
-};
+use super::{Failure, Format, Global, args, output};
 
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {

@@ -19,10 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::stored::{Place, Stored};
 use super::{
-    Global, args,
-    exit::{Code, Failure},
+    Code, Failure, Format, Global, args,
     lines::{Line, Lines},
-    output::{self, Format, Stream},
+    output::{self, Stream},
     record,
 };
 

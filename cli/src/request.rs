@@ -12,9 +12,8 @@ use serde_json::json;
 use tokio::signal::ctrl_c;
 
 use super::{
-    Global, args,
-    exit::Failure,
-    output::{self, Format, Stream},
+    Failure, Format, Global, args,
+    output::{self, Stream},
 };
 
 /// More than any message may have, so that the server names the limit.

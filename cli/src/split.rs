@@ -5,10 +5,7 @@ use geminga_client::{Admin, topic_name};
 use geminga_proto::admin::v1::{SplitSegmentRequest, SplitSegmentResponse};
 use serde_json::{Value, json};
 
-use super::{
-    exit::Failure,
-    output::{self, Format},
-};
+use super::{Failure, Format, output};
 
 const FIELDS: [&str; 7] =
     ["topic", "parent", "parent_hashes", "child", "child_hashes", "cut", "layout_epoch"];

@@ -5,11 +5,7 @@ use geminga_client::{TierWalk, topic_name};
 use geminga_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 
-use super::{
-    Global,
-    exit::{Code, Failure},
-    output,
-};
+use super::{Code, Failure, Global, output};
 
 #[derive(Debug, Subcommand)]
 pub enum TierCommand {

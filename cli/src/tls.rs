@@ -16,11 +16,7 @@ use geminga_runtime::{
 };
 use serde_json::json;
 
-use super::{
-    Global,
-    exit::{Code, Failure},
-    output,
-};
+use super::{Code, Failure, Global, output};
 
 #[derive(Debug, Subcommand)]
 pub enum TlsCommand {

@@ -13,10 +13,8 @@ use tokio::time::{Instant, sleep_until};
 
 use self::screen::Screen;
 use super::{
-    Global, StopSignals,
-    exit::{Code, Failure},
-    listing,
-    output::{self, Format, Stream},
+    Code, Failure, Format, Global, StopSignals, listing,
+    output::{self, Stream},
     sub,
 };
 

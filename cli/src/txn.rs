@@ -8,7 +8,7 @@ use geminga_proto::{
 };
 use serde_json::{Value, json};
 
-use super::{Global, exit::Failure, output};
+use super::{Failure, Global, output};
 
 #[derive(Debug, Subcommand)]
 pub enum TxnCommand {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use geminga_cli::{StopSignals, exit::Failure};
+use geminga_cli::{Failure, StopSignals};
 use geminga_runtime::tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::{FutureExt, Stream, StreamExt, future::try_join_all};
-use geminga_cli::{Global, exit::Failure};
+use geminga_cli::{Failure, Global};
 use geminga_client::{
     Batching, Client, Consumer, Error, Pending, Producer, Received, Routing, Start,
 };

@@ -12,11 +12,7 @@ mod values;
 use std::{path::PathBuf, time::Duration};
 
 use clap::value_parser;
-use geminga_cli::{
-    CompressionArg, Global, args,
-    exit::Failure,
-    output::{self, Format},
-};
+use geminga_cli::{CompressionArg, Failure, Format, Global, args, output};
 use serde_json::json;
 
 use report::Report;

@@ -16,11 +16,7 @@ use futures::{
     future::{MaybeDone, maybe_done},
     stream::FuturesUnordered,
 };
-use geminga_cli::{
-    Global,
-    exit::{Code, Failure},
-    output::note,
-};
+use geminga_cli::{Code, Failure, Global, output::note};
 use geminga_client::{Client, Consumer, Error, Pending, Producer};
 use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;

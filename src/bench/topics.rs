@@ -3,7 +3,7 @@
 use std::{cell::OnceCell, future::ready};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use geminga_cli::{Global, exit::Failure, output::note};
+use geminga_cli::{Failure, Global, output::note};
 use geminga_client::{Client, Error, Reason, Start, SubscriptionName, topic_name};
 use geminga_runtime::random::Random;
 

@@ -18,11 +18,7 @@ use geminga_broker::{
     restore::{self, AbortedTransaction, Away, Report, RestoreError},
     salvage::{SalvageError, SalvageParts},
 };
-use geminga_cli::{
-    Global, args,
-    exit::{Code, Failure},
-    output,
-};
+use geminga_cli::{Code, Failure, Global, args, output};
 use geminga_ledger::Quorum;
 use geminga_metadata::{
     Backup, BackupReader, Cluster, RangeRequest, SharedStore, StoreError, keys, newest_backup,

@@ -1,9 +1,8 @@
 //! `geminga broker|bookie|operator`: runs one role of a cluster, unless a subcommand follows.
 
 use geminga_cli::{
-    Global,
+    Failure, Global,
     cluster::{self, BookieCommand, BrokerCommand},
-    exit::Failure,
 };
 use geminga_runtime::telemetry::init_logging;
 

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};
-use geminga_cli::exit::Failure;
+use geminga_cli::Failure;
 
 use super::Cli;
 

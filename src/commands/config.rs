@@ -1,11 +1,7 @@
 //! `geminga config show`: the effective settings, and the source of each value.
 
 use clap::{Subcommand, ValueEnum};
-use geminga_cli::{
-    Global,
-    exit::Failure,
-    output::{self, Format},
-};
+use geminga_cli::{Failure, Format, Global, output};
 use serde_json::json;
 
 use crate::roles;

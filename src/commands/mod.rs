@@ -9,11 +9,7 @@ mod serve;
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
-use geminga_cli::{
-    Global,
-    exit::{self, Failure},
-    output,
-};
+use geminga_cli::{Failure, Global, exit, output};
 use geminga_runtime::telemetry::{flush_spans, spans_are_lost};
 
 /// A cloud-native messaging platform: durable topics on quorum ledgers, in one binary.

@@ -4,12 +4,7 @@ use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 use geminga_broker::BrokerConfig;
-use geminga_cli::{
-    Global, StopSignals,
-    args::bare,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use geminga_cli::{Code, Failure, Format, Global, StopSignals, args::bare, output};
 use geminga_runtime::telemetry::{LogFormat, init_logging};
 use serde_json::json;
 

@@ -8,9 +8,8 @@ use std::{net::Ipv4Addr, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt, future::try_join_all};
 use geminga_cli::{
-    Global,
-    exit::{Code, Failure},
-    output::{self, Format, note, progress},
+    Code, Failure, Format, Global,
+    output::{self, note, progress},
 };
 use geminga_client::{Client, Consumer, Message, Pending, Routing, Start, topic_name};
 use geminga_runtime::random::Random;

@@ -8,10 +8,7 @@ use geminga_bookie::{
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::journal_file_bytes,
 };
-use geminga_cli::{
-    Global,
-    exit::{Code, Failure},
-};
+use geminga_cli::{Code, Failure, Global};
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientParts, RpcMetrics,
     bookie_rpc::serve::{ServeConfig, serve},

@@ -10,10 +10,7 @@ use geminga_broker::{
     ColdStorage, ColdStorageConfig, ColdStorageError, ManagedLedgerConfig, ManagedLedgerMetrics,
     ManagedLedgers, ManagedLedgersParts,
 };
-use geminga_cli::{
-    Global,
-    exit::{Code, Failure},
-};
+use geminga_cli::{Code, Failure, Global};
 use geminga_ledger::{ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts};
 use geminga_metadata::{
     Cluster, ClusterError, LeaseStatus, ROLLED_BACK, RangeRequest, StoreError, keys,

@@ -16,11 +16,7 @@ mod protocols;
 use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use geminga_cli::{
-    StopSignals,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use geminga_cli::{Code, Failure, Format, StopSignals, output};
 use geminga_ledger::{
     Quorum, RpcMetrics,
     bookie_rpc::{

@@ -2,11 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use geminga_cli::{
-    Global, StopSignals,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use geminga_cli::{Code, Failure, Format, Global, StopSignals, output};
 use geminga_operator::{
     metrics::Metrics,
     operator::{OperatorConfig, OperatorParts, run as run_operator},

@@ -6,10 +6,7 @@ mod tests;
 
 use std::time::Duration;
 
-use geminga_cli::{
-    exit::Failure,
-    output::{self, Format},
-};
+use geminga_cli::{Failure, Format, output};
 use geminga_runtime::units::{ByteSize, Period, UnitError};
 use serde_json::{Value, json};
 

@@ -13,12 +13,7 @@ use super::{
     definitions::Definitions,
     plan::{BUILT_IN, Note, Plan, name_of, quoted},
 };
-use crate::{
-    Global,
-    args::read_file,
-    exit::{Code, Failure, code_of},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, Global, args::read_file, exit::code_of, output};
 
 const FILE_BYTES_MAX: usize = 128 << 20;
 const DECLARED_AT_ONCE: usize = 16;

@@ -14,12 +14,7 @@ use geminga_proto::admin::v1::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    Global,
-    confirm::confirm,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, Global, confirm::confirm, output};
 
 #[derive(Debug, Subcommand)]
 pub enum AmqpCommand {

@@ -12,10 +12,7 @@ use super::{
     ConsumeArgs, Printer, WINDOW_BYTES, WINDOW_MESSAGES,
     printed::{Next, Printed, Source, print_all},
 };
-use crate::{
-    exit::Failure,
-    output::{self, Format},
-};
+use crate::{Failure, Format, output};
 
 /// Consumes until the wanted number is printed, nothing comes for the idle time, or the user stops it.
 pub(super) async fn run(

@@ -9,7 +9,7 @@ use super::{
     ConsumeArgs, Printer, Then,
     pipe::{Flushed, Pipe},
 };
-use crate::{exit::Failure, output, record::Shown};
+use crate::{Failure, output, record::Shown};
 
 /// Messages written before they are settled, at most.
 const SETTLE_EVERY: usize = 1_000;

@@ -5,8 +5,8 @@ use std::{io, mem};
 use geminga_client::{Client, MessageId, Record, TopicName, schemas::DecodedRecord};
 
 use crate::{
-    exit::Failure,
-    output::{self, Format, Stream},
+    Failure, Format,
+    output::{self, Stream},
     record::Shown,
 };
 

@@ -7,11 +7,7 @@ use geminga_client::{Client, MessageId, Position, Reader, topic_name};
 use tokio::{signal::ctrl_c, time::timeout};
 
 use super::{ConsumeArgs, Printer, pipe::Pipe};
-use crate::{
-    exit::Failure,
-    output::{self, Format},
-    record::Shown,
-};
+use crate::{Failure, Format, output, record::Shown};
 
 /// The interval at which an idle reader asks the server for its read position.
 const ASK_EVERY: Duration = Duration::from_millis(50);

@@ -13,7 +13,7 @@ use kube::{
 use serde::de::DeserializeOwned;
 
 use super::Place;
-use crate::exit::{Code, Failure};
+use crate::{Code, Failure};
 
 /// Time for making a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -23,10 +23,7 @@ use kube::{
 use serde_json::{Value, json};
 
 use super::access::{Access, Namespaced};
-use crate::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, output};
 
 const MANAGER: &str = "geminga-certificates";
 /// Annotations of a Secret that was issued here: for which names, and until when.

@@ -14,11 +14,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{access::Access, status::drain_words};
-use crate::{
-    StopSignals,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, StopSignals, output};
 
 /// Pause between two looks at the pool.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

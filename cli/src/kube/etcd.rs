@@ -9,10 +9,7 @@ use geminga_metadata::{Defragmented, EtcdConfig, EtcdMembers, EtcdTls};
 use serde_json::json;
 
 use super::{Place, access::Access};
-use crate::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EtcdCommand {

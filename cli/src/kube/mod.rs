@@ -16,7 +16,7 @@ mod status;
 use clap::Subcommand;
 
 use self::access::Access;
-use super::{Global, exit::Failure};
+use super::{Failure, Global};
 
 pub use self::plugin::as_plugin;
 

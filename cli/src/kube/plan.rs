@@ -20,11 +20,7 @@ use super::{
     access::{self, Access, all},
     forward::Outside,
 };
-use crate::{
-    Global,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, Global, output};
 
 /// Objects whose plans are made at a time.
 const AT_ONCE: usize = 8;

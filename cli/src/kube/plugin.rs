@@ -11,10 +11,7 @@ use std::{
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, output};
 
 /// The name that kubectl looks for.
 const NAME: &str = "kubectl-geminga";

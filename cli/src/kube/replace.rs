@@ -17,11 +17,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::access::Access;
-use crate::{
-    StopSignals,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, StopSignals, output};
 
 /// The interval between two reads of the pool.
 const POLL_EVERY: Duration = Duration::from_millis(500);

@@ -19,10 +19,7 @@ use serde_json::json;
 
 use self::gather::Gather;
 use super::{access::Access, archive::Archive};
-use crate::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, output};
 
 /// The directory in the archive.
 const DIRECTORY: &str = "geminga-report";

@@ -11,10 +11,7 @@ use tokio::time::{Instant, sleep};
 use self::facts::State;
 pub(super) use self::view::drain_words;
 use super::Access;
-use crate::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, output};
 
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -8,10 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::refused;
-use crate::{
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use crate::{Code, Failure, Format, output};
 
 /// The longest that a change waits for the count of what it deletes.
 const EFFECT_WITHIN: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! The outcome of a load: the stored lines, the first failed line, and the line to resume from. Pure.
 
-use crate::exit::Failure;
+use crate::Failure;
 
 /// The place of a message in the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

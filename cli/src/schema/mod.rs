@@ -11,12 +11,7 @@ use geminga_client::{
 use serde_json::{Value, json};
 
 use self::{settings::Config, source::Source};
-use super::{
-    Global,
-    confirm::confirm,
-    exit::{Code, Failure},
-    output::{self, Format},
-};
+use super::{Code, Failure, Format, Global, confirm::confirm, output};
 
 #[derive(Debug, clap::Args)]
 pub struct SchemaArgs {

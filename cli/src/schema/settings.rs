@@ -7,10 +7,7 @@ use geminga_client::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    exit::Failure,
-    output::{self, Format},
-};
+use crate::{Failure, Format, output};
 
 const SETTINGS: [&str; 6] =
     ["compatibility", "lenient", "mode", "restricted", "id_in_header", "strip_prefix"];

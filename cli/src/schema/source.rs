@@ -7,7 +7,7 @@ use geminga_client::schemas::{self, Schema, SchemaReference};
 use geminga_runtime::reread::text_of;
 use serde_json::Value;
 
-use crate::{args::read_file, exit::Failure};
+use crate::{Failure, args::read_file};
 
 /// The registry's limit on a schema's text.
 const TEXT_BYTES_MAX: usize = 1 << 20;

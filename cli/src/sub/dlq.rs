@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{Failure, Global, args, listing, output};
-use crate::exit::Code;
+use crate::Code;
 
 /// The most letters that the server lists in one call.
 const PAGE_LETTERS_MAX: u32 = 200;

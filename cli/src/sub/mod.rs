@@ -17,11 +17,10 @@ use serde_json::{Value, json};
 pub(crate) use explain::held;
 
 use super::{
-    Global, args,
+    Failure, Format, Global, args,
     confirm::confirm,
-    exit::Failure,
     listing,
-    output::{self, Format, period},
+    output::{self, period},
 };
 
 #[derive(Debug, Subcommand)]

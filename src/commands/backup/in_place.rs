@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use geminga_broker::restore;
-use geminga_cli::exit::{Code, Failure};
+use geminga_cli::{Code, Failure};
 use geminga_metadata::{ChangeCounter, RangeRequest, SharedStore, keys};
 use geminga_runtime::{random::Random, tasks::Tasks, tls::Links};
 

@@ -22,11 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    exit::{Code, Failure},
-    kube::access::Access,
-    output,
-};
+use crate::{Code, Failure, kube::access::Access, output};
 
 /// The record of a member that was replaced, or that has data which the ConfigMap did not know. It rules out any founding.
 const HAS_DATA: &str = "has-data";

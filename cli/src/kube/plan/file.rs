@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::{Subject, dynamic, parsed};
 use crate::{
+    Code, Failure,
     args::read_file,
-    exit::{Code, Failure},
     kube::access::{Access, all, kind_of, words},
     output,
 };

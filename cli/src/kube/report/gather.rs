@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::redact;
 use crate::{
-    exit::Failure,
+    Failure,
     kube::{
         access::{Access, Namespaced, all, kind_of, words},
         archive::{Archive, PutError},

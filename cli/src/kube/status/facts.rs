@@ -23,10 +23,7 @@ use kube::{ResourceExt, api::ListParams};
 use serde::Serialize;
 
 use super::super::access::{Access, Namespaced, all, if_offered, words};
-use crate::{
-    exit::{Code, Failure},
-    output,
-};
+use crate::{Code, Failure, output};
 
 /// Warnings that are shown, the latest.
 const WARNINGS_MAX: usize = 10;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{Failure, Queue, dead_segments};
-use crate::{exit::Code, listing};
+use crate::{Code, listing};
 
 /// The interval at which a replay checks whether any dead letter is left.
 const REPLAY_LOOK: std::time::Duration = std::time::Duration::from_millis(300);
