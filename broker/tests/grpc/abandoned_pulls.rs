@@ -70,7 +70,7 @@ async fn the_late_answer_to_a_share_fetch_is_given_back() {
         let cached = || {
             let topic = session.cached_topic(&TopicName::parse(TOPIC).ok()?)?;
             let found = session.cached_subscription(&topic, &SubscriptionName::parse("s").ok()?)?;
-            Some((topic, found))
+            Some((std::sync::Arc::unwrap_or_clone(topic), found))
         };
         eventually("it is cached", || std::future::ready(cached().is_some())).await;
         let queue = cached().expect("cached");

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{
     StreamExt,
-    future::{join, join_all},
+    future::{BoxFuture, join, join_all},
     stream,
 };
 use geminga_proto::{
@@ -171,8 +171,7 @@ impl Ownership {
         // The claim is released after the last segment closes, so those in use keep serving while the idle ones are closed.
         let (used, idle): (Vec<_>, Vec<_>) =
             segments.iter().cloned().partition(|segment| segment.is_used());
-        let close = |segment| self.close_moved(segment, to, drain);
-        stream::iter(idle).for_each_concurrent(IDLE_AT_ONCE, close).await;
+        self.close_all_moved(idle, Some(IDLE_AT_ONCE), to, drain).await;
         let yield_if_stuck = async {
             let deserted = async {
                 for segment in &segments {
@@ -183,7 +182,7 @@ impl Ownership {
                 drop((slot.take(), turn.take()));
             }
         };
-        join(stream::iter(used).for_each_concurrent(None, close), yield_if_stuck).await;
+        join(self.close_all_moved(used, None, to, drain), yield_if_stuck).await;
         if !inner.claims.release(bundle).await? {
             return Err(Refusal::internal("a bundle that was handed over was not held"));
         }
@@ -197,6 +196,17 @@ impl Ownership {
             inner.parts.tasks.spawn("move", take);
         }
         Ok(())
+    }
+
+    fn close_all_moved<'a>(
+        &'a self,
+        segments: Vec<Arc<Segment>>,
+        at_once: Option<usize>,
+        to: &'a super::Member,
+        drain: Duration,
+    ) -> BoxFuture<'a, ()> {
+        let close = move |segment| self.close_moved(segment, to, drain);
+        Box::pin(stream::iter(segments).for_each_concurrent(at_once, close))
     }
 
     /// Lets producers leave, finishes what was accepted, closes the ledgers, and sends the remaining streams to the new owner.
