@@ -72,7 +72,7 @@ pub(crate) struct Sink<'a> {
     pub tags: &'a mut Tags,
 }
 
-/// What a consumer waits for after a poll. Its waker is not woken for a turn or a write.
+/// The events that a consumer waits for after a poll. Its waker is not woken for a turn or a write.
 pub(crate) struct Awaited {
     /// A turn at the socket, since it has more to deliver.
     pub turn: bool,

@@ -83,7 +83,7 @@ fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
     SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) }
 }
 
-/// How long a call looks for the segment's owner.
+/// The limit on a call's search for the segment's owner.
 pub(super) enum OwnerSearch {
     /// Through moves and recoveries, until the load deadline.
     UntilLoaded,

@@ -28,7 +28,7 @@ type Core = geminga_dispatcher::Core<Queued>;
 /// Encoded handles that are kept for each consumer.
 const HANDLES_MAX: usize = 16;
 
-/// What the table's owner keeps of a consumer's stream.
+/// The state of a consumer's stream that the table's owner keeps.
 pub(super) trait ConsumerStream {
     fn outbox(&self) -> &Outbox<ConsumeReply>;
 

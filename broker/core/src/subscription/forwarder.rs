@@ -19,7 +19,7 @@ use crate::{
     context::SharedContext, errors::Refusal, hooks::RoutedLetter, listener::Connection, relay,
 };
 
-/// What is forwarded. It decides how the sequence is recovered, and which refusals concern a single message.
+/// The kind of the forwarded messages. It decides how the sequence is recovered, and which refusals concern a single message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
     /// New messages of clients, for a queue that is known by its id.
