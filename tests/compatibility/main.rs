@@ -115,6 +115,13 @@ async fn a_restored_cluster_reads_its_tier_and_commits_the_transaction_that_was_
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an etcd: cargo compatibility"]
+async fn an_active_topic_of_a_cluster_is_loaded_without_a_client() {
+    let directory = samples::ACTIVE.unpacked();
+    compare(&samples::ACTIVE, &Server::cluster(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an etcd: cargo compatibility"]
 async fn a_pinned_topic_of_a_cluster_is_served_by_the_broker_of_its_pin() {
     let directory = samples::PINS.unpacked();
     let server = Server::cluster(directory.path()).await.expect("it opens");

@@ -86,6 +86,8 @@ pub(crate) const RETENTION: Sample = sample!("6fa9902", "retention");
 pub(crate) const COVERAGE: Sample = sample!("aa63965", "coverage");
 /// The marker of a tier, a transaction that a restore has kept, and a Kafka producer with an epoch for each transaction.
 pub(crate) const RESTORED: Sample = sample!("273f550", "restored");
+/// A topic that is active until 2090.
+pub(crate) const ACTIVE: Sample = sample!("308a80d", "active");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
