@@ -56,9 +56,10 @@ async fn a_pull_that_is_dropped_at_the_owner_gives_its_messages_back() {
 
 #[tokio::test]
 async fn the_late_answer_to_a_relayed_pull_is_given_back() {
-    for kind in [SubscriptionType::Shared, SubscriptionType::KeyShared] {
+    use SubscriptionType::{KeyShared, Shared};
+    for (kind, wait_ms) in [(Shared, 0), (Shared, 30_000), (KeyShared, 0)] {
         let (pair, session, segment) = one_message_at("broker-1", kind).await;
-        abandon(&pair.cluster, session.pull(pulling(segment))).await;
+        abandon(&pair.cluster, session.pull(PullRequest { wait_ms, ..pulling(segment) })).await;
         assert_given_back(&pair.cluster).await;
     }
 }

@@ -246,11 +246,18 @@ async fn pull_at(
                 _ => false,
             };
             let due = Instant::now() + Duration::from_millis(request.wait_ms);
-            let call = relay::pull(shared, connection, (id, owner), request);
+            let call = |request| relay::pull(shared, connection, (id, owner.clone()), request);
             if !may_go_on {
-                return call.await;
+                return call(request).await;
             }
-            return pull.at_owner(call, due, |answer: PullResponse| answer.deliveries).await;
+            // A backlog is taken without a wait, since only a call whose answer is due can give it back.
+            let deliveries = |answer: PullResponse| answer.deliveries;
+            let poll = call(PullRequest { wait_ms: 0, ..request.clone() });
+            let polled = pull.at_owner(poll, Instant::now(), deliveries).await?;
+            if request.wait_ms == 0 || !polled.deliveries.is_empty() {
+                return Ok(polled);
+            }
+            return pull.at_owner(call(request), due, deliveries).await;
         }
     };
     super::coverage::widen(shared, subscription).await?;
