@@ -80,7 +80,8 @@ impl Memory {
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
         limits.reading_bytes_max = self.share(8, 16, 1024);
         limits.uncommitted_bytes_max = self.share(8, 24, 2048);
-        limits.routing_bytes_max = self.share(8, 24, 2048);
+        // More than reading admits, so that a held queue's publishers wait there, where each connection has an allowance.
+        limits.routing_bytes_max = self.share(5, 24, 2048);
         limits.schemas_bytes_max = self.share(8, 16, 1024);
         limits.inboxes_bytes_max = self.share(8, 24, 1024);
         limits.relay_bytes_max = self.share(32, 32, 512);
@@ -166,7 +167,7 @@ mod tests {
             ),
             ("AMQP messages in open transactions", limits.uncommitted_bytes_max, String::new()),
             (
-                "routed AMQP messages that wait for their queues; their batches take half as much again",
+                "routed AMQP messages that wait for their queues; their batches take a third as much again",
                 limits.routing_bytes_max,
                 String::new(),
             ),
@@ -263,6 +264,7 @@ mod tests {
                 + caches.catch_up_cache_bytes;
             assert!(sum <= limit / 4 * 3, "{sum} of {limit}");
             assert!(limits.reading_bytes_max <= limit / 8);
+            assert!(limits.routing_bytes_max >= limits.reading_bytes_max / 2 * 3);
             assert!(limits.publish_window_bytes >= limits.batch_bytes_max);
             assert!(limits.connection_bytes_max >= limits.frame_bytes_max() as u64);
         }

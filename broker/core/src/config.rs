@@ -118,7 +118,7 @@ pub struct Limits {
     pub reading_bytes_max: u64,
     /// Bytes of messages that wait in memory for their transaction's commit.
     pub uncommitted_bytes_max: u64,
-    /// Bytes of routed messages that wait for their queues. Their batches take half as much again.
+    /// Bytes of routed messages that wait for their queues. Their batches take a third as much again.
     pub routing_bytes_max: u64,
     /// The schema registries in memory. Parsed schemas take half as much again.
     pub schemas_bytes_max: u64,
@@ -316,7 +316,7 @@ impl Default for Limits {
             message_bytes_max: 5 * MIB,
             reading_bytes_max: 256 * MIB,
             uncommitted_bytes_max: 256 * MIB,
-            routing_bytes_max: 256 * MIB,
+            routing_bytes_max: 384 * MIB,
             schemas_bytes_max: 256 * MIB,
             inbox_bytes_max: 16 * MIB,
             inbox_wait_max: Duration::from_secs(60),

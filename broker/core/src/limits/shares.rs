@@ -118,7 +118,7 @@ impl Shares {
                 0,
                 limits.uncommitted_bytes_max,
                 limits.routing_bytes_max,
-                limits.routing_bytes_max / 2,
+                limits.routing_bytes_max / 3,
                 limits.inboxes_bytes_max,
                 limits.spill_bytes_max,
                 CALLS_MAX,
