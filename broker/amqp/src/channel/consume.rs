@@ -93,6 +93,12 @@ impl Channel {
         if takes_replies {
             self.reply_consumer = Some(self.last_consumer);
         }
+        // Otherwise a message that is published after the answer could expire, or be refused, beside an idle consumer.
+        let id = self.last_consumer;
+        self.until(|channel| channel.is_gone_or(id, Consumer::is_ready)).await;
+        if let Some(consumer) = self.consumers.change(id) {
+            consumer.is_announced = true;
+        }
         self.reply_unless(asked.nowait, &BasicConsumeOk { consumer_tag: tag });
         Ok(())
     }

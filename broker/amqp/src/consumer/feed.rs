@@ -16,8 +16,8 @@ use geminga_proto::{
     index::Schedule,
     reason::Reason,
     v1::{
-        ConsumeFrame, ConsumeOpened, Credit, Delivery, Flush, Leave, OpenConsume, Record, Stop,
-        SubscriptionType, Take, consume_frame::Frame, consume_reply::Reply,
+        ConsumeFrame, ConsumeOpened, Credit, Delivery, Flush, Leave, OpenConsume, Ping, Record,
+        Stop, SubscriptionType, Take, consume_frame::Frame, consume_reply::Reply,
     },
 };
 use geminga_runtime::{backoff::Backoff, budget::Permit, waits::Alarm};
@@ -30,6 +30,8 @@ use super::{
 use crate::client::Client;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Follows a stream's first credit. Heartbeats have the token 0.
+const AFTER_CREDIT: Ping = Ping { token: 1 };
 
 type Stream = LocalConsume<()>;
 
@@ -80,6 +82,8 @@ struct Line {
     opened_at: Instant,
     /// Totals of messages and bytes.
     granted: (u64, u64),
+    /// The queue has confirmed the first credit.
+    is_credited: bool,
     received: u64,
     /// The payload bytes that have left the buffer.
     freed_bytes: u64,
@@ -97,6 +101,7 @@ impl Line {
             stream,
             opened_at: Instant::now(),
             granted: (0, 0),
+            is_credited: false,
             received: 0,
             freed_bytes: 0,
             has_stop: is_stopped,
@@ -219,6 +224,10 @@ impl Feed {
         !self.buffer.is_empty()
     }
 
+    pub(super) fn awaits_first_credit(&self) -> bool {
+        self.goal == Goal::Consume && matches!(&self.link, Link::Open(line) if !line.is_credited)
+    }
+
     pub(super) fn has_stopped(&self) -> bool {
         match &self.link {
             Link::Open(line) => {
@@ -302,6 +311,7 @@ impl Feed {
                 self.retry_at = retries.then(|| Instant::now() + RETRY_PAUSE);
                 self.needs_flush |= retries;
             }
+            Some(Reply::Pong(ping)) => line.is_credited |= ping == AFTER_CREDIT,
             Some(Reply::Stopped(_)) => line.is_stopped = true,
             Some(Reply::Taken(taken)) => {
                 (line.has_take, self.is_taking, self.waiting) = (false, false, taken.waiting);
@@ -385,8 +395,12 @@ impl Feed {
                 let messages = line.received + capacity.saturating_sub(self.held.reserved());
                 let bytes = line.freed_bytes + window;
                 if messages > line.granted.0 || bytes >= line.granted.1 + window / 4 {
+                    let is_first = line.granted == (0, 0);
                     line.granted = (messages.max(line.granted.0), bytes);
                     line.send(Frame::Credit(Credit { messages: line.granted.0, bytes }));
+                    if is_first {
+                        line.send(Frame::Ping(AFTER_CREDIT));
+                    }
                 }
             }
             Goal::Get if self.is_taking && !line.has_take => {

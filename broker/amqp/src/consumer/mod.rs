@@ -86,6 +86,8 @@ pub(crate) struct Consumer {
     id: u64,
     /// 0: no limit.
     pub prefetch: u16,
+    /// `basic.consume` is answered, so deliveries may follow.
+    pub is_announced: bool,
     role: Role,
     queue: Queue,
     /// By segment.
@@ -142,6 +144,7 @@ impl Consumer {
         Ok(Self {
             id,
             prefetch: 0,
+            is_announced: false,
             role,
             queue,
             feeds,
@@ -259,6 +262,11 @@ impl Consumer {
     }
 
     /// The number of messages that the client may get now.
+    /// Whether the queue knows that it can take messages.
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.feeds.iter().any(Feed::awaits_first_credit)
+    }
+
     fn capacity(&self) -> u64 {
         match self.role {
             Role::Subscribed { no_ack: false, .. } if self.prefetch > 0 => {
@@ -312,7 +320,7 @@ impl Consumer {
     }
 
     fn can_deliver(&self) -> bool {
-        self.capacity() > 0 && self.feeds.iter().any(Feed::has_messages)
+        self.is_announced && self.capacity() > 0 && self.feeds.iter().any(Feed::has_messages)
     }
 
     fn deliver(&mut self, sink: &mut Sink<'_>) {

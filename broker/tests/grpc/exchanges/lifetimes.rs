@@ -301,10 +301,8 @@ async fn neither_a_length_limit_nor_a_short_ttl_takes_what_an_idle_consumer_has_
             let (name, arguments) = (format!("q{number}{exclusive}"), arguments.clone());
             let mut wire = Wire::to(cluster.broker()).await;
             wire.ok(1, &QueueDeclare { exclusive, arguments, ..queue(&name) }).await;
-            wire.ok(1, &BasicConsume { no_ack: true, ..consumer(&name) }).await;
-            // The consumer's credit is ahead of this call.
-            wire.counts(1, &name).await.expect("counted");
             wire.ok(2, &ConfirmSelect::default()).await;
+            wire.ok(1, &BasicConsume { no_ack: true, ..consumer(&name) }).await;
             wire.publish(2, &name, &["job"; BURST]).await;
             assert_eq!(wire.confirmed(2, BURST as u64).await, Ok(true), "{name}");
             assert_eq!(wire.deliveries(1, BURST).await.len(), BURST);
