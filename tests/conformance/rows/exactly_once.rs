@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use geminga_proto::v1::OpenPublish;
+use geminga_proto::v1::{AcceptUpTo, OpenPublish, settle::Verb};
 
 use super::topic;
 use crate::{
@@ -86,7 +86,12 @@ async fn job(world: &World, input: &str, output: &str, life: u64) -> bool {
         if steps == 0 {
             return false; // the output is stored, the input not settled
         }
-        consumer.accept_up_to(&got).await;
+        let accept = AcceptUpTo { offset: got.offset, handle: got.handle.clone() };
+        let token = consumer.ask(Verb::AcceptUpTo(accept)).await;
+        if let Err(refused) = consumer.answer(token).await {
+            assert_eq!(refused, None);
+            return false; // the segment has moved back to a restarted broker
+        }
         consumer.grant(1).await;
         if sequence == INPUTS {
             return true;
