@@ -62,7 +62,7 @@ async fn a_fetch_over_the_rate_is_throttled_unless_it_also_reads_a_topic_without
 }
 
 #[tokio::test]
-async fn a_relayed_batch_does_not_wait_for_the_requests_that_its_owner_has_read() {
+async fn an_unfinished_oversized_produce_at_the_owner_stops_no_relayed_batch() {
     let pair = Pair::start(|config| {
         front(config);
         config.limits.reading_bytes_max = 1 << 20;
