@@ -48,6 +48,7 @@ pub(crate) async fn receive(
     let pulled = subscription::pull_admitted(shared, connection, pull).await?;
     let messages = take_apart(&pulled, &mut rest);
     if !(rest.release.is_empty() && rest.reject.is_empty()) {
+        // A dropped call cannot know which releases took effect. It makes all of them again: a repeat is better than a stall.
         let unsent = UnsentMessages::new(shared, connection, || DoneRequest {
             release: given_back(pulled.segment, &pulled.deliveries),
             reject: Vec::new(),

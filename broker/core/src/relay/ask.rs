@@ -70,7 +70,7 @@ async fn send_each(
 #[boxed]
 async fn send(context: &SharedContext, id: SegmentId, verb: Verb) -> Result<SegmentReply, Refusal> {
     let verb = &verb;
-    at_owner(context, id, OwnerSearch::UntilLoaded, |address| async move {
+    at_owner(context, id, |address| async move {
         match address {
             Some(address) => context.peers.ask(&address, request(id, verb.clone())).await,
             None => (context.owner)(context, id, verb).await,
@@ -83,55 +83,54 @@ fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
     SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) }
 }
 
-/// The limit on a call's search for the segment's owner.
-pub(super) enum OwnerSearch {
-    /// Through moves and recoveries, until the load deadline.
-    UntilLoaded,
-    /// Only while each broker says that it is not the owner. The client retries everything else.
-    Relayed { first: OwnerHint, owners_max: u32 },
-}
-
-/// Calls `call` with the address of the segment's owner, or with none if that is this broker.
+/// Calls `call` with the address of the segment's owner, or with none if that is this broker. Waits through moves and recoveries.
 ///
 /// # Errors
 /// As [`ask`]; SEGMENT_FENCED, with an unknown outcome, if the owner is lost meanwhile.
 pub(super) async fn at_owner<T, F: Future<Output = Result<T, Refusal>>>(
     context: &Context,
     id: SegmentId,
-    search: OwnerSearch,
     call: impl Fn(Option<String>) -> F,
 ) -> Result<T, Refusal> {
-    let (mut owner, owners_max, deadline) = match search {
-        OwnerSearch::Relayed { first, owners_max } => (Some(first), owners_max, None),
-        OwnerSearch::UntilLoaded => {
-            let deadline = Instant::now() + context.config.limits.load_deadline;
-            (context.ownership.claimed_elsewhere(id), u32::MAX, Some(deadline))
-        }
-    };
-    let retries = |reason: Reason| match (reason, deadline) {
-        (Reason::NotOwner | Reason::SegmentLoading, Some(by)) => Instant::now() + LOOK_AGAIN < by,
-        _ => reason == Reason::NotOwner,
-    };
-    for _ in 0..owners_max {
+    let deadline = Instant::now() + context.config.limits.load_deadline;
+    let mut owner = context.ownership.claimed_elsewhere(id);
+    loop {
         let attempt = pin!(call(owner.as_ref().map(|owner| owner.address.clone())));
         let answer = match &owner {
             Some(owner) => context.ownership.while_there((id, &owner.address), attempt).await,
             None => attempt.await,
         };
-        let refusal = match answer {
-            Err(refusal) if retries(refusal.reason) => refusal,
+        owner = match answer {
+            Err(refusal) if Instant::now() + LOOK_AGAIN >= deadline => return Err(refusal),
+            // This broker refused after it had read the store. After a refusal of another broker it tries itself next.
+            Err(Refusal { reason: Reason::NotOwner, owner: found, .. }) if owner.is_none() => found,
+            Err(Refusal { reason: Reason::NotOwner | Reason::SegmentLoading, .. }) => None,
             done => return done,
         };
         sleep(LOOK_AGAIN).await;
-        owner = match refusal {
-            _ if deadline.is_none() => match context.ownership.find_again(id).await? {
-                Found::Elsewhere(found) => Some(found),
-                // The client's next attempt finds the segment here.
-                Found::Here(_) => return Err(loading(id).after(LOOK_AGAIN)),
-            },
-            // This broker refused after it had read the store. After a refusal of another broker it tries itself next.
-            Refusal { reason: Reason::NotOwner, owner: found, .. } if owner.is_none() => found,
-            _ => None,
+    }
+}
+
+/// Relays a client's call, to the next broker while each says that it is not the owner. The client retries everything else.
+///
+/// # Errors
+/// As [`at_owner`]; SEGMENT_LOADING after `owners_max` brokers, or if the segment has moved here.
+pub(super) async fn relay_to_owner<T, F: Future<Output = Result<T, Refusal>>>(
+    context: &Context,
+    (id, mut owner): (SegmentId, OwnerHint),
+    owners_max: u32,
+    call: impl Fn(String) -> F,
+) -> Result<T, Refusal> {
+    for _ in 0..owners_max {
+        let attempt = pin!(call(owner.address.clone()));
+        match context.ownership.while_there((id, &owner.address), attempt).await {
+            Err(Refusal { reason: Reason::NotOwner, .. }) => {}
+            done => return done,
+        }
+        sleep(LOOK_AGAIN).await;
+        owner = match context.ownership.find_again(id).await? {
+            Found::Elsewhere(found) => found,
+            Found::Here(_) => return Err(loading(id).after(LOOK_AGAIN)),
         };
     }
     Err(loading(id))

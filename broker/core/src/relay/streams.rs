@@ -21,10 +21,7 @@ use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::{sync::mpsc, time::Instant};
 use tonic::{Request, Status, Streaming};
 
-use super::{
-    ask::{OwnerSearch, at_owner},
-    relayed,
-};
+use super::{ask::relay_to_owner, relayed};
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading},
@@ -201,9 +198,7 @@ where
 {
     let deadline = Instant::now() + shared.config.limits.load_deadline;
     let (first, open_at) = (&first, &open_at);
-    let search = OwnerSearch::Relayed { first: owner, owners_max: u32::MAX };
-    at_owner(shared, id, search, |address| async move {
-        let Some(address) = address else { return Err(loading(id)) };
+    relay_to_owner(shared, (id, owner), u32::MAX, |address| async move {
         let (frames, queue) = mpsc::channel::<Queued<F>>(FRAMES_MAX);
         frames.try_send((first.clone(), None)).expect("a new queue is not full");
         let opening = async {

@@ -12,13 +12,10 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::timeout;
 
-use super::{
-    ask::{OwnerSearch, at_owner},
-    relayed,
-};
+use super::{ask::relay_to_owner, relayed};
 use crate::{
     context::SharedContext,
-    errors::{Refusal, loading, not_owner},
+    errors::{Refusal, not_owner},
     limits::Pool,
     listener::Connection,
     peers::Channel,
@@ -154,9 +151,7 @@ where
     }
     // The pull itself may wait as long as the deadline.
     let (call, deadline) = (&call, shared.config.limits.unary_deadline * 2);
-    let search = OwnerSearch::Relayed { first: owner, owners_max: OWNERS_MAX };
-    let answer = at_owner(shared, id, search, |address| async move {
-        let Some(address) = address else { return Err(loading(id)) };
+    let answer = relay_to_owner(shared, (id, owner), OWNERS_MAX, |address| async move {
         let message = "the owner did not answer in time; the call may still take effect";
         let answer = timeout(deadline, Box::pin(call(address))).await;
         answer.unwrap_or_else(|_| Err(Refusal::new(Reason::DeadlineExceeded, message)))

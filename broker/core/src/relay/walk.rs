@@ -15,10 +15,7 @@ use geminga_proto::{
 };
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{
-    ask::{OwnerSearch, at_owner},
-    streams::broken,
-};
+use super::{ask::at_owner, streams::broken};
 use crate::{
     context::{Context, SharedContext, Slot, shutting_down},
     errors::Refusal,
@@ -80,7 +77,7 @@ pub(crate) async fn walk(
     verb: Verb,
     to: &ToClient,
 ) -> Result<(), Refusal> {
-    let ended = at_owner(context, id, OwnerSearch::UntilLoaded, |address| {
+    let ended = at_owner(context, id, |address| {
         let verb = verb.clone();
         async move {
             let begun = AtomicBool::new(false);
