@@ -117,10 +117,14 @@ impl From<Error> for Failure {
                 )
             }
             Error::Unavailable(words) => {
-                // The SDK lists the default ports when something else listens at the address. A second server would not help.
-                let next = match words.contains("is for health and metrics") {
-                    true => "geminga --server HOST:8650 topic ls",
-                    false => "geminga standalone",
+                let next = match words {
+                    // The SDK lists the default ports when something else listens at the address.
+                    _ if words.contains("is for health and metrics") => {
+                        "geminga --server HOST:8650 topic ls"
+                    }
+                    // A new server helps only where none listens.
+                    _ if words.contains("Connection refused") => "geminga standalone",
+                    _ => "geminga cluster status",
                 };
                 Self::new(Code::Unavailable, error.to_string(), next)
             }
@@ -224,6 +228,12 @@ mod tests {
         ] {
             assert_eq!(code_of(reason), code, "{reason:?}");
         }
+    }
+
+    #[test]
+    fn a_silent_server_is_no_reason_to_start_another() {
+        let failure = Failure::from(Error::Unavailable("the server is silent".into()));
+        assert_eq!(failure.next, "geminga cluster status");
     }
 
     #[test]
