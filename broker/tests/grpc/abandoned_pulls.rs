@@ -14,15 +14,22 @@ use crate::{
     types::TOPIC,
 };
 
-/// Stores one message in a segment of this owner. The session is at `broker-0`.
 async fn one_message_at(owner: &str, kind: SubscriptionType) -> (Pair, Session, u32) {
+    messages_at(owner, kind, 1).await
+}
+
+/// Stores messages in a segment of this owner. The session is at `broker-0`.
+async fn messages_at(owner: &str, kind: SubscriptionType, count: u32) -> (Pair, Session, u32) {
     let pair = Pair::start(|_| {}).await;
     let client = subscribed(&pair.cluster, 16, kind).await;
     let segment = client.placed(TOPIC).await.iter().position(|id| id == owner);
     let segment = segment.expect("it has a share") as u32;
     let (topic, route) = (TOPIC.into(), Route::Relay.into());
     let open = OpenPublish { topic, segment, route, stream_number: 1, ..OpenPublish::default() };
-    client.open_producer(open).await.expect("opened").publish(1, "x").await;
+    let mut producer = client.open_producer(open).await.expect("opened");
+    for _ in 0..count {
+        producer.publish(1, "x").await;
+    }
     let namespace = NamespaceName::parse("public/default").expect("a name");
     let session = pair.cluster.broker().accept().log_in(Credentials::Certificate, &namespace).await;
     (pair, session.expect("let in"), segment)
@@ -61,6 +68,22 @@ async fn the_late_answer_to_a_relayed_pull_is_given_back() {
         let (pair, session, segment) = one_message_at("broker-1", kind).await;
         abandon(&pair.cluster, session.pull(PullRequest { wait_ms, ..pulling(segment) })).await;
         assert_given_back(&pair.cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn the_next_pull_of_an_ordered_subscription_begins_with_what_was_given_back() {
+    use SubscriptionType::{Exclusive, Failover, KeyShared};
+    for owner in ["broker-0", "broker-1"] {
+        for (kind, name) in [(Exclusive, ""), (Exclusive, "c"), (Failover, "c"), (KeyShared, "c")] {
+            let (pair, session, segment) = messages_at(owner, kind, 2).await;
+            let (consumer_name, messages_max, wait_ms) = (name.to_owned(), 1, 10_000);
+            let request = PullRequest { consumer_name, messages_max, wait_ms, ..pulling(segment) };
+            abandon(&pair.cluster, session.pull(request.clone())).await;
+            let next = session.pull(request).await.expect("pulled").deliveries;
+            let found = Vec::from_iter(next.iter().map(|it| (it.deliver[0].first, it.attempt)));
+            assert_eq!(found, [(0, 1)], "{kind:?} {name:?} at {owner}");
+        }
     }
 }
 

@@ -1,19 +1,21 @@
 //! Gives back the messages of a pull whose caller has left, or has stopped waiting for a late segment. That counts no attempt.
 //!
 //! The dispatcher does so itself until it answers. This module covers the answer's way from there, and `messages::unsent` the rest of
-//! the call. Whatever fails here comes again when its lease ends.
+//! the call. The next pull waits for that, so it does not overtake those messages. Whatever fails here comes again when its lease ends.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use geminga_proto::{
-    ids::SegmentId,
+    ids::{SegmentId, SubscriptionId},
     v1::{Delivery, Release, Settle, SettleRequest, settle::Verb},
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::calls::{send_and_await, settle_admitted};
 use crate::{
@@ -30,6 +32,10 @@ const RELEASES_AT_ONCE: usize = 4;
 
 type Deliveries = Result<Vec<Delivery>, Refusal>;
 
+/// The abandoned pulls whose messages this broker is giving back, each with a token that is cancelled at its end.
+#[derive(Default)]
+pub(crate) struct GiveBacks(Mutex<Vec<(SegmentId, SubscriptionId, CancellationToken)>>);
+
 /// A pull on one segment.
 pub(crate) struct SegmentPull<'a> {
     pub shared: &'a SharedContext,
@@ -39,6 +45,19 @@ pub(crate) struct SegmentPull<'a> {
 }
 
 impl SegmentPull<'_> {
+    /// Waits until earlier pulls on this segment and subscription have given their messages back. Cancel-safe.
+    pub(super) async fn after_give_backs(&self) {
+        let mut earlier = {
+            let mut running = self.shared.services.give_backs.0.lock();
+            running.retain(|(.., ended)| !ended.is_cancelled());
+            running.clone()
+        };
+        earlier.retain(|(id, of, _)| (*id, *of) == (self.id, self.subscription.id));
+        for (.., ended) in earlier {
+            ended.cancelled().await;
+        }
+    }
+
     /// Pulls from the local dispatcher. Cancel-safe.
     pub(super) async fn here(&self, segment: &Arc<Segment>, asked: PullAsked) -> Deliveries {
         let Self { shared, subscription, .. } = *self;
@@ -68,7 +87,14 @@ impl SegmentPull<'_> {
         let Some(topic) = cached else { return };
         let (shared, connection) = (Arc::clone(self.shared), self.connection.clone());
         let (of, segment) = ((topic, self.subscription.clone()), self.id.segment);
+        let ended = CancellationToken::new();
+        let mut running = self.shared.services.give_backs.0.lock();
+        running.retain(|(.., ended)| !ended.is_cancelled());
+        running.push((self.id, self.subscription.id, ended.clone()));
+        drop(running);
+        let ends = ended.drop_guard();
         let work = async move {
+            let _ends = ends;
             let release = |delivery: Delivery| {
                 let (ranges, handle) = (delivery.deliver, delivery.handle);
                 let verb = Some(Verb::Release(Release { ranges, handle, ..Release::default() }));

@@ -9,7 +9,7 @@ use geminga_proto::{
     internal::v1::segment_request::{AwaitMessages, SettingsChanged},
     names::{ConsumerName, SubscriptionName},
     reason::Reason,
-    v1::{PullRequest, PullResponse, SubscriptionType},
+    v1::{PullRequest, PullResponse},
 };
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -230,6 +230,7 @@ async fn pull_at(
     request: PullRequest,
 ) -> Result<PullResponse, Refusal> {
     let pull = SegmentPull { shared, connection, id, subscription };
+    pull.after_give_backs().await;
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
         Found::Elsewhere(owner) => {
@@ -239,17 +240,8 @@ async fn pull_at(
                 let known = SettingsChanged { subscription, settings: None, revision };
                 relay::ask(shared, id, known).await?;
             }
-            // Otherwise a pull that went on without its caller could keep the next one out, or be overtaken by it.
-            let may_go_on = match subscription.settings.r#type() {
-                SubscriptionType::Shared => true,
-                SubscriptionType::KeyShared => request.consumer_name.is_empty(),
-                _ => false,
-            };
             let due = Instant::now() + Duration::from_millis(request.wait_ms);
             let call = |request| relay::pull(shared, connection, (id, owner.clone()), request);
-            if !may_go_on {
-                return call(request).await;
-            }
             // A backlog is taken without a wait, since only a call whose answer is due can give it back.
             let deliveries = |answer: PullResponse| answer.deliveries;
             let poll = call(PullRequest { wait_ms: 0, ..request.clone() });

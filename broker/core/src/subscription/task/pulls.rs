@@ -10,7 +10,7 @@ use crate::{
     dispatchers::{Answer, PullAsked},
     errors::Refusal,
 };
-use geminga_dispatcher::{AttachRefused, Kind, name_for_call};
+use geminga_dispatcher::{AttachRefused, name_for_call};
 
 /// After a call's deadline, the longest wait for reads and records that are in flight.
 const LOOK_MAX: Duration = Duration::from_secs(5);
@@ -57,9 +57,7 @@ impl Dispatcher {
             && let Some(earlier) = self.pulls.get(&known)
         {
             // A relaying broker keeps an overdue pull open after its caller has left.
-            let may_be_abandoned =
-                self.core.kind() == Kind::Shared && earlier.deadline <= Instant::now();
-            if may_be_abandoned {
+            if earlier.deadline <= Instant::now() {
                 self.answer_pull(known);
             } else if !earlier.answer.is_closed() {
                 let message = format!(
