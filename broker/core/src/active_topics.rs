@@ -28,7 +28,7 @@ use tokio::{
 };
 
 use crate::{
-    catalog::Record,
+    catalog::{Record, half::Logs},
     context::{Context, SharedContext},
     ownership::PRODUCER_COUNTS_FOR,
     store_watch::{self, Seen, pause_after_sample},
@@ -195,7 +195,7 @@ async fn run_loader(shared: SharedContext, stored: SharedActivities) {
                 if let Some(segment) = ownership.loaded(id) {
                     // The cap is for a time that a broker with a wrong clock has written.
                     segment.ledger().note_clients(left.min(PRODUCER_COUNTS_FOR));
-                    active.insert(topic);
+                    active.insert(id.topic);
                 }
             }
         }
@@ -204,7 +204,8 @@ async fn run_loader(shared: SharedContext, stored: SharedActivities) {
     }
 }
 
-/// The topic that a deleted queue has left behind has none to keep ready: it is deleted only while it is unloaded.
+/// With those for its half messages. The topic that a deleted queue has left behind has none to keep ready: it is deleted only while
+/// it is unloaded.
 fn segments_of(context: &Context, id: TopicId) -> Vec<SegmentId> {
     let cache = &context.metadata_cache;
     let is_subscribed = cache.subscriptions_of(id).is_some_and(|count| count > 0);
@@ -212,7 +213,12 @@ fn segments_of(context: &Context, id: TopicId) -> Vec<SegmentId> {
         let is_ending = topic.deleting || (topic.is_of_queue && !is_subscribed);
         topic.segment_ids().filter(|_| !is_ending).collect::<Vec<_>>()
     });
-    segments.unwrap_or_default()
+    let mut segments = segments.unwrap_or_default();
+    if !segments.is_empty() && cache.has_half_logs(id) {
+        let Logs { prepared, dead_letters, outcomes } = Logs::of(id);
+        segments.extend([prepared, dead_letters, outcomes]);
+    }
+    segments
 }
 
 fn is_missing(context: &Context, id: SegmentId) -> bool {

@@ -18,7 +18,10 @@ use prost::Message;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::harness::{Client, Cluster, Settings, TIMEOUT, batch, eventually, open_consume, reason};
+use crate::{
+    half,
+    harness::{Client, Cluster, Settings, TIMEOUT, batch, eventually, open_consume, reason},
+};
 
 const TOPIC: &str = "public/default/t";
 
@@ -147,22 +150,28 @@ async fn and_while_it_answers_nothing_at_all() {
     what_needs_a_change_is_refused(&client).await;
 }
 
-/// The segments of a topic that have an open ledger, or else those that have a closed one.
-pub(crate) async fn segments_with(cluster: &Cluster, topic: TopicId, is_open: bool) -> usize {
+pub(crate) fn quick(settings: &mut Settings) {
+    settings.broker.sample_interval = Duration::from_millis(50);
+    settings.managed.tick = Duration::from_millis(50);
+}
+
+/// The segment of each open ledger of a topic, or else of each closed one.
+async fn ledgers(cluster: &Cluster, topic: TopicId, is_open: bool) -> Vec<u32> {
     let all = RangeRequest { prefix: keys::ledgers(), after: None, limit: 0, at: None };
     let items = cluster.store.range(all).await.expect("read").items;
     let ledgers = items.into_iter().filter_map(|item| LedgerMetadata::decode(item.value).ok());
     let wanted = ledgers.filter(|ledger| matches!(ledger.state, Some(State::Open(_))) == is_open);
     let owners = wanted.filter_map(|ledger| ledger.owner).filter(|owner| owner.topic == topic.0);
-    owners.map(|owner| owner.segment).collect::<BTreeSet<_>>().len()
+    owners.map(|owner| owner.segment).collect()
+}
+
+/// The number of segments that have such [`ledgers`].
+pub(crate) async fn segments_with(cluster: &Cluster, topic: TopicId, is_open: bool) -> usize {
+    BTreeSet::from_iter(ledgers(cluster, topic, is_open).await).len()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_segment_of_a_watched_topic_works_without_the_store_also_after_a_move() {
-    let quick = |settings: &mut Settings| {
-        settings.broker.sample_interval = Duration::from_millis(50);
-        settings.managed.tick = Duration::from_millis(50);
-    };
     let cluster = Cluster::start_as(quick).await;
     let (other, _segments) = cluster.another_broker("other", quick).await;
     let client = cluster.client().await;
@@ -239,10 +248,6 @@ async fn quiet_topics_with_clients_and_transactions_work_without_the_store() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_replaced_another_runs_its_first_transaction_without_the_store() {
-    let quick = |settings: &mut Settings| {
-        settings.broker.sample_interval = Duration::from_millis(50);
-        settings.managed.tick = Duration::from_millis(50);
-    };
     let cluster = Cluster::start_as(quick).await;
     let (replaced, _segments) = cluster.another_broker("replaced", quick).await;
     let before = Client::of(&replaced).await;
@@ -262,4 +267,34 @@ async fn a_broker_that_replaced_another_runs_its_first_transaction_without_the_s
     let txn = client.begin().await;
     producer.publish_in(&txn, 1, "y").await;
     client.commit(&txn).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn half_messages_work_without_the_store_after_their_broker_was_replaced() {
+    let mut cluster = Cluster::start_as(quick).await;
+    let before = cluster.client().await;
+    let undecided = half::prepared(&before, "before").await;
+    let topic = cluster.topic_id(TOPIC).await;
+    let [messages, outcomes] = topic.half_logs();
+    // Both segments with half messages also have a cursor log.
+    let wanted =
+        [(topic, 1), (messages, 4), (outcomes, 1), (TopicId::TRANSACTIONS, COORDINATORS.into())];
+    let until_ready = async |cluster: &Cluster| {
+        for (topic, count) in wanted {
+            let holds = async || ledgers(cluster, topic, true).await.len() >= count;
+            eventually("all ledgers are open", holds).await;
+        }
+    };
+    half::commit(&before, &half::prepared(&before, "first").await).await.expect("committed");
+    until_ready(&cluster).await;
+    let (next, _segments) = cluster.another_broker("next", quick).await;
+    cluster.broker.replace(next).expect("it runs").shutdown(TIMEOUT).await;
+    until_ready(&cluster).await;
+
+    cluster.store.set_partitioned(true);
+    provisional(&cluster).await;
+    let client = cluster.client().await;
+    for id in [undecided, half::prepared(&client, "during").await] {
+        half::commit(&client, &id).await.expect("committed");
+    }
 }

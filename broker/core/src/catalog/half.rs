@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use geminga_metadata::{Compare, Revision, Txn, keys};
 use geminga_proto::{
-    ids::{SubscriptionId, TopicId},
+    ids::{SegmentId, SubscriptionId, TopicId},
     names::SubscriptionName,
     storage::v1::TopicValue,
     v1::{Policies, QueueSettings, RetryPolicy, SubscriptionSettings, SubscriptionType},
@@ -20,6 +20,25 @@ use crate::errors::Refusal;
 pub(crate) const CHECK: &str = "check";
 pub(crate) const CHECK_ID: SubscriptionId = SubscriptionId(1);
 const OUTCOMES_KEPT_MS: u64 = 3_600_000;
+
+/// The segments that hold the half messages of a topic.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Logs {
+    pub prepared: SegmentId,
+    pub dead_letters: SegmentId,
+    pub outcomes: SegmentId,
+}
+
+impl Logs {
+    pub(crate) fn of(topic: TopicId) -> Self {
+        let [messages, outcomes] = topic.half_logs();
+        Self {
+            prepared: SegmentId { topic: messages, segment: 0 },
+            dead_letters: SegmentId { topic: messages, segment: 1 },
+            outcomes: SegmentId { topic: outcomes, segment: 0 },
+        }
+    }
+}
 
 /// The subscription [`CHECK`], if this topic has it. It has no limit of attempts, so its dispatcher settles nothing by itself.
 pub(crate) fn subscription(topic: TopicId) -> Option<Subscription> {

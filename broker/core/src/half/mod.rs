@@ -16,7 +16,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use geminga_proto::{
     access::Principal,
-    ids::{SegmentId, TopicId},
     internal::v1::{
         HalfCall, HalfReply,
         half_call::{Accept, Call, Due},
@@ -29,6 +28,7 @@ use geminga_proto::{
 use prost::Message;
 
 pub(crate) use self::id::HalfId;
+pub(crate) use crate::catalog::half::Logs;
 use crate::{
     auth::{Caller, Pass},
     catalog::{Subscription, half},
@@ -47,25 +47,6 @@ use crate::{
 
 /// No checker gets a dead letter, but the search for due messages meets it this often.
 const DEAD_LETTER_INTERVAL_MS: u64 = 3_600_000;
-
-/// The segments that hold the half messages of a topic.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Logs {
-    pub prepared: SegmentId,
-    pub dead_letters: SegmentId,
-    pub outcomes: SegmentId,
-}
-
-impl Logs {
-    pub(crate) fn of(topic: TopicId) -> Self {
-        let [messages, outcomes] = topic.half_logs();
-        Self {
-            prepared: SegmentId { topic: messages, segment: 0 },
-            dead_letters: SegmentId { topic: messages, segment: 1 },
-            outcomes: SegmentId { topic: outcomes, segment: 0 },
-        }
-    }
-}
 
 /// The batch that stores a value in a hidden topic.
 pub(crate) fn batch_of(value: &impl Message, deliver_at_ms: u64) -> Batch {

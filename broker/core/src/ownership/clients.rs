@@ -45,11 +45,10 @@ impl Ownership {
         let mut topics = std::mem::take(&mut *self.inner.named_topics.lock());
         for segment in self.served() {
             if segment.has_producer_call.swap(false, Ordering::Relaxed) {
-                // This holds for hidden topics too, and at every feature level.
+                // This holds at every feature level.
                 segment.ledger().note_clients(PRODUCER_COUNTS_FOR);
-                if segment.id().topic.owner_of_half_log().is_none() {
-                    topics.insert(segment.id().topic);
-                }
+                let topic = segment.id().topic;
+                topics.insert(topic.owner_of_half_log().unwrap_or(topic));
             }
             consume_budget().await;
         }
