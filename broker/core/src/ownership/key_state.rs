@@ -9,6 +9,8 @@ use tokio::{sync::Mutex, time::Instant};
 pub(crate) struct KeyState {
     /// The topic has the mark of native keys, which it never loses.
     pub(crate) is_native: AtomicBool,
+    /// The kind of keys that the segment takes until the metadata store is back to mark the topic.
+    pub(crate) unmarked: parking_lot::Mutex<Option<FoundKeys>>,
     pub(crate) search: Mutex<KeySearch>,
 }
 

@@ -107,6 +107,9 @@ pub(crate) async fn step(
         *search = KeySearch { layout_epoch, covered: end..end, ..KeySearch::default() };
         budget = READ_BYTES;
     }
+    // Such a batch may not be readable yet.
+    let unmarked = *segment.keys().unmarked.lock();
+    add(&mut search.found, unmarked.unwrap_or_default());
     let bytes_min = TOPIC_BYTES_MIN / topic.segments.len();
     let until =
         *search.began.get_or_insert_with(Instant::now) + shared.config.limits.key_search_time;

@@ -3,8 +3,8 @@
 //! `key_rule.rs` says what a topic allows each kind of producer. This file applies that, and sets the topic's mark by a compare-and-swap.
 //! Without `strict_publish`, the topics with Pulsar's partitioner are exempt.
 //!
-//! Keys that were stored without a mark count as the first writer's: `key_search.rs` finds them. A write that needs a mark is never
-//! stored without it, so it gets a retriable error while the metadata store is unavailable.
+//! Keys that were stored without a mark count as the first writer's: `key_search.rs` finds them. So while the metadata store
+//! is unavailable, that search alone decides, and the mark follows later.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -21,7 +21,7 @@ use geminga_proto::{
     v1::{Batch, Partitioner, PayloadFormat},
 };
 use geminga_runtime::boxed;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{
     batch::has_keys,
@@ -45,6 +45,8 @@ const OLD_LAYOUT_MS: u64 = 11 * 60_000;
 const STORE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A decision is repeated if another writer has changed the layout or the mark meanwhile.
 const TRIES_MAX: usize = 8;
+/// The pause after a failure to set the mark of keys that are stored.
+const MARK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Compares the keys of a batch for a segment that its producer has chosen with the topic's partitioner. The default accepts every key.
 #[derive(Clone, Copy, Debug, Default)]
@@ -151,6 +153,20 @@ pub(super) fn has_rule(shared: &Context, topic: &Topic) -> bool {
 #[boxed]
 pub(super) async fn admit_placed(
     shared: &SharedContext,
+    segment: &Arc<Segment>,
+    keys: KeyCheck,
+) -> Result<Topic, Refusal> {
+    match mark_placed(shared, segment, keys).await {
+        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => {
+            admit_unmarked(shared, segment, keys).await
+        }
+        marked => marked,
+    }
+}
+
+#[boxed]
+async fn mark_placed(
+    shared: &SharedContext,
     segment: &Segment,
     keys: KeyCheck,
 ) -> Result<Topic, Refusal> {
@@ -197,6 +213,69 @@ pub(super) async fn admit_placed(
     Err(contended(&topic))
 }
 
+/// Lets keys pass without the metadata store, unless the topic has keys of another kind. Returns the cached topic.
+#[boxed]
+async fn admit_unmarked(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    keys: KeyCheck,
+) -> Result<Topic, Refusal> {
+    let (topic, unmarked) = (cached_topic(shared, segment).await?, &segment.keys().unmarked);
+    let none = FoundKeys::default();
+    let (kind, placed_as) = match keys.writer {
+        Writer::Native => (FoundKeys { native: true, ..none }, Writer::Native),
+        _ if keys.rule == KeyRule::EndsSampling => {
+            (FoundKeys { kafka: true, ..none }, Writer::Native)
+        }
+        Writer::Kafka => (FoundKeys { kafka: true, misplaced: true, ..none }, Writer::Kafka),
+        Writer::Pulsar => {
+            (FoundKeys { pulsar: true, pulsar_misplaced: true, ..none }, Writer::Pulsar)
+        }
+    };
+    if *unmarked.lock() == Some(kind) {
+        return Ok(topic);
+    }
+    let found = key_search::in_topic(shared, &topic, segment.id(), placed_as).await?;
+    let has_others = match placed_as {
+        Writer::Native => !found.native && (found.misplaced || found.pulsar_misplaced),
+        Writer::Kafka => found.native || found.pulsar,
+        Writer::Pulsar => found.native || found.kafka,
+    };
+    if has_others {
+        return Err(needs_store(&topic));
+    }
+    let mut unmarked = unmarked.lock();
+    if unmarked.is_none() {
+        *unmarked = Some(kind);
+        shared.tasks.spawn("key mark", mark_later(Arc::clone(shared), Arc::clone(segment), keys));
+    }
+    Ok(topic)
+}
+
+/// Marks the topic when the store is back, so that the mark does not wait for the next such key.
+async fn mark_later(shared: SharedContext, segment: Arc<Segment>, keys: KeyCheck) {
+    let mark = async {
+        loop {
+            shared.lease_status.until_confirmed().await;
+            let marked = match keys.writer {
+                Writer::Native => mark_native(&shared, &segment, None).await,
+                _ => mark_placed(&shared, &segment, keys).await.map(drop),
+            };
+            match marked {
+                Err(refusal) if refusal.is_transient() => sleep(MARK_AGAIN_AFTER).await,
+                Err(refusal) => return rules::log(&shared, &segment, &refusal),
+                Ok(()) => return,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = mark => {}
+        _ = segment.ended() => {}
+    }
+    segment.keys().unmarked.lock().take();
+}
+
 /// Gives the topic to its Pulsar producers if they have misplaced a key between the samples, and otherwise binds them too.
 async fn end_sampling(
     shared: &SharedContext,
@@ -218,11 +297,15 @@ async fn stored_topic(
     segment: &Segment,
     check: impl Fn(&Topic) -> Result<(), Refusal>,
 ) -> Result<Topic, Refusal> {
-    let cached = match shared.metadata_cache.topic(segment.id().topic) {
-        Some(cached) => cached,
-        None => shared.catalog.topic(segment.topic()).await?,
-    };
+    let cached = cached_topic(shared, segment).await?;
     change(shared, &cached, |_| Ok(())).await.or_else(|refusal| check(&cached).and(Err(refusal)))
+}
+
+async fn cached_topic(shared: &Context, segment: &Segment) -> Result<Topic, Refusal> {
+    match shared.metadata_cache.topic(segment.id().topic) {
+        Some(cached) => Ok(cached),
+        None => shared.catalog.topic(segment.topic()).await,
+    }
 }
 
 fn set_mark(topic: &mut Topic, placement: KeyPlacement) {
@@ -269,11 +352,15 @@ async fn change(
     {
         return changed;
     }
+    Err(needs_store(topic))
+}
+
+fn needs_store(topic: &Topic) -> Refusal {
     let message = format!(
-        "the first keyed write to {} must be recorded in the metadata store, which is unavailable; send the batch again",
+        "topic {} may have keys of another protocol, and the metadata store, which decides between them, is unavailable; send the batch again",
         topic.name
     );
-    Err(Refusal::new(Reason::MetadataUnavailable, message))
+    Refusal::new(Reason::MetadataUnavailable, message)
 }
 
 fn contended(topic: &Topic) -> Refusal {
@@ -364,14 +451,23 @@ pub(super) async fn admit_native(
     segment: &Arc<Segment>,
     batch: &Batch,
 ) -> Result<(), Refusal> {
-    let marked = mark_native(shared, segment, batch).await;
-    marked.inspect_err(|refusal| rules::log(shared, segment, refusal))
+    let admitted = match mark_native(shared, segment, Some(batch)).await {
+        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => {
+            let topic = cached_topic(shared, segment).await?;
+            check_not_switched(shared, &topic, segment.id(), batch)?;
+            admit_unmarked(shared, segment, KeyCheck::default()).await.map(drop)
+        }
+        marked => marked,
+    };
+    admitted.inspect_err(|refusal| rules::log(shared, segment, refusal))
 }
 
+/// `batch` is none for keys that are stored already.
+#[boxed]
 async fn mark_native(
     shared: &SharedContext,
     segment: &Segment,
-    batch: &Batch,
+    batch: Option<&Batch>,
 ) -> Result<(), Refusal> {
     let (id, check) = (segment.id(), |topic: &Topic| check_mark(topic, Writer::Native, false));
     let mut topic = stored_topic(shared, segment, check).await?;
@@ -391,7 +487,7 @@ async fn mark_native(
         };
         let mark = |stored: &mut Topic| {
             if found.native || !(found.misplaced || found.pulsar_misplaced) {
-                check_not_switched(shared, stored, id, batch)?;
+                batch.map_or(Ok(()), |batch| check_not_switched(shared, stored, id, batch))?;
                 set_mark(stored, KeyPlacement::Native);
             } else if found.pulsar_misplaced {
                 set_mark(stored, KeyPlacement::Pulsar);

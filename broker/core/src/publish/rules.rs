@@ -8,7 +8,10 @@
 //! ```
 //! Kafka's listener inflates every batch anyway, and shows the records itself. Other batches are opened only on a topic with a rule.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use geminga_metadata::Revision;
 use geminga_proto::{
@@ -207,7 +210,7 @@ impl RuleCheck {
     pub(crate) async fn admit(
         &self,
         shared: &SharedContext,
-        segment: &Segment,
+        segment: &Arc<Segment>,
     ) -> Result<Option<Topic>, Refusal> {
         let admitted = match self.verdict() {
             Ok(()) if self.keys.needs_admission() => {
@@ -244,7 +247,7 @@ fn may_misplace(batch: &Batch) -> bool {
 /// As [`RuleCheck::admit`].
 pub(super) async fn check(
     shared: &SharedContext,
-    segment: &Segment,
+    segment: &Arc<Segment>,
     batch: &Batch,
 ) -> Result<(), Refusal> {
     let id = segment.id();
@@ -259,7 +262,7 @@ pub(super) async fn check(
 #[boxed]
 async fn open_and_check(
     shared: &SharedContext,
-    segment: &Segment,
+    segment: &Arc<Segment>,
     batch: &Batch,
     cached: Option<RuleCheck>,
 ) -> Result<(), Refusal> {

@@ -374,27 +374,61 @@ async fn a_key_placed_by_ranges_is_refused_after_a_kafka_producer_has_switched_t
     assert_eq!(send_natively(&client, Some(&key)).await, by_kafka);
 }
 
-#[tokio::test]
-async fn while_the_store_is_away_only_the_first_keyed_write_of_a_topic_has_to_wait() {
-    let cluster = Cluster::start_with(listens).await;
+/// A new topic with Kafka's partitioner or with ranges, whose segments are ready when the store goes away.
+async fn in_an_outage(has_ranges: bool) -> (Cluster, Client, Wire) {
+    let cluster = Cluster::start_as(outage::quick).await;
     let (client, mut wire) = (cluster.client().await, Wire::to(cluster.broker()).await);
-    wire.create("t", 16, &[]).await;
-    let (key, elsewhere) = misplaced_key();
-    let by_kafka = kafka_segment(key.as_bytes(), 16).cast_signed();
-    for index in [by_kafka, elsewhere] {
-        assert_eq!(wire.produce("t", index, plain(&["opens the ledger"])).await.0, Code::NONE);
+    match has_ranges {
+        true => client.topic(TOPIC, 16).await,
+        false => wire.create_t(16, &[]).await,
     }
-    cluster.store.set_partitioned(true);
-    assert_eq!(refused(publish_keyed(&client, key).await), Reason::MetadataUnavailable);
-    let misplaced = wire.produce("t", elsewhere, kafka_keyed(key)).await.0;
-    assert_eq!(misplaced, Code::NOT_ENOUGH_REPLICAS, "clients retry this");
-    assert_eq!(wire.produce("t", by_kafka, kafka_keyed(key)).await.0, Code::NONE);
+    assert_eq!(wire.produce("t", 0, plain(&["makes it active"])).await.0, Code::NONE);
+    outage::begin(&cluster, 16).await;
+    (cluster, client, wire)
+}
+
+/// Ends the outage, and waits until the topic has this mark.
+async fn until_marked(cluster: &Cluster, mark: storage::kafka_topic::KeyPlacement) {
+    let record = geminga_metadata::keys::topic(cluster.topic_id(TOPIC).await);
     cluster.store.set_partitioned(false);
-    eventually("the key is stored", async || publish_keyed(&client, key).await.is_ok()).await;
-    cluster.store.set_partitioned(true);
-    publish_keyed(&client, key).await.expect("the topic is marked");
-    cluster.store.set_partitioned(false);
-    assert_eq!(wire.produce("t", elsewhere, kafka_keyed(key)).await.0, Code::INVALID_RECORD);
+    eventually("the topic is marked", async || {
+        let stored = cluster.store.get(&record).await.expect("read").1.expect("there");
+        let topic = storage::TopicValue::decode(stored.value).expect("a topic");
+        topic.kafka.unwrap_or_default().key_placement() == mark
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_native_keys_need_no_store_and_keep_misplaced_ones_out() {
+    for has_ranges in [false, true] {
+        let (cluster, client, mut wire) = in_an_outage(has_ranges).await;
+        for key in ["a", "b", "a"] {
+            publish_keyed(&client, key).await.expect("stored");
+        }
+        // Of two partitions, at least one is not the key's.
+        let mut codes = Vec::new();
+        for index in 0..2 {
+            codes.push((wire.produce("t", index, kafka_keyed("a")).await.0, index));
+        }
+        let waits = codes.iter().find(|(code, _)| *code == Code::NOT_ENOUGH_REPLICAS);
+        let (_, elsewhere) = waits.expect("a code that clients retry");
+        until_marked(&cluster, storage::kafka_topic::KeyPlacement::Native).await;
+        assert_eq!(produce_with_retries(&cluster, *elsewhere, "a").await, Code::INVALID_RECORD);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_keys_of_another_partitioner_need_no_store_and_keep_native_ones_out() {
+    for has_ranges in [false, true] {
+        let (cluster, client, mut wire) = in_an_outage(has_ranges).await;
+        for index in 0..16 {
+            assert_eq!(wire.produce("t", index, kafka_keyed("a")).await.0, Code::NONE);
+        }
+        assert_eq!(refused(publish_keyed(&client, "a").await), Reason::MetadataUnavailable);
+        until_marked(&cluster, storage::kafka_topic::KeyPlacement::Custom).await;
+        assert_eq!(publish_with_retries(&cluster, "a").await, Err(Reason::InvalidRequest));
+    }
 }
 
 /// Restarts the broker with the topic as 0.2.0 would have stored it: without a mark, and changed in this way.

@@ -23,10 +23,9 @@ use crate::{
 const TOPIC: &str = "public/default/t";
 const PARTITIONS: usize = 4;
 
-fn quick(settings: &mut Settings) {
+pub(super) fn quick(settings: &mut Settings) {
     listens(&mut settings.broker);
-    settings.broker.sample_interval = Duration::from_millis(50);
-    settings.managed.tick = Duration::from_millis(50);
+    crate::outage::quick(settings);
 }
 
 async fn loaded_partitions(cluster: &Cluster) -> Option<usize> {
@@ -40,13 +39,20 @@ async fn active_topics(cluster: &Cluster) -> usize {
     cluster.store.range(all).await.expect("read").items.len()
 }
 
-async fn until_ready(cluster: &Cluster) {
+async fn until_ready(cluster: &Cluster, partitions: usize) {
     // Until its segment is loaded, a dead owner's ledger is open too.
-    eventually("all are loaded", async || loaded_partitions(cluster).await == Some(PARTITIONS))
+    eventually("all are loaded", async || loaded_partitions(cluster).await == Some(partitions))
         .await;
     let topic = cluster.topic_id(TOPIC).await;
-    eventually("all are open", async || segments_with(cluster, topic, true).await == PARTITIONS)
+    eventually("all are open", async || segments_with(cluster, topic, true).await == partitions)
         .await;
+}
+
+/// Cuts the store off, once the topic is ready for that.
+pub(super) async fn begin(cluster: &Cluster, partitions: usize) {
+    until_ready(cluster, partitions).await;
+    cluster.store.set_partitioned(true);
+    provisional(cluster).await;
 }
 
 async fn with_one_message() -> Cluster {
@@ -54,14 +60,12 @@ async fn with_one_message() -> Cluster {
     let mut wire = Wire::to(cluster.broker()).await;
     assert_eq!(wire.create("t", PARTITIONS as i32, &[]).await, Code::NONE);
     assert_eq!(wire.produce("t", 1, plain(&["x"])).await.0, Code::NONE);
-    until_ready(&cluster).await;
+    until_ready(&cluster, PARTITIONS).await;
     cluster
 }
 
 async fn write_everywhere_in_an_outage(cluster: &Cluster) {
-    until_ready(cluster).await;
-    cluster.store.set_partitioned(true);
-    provisional(cluster).await;
+    begin(cluster, PARTITIONS).await;
     let mut wire = Wire::to(cluster.broker()).await;
     for index in 0..PARTITIONS as i32 {
         assert_eq!(wire.produce("t", index, plain(&["y"])).await.0, Code::NONE, "{index}");
@@ -103,7 +107,7 @@ async fn the_metadata_request_of_a_producer_makes_a_topic_active_and_that_of_a_t
         let topics = name.map(|name| vec![MetadataTopic { name: Some(name.into()), topic_id: 0 }]);
         wire.ask(MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() }).await;
     }
-    until_ready(&cluster).await;
+    until_ready(&cluster, PARTITIONS).await;
     assert_eq!(active_topics(&cluster).await, 1);
     write_everywhere_in_an_outage(&cluster).await;
 }
