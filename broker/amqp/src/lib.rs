@@ -57,6 +57,11 @@ impl Protocol for Amqp {
         AMQP
     }
 
+    /// Many clients do not reconnect, and each chooses the silence that it tolerates by its heartbeat.
+    fn outlasts_partitions(&self) -> bool {
+        true
+    }
+
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
         accepted.expect_no_history();
         Box::pin(connection::serve(self, socket, accepted))

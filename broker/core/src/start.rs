@@ -280,6 +280,7 @@ impl Core {
         let listeners = ListenerParts {
             open: OpenConnections::new(&limits),
             absences,
+            outlasts_partitions: false,
             limits,
             tls: shared.config.links.tls.clone(),
             authorizer,
@@ -511,6 +512,7 @@ async fn serve_port(
     mut port: Port,
     parts: ListenerParts,
 ) {
+    let parts = ListenerParts { outlasts_partitions: protocol.outlasts_partitions(), ..parts };
     let mut listener = port.listen().await;
     if listener.is_some() {
         Arc::clone(&protocol).start();

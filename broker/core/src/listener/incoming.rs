@@ -30,7 +30,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Absences, Connection, Lifetime};
+use super::{Absences, Connection, Lifetime, unreachable::close_when_unreachable};
 use crate::{
     auth::{Authorizer, unauthenticated},
     config::{Limits, Mode},
@@ -51,6 +51,8 @@ pub(crate) struct ListenerParts {
     pub limits: Limits,
     pub open: OpenConnections,
     pub absences: Arc<Absences>,
+    /// The protocol decides how long a client may be unreachable.
+    pub outlasts_partitions: bool,
     pub tls: Option<ServerTls>,
     pub authorizer: Arc<Authorizer>,
     /// Counts connections.
@@ -144,6 +146,11 @@ pub(crate) fn incoming(
                     continue; // dropped: the peer sees it closed
                 };
                 let _ = stream.set_nodelay(true); // without it small frames are only slower
+                if !parts.outlasts_partitions
+                    && let Err(error) = close_when_unreachable(&stream)
+                {
+                    tracing::debug!(%peer, %error, "failed to turn TCP keepalive on");
+                }
                 let lifetime = parts.absences.lifetime(&period);
                 if !lifetime.is_over() {
                     let places = (of_address, of_all);

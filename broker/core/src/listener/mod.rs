@@ -8,6 +8,7 @@ mod inline;
 mod life;
 mod outbox;
 mod port;
+mod unreachable;
 
 pub(crate) use absences::{Absences, Lifetime, Period};
 pub(crate) use connection::NOWHERE;

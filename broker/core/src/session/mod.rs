@@ -81,6 +81,11 @@ pub trait Protocol: Send + Sync + 'static {
     /// Called once when the port is open, before the first connection. Starts the protocol's background tasks.
     fn start(self: Arc<Self>) {}
 
+    /// Whether its connections stay open while their clients cannot be reached. Otherwise the core closes them (O10).
+    fn outlasts_partitions(&self) -> bool {
+        false
+    }
+
     /// Serves one connection. The future must end by [`CoreHandle::drain_deadline`].
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()>;
 
