@@ -73,6 +73,8 @@ pub struct ManagedLedgerConfig {
     pub compaction_bytes_per_s: u64,
     /// Memory for the keys of one round of a compaction, bytes; more keys make more rounds.
     pub compaction_table_bytes: u64,
+    /// Memory for the due times of delayed messages in statistics and policies, all segments together. With less they are coarser.
+    pub due_times_bytes: u64,
     /// The compacted view keeps a deleted key's tombstone for this long, and at most twice as long. This must exceed the time that
     /// a reader needs for a view.
     pub tombstones_kept: Duration,
@@ -139,6 +141,7 @@ impl Default for ManagedLedgerConfig {
             catch_up_cache_bytes: 64 << 20,
             compaction_bytes_per_s: 64 << 20,
             compaction_table_bytes: 64 << 20,
+            due_times_bytes: 64 << 20,
             tombstones_kept: Duration::from_secs(24 * 3600),
             offload_bytes: 160 << 20,
             uploads_max: 0,

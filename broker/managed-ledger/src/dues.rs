@@ -23,8 +23,12 @@ use crate::{
     run_map::RunMap,
 };
 
-/// Beyond half of this number a whole batch is one span; beyond all of it neighbouring spans are merged.
+/// The range of a segment's limit on spans. Beyond half of the limit a whole batch is one span; beyond all of it neighbouring spans
+/// are merged.
 const SPANS_MAX: usize = 100_000;
+const SPANS_MIN: usize = 256;
+/// The estimated memory of a span.
+const SPAN_BYTES: u64 = 48;
 /// The times within a span differ by so much at most, as long as there are few spans.
 const SPAN_MS: u64 = 60_000;
 /// Beyond so many runs of delayed offsets, the messages between them count as delayed too.
@@ -39,6 +43,8 @@ pub(crate) struct Dues {
     delayed: OffsetSet,
     /// First offset -> end (exclusive), and when all delayed messages between them are due, ms.
     spans: BTreeMap<u64, (u64, u64)>,
+    /// None: `SPANS_MAX`.
+    spans_max: Option<usize>,
     /// Offsets of batches that have not been inspected since the segment was loaded.
     unseen: RunMap<()>,
     /// The batches of open transactions, by transaction and first offset.
@@ -120,7 +126,7 @@ impl Dues {
             (None, _, Some(run)) => self.addressed.note(run),
             (_, _, None) => {}
         }
-        let width_ms = if self.spans.len() < SPANS_MAX / 2 { SPAN_MS } else { u64::MAX };
+        let width_ms = if self.spans.len() < self.spans_max() / 2 { SPAN_MS } else { u64::MAX };
         let mut runs: Vec<(u64, u64)> = Vec::new();
         // First offset, end, earliest and latest time.
         let mut spans: Vec<(u64, u64, u64, u64)> = Vec::new();
@@ -172,7 +178,27 @@ impl Dues {
             Some((_, span)) if span.0 > first => *span = (span.0.max(end), span.1.max(due_ms)),
             _ => drop(self.spans.insert(first, (end, due_ms))),
         }
-        if self.spans.len() > SPANS_MAX {
+        self.merge_spans();
+    }
+
+    fn spans_max(&self) -> usize {
+        self.spans_max.unwrap_or(SPANS_MAX)
+    }
+
+    /// Whether a limit on the memory of spans can make a difference.
+    pub(crate) fn has_many_spans(&self) -> bool {
+        self.spans.len() >= SPANS_MIN / 2
+    }
+
+    /// Limits the memory of spans.
+    pub(crate) fn limit_spans(&mut self, bytes: u64) {
+        let spans = usize::try_from(bytes / SPAN_BYTES).unwrap_or(usize::MAX);
+        self.spans_max = Some(spans.clamp(SPANS_MIN, SPANS_MAX));
+        self.merge_spans();
+    }
+
+    fn merge_spans(&mut self) {
+        while self.spans.len() > self.spans_max() {
             let mut spans = std::mem::take(&mut self.spans).into_iter();
             while let Some((first, one)) = spans.next() {
                 let other = spans.next().map_or(one, |(_, other)| other);
@@ -363,6 +389,17 @@ mod tests {
         let parts: Vec<_> = dues.parts([(50, 52)].into_iter()).collect();
         assert!(matches!(parts[..], [(50, 51, Some(6..=40)), (51, 52, None)]), "{parts:?}");
         assert_eq!(dues.not_due([(0, batches * 10)].into_iter(), 0), batches);
+    }
+
+    #[test]
+    fn a_lower_limit_on_their_memory_merges_spans_and_makes_no_message_due_early() {
+        let mut dues = Dues::default();
+        for n in 0..5_000 {
+            dues.note(batch(n, 0, &[n + 1]).expect("it has a delay"));
+        }
+        dues.limit_spans(1_000 * SPAN_BYTES);
+        assert_eq!((dues.spans.len(), dues.has_many_spans()), (625, true));
+        assert_eq!(dues.not_due([(0, 5_000)].into_iter(), 2_001), 3_000);
     }
 
     #[test]

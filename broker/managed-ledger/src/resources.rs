@@ -73,6 +73,8 @@ pub(crate) struct Resources {
     /// The rows of index ledgers, by ledger id.
     pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
     pub(crate) time: Timekeeper,
+    /// Each segment that takes a part of `due_times_bytes` holds a clone.
+    pub(crate) due_times_users: Arc<()>,
     /// One compaction at a time.
     compaction: Arc<Semaphore>,
     /// Published and read so far, bytes; it wraps.
@@ -109,6 +111,7 @@ impl Resources {
             offload_bytes: ByteBudget::new(offload_bytes),
             chapters: Lru::new(CHAPTERS_BYTES),
             time: Timekeeper::new(clock, config.clock_proven),
+            due_times_users: Arc::default(),
             compaction: Arc::new(Semaphore::new(1)),
             traffic: AtomicU64::new(0),
             client,

@@ -26,6 +26,8 @@ pub(super) struct Expiry {
     /// Subscriptions whose consumer lag was requested before their oldest messages were inspected.
     lag_unknown: BTreeSet<SubscriptionId>,
     pub(super) lags: Lags,
+    /// Held while the segment takes a part of the broker's memory for due times.
+    due_times_user: Option<Arc<()>>,
     shared: Arc<Shared>,
 }
 
@@ -41,7 +43,19 @@ impl Expiry {
     pub(super) fn new(shared: Arc<Shared>, dues: Dues) -> Self {
         *shared.dues.lock() = dues;
         let (moving, lag_unknown) = (BTreeSet::new(), BTreeSet::new());
-        Self { search: None, moving, lag_unknown, lags: Lags::default(), shared }
+        let lags = Lags::default();
+        let mut expiry =
+            Self { search: None, moving, lag_unknown, lags, due_times_user: None, shared };
+        expiry.limit_due_times();
+        expiry
+    }
+
+    /// The segments with many due times divide the broker's memory for them equally.
+    fn limit_due_times(&mut self) {
+        let (resources, mut dues) = (&self.shared.resources, self.shared.dues.lock());
+        self.due_times_user = dues.has_many_spans().then(|| Arc::clone(&resources.due_times_users));
+        let users = Arc::strong_count(&resources.due_times_users) as u64 - 1;
+        dues.limit_spans(resources.config.due_times_bytes / users.max(1));
     }
 
     /// Waits for the search to finish. Cancel-safe.
@@ -56,7 +70,10 @@ impl Expiry {
 
     /// Records delayed messages that were stored.
     pub(super) fn note(&mut self, dues: Vec<Due>) {
-        dues.into_iter().for_each(|due| self.shared.dues.lock().note(due));
+        if !dues.is_empty() {
+            dues.into_iter().for_each(|due| self.shared.dues.lock().note(due));
+            self.limit_due_times();
+        }
     }
 
     /// Nothing below this offset is kept.
@@ -83,6 +100,7 @@ impl Owner {
     }
 
     fn check_backlog(&mut self) {
+        self.expiry.limit_due_times();
         self.settle_below_log_start();
         self.judge_backlog();
         self.expire();
