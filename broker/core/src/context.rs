@@ -28,6 +28,7 @@ use crate::{
     auth::{Authorized, Authorizer, Pass},
     catalog::{Catalog, MetadataCache},
     config::{BrokerConfig, Mode},
+    dispatchers::TimerBudget,
     errors::Refusal,
     feature_level::{Feature, FeatureLevel},
     hooks::Extension,
@@ -88,6 +89,8 @@ pub(crate) struct Context {
     /// Payload bytes read for consumers and not taken by their connections, all streams together.
     pub dispatch_bytes: ByteBudget,
     pub large_reads: LargeReads,
+    /// The timers of delayed messages, all dispatchers together.
+    pub timers: TimerBudget,
     pub remote_waits: RemoteWaits,
     /// Counts the batches that go to the segments in turn.
     pub round_robin: AtomicU64,

@@ -101,6 +101,8 @@ geminga_runtime::metrics! {
         pub key_range_moves: Counter = "geminga_broker_dispatch_key_range_moves", "Key ranges moved to another consumer";
         /// As far as dispatchers know.
         pub delayed: Gauge = "geminga_broker_dispatch_delayed", "Delayed messages that are not due yet";
+        /// An estimate.
+        pub timers_memory: Gauge = "geminga_broker_dispatch_timers_memory" in Bytes, "Memory of the timers of delayed messages";
         pub delays_ignored: Counter = "geminga_broker_dispatch_delays_ignored",
             "Messages that exclusive and failover subscriptions got before their delivery time";
         /// `by`: as in `HeldBy`.

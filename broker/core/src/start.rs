@@ -248,6 +248,9 @@ impl Core {
             absences: Arc::clone(&absences),
             large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
             feature_level,
+            timers: crate::dispatchers::TimerBudget::new(
+                limits.timers_bytes_max / geminga_dispatcher::TIMER_BYTES,
+            ),
             remote_waits: Default::default(),
             round_robin: Default::default(),
             retention_raises: Default::default(),

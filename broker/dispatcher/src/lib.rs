@@ -37,7 +37,7 @@ pub use self::core::{
     Action, AttachRefused, Attached, Batch, Blocker, Cause, Change, Chunk, Claimed, ConsumerSeen,
     Core, CoreLimits, DeadLetter, Decision, Delivery, Explained, HeldBy, HeldUp, Kind, Lease,
     Length, Owner, Policy, Presented, Question, ReadOf, RecordFailed, Redelivery, Restored, Rules,
-    SettleRefused, Suspect, Tally, Verb, name_for_call,
+    SettleRefused, Suspect, TIMER_BYTES, Tally, Verb, name_for_call,
 };
 pub use affinity::Affinity;
 pub use bucket::{Bucket, Rate, Rates, Throttle};

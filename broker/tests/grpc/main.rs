@@ -49,6 +49,7 @@ mod store_costs;
 mod streams;
 mod tier;
 mod tier_janitor;
+mod timers;
 mod topics;
 mod transactions;
 mod types;

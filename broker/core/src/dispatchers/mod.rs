@@ -1,6 +1,7 @@
 //! The dispatchers of one segment, by subscription, and their commands. The first command for a subscription starts its
 //! dispatcher, which ends when it has nothing to do. The tasks themselves are in `subscription`.
 
+mod timer_budget;
 mod wanted;
 
 use std::{
@@ -38,6 +39,7 @@ use crate::{
     listener::{Life, Outbox},
 };
 use geminga_dispatcher::{Blocker, Redelivery};
+pub(crate) use timer_budget::{TimerBudget, TimerShare};
 pub use wanted::offset_ranges;
 pub(crate) use wanted::{SettleWanted, TxnAck, policy, rules, runs};
 

@@ -93,7 +93,7 @@ pub(crate) async fn list_delayed_here(
         Token::Known(..) => 0,
         Token::Unseen(offset) => offset,
     };
-    for (start, end) in in_log {
+    for (start, end) in in_log.into_iter().filter(|run| run.1 > from) {
         let run = (start.max(from), end);
         let next = look_ahead(shared, segment, &subscription, (run, most), &mut response).await?;
         if let Some(next) = next {
@@ -162,9 +162,10 @@ async fn look_ahead(
             return Ok(Some(at));
         }
         let is_stable = at < ledger.stable_offset().0;
+        let messages = usize::try_from(end - at).unwrap_or(usize::MAX);
         let read = match is_stable {
-            true => ledger.read_as_stored(Offset(at), LOOK_BYTES, usize::MAX).await,
-            false => ledger.read_past_open(Offset(at), LOOK_BYTES, usize::MAX).await,
+            true => ledger.read_as_stored(Offset(at), LOOK_BYTES, messages).await,
+            false => ledger.read_past_open(Offset(at), LOOK_BYTES, messages).await,
         };
         let batches = match read {
             Ok(batches) => batches,

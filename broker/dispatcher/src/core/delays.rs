@@ -1,7 +1,13 @@
-//! Messages with their own delivery time (L6): they get a timer or are deferred, and their batches are read before they are due.
+//! Messages with their own delivery time (L6): the nearest get a timer, the others are deferred, and their batches are read before
+//! they are due.
 
-use super::{Action, Batch, Core, State, parts::READ_AHEAD_MS};
+use super::{
+    Action, Batch, Core, State,
+    parts::{READ_AHEAD_MS, TURN_MESSAGES},
+};
 
+/// The estimated memory of a timer with its index entries, before or after it has fired.
+pub const TIMER_BYTES: u64 = 200;
 /// A read for a timer also loads the batches of other timers that are due soon, within this many offsets.
 const NEAR_OFFSETS: u64 = 32_768;
 
@@ -11,24 +17,80 @@ impl<B: Batch> Core<B> {
         self.reading.timed_mut().set_bytes_max(bytes_max);
     }
 
-    /// A message that was never delivered waits for its time: with a timer of its own, or deferred if there are too many timers.
+    /// Sets the limit on timers in memory. It is initially `parked_messages_max`, and never more.
+    pub fn on_timers_max(&mut self, timers_max: u64) {
+        self.timers.set_max(timers_max.min(self.terms.limits().parked_messages_max));
+    }
+
+    /// The timers in memory. One that has fired counts until its messages are delivered.
+    #[must_use]
+    pub fn timers_in_use(&self) -> u64 {
+        self.offsets.timers() + self.offsets.fired_timers()
+    }
+
+    /// The most timers that the backlog can need; none if no batch had delays.
+    #[must_use]
+    pub fn timers_wanted(&self) -> Option<u64> {
+        let most = self.terms.limits().parked_messages_max;
+        self.timers.are_expected().then(|| self.offsets.backlog().min(most))
+    }
+
+    /// An estimate of the memory of timers and deferred messages.
+    #[must_use]
+    pub fn timer_bytes(&self) -> u64 {
+        TIMER_BYTES * self.timers_in_use() + self.offsets.deferred().bytes()
+    }
+
+    /// Whether other tasks should run before the next read. Delayed messages use no credit, so nothing else interrupts their reads.
+    pub fn take_break(&mut self) -> bool {
+        self.timers.take_break()
+    }
+
+    /// A message that was never delivered waits for its time: with a timer of its own, or deferred if all timers are nearer.
     pub(super) fn park(&mut self, offset: u64, due: u64) {
         self.reading.pass_delayed();
-        if self.has_capacity_for_timer() {
-            return self.put(offset, offset + 1, Some(delayed(due)));
+        if self.free_timer_for(due) {
+            self.put(offset, offset + 1, Some(delayed(due)));
+        } else {
+            self.defer((due, offset, offset + 1));
         }
-        self.put(offset, offset + 1, None); // forgets its key
-        let time_ms = self.next_read_time(due);
-        self.offsets.deferred_mut().add(offset, offset + 1, time_ms);
     }
 
     pub(super) fn has_capacity_for_timer(&self) -> bool {
-        self.offsets.timers() <= self.terms.limits().parked_messages_max
+        self.timers_in_use() < self.timers.max()
     }
 
-    /// When a deferred message is read again.
+    /// Whether a message with this time gets a timer. At the limit it takes that of a more distant one.
+    fn free_timer_for(&mut self, due: u64) -> bool {
+        if self.has_capacity_for_timer() {
+            return true;
+        }
+        let Some(later) = self.offsets.most_distant().filter(|timer| timer.0 > due) else {
+            return false;
+        };
+        self.defer(later);
+        true
+    }
+
+    /// Defers the most distant messages while there are too many timers.
+    pub(super) fn shed_timers(&mut self) {
+        while let Some(timer) = self.offsets.most_distant()
+            && self.timers_in_use() > self.timers.max()
+        {
+            self.defer(timer);
+        }
+    }
+
+    fn defer(&mut self, (due, start, end): (u64, u64, u64)) {
+        self.put(start, end, None); // forgets their keys
+        let time_ms = self.next_read_time(due);
+        self.offsets.deferred_mut().add(start, end, time_ms);
+    }
+
+    /// When a deferred message is read again: one pause before it is due, so that it has a timer by then.
     fn next_read_time(&self, due: u64) -> u64 {
-        due.max(self.terms.now().saturating_add(self.terms.limits().run_pause_ms))
+        let pause_ms = self.terms.limits().run_pause_ms;
+        due.saturating_sub(pause_ms).max(self.terms.now().saturating_add(pause_ms))
     }
 
     /// Processes a batch that was read: its deferred messages that are due become ready, and it stays in memory if it is needed
@@ -38,7 +100,7 @@ impl<B: Batch> Core<B> {
         for offset in runs.iter().flat_map(|run| run.0..run.1) {
             let at = (offset - batch.base()) as u32;
             let due = batch.deliver_at(at);
-            if due > self.terms.now() && !self.has_capacity_for_timer() {
+            if due > self.terms.now() && !self.free_timer_for(due) {
                 let time_ms = self.next_read_time(due);
                 self.offsets.deferred_mut().read_at(offset, time_ms);
                 continue;
@@ -67,8 +129,17 @@ impl<B: Batch> Core<B> {
     }
 
     fn deferred_to_read(&mut self) -> Option<(u64, u64)> {
-        if self.offsets.ready() < self.terms.limits().parked_messages_max {
-            return self.offsets.deferred_mut().next_read();
+        let mut capacity = self.timers.max().saturating_sub(self.offsets.fired_timers());
+        // A consumer with credit looks past blocked keys as far as it does for fresh messages, which would otherwise keep these out.
+        if self.terms.by_key()
+            && self.members.free().next().is_some()
+            && !self.keys.looked_too_far()
+        {
+            capacity = TURN_MESSAGES;
+        }
+        if capacity > 0 && self.offsets.ready() < self.terms.limits().parked_messages_max {
+            let (start, end) = self.offsets.deferred_mut().next_read()?;
+            return Some((start, end.min(start + capacity.min(TURN_MESSAGES))));
         }
         // At the cursor's limit no other message can be settled before the first one.
         let first = self.offsets.mark_delete();
@@ -95,8 +166,7 @@ impl<B: Batch> Core<B> {
 
     /// The next timer whose batch was not read ahead, as (due, offset).
     fn next_timer(&self) -> Option<(u64, u64)> {
-        let next = self.offsets.timers_after(self.reading.timed().last_timer()).next();
-        next.map(|&(due, start, _)| (due, start))
+        self.offsets.delay_after(self.reading.timed().last_timer())
     }
 
     /// When the next batch is to be read ahead for a timer.

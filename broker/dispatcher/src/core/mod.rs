@@ -87,6 +87,7 @@ mod whole_batches;
 mod without_handle;
 
 pub use coming::{AttachRefused, name_for_call};
+pub use delays::TIMER_BYTES;
 pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp};
 pub use settings::{CoreLimits, Kind, Owner, Policy, Rules};
 pub use splits::{Blocker, Question};
@@ -98,8 +99,8 @@ pub use types::{
 
 use parts::{
     Assignment, Chunks, DeadLetters, Drops, Expiry, Joined, Keys, Levels, Members, Offsets,
-    Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled, Unawaited,
-    Undecided,
+    Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled, Timers,
+    Unawaited, Undecided,
 };
 use splits::SplitBarrier;
 
@@ -115,6 +116,7 @@ pub struct Core<B> {
     joined: Joined,
     rate: Throttled,
     reading: Reading<B>,
+    timers: Timers,
     undecided: Undecided,
     pending_acks: PendingAcks,
     records: Records,
@@ -163,6 +165,7 @@ impl<B: Batch> Core<B> {
             joined: Joined::default(),
             rate: Throttled::default(),
             reading: Reading::new(restored.mark_delete),
+            timers: Timers::new(limits.parked_messages_max),
             undecided: Undecided::new(),
             pending_acks: PendingAcks::default(),
             records: Records::new(),
@@ -211,6 +214,7 @@ impl<B: Batch> Core<B> {
         if let Some(action) = self.out.next() {
             return Some(action);
         }
+        self.shed_timers();
         self.retry_records();
         self.record_decision();
         self.follow_candidates();

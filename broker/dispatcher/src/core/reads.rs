@@ -1,6 +1,9 @@
 //! Plans the reads that consumers need, within their credit, and handles the results.
 
-use super::{Action, Batch, Core, Kind, ReadOf, State, parts::READ_AHEAD_MS};
+use super::{
+    Action, Batch, Core, Kind, ReadOf, State,
+    parts::{READ_AHEAD_MS, TURN_MESSAGES},
+};
 use crate::RangeSet;
 
 /// The most runs that one read for redeliveries and timers looks for.
@@ -48,7 +51,8 @@ impl<B: Batch> Core<B> {
         if self.reading.skip_to(next) >= end.min(self.fresh_until()) {
             return None;
         }
-        self.reading.read_fresh(self.wanted(), bytes_max, generation)
+        let messages_max = if self.timers.are_expected() { TURN_MESSAGES } else { u64::MAX };
+        self.reading.read_fresh(self.wanted(), (messages_max, bytes_max), generation)
     }
 
     /// The runs of `[from, until)` that a read for redeliveries and timers is about, in order. The read may leave out batches that
@@ -80,6 +84,9 @@ impl<B: Batch> Core<B> {
         }
         let mut gone = RangeSet::default();
         for batch in batches {
+            if batch.has_delays() && self.terms.is_shared() {
+                self.timers.note_read(batch.count());
+            }
             if batch.open_txn().is_some() {
                 // Its transaction may have ended since, so nothing but the parking of fresh messages may use it.
                 if of == ReadOf::Fresh {

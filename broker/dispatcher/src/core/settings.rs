@@ -71,8 +71,8 @@ pub struct CoreLimits {
     pub consumers_max: usize,
     /// The limit on bytes that are read and not yet delivered.
     pub read_ahead_bytes_max: u64,
-    /// The limit on messages below the frontier that wait for a time, a key or a consumer. At the limit, further delayed messages
-    /// are deferred (L6), and other messages stop fresh deliveries.
+    /// The limit on messages below the frontier that wait for a time, a key or a consumer. At the limit, the most distant delayed
+    /// messages are deferred (L6), and other messages stop fresh deliveries.
     pub parked_messages_max: u64,
     /// The minimum pause between reads of deferred messages. Each message may be late by this much.
     pub run_pause_ms: u64,

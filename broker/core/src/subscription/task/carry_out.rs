@@ -49,6 +49,7 @@ impl Dispatcher {
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::Read { of, generation, from, bytes_max, messages_max } => {
                 self.read((of, generation), from, (bytes_max, messages_max));
+                self.limit_timers(); // before the core sees the first delayed messages
             }
             Action::Record { id, change } => self.record(id, change),
             Action::Revoke { consumer, attempt, seeks, runs } => {
@@ -156,6 +157,7 @@ impl Dispatcher {
         if tally != Tally::default() {
             self.count_events(tally);
         }
+        self.count_timers();
         let (delayed, consumers) = self.core.gauges();
         let look = self.look_due <= self.now;
         if look {

@@ -1,11 +1,75 @@
-//! Delayed messages: the memory for those that are due soon, and the report that a type of subscription ignores delays.
+//! Delayed messages: the memory for their timers and for those that are due soon, and the report that a type of subscription
+//! ignores delays.
+
+use std::time::Duration;
+
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::time::Instant;
 
 use super::Dispatcher;
+use crate::{context::Context, dispatchers::TimerShare, ownership::Segment};
 
 /// Batches in memory for messages that are due soon, of one dispatcher, bytes.
 const TIMER_BYTES_MAX: u64 = 64 << 20;
+/// The timers that each dispatcher may have outside the broker's budget.
+const TIMERS_MIN: u64 = 16;
+/// The interval at which a share of timers follows the demands of other dispatchers.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// A smaller share does so only when its dispatcher wakes for another reason.
+const WAKES_FROM_TIMERS: u64 = 1_024;
+/// The most timers that are given up at once, which keeps a turn short.
+const SHED_TIMERS_MAX: u64 = 32_768;
+
+/// A dispatcher's share of the broker's timers, and its part of their metric.
+pub(super) struct Timers {
+    share: TimerShare,
+    ask_at: Instant,
+    memory: Gauge,
+    counted_bytes: i64,
+}
+
+impl Timers {
+    pub(super) fn new(shared: &Context, segment: &Segment, now: Instant) -> Self {
+        Self {
+            share: shared.timers.share(segment.topic().namespace().tenant().as_str()),
+            ask_at: now,
+            memory: shared.metrics.timers_memory.clone(),
+            counted_bytes: 0,
+        }
+    }
+
+    pub(super) fn next_time(&self) -> Option<Instant> {
+        (self.share.granted() >= WAKES_FROM_TIMERS).then_some(self.ask_at)
+    }
+}
+
+impl Drop for Timers {
+    fn drop(&mut self) {
+        self.memory.dec_by(self.counted_bytes);
+    }
+}
 
 impl Dispatcher {
+    /// Asks for a share of the broker's timers: at once when the backlog has outgrown the last demand, and otherwise at intervals.
+    pub(super) fn limit_timers(&mut self) {
+        let Some(wanted) = self.core.timers_wanted() else { return };
+        let wanted = if wanted <= TIMERS_MIN { 0 } else { wanted.next_power_of_two() };
+        let Timers { share, ask_at, .. } = &mut self.timers;
+        if wanted > share.wanted() || *ask_at <= self.now {
+            share.ask(wanted, self.core.timers_in_use().saturating_sub(SHED_TIMERS_MAX));
+            *ask_at = self.now + ASK_EVERY;
+        }
+        self.core.on_timers_max(share.granted().max(TIMERS_MIN));
+    }
+
+    pub(super) fn count_timers(&mut self) {
+        if self.core.timers_wanted().is_some() {
+            let bytes = self.core.timer_bytes().cast_signed();
+            let before = std::mem::replace(&mut self.timers.counted_bytes, bytes);
+            self.timers.memory.inc_by(bytes - before);
+        }
+    }
+
     /// Such batches count against the broker's read-ahead budget. No more are kept once half of it is in use, so that delays cannot
     /// slow down the reads of other subscriptions.
     pub(super) fn limit_timer_bytes(&mut self) {

@@ -8,7 +8,7 @@
 //! - `queue`: the subscription's rules, and the requests of queues; `queued`: a batch with the results of the filter;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `explain`: why messages are not delivered; `always_on`: the reports of a dispatcher that runs without clients;
-//! - `delays`: memory for messages that are due soon, and delays that are ignored;
+//! - `delays`: memory for timers and for messages that are due soon, and delays that are ignored;
 //! - `transactions`: acks in transactions, and their outcomes;
 //! - `splits`: a child's question to its parent, and a parent's answers;
 //! - `external`: the commits of an external consumer, which excludes native ones.
@@ -74,6 +74,7 @@ use crate::{
 use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 
 use carry_out::AnswerTo;
+use delays::Timers;
 use events::{Event, Over};
 pub(super) use frames::refusal;
 use inbox::{InFlight, Inbox, Source};
@@ -154,6 +155,7 @@ pub(super) struct Dispatcher {
     lives: BTreeSet<(Instant, u64)>,
     pulls: BTreeMap<u64, Pull>,
     watchers: Watchers,
+    timers: Timers,
     /// The requests for the number of waiting messages, with their deadlines.
     counts: Vec<(Instant, Answer<Waiting>)>,
     splits: Splits,
@@ -243,6 +245,7 @@ impl Dispatcher {
             leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             watchers: Watchers::default(),
+            timers: Timers::new(&shared, &segment, began),
             counts: Vec::new(),
             splits: Splits::new(inbox.source(Source::Parent)),
             answers: BTreeMap::new(),
@@ -423,6 +426,7 @@ impl Dispatcher {
     /// Carries out all actions of the core, and answers pulls.
     fn step(&mut self) {
         self.limit_timer_bytes();
+        self.limit_timers();
         // Before the core's first step, so that a turn that only flushes needs no second one.
         if self.flush_at.take_if(|at| *at <= self.now).is_some() {
             self.core.flush();
@@ -534,6 +538,7 @@ impl Dispatcher {
         at_latest(self.waiters_due());
         at_latest(self.splits.next_time());
         at_latest(self.flush_at);
+        at_latest(self.timers.next_time());
         at_latest(self.reads_again.due_at());
         at_latest(self.records_again.due_at());
         next

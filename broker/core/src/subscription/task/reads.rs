@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt, future::select_all, stream};
 use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
 use geminga_proto::{ids::Offset, reason::Reason, v1::PayloadFormat};
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::time::timeout;
+use tokio::{task::yield_now, time::timeout};
 
 use super::{
     super::{read_budget, view},
@@ -51,6 +51,7 @@ impl Dispatcher {
         from: u64,
         (bytes_max, messages_max): (u64, u64),
     ) {
+        let yields = self.core.take_break();
         let (ledger, budget, id) = (self.segment.ledger(), &self.shared.dispatch_bytes, self.id);
         self.due_start = self.due_start.and_then(|_| ledger.due_start(id));
         let rules = Withholding { recalls: ledger.recalls(), start: self.due_start };
@@ -68,7 +69,7 @@ impl Dispatcher {
         let is_usable = move |first: &Queued| of == ReadOf::Fresh || first.open_txn().is_none();
         let (format, since) = (self.mode.whole_batches, self.view_since);
         let is_in_view = self.mode.compacted && from < ledger.compaction().compacted_to.0;
-        if !is_scarce && !is_in_view {
+        if !is_scarce && !is_in_view && !yields {
             let cached = ledger.read_tail_past_open(
                 format,
                 Offset(from),
@@ -109,6 +110,9 @@ impl Dispatcher {
         let needed = (of == ReadOf::Replay)
             .then(|| self.core.needed(from, from.saturating_add(messages_max)));
         self.reads.push(Box::pin(async move {
+            if yields {
+                yield_now().await;
+            }
             let turn = shared.large_reads.turn(holder, batch_bytes).await;
             let budget = &shared.dispatch_bytes;
             let mut held = read_budget::share(budget, bytes_max);

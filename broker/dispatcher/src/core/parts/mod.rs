@@ -17,7 +17,7 @@
 //! - `expiry`: the timer of the first message, and which messages are new;
 //! - `drops`: dropped messages whose record is held back;
 //! - `outgoing`: actions and notifications for the core's caller;
-//! - `rate`: the delivery rate limit.
+//! - `rate`: the delivery rate limit; `timers`: the limit on timers in memory.
 //!
 //! An offset's state changes in one place, [`Core::put`](super::Core::put). It produces a `Changed`, which only `offsets` can
 //! create. The indexes of consumers and keys accept nothing else, so they cannot diverge from the states.
@@ -41,6 +41,7 @@ mod scout;
 mod sizes;
 mod state;
 mod terms;
+mod timers;
 mod unawaited;
 mod undecided;
 
@@ -65,5 +66,6 @@ pub(crate) use scout::Scout;
 pub(crate) use sizes::Sizes;
 pub(crate) use state::State;
 pub(crate) use terms::Terms;
+pub(crate) use timers::{TURN_MESSAGES, Timers};
 pub(crate) use unawaited::{Gathered, Unawaited};
 pub(crate) use undecided::Undecided;

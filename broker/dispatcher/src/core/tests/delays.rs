@@ -54,7 +54,7 @@ fn messages_beyond_the_limit_of_timers_are_deferred_and_hold_up_no_other() {
             }
         }
         assert!(come[many as usize], "the one for now did not wait for the others");
-        assert!(core.offsets.timers() <= 1_001, "{} timers at {now}", core.offsets.timers());
+        assert!(core.offsets.timers() <= 1_000, "{} timers at {now}", core.offsets.timers());
         now += 500;
         core.on_time(now);
     }

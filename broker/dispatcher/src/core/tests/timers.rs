@@ -118,7 +118,7 @@ fn a_delayed_message_holds_its_key_only_once_it_is_due() {
 #[test]
 fn delayed_messages_whose_cancellation_failed_are_delivered_at_their_time() {
     for kind in [Kind::Shared, Kind::KeyShared] {
-        // Three have a timer, the others are deferred.
+        // Two have a timer, the others are deferred.
         let mut run = Run::new(kind, 2, 1, 6, |_| 1_000);
         assert!(run.take().is_empty());
         run.records_fail = true;
@@ -142,12 +142,97 @@ fn any_number_of_delays_between_acknowledged_messages_keeps_a_subscription_movin
         given.into_iter().for_each(|offset| accept(&mut run.core, offset));
         assert!(run.take().is_empty());
         assert_eq!(run.held(), [(HeldBy::Delay, 10_000)]);
-        assert_eq!(run.core.offsets.all().count(), 101, "a deferred message has no state");
+        assert_eq!(run.core.offsets.all().count(), 100, "a deferred message has no state");
         run.core.on_time(DAY_MS);
         let mut given = run.take_and_accept();
         given.sort_unstable();
         assert_eq!(given, (0..20_000).step_by(2).collect::<Vec<_>>(), "{kind:?}");
     }
+}
+
+#[test]
+fn the_nearest_messages_have_the_timers_and_a_lower_limit_defers_the_most_distant() {
+    for kind in [Kind::Shared, Kind::KeyShared] {
+        let mut run = Run::new(kind, MANY, 100, 1, |offset| DAY_MS - offset * 1_000);
+        let timed = |run: &Run| -> Vec<u64> {
+            run.core.delayed((0, 0), usize::MAX).iter().map(|timer| timer.1).collect()
+        };
+        run.core.on_timers_max(4);
+        assert!(run.take().is_empty());
+        assert_eq!(timed(&run), [99, 98, 97, 96], "{kind:?}");
+        run.core.on_timers_max(2);
+        assert!(run.take().is_empty());
+        assert_eq!((timed(&run), run.core.gauges().0), (vec![99, 98], 100), "{kind:?}");
+    }
+}
+
+#[test]
+fn with_few_timers_every_message_comes_once_and_on_time_while_the_limit_changes() {
+    // 100 ms apart, in no order of offsets.
+    let due_of = |offset: u64| 10_000 + offset * 617 % 1_000 * 100;
+    for kind in [Kind::Shared, Kind::KeyShared] {
+        let mut run = Run::new(kind, MANY, 20, 50, due_of);
+        run.core.on_timers_max(30);
+        assert!(run.take().is_empty());
+        let mut all = Vec::new();
+        while let Some(now) = run.core.next_time().filter(|time| *time < DAY_MS) {
+            let timers_max = [30, 3, 100, 1][(now / 7_000 % 4) as usize];
+            run.core.on_timers_max(timers_max);
+            run.core.on_time(now);
+            let given = run.take_and_accept();
+            assert!(given.iter().all(|offset| due_of(*offset) == now), "{kind:?} at {now}");
+            assert!(run.core.timers_in_use() <= timers_max, "{kind:?} at {now}");
+            all.extend(given);
+        }
+        all.sort_unstable();
+        assert_eq!(all, (0..1_000).collect::<Vec<_>>(), "{kind:?}");
+    }
+}
+
+#[test]
+fn due_messages_that_no_consumer_takes_stay_in_the_log() {
+    for kind in [Kind::Shared, Kind::KeyShared] {
+        let mut run = Run::new(kind, MANY, 100, 20, scattered);
+        run.core.on_timers_max(50);
+        assert!(run.take().is_empty());
+        run.core.set_credit(1, 0, MANY);
+        assert!(run.take_at(50_000).is_empty());
+        assert!(run.core.timers_in_use() <= 50 + 20, "{kind:?}: at most one batch more");
+        run.core.set_credit(1, MANY, MANY);
+        let mut given = run.take_and_accept();
+        given.sort_unstable();
+        assert_eq!(given, (0..2_000).collect::<Vec<_>>(), "{kind:?}");
+    }
+}
+
+#[test]
+fn messages_that_wait_for_their_key_keep_no_deferred_message_of_another_key_out() {
+    // The offsets 0, 5, 10 and so on have one key, and come due after the last of them was delivered.
+    let due_of = |offset: u64| match offset {
+        49 => 2_000,
+        0..45 if offset.is_multiple_of(5) => 1_000,
+        _ => 0,
+    };
+    let mut run = Run::new(Kind::KeyShared, MANY, 50, 1, due_of);
+    run.core.on_timers_max(2);
+    assert_eq!(run.take().len(), 40);
+    assert!(run.take_at(1_000).is_empty(), "45 is still with the consumer");
+    assert_eq!(run.take_at(2_000), [49]);
+}
+
+#[test]
+fn delayed_messages_are_loaded_in_turns_with_a_break_after_each() {
+    let Run { mut core, log, .. } = Run::new(Kind::Shared, 100, 64, 1_024, |_| DAY_MS);
+    let mut breaks = 0;
+    while let Some(action) = core.step() {
+        let Action::Read { of, generation, from, messages_max, .. } = action else { continue };
+        breaks += u32::from(core.take_break());
+        // Nothing is known of the delays before the first batch.
+        let end = if from == 0 { 1 } else { from + messages_max };
+        let wanted = |batch: &&Stored| from < batch.end() && batch.base < end;
+        core.on_read(of, generation, log.iter().filter(wanted).cloned());
+    }
+    assert_eq!((breaks, core.gauges().0), (7, 64 * 1_024));
 }
 
 #[test]

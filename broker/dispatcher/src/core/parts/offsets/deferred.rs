@@ -1,5 +1,5 @@
-//! Delayed messages beyond those that have their own timer (L6). They take a few bytes per run. Each page of offsets has one timer,
-//! for its earliest message; when it fires, the page is read again.
+//! Delayed messages that have no timer of their own (L6). They take a few bytes per run. Each page of offsets has one timer, for
+//! its earliest message; when it fires, the page is read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +9,9 @@ use crate::RangeSet;
 
 /// Offsets that share a timer.
 const PAGE_OFFSETS: u64 = 4_096;
+/// The estimated memory of a run of offsets, and of a page's timer.
+const RUN_BYTES: u64 = 4;
+const PAGE_BYTES: u64 = 64;
 
 /// Deferred offsets are below the frontier, have no state, and are not settled. The page of each has a timer, or is waiting to be
 /// read.
@@ -27,6 +30,11 @@ pub(crate) struct Deferred {
 impl Deferred {
     pub(crate) fn offsets(&self) -> &OffsetSet {
         &self.offsets
+    }
+
+    /// An estimate of the memory in use.
+    pub(crate) fn bytes(&self) -> u64 {
+        RUN_BYTES * self.offsets.runs() as u64 + PAGE_BYTES * self.pages.len() as u64
     }
 
     /// Defers `[start, end)` until this time.

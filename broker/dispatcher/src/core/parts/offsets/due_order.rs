@@ -33,6 +33,10 @@ impl DueOrder {
         self.order.extend(came.into_iter().map(|(start, end, step)| (step, start, end)));
     }
 
+    pub(super) fn runs(&self) -> usize {
+        self.order.len()
+    }
+
     /// The step and the offset of the next message below the frontier. Only step 0 reaches beyond the frontier.
     pub(crate) fn first(&self, frontier: u64) -> Option<(u64, u64)> {
         let first = self.order.first().filter(|run| run.1 < frontier);

@@ -1,6 +1,6 @@
 //! Queries about offsets.
 
-use std::ops::Bound;
+use std::{collections::BTreeSet, ops::Bound};
 
 use super::{Deferred, DueOrder, Offsets, State, StateRun};
 use crate::Kind;
@@ -189,24 +189,41 @@ impl Offsets {
     pub(crate) fn timers(&self) -> u64 {
         match self.kind {
             Kind::KeyShared => self.counts.parked.saturating_sub(self.ready()),
-            _ => self.timers.len() as u64,
+            _ => (self.delays.len() + self.pauses.len()) as u64,
         }
+    }
+
+    /// The ready messages of a shared or key-shared subscription, counted like [`Self::timers`]: each takes as much memory.
+    pub(crate) fn fired_timers(&self) -> u64 {
+        match self.kind {
+            Kind::KeyShared => self.ready(),
+            _ => self.due_order.runs() as u64,
+        }
+    }
+
+    /// The delayed run that is due last, as (due, start, end), if it is below the frontier. Only there can it be deferred.
+    pub(crate) fn most_distant(&self) -> Option<(u64, u64, u64)> {
+        self.delays.last().copied().filter(|timer| timer.2 <= self.frontier)
+    }
+
+    fn first_timer(&self) -> Option<&(u64, u64, u64)> {
+        self.delays.first().into_iter().chain(self.pauses.first()).min()
     }
 
     /// When the next run that waits is due, or deferred messages are to be read.
     pub(crate) fn next_due(&self) -> Option<u64> {
-        self.timers.first().map(|timer| timer.0).into_iter().chain(self.deferred.next_time()).min()
+        self.first_timer().map(|timer| timer.0).into_iter().chain(self.deferred.next_time()).min()
     }
 
     /// A waiting run whose due time has come.
     pub(crate) fn first_due(&self, now_ms: u64) -> Option<StateRun> {
-        let (_, start, end) = self.timers.first().filter(|timer| timer.0 <= now_ms)?;
+        let (_, start, end) = self.first_timer().filter(|timer| timer.0 <= now_ms)?;
         Some((*start, *end, self.state(*start)?))
     }
 
-    /// The timers after this position, earliest first: (due, start, end).
-    pub(crate) fn timers_after(&self, after: (u64, u64)) -> impl Iterator<Item = &(u64, u64, u64)> {
-        self.timers.range((Bound::Excluded((after.0, after.1, u64::MAX)), Bound::Unbounded))
+    /// The first timer of a delivery time after this position. Both are (due, start).
+    pub(crate) fn delay_after(&self, after: (u64, u64)) -> Option<(u64, u64)> {
+        timers_after(&self.delays, after).next().map(|timer| (timer.0, timer.1))
     }
 
     /// The delayed runs after this position, earliest due first: (due, start, end, attempt).
@@ -214,7 +231,13 @@ impl Offsets {
         &self,
         after: (u64, u64),
     ) -> impl Iterator<Item = (u64, u64, u64, u32)> + '_ {
-        self.timers_after(after).filter_map(|(due, start, end)| match self.state(*start) {
+        let mut delays = timers_after(&self.delays, after).peekable();
+        let mut pauses = timers_after(&self.pauses, after).peekable();
+        let all = std::iter::from_fn(move || {
+            let earlier = pauses.next_if(|pause| delays.peek().is_none_or(|delay| pause < delay));
+            earlier.or_else(|| delays.next())
+        });
+        all.filter_map(|(due, start, end)| match self.state(*start) {
             Some(State::Waiting { attempt, .. }) => Some((*due, *start, *end, attempt)),
             _ => None,
         })
@@ -243,4 +266,11 @@ impl Offsets {
         runs.sort_unstable_by_key(|run| run.0);
         runs
     }
+}
+
+fn timers_after(
+    timers: &BTreeSet<(u64, u64, u64)>,
+    (due, start): (u64, u64),
+) -> impl Iterator<Item = &(u64, u64, u64)> {
+    timers.range((Bound::Excluded((due, start, u64::MAX)), Bound::Unbounded))
 }

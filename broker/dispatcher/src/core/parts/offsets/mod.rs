@@ -42,8 +42,10 @@ pub(crate) struct Offsets {
     ready: RangeSet,
     /// Index, shared subscriptions only: ready offsets by due time.
     due_order: DueOrder,
-    /// Index: runs that wait for a time, as (due, start, end).
-    timers: BTreeSet<(u64, u64, u64)>,
+    /// Index: runs that wait for their own delivery time, as (due, start, end).
+    delays: BTreeSet<(u64, u64, u64)>,
+    /// Index: the same for runs that wait for the end of a pause.
+    pauses: BTreeSet<(u64, u64, u64)>,
     /// Index: runs with a lease, as (end of the lease, start, end).
     leases: BTreeSet<(u64, u64, u64)>,
     /// Index, for ordered delivery only: offsets that cannot be delivered yet, and block all later ones.
@@ -125,7 +127,8 @@ impl Offsets {
             deferred: Deferred::default(),
             ready: RangeSet::default(),
             due_order: DueOrder::default(),
-            timers: BTreeSet::new(),
+            delays: BTreeSet::new(),
+            pauses: BTreeSet::new(),
             leases: BTreeSet::new(),
             barriers: RangeSet::default(),
             counts: Counts::default(),
@@ -185,7 +188,7 @@ impl Offsets {
         let (mut before, came) = self.states.put(start, end, state);
         for (s, e, run) in &before {
             if let Some(due) = run.timer() {
-                self.timers.remove(&(due, *s, *e));
+                self.timers_of(*run).remove(&(due, *s, *e));
             }
             if let Some(until) = run.lease_end() {
                 self.leases.remove(&(until, *s, *e));
@@ -193,7 +196,7 @@ impl Offsets {
         }
         for &(s, e, run) in &came {
             if let Some(due) = run.timer() {
-                self.timers.insert((due, s, e));
+                self.timers_of(run).insert((due, s, e));
             }
             if let Some(until) = run.lease_end() {
                 self.leases.insert((until, s, e));
@@ -212,6 +215,13 @@ impl Offsets {
             }
         }
         Changed { start, end, before, state, orphaned }
+    }
+
+    fn timers_of(&mut self, waiting: State) -> &mut BTreeSet<(u64, u64, u64)> {
+        match waiting {
+            State::Waiting { given: true, .. } => &mut self.delays,
+            _ => &mut self.pauses,
+        }
     }
 
     fn leave(&mut self, (start, end, old): StateRun) {

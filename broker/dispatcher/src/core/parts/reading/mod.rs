@@ -244,7 +244,7 @@ impl<B: Batch> Reading<B> {
     pub(crate) fn read_fresh(
         &mut self,
         (messages, bytes): (u64, u64),
-        bytes_max: u64,
+        (most, bytes_max): (u64, u64),
         generation: u64,
     ) -> Option<Action<B>> {
         let messages_max = messages.saturating_sub(self.queued_messages);
@@ -254,7 +254,8 @@ impl<B: Batch> Reading<B> {
         }
         let messages_max = messages_max
             .saturating_add(PER_DELAYED * std::mem::take(&mut self.passed))
-            .saturating_add(2 * std::mem::take(&mut self.unseen));
+            .saturating_add(2 * std::mem::take(&mut self.unseen))
+            .min(most);
         self.fresh_from = Some(self.next);
         Some(Action::Read {
             of: ReadOf::Fresh,

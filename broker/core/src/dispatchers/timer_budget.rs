@@ -1,0 +1,165 @@
+//! Divides the broker's memory for timers (L6): equally among tenants, and a tenant's part equally among its dispatchers. What one
+//! does not need goes to the others. A dispatcher gets more only once others have given it back, so the sum never exceeds the budget.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+
+/// This part of the budget is not divided, so that a dispatcher that starts need not wait for the others.
+const RESERVE_PART: u64 = 8;
+
+/// The timers of all dispatchers.
+#[derive(Debug)]
+pub(crate) struct TimerBudget(Arc<Mutex<Division>>);
+
+#[derive(Debug, Default)]
+struct Division {
+    total: u64,
+    granted: u64,
+    /// The demands of each tenant's dispatchers.
+    tenants: BTreeMap<String, Demands>,
+    /// The sum of each tenant's demands.
+    sums: Demands,
+}
+
+/// Demands above zero.
+#[derive(Debug, Default)]
+struct Demands {
+    /// How many there are of each size.
+    sizes: BTreeMap<u64, u64>,
+    count: u64,
+    sum: u64,
+}
+
+/// One dispatcher's part of the budget, given back when dropped.
+#[derive(Debug)]
+pub(crate) struct TimerShare {
+    division: Arc<Mutex<Division>>,
+    tenant: String,
+    wanted: u64,
+    granted: u64,
+}
+
+impl TimerBudget {
+    pub(crate) fn new(timers: u64) -> Self {
+        Self(Arc::new(Mutex::new(Division { total: timers, ..Division::default() })))
+    }
+
+    /// An empty share.
+    pub(crate) fn share(&self, tenant: &str) -> TimerShare {
+        TimerShare { division: Arc::clone(&self.0), tenant: tenant.into(), wanted: 0, granted: 0 }
+    }
+}
+
+impl TimerShare {
+    pub(crate) fn wanted(&self) -> u64 {
+        self.wanted
+    }
+
+    pub(crate) fn granted(&self) -> u64 {
+        self.granted
+    }
+
+    /// Asks for `wanted` timers. The share becomes the fair part, as far as that is free, but shrinks no further than to `kept`.
+    pub(crate) fn ask(&mut self, wanted: u64, kept: u64) {
+        let mut division = self.division.lock();
+        let Division { total, granted, tenants, sums } = &mut *division;
+        let own = tenants.entry(self.tenant.clone()).or_default();
+        let before = own.sum;
+        own.replace(self.wanted.min(*total), wanted.min(*total));
+        sums.replace(before, own.sum);
+        let fair = own.level(sums.level(*total - *total / RESERVE_PART)).min(wanted);
+        if own.count == 0 {
+            tenants.remove(&self.tenant);
+        }
+        let of_others = *granted - self.granted;
+        self.granted = fair.max(kept.min(self.granted)).min(*total - of_others);
+        self.wanted = wanted;
+        *granted = of_others + self.granted;
+    }
+}
+
+impl Drop for TimerShare {
+    fn drop(&mut self) {
+        if self.wanted > 0 || self.granted > 0 {
+            self.ask(0, 0);
+        }
+    }
+}
+
+impl Demands {
+    fn replace(&mut self, before: u64, after: u64) {
+        if let Some(count) = self.sizes.get_mut(&before) {
+            (*count, self.count) = (*count - 1, self.count - 1);
+            if *count == 0 {
+                self.sizes.remove(&before);
+            }
+        }
+        if after > 0 {
+            *self.sizes.entry(after).or_default() += 1;
+            self.count += 1;
+        }
+        self.sum = self.sum - before + after;
+    }
+
+    /// The most that one demand gets when `total` is divided among all of them.
+    fn level(&self, total: u64) -> u64 {
+        let (mut left, mut others) = (total, self.count);
+        for (size, count) in &self.sizes {
+            if *size > left / others {
+                return left / others;
+            }
+            (left, others) = (left - size * count, others - count);
+        }
+        total
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Asks in rounds: one makes the demands known, one frees what the last one takes.
+    fn granted(shares: &mut [TimerShare], wanted: &[u64]) -> Vec<u64> {
+        for _ in 0..3 {
+            shares.iter_mut().zip(wanted).for_each(|(share, wanted)| share.ask(*wanted, 0));
+        }
+        shares.iter().map(TimerShare::granted).collect()
+    }
+
+    #[test]
+    fn a_tenant_gains_no_timers_by_more_subscriptions_and_what_is_not_needed_goes_to_others() {
+        let budget = TimerBudget::new(8_000);
+        let mut shares = ["a", "a", "a", "b", "c"].map(|tenant| budget.share(tenant));
+        let wanted = [u64::MAX, 50_000, 200, 50_000, 1_000];
+        assert_eq!(granted(&mut shares, &wanted), [1_400, 1_400, 200, 3_000, 1_000]);
+    }
+
+    #[test]
+    fn a_dispatcher_that_starts_gets_timers_before_the_others_give_any_back() {
+        let budget = TimerBudget::new(8_000);
+        let (mut first, mut second) = (budget.share("a"), budget.share("b"));
+        first.ask(50_000, 0);
+        second.ask(50_000, 0);
+        assert_eq!((first.granted(), second.granted()), (7_000, 1_000));
+    }
+
+    proptest! {
+        #[test]
+        fn the_shares_never_exceed_the_budget_and_all_of_it_comes_back(
+            asks in prop::collection::vec((0usize..6, 0u64..2_000, 0u64..2_000), 1..60),
+        ) {
+            let budget = TimerBudget::new(1_000);
+            let mut shares = ["a", "a", "a", "b", "b", "c"].map(|tenant| budget.share(tenant));
+            for (at, wanted, kept) in asks {
+                shares[at].ask(wanted, kept);
+                prop_assert!(shares.iter().map(TimerShare::granted).sum::<u64>() <= 1_000);
+            }
+            drop(shares);
+            let division = budget.0.lock();
+            prop_assert_eq!((division.granted, division.tenants.len(), division.sums.count), (0, 0, 0));
+        }
+    }
+}

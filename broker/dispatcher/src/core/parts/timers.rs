@@ -1,0 +1,47 @@
+//! How many timers a subscription may keep in memory, and how long it has worked on delayed messages without a break.
+
+/// Messages of batches with delays that one read asks for, and after which the caller lets other tasks run.
+pub(crate) const TURN_MESSAGES: u64 = 8_192;
+
+#[derive(Debug)]
+pub(crate) struct Timers {
+    max: u64,
+    /// A batch had delayed messages, so more are likely to follow.
+    are_expected: bool,
+    /// Messages of such batches that were read since the last break.
+    read: u64,
+}
+
+impl Timers {
+    pub(crate) fn new(max: u64) -> Self {
+        Self { max, are_expected: false, read: 0 }
+    }
+
+    /// At least one, so that deferred messages that are due can always be read.
+    pub(crate) fn max(&self) -> u64 {
+        self.max.max(1)
+    }
+
+    pub(crate) fn set_max(&mut self, max: u64) {
+        self.max = max;
+    }
+
+    pub(crate) fn are_expected(&self) -> bool {
+        self.are_expected
+    }
+
+    /// A batch with delays was read.
+    pub(crate) fn note_read(&mut self, messages: u32) {
+        self.are_expected = true;
+        self.read += u64::from(messages);
+    }
+
+    /// Whether a break is due. If so, it counts as taken.
+    pub(crate) fn take_break(&mut self) -> bool {
+        let is_due = self.read >= TURN_MESSAGES;
+        if is_due {
+            self.read = 0;
+        }
+        is_due
+    }
+}

@@ -1,0 +1,70 @@
+//! The timers of all subscriptions share one budget.
+
+use std::time::UNIX_EPOCH;
+
+use geminga_proto::v1::{OpenConsume, SubscriptionType};
+
+use crate::{
+    harness::{Client, Cluster, Consumer, SHORT_DEADLINE_MS, eventually},
+    types::{
+        TOPIC, accept, delays::delayed, delivery, offsets, open, publish_batch, settings, settle,
+    },
+};
+
+/// Enough for 1,000 timers.
+const BUDGET_BYTES: u64 = 200_000;
+const MEMORY: &str = "geminga_broker_dispatch_timers_memory_bytes";
+const DAY_MS: u64 = 86_400_000;
+
+async fn consumers(client: &Client) -> Vec<Consumer> {
+    let mut all = Vec::new();
+    for (n, kind) in
+        [SubscriptionType::Shared, SubscriptionType::KeyShared].repeat(2).into_iter().enumerate()
+    {
+        let open = OpenConsume { subscription: format!("s{n}"), ..open("one", &settings(kind)) };
+        let consumer = client.open_consumer(open).await.expect("opened");
+        consumer.credit(1 << 40, 1 << 40).await;
+        all.push(consumer);
+    }
+    all
+}
+
+/// Publishes a message that is due soon. When all consumers have it, their dispatchers have passed everything before it.
+async fn pass_a_near_message(client: &Client, consumers: &mut [Consumer]) {
+    let batch = delayed(&[SHORT_DEADLINE_MS]);
+    let due_ms = batch.index.as_ref().expect("set").deliver_at_ms[0];
+    let offset = publish_batch(client, batch).await;
+    for consumer in consumers {
+        let got = delivery(consumer).await;
+        let now_ms = UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64;
+        assert!(now_ms >= due_ms, "never early");
+        assert_eq!(offsets(&got), [offset]);
+        settle(consumer, accept(&got)).await.expect("settled");
+    }
+}
+
+#[tokio::test]
+async fn distant_messages_of_many_subscriptions_stay_within_one_budget_also_after_a_crash() {
+    let mut cluster =
+        Cluster::start_with(|config| config.limits.timers_bytes_max = BUDGET_BYTES).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut before = consumers(&client).await;
+    let scattered: Vec<u64> = (0..2_000).map(|n| DAY_MS + n * 617 % 2_000 * 1_000).collect();
+    for _ in 0..10 {
+        publish_batch(&client, delayed(&scattered)).await;
+    }
+    // A timer for each message and subscription would take 80 budgets. Deferred messages take a little beyond the budget.
+    let within = 1..BUDGET_BYTES * 5 / 4;
+    pass_a_near_message(&client, &mut before).await;
+    assert!(within.contains(&cluster.metric(MEMORY)), "{}", cluster.metric(MEMORY));
+
+    cluster.kill().await;
+    drop(before);
+    eventually("the timers are given back", async || cluster.metric(MEMORY) == 0).await;
+    cluster.start_broker(|settings| settings.broker.limits.timers_bytes_max = BUDGET_BYTES).await;
+    let client = cluster.client().await;
+    let mut after = consumers(&client).await;
+    pass_a_near_message(&client, &mut after).await;
+    assert!(within.contains(&cluster.metric(MEMORY)), "{}", cluster.metric(MEMORY));
+}
