@@ -16,11 +16,13 @@ impl<B: Batch> Core<B> {
             return None;
         }
         let any = self.offsets.unacked() < self.terms.limits().unacked_messages_max;
+        let known_end = self.unknown_key().unwrap_or(u64::MAX);
         let (consumer, first, batch, end) = loop {
             // A caller that is not admitted is no longer free.
             self.seat_caller();
-            let (consumer, first, batch) = if any { self.next_turn()? } else { self.owed_turn()? };
-            if let Some(end) = self.admit(consumer, first, batch.end()) {
+            let (consumer, first, batch) =
+                if any { self.next_turn(known_end)? } else { self.owed_turn()? };
+            if let Some(end) = self.admit(consumer, first, batch.end().min(known_end)) {
                 break (consumer, first, batch, end);
             }
         };
@@ -41,10 +43,10 @@ impl<B: Batch> Core<B> {
         self.give(consumer, batch, runs, attempt)
     }
 
-    /// The next consumer whose first message is in memory, that message and its batch. If there is none, a batch may be missing.
-    fn next_turn(&mut self) -> Option<(u64, u64, B)> {
+    /// The next consumer whose first message is below `until` and in memory, that message and its batch. If there is none, a batch may be missing.
+    fn next_turn(&mut self, until: u64) -> Option<(u64, u64, B)> {
         let turns = self.keys.turns();
-        while let Some((consumer, first)) = turns.next(self.members.served()) {
+        while let Some((consumer, first)) = turns.next(self.members.served(), until) {
             match self.reading.at_hand(first) {
                 Some(batch) => return Some((consumer, first, batch)),
                 None => turns.step_aside(consumer),
@@ -79,7 +81,7 @@ impl<B: Batch> Core<B> {
     fn scan_batch(&mut self) -> bool {
         let left = self.unacked_left();
         let nobody = self.members.free().next().is_none() || self.keys.table_is_empty();
-        if left == 0 || nobody || self.looked_too_far() {
+        if left == 0 || nobody || self.looked_too_far() || self.unknown_key().is_some() {
             return false;
         }
         let Some(batch) = self.reading.front() else { return false };

@@ -84,13 +84,15 @@ impl<B: Batch> Core<B> {
     fn defer(&mut self, (due, start, end): (u64, u64, u64)) {
         self.put(start, end, None); // forgets their keys
         let time_ms = self.next_read_time(due);
-        self.offsets.deferred_mut().add(start, end, time_ms);
+        self.offsets.deferred_mut().add(start, end, (time_ms, due));
     }
 
-    /// When a deferred message is read again: one pause before it is due, so that it has a timer by then.
+    /// When a deferred message is read again: one pause before it is due, so that it has a timer by then. By key it is never
+    /// later than that time, from which the message holds back others.
     fn next_read_time(&self, due: u64) -> u64 {
         let pause_ms = self.terms.limits().run_pause_ms;
-        due.saturating_sub(pause_ms).max(self.terms.now().saturating_add(pause_ms))
+        let time_ms = due.saturating_sub(pause_ms).max(self.terms.now().saturating_add(pause_ms));
+        if self.terms.by_key() { time_ms.min(due) } else { time_ms }
     }
 
     /// Processes a batch that was read: its deferred messages that are due become ready, and it stays in memory if it is needed
@@ -102,7 +104,7 @@ impl<B: Batch> Core<B> {
             let due = batch.deliver_at(at);
             if due > self.terms.now() && !self.free_timer_for(due) {
                 let time_ms = self.next_read_time(due);
-                self.offsets.deferred_mut().read_at(offset, time_ms);
+                self.offsets.deferred_mut().read_at(offset, (time_ms, due));
                 continue;
             }
             if self.terms.by_key() {
@@ -129,21 +131,37 @@ impl<B: Batch> Core<B> {
     }
 
     fn deferred_to_read(&mut self) -> Option<(u64, u64)> {
-        let mut capacity = self.timers.max().saturating_sub(self.offsets.fired_timers());
-        // A consumer with credit looks past blocked keys as far as it does for fresh messages, which would otherwise keep these out.
+        let capacity = self.capacity_for_deferred();
+        if capacity > 0 {
+            let (start, end) = self.offsets.deferred_mut().next_read(self.terms.by_key())?;
+            return Some((start, end.min(start + capacity.min(TURN_MESSAGES))));
+        }
+        // At the cursor's limit no other message can be settled before the first one. By key, none is delivered before it.
+        let first = if self.terms.by_key() {
+            self.offsets.first_ready().unwrap_or(u64::MAX)
+        } else {
+            self.offsets.mark_delete() + 1
+        };
+        self.offsets.deferred().unread(0, first).next().map(|run| (run.0, run.0 + 1))
+    }
+
+    /// The number of deferred messages that may become ready.
+    fn capacity_for_deferred(&self) -> u64 {
+        // A consumer with credit looks past blocked keys as far as it does for fresh messages.
         if self.terms.by_key()
             && self.members.free().next().is_some()
             && !self.keys.looked_too_far()
         {
-            capacity = TURN_MESSAGES;
+            return TURN_MESSAGES;
         }
-        if capacity > 0 && self.offsets.ready() < self.terms.limits().parked_messages_max {
-            let (start, end) = self.offsets.deferred_mut().next_read()?;
-            return Some((start, end.min(start + capacity.min(TURN_MESSAGES))));
-        }
-        // At the cursor's limit no other message can be settled before the first one.
-        let first = self.offsets.mark_delete();
-        self.offsets.deferred().unread(first, first + 1).next()
+        let parked = self.terms.limits().parked_messages_max.saturating_sub(self.offsets.ready());
+        self.timers.max().saturating_sub(self.offsets.fired_timers()).min(parked)
+    }
+
+    /// The first deferred message of a key-shared subscription that may be due. Its key is unknown, so all later messages wait until
+    /// it is read.
+    pub(super) fn unknown_key(&self) -> Option<u64> {
+        self.offsets.deferred().first_overdue(self.terms.now())
     }
 
     /// Walks through the timers that are due soon, up to the next one whose batch is not in memory.

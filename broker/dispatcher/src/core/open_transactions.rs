@@ -49,14 +49,13 @@ impl<B: Batch> Core<B> {
                 for (start, end, _) in self.offsets.runs_where(start, end, State::is_undecided) {
                     if parked.has_delays {
                         self.put(start, end, None);
-                        self.offsets.deferred_mut().add(start, end, now);
+                        self.offsets.deferred_mut().add_unread(start, end, now);
                     } else {
                         self.put(start, end, Some(State::Ready { attempt: 1 }));
                     }
                 }
             }
         }
-        self.offsets.deferred_mut().on_time(now);
         !ended.is_empty()
     }
 

@@ -99,6 +99,7 @@ impl<B: Batch> Core<B> {
             () if !consumer.outbox_open() => HeldBy::SlowConnection,
             () if self.rate.holds() => HeldBy::RateLimit,
             () if self.reading.failed() || self.reading.replaying() => HeldBy::Read,
+            () if self.unknown_key().is_some_and(|first| first < offset) => HeldBy::Key,
             () => HeldBy::Nothing,
         };
         (by, consumer.name())

@@ -128,7 +128,7 @@ impl<B: Batch> Core<B> {
         if before.is_none() {
             // They are fresh, unless the frontier has passed them.
             let (end, now) = (end.min(self.offsets.frontier()), self.terms.now());
-            self.offsets.deferred_mut().add(start, end, now);
+            self.offsets.deferred_mut().add_unread(start, end, now);
         }
     }
 }

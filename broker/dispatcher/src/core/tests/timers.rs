@@ -221,6 +221,25 @@ fn messages_that_wait_for_their_key_keep_no_deferred_message_of_another_key_out(
 }
 
 #[test]
+fn a_deferred_message_that_is_due_precedes_the_later_ones_of_its_key() {
+    // The later a message, the earlier it is due, so the last ones have the timers. The consumer comes back when all are due.
+    let mut run = Run::new(Kind::KeyShared, MANY, 30, 1, |offset| 5_000 - offset * 100);
+    run.core.on_timers_max(3);
+    assert!(run.take().is_empty());
+    run.core.set_credit(1, 0, MANY);
+    run.log.push(Stored { base: 30, count: 1, bytes: 1, delays: Vec::new() });
+    run.reads.push(0);
+    run.core.on_end(31);
+    assert!(run.take_at(5_000).is_empty());
+    run.core.set_credit(1, MANY, MANY);
+    let given = run.take_and_accept();
+    assert_eq!(given.len(), 31);
+    for key in 0..5 {
+        assert!(given.iter().filter(|offset| **offset % 5 == key).is_sorted(), "{given:?}");
+    }
+}
+
+#[test]
 fn delayed_messages_are_loaded_in_turns_with_a_break_after_each() {
     let Run { mut core, log, .. } = Run::new(Kind::Shared, 100, 64, 1_024, |_| DAY_MS);
     let mut breaks = 0;

@@ -30,10 +30,10 @@ impl Turns {
         self.in_line.extend(first.map(|_| consumer));
     }
 
-    /// The next consumer after the one that was served last, and its message.
-    pub(crate) fn next(&self, served: u64) -> Option<(u64, u64)> {
-        let after = self.in_line.range(served.saturating_add(1)..).next();
-        after.or_else(|| self.in_line.first()).map(|consumer| (*consumer, self.first[consumer]))
+    /// The next consumer after the one that was served last whose message is below `until`, and that message.
+    pub(crate) fn next(&self, served: u64, until: u64) -> Option<(u64, u64)> {
+        let in_turn = self.in_line.range(served.saturating_add(1)..).chain(&self.in_line);
+        in_turn.map(|consumer| (*consumer, self.first[consumer])).find(|turn| turn.1 < until)
     }
 
     /// Sets aside a consumer whose message is not in memory.

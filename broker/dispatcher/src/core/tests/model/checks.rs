@@ -129,7 +129,6 @@ impl Model {
                 Kind::KeyShared => {
                     self.key_of(earlier) == self.key_of(offset)
                         && self.deliver_at(earlier) <= self.now
-                        && !self.core.offsets.deferred().offsets().contains(earlier)
                 }
                 Kind::Shared => false,
             };
