@@ -78,6 +78,7 @@ impl Memory {
         limits.connection_bytes_max = self.share(16, 16, 64);
         limits.publish_window_bytes = self.share(32, 8, 32);
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
+        limits.timers_bytes_max = self.share(8, 16, 2048);
         limits.reading_bytes_max = self.share(8, 16, 1024);
         limits.uncommitted_bytes_max = self.share(8, 24, 2048);
         // More than reading admits, so that a held queue's publishers wait there, where each connection has an allowance.
@@ -93,6 +94,7 @@ impl Memory {
             segment_cache_bytes: self.share(16, 16, 32),
             catch_up_cache_bytes: self.share(6, 24, 2048),
             compaction_table_bytes: self.share(16, 8, 64),
+            due_times_bytes: self.share(32, 8, 256),
             offload_bytes: self.share(12, 16, 512),
             object_block_bytes: self.share(16, 16, 1024),
             object_index_bytes: self.share(256, 2, 64),
@@ -182,6 +184,11 @@ mod tests {
                 per(ledgers.writer_bytes_max as u64, "segment"),
             ),
             ("bytes in flight to consumers", limits.dispatch_bytes_max, String::new()),
+            (
+                "timers of [delayed messages](../clients/subscriptions.md#delayed-messages). The most distant messages stay in storage",
+                limits.timers_bytes_max,
+                String::new(),
+            ),
             (
                 "cache for the end of the log",
                 caches.cache_bytes,

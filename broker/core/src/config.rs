@@ -157,6 +157,8 @@ pub struct Limits {
     /// Payload bytes read ahead for consumers and not yet taken by their connections, all streams together. A stream may
     /// always hold one batch beyond it.
     pub dispatch_bytes_max: u64,
+    /// Memory of the timers of delayed messages, all subscriptions together (L6). The most distant messages get none.
+    pub timers_bytes_max: u64,
     /// Read-ahead of one consume stream, payload bytes.
     pub read_ahead_bytes_max: u64,
     /// Payload bytes of relayed streams and calls on their way through this broker: half of it to owners, half back (O6). A
@@ -335,6 +337,7 @@ impl Default for Limits {
             connection_bytes_max: 64 * MIB,
             broker_bytes_max: 256 * MIB,
             dispatch_bytes_max: 256 * MIB,
+            timers_bytes_max: 256 * MIB,
             relay_bytes_max: 64 * MIB,
             read_ahead_bytes_max: 2 * MIB,
             outbox_bytes_max: MIB as usize,
