@@ -855,6 +855,48 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: a broker's memory stays near its limit, and it refuses clients
+    interval: 1m
+    input_series:
+      - series: process_resident_memory_bytes{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 500x5 950x10
+      - series: geminga_broker_memory_limit_bytes{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 1000x16
+      - series: geminga_broker_memory_refusals_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0x10 3x5
+    alert_rule_test:
+      - alertname: GemingaMemoryNearLimit
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
+            exp_annotations:
+              summary: "a: broker-0 uses 95% of its memory limit"
+              runbook: docs/operate/alerts.md#gemingamemorynearlimit
+      - alertname: GemingaClientsRefusedForMemory
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
+            exp_annotations:
+              summary: "a: broker-0 refuses new connections, channels or streams of a tenant that has its share of the memory"
+              runbook: docs/operate/alerts.md#gemingaclientsrefusedformemory
+
+  - name: a broker's memory has a short peak, and its refusals are long past
+    interval: 1m
+    input_series:
+      - series: process_resident_memory_bytes{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 800x10 950x2 800x40
+      - series: geminga_broker_memory_limit_bytes{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 1000x60
+      - series: geminga_broker_memory_refusals_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 3x30 0x30
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaMemoryNearLimit", alertstate="firing"}[1d])
+        eval_time: 60m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaClientsRefusedForMemory", alertstate="firing"}[1d])
+        eval_time: 60m
+        exp_samples: []
+
   - name: the newest backup is two hours old
     interval: 1m
     input_series:

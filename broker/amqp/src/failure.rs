@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use geminga_core::Refusal;
+use geminga_core::{OBJECTS_BYTES_MAX, Refusal};
 use geminga_exchanges::reply;
 
 use crate::codec::{ChannelClose, ConnectionClose, MethodId, ShortBytes};
@@ -74,6 +74,10 @@ impl Failure {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
+        // 506 would close the connection, with all that its client has open.
+        if refusal.facts.iter().any(|(name, _)| name == OBJECTS_BYTES_MAX) {
+            return Self::new(PRECONDITION_FAILED, &refusal.message);
+        }
         let (code, text) = reply(&refusal);
         Self { code, text, method: (0, 0) }
     }

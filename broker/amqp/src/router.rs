@@ -22,7 +22,7 @@ use tokio::{sync::mpsc, task::coop, time::Instant};
 use crate::{
     channel::{self, Barrier, Command, Done, Queued},
     client::{Client, Part, Total},
-    codec::{BasicPublish, ChannelCloseOk, Fields, Frame, Method},
+    codec::{BasicPublish, ChannelCloseOk, ChannelOpen, Fields, Frame, Method},
     connection::End,
     content::{Assembly, Publish, Step},
     failure::{
@@ -44,8 +44,7 @@ const DECODED_BYTES: usize = 32;
 const MESSAGE_TIME_MAX: Duration = Duration::from_secs(120);
 
 struct Route {
-    /// None after the client's `channel.close`: frames are dropped until the channel opens again.
-    commands: Option<mpsc::Sender<Queued>>,
+    commands: mpsc::Sender<Queued>,
     assembly: Assembly,
     /// The size of the message that is being assembled.
     incomplete: Option<Part>,
@@ -65,6 +64,8 @@ pub(crate) struct Router {
     client: Arc<Client>,
     channel_max: u16,
     routes: BTreeMap<u16, Route>,
+    /// The channels that were closed or refused. Their frames are dropped until they open again.
+    closed: BTreeSet<u16>,
     /// The channels, and renewals of the token. An error closes the connection.
     running: FuturesUnordered<BoxFuture<'static, Result<(), Failure>>>,
     incomplete_bytes: Total,
@@ -87,6 +88,7 @@ impl Router {
             client,
             channel_max,
             routes: BTreeMap::new(),
+            closed: BTreeSet::new(),
             running: FuturesUnordered::new(),
             incomplete_bytes: Total::default(),
             reserving: None,
@@ -110,7 +112,7 @@ impl Router {
         }
         let limits = &self.client.amqp.core.config().limits;
         let (bytes_max, incomplete_max) = (limits.message_bytes_max, limits.connection_bytes_max);
-        let Some(route) = self.routes.get_mut(&id).filter(|route| route.commands.is_some()) else {
+        let Some(route) = self.routes.get_mut(&id) else {
             return Ok(self.of_closed_channel(id, frame)?);
         };
         match route.assembly.take(frame, bytes_max)? {
@@ -175,7 +177,7 @@ impl Router {
 
     /// The closes of both sides may cross, so neither `close` nor `close-ok` is an error here.
     fn of_closed_channel(&mut self, id: u16, frame: Frame<'_>) -> Result<(), Failure> {
-        let is_closing = self.routes.contains_key(&id);
+        let is_closing = self.closed.contains(&id);
         let method =
             if let Frame::Method(payload) = frame { Method::decode(payload).ok() } else { None };
         match method {
@@ -196,13 +198,23 @@ impl Router {
             let why = format!("channel {id} is above channel_max, which is {}", self.channel_max);
             return Err(Failure::new(NOT_ALLOWED, why));
         }
+        let charge = match self.client.host.session().hold_channel() {
+            Ok(charge) => charge,
+            Err(refusal) => {
+                let failure = Failure::from(refusal).at(ChannelOpen::ID);
+                self.client.amqp.metrics.error(failure.code);
+                self.client.out.reply(id, &failure.channel_close());
+                self.closed.insert(id);
+                return Ok(());
+            }
+        };
+        self.closed.remove(&id);
         let (commands, queue) = mpsc::channel(COMMANDS_MAX);
-        let commands = Some(commands);
         let route =
             Route { commands, assembly: Assembly::default(), incomplete: None, reserved: None };
         self.routes.insert(id, route);
         // A channel does a bounded amount of work in each pass. The task's budget would let its commands starve its confirms.
-        let serving = channel::serve(Arc::clone(&self.client), id, queue);
+        let serving = channel::serve(Arc::clone(&self.client), id, queue, charge);
         self.running.push(Box::pin(coop::unconstrained(serving)));
         Ok(())
     }
@@ -234,8 +246,9 @@ impl Router {
             _ => {}
         }
         self.send(id, Command::Method(method, Instant::now()), bytes * DECODED_BYTES);
-        if closes && let Some(route) = self.routes.get_mut(&id) {
-            route.commands = None;
+        if closes {
+            self.routes.remove(&id);
+            self.closed.insert(id);
         }
         Ok(())
     }
@@ -265,8 +278,8 @@ impl Router {
     }
 
     fn send_with(&self, id: u16, command: Command, part: Part) {
-        if let Some(commands) = self.routes.get(&id).and_then(|route| route.commands.as_ref()) {
-            let _or_the_channel_has_ended = commands.try_send((command, part));
+        if let Some(route) = self.routes.get(&id) {
+            let _or_the_channel_has_ended = route.commands.try_send((command, part));
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
 use futures::future::BoxFuture;
 use geminga_metadata::LeaseStatus;
 use geminga_proto::{
-    access::Scope,
+    access::{Action, Scope},
     ids::{SegmentId, TopicId},
     internal::v1::{SegmentReply, segment_request::Verb},
     reason::Reason,
@@ -117,7 +117,12 @@ impl Context {
         self.ownership.check_present()?;
         // A request that needs no grant does not mark its connection as admitted.
         let Some(about) = self.authorizer.admit(connection.pass(), request)? else { return Ok(()) };
-        connection.count_for(self.tenant(connection.pass(), Some(&about)))
+        let pass = connection.pass();
+        // An admin must get in to end a shortage of memory, and another broker's connection serves all tenants.
+        connection.count_sparing(self.tenant(pass, Some(&about)), || {
+            pass.is_relayed
+                || self.authorizer.scopes(&pass.caller, Action::Operate).contains(&Scope::Cluster)
+        })
     }
 
     /// # Errors
@@ -136,15 +141,17 @@ impl Context {
         self.feature_level.check(level, message, self.catalog.store()).await
     }
 
-    /// The tenant whose share a request uses. Without authentication any caller could use any tenant's share.
+    /// The tenant whose share a request uses. Without authentication any caller could use any tenant's share, so only objects count.
     pub(crate) fn tenant(&self, pass: &Pass, about: Option<&Scope>) -> Tenant {
         let principal = &pass.caller.principal;
-        if self.authorizer.mode() == Mode::Open || principal.is_broker() {
+        if principal.is_broker() {
             return Tenant::default();
         }
         // A tenant gains no shares by making more users.
         let own = principal.tenant().unwrap_or(principal.as_str());
-        self.shares.of(about.and_then(Scope::tenant).map_or(own, |tenant| tenant.as_str()))
+        let tenant =
+            self.shares.of(about.and_then(Scope::tenant).map_or(own, |tenant| tenant.as_str()));
+        if self.authorizer.mode() == Mode::Open { tenant.only_for_objects() } else { tenant }
     }
 
     /// Resolves when a segment's producers must be asked to leave: the segment moves to another broker, or this broker stops.

@@ -107,7 +107,7 @@ pub use self::{
     dispatchers::offset_ranges,
     errors::{Refusal, unreadable},
     escapes::{escape, unescape},
-    limits::{RequestBudget, RequestKind, RequestMemory, Share},
+    limits::{Charge, OBJECTS_BYTES_MAX, RequestBudget, RequestKind, RequestMemory, Share},
     listener::{Inbound, OutboxStream},
     metrics::Metrics,
     ownership::ExternalRead,

@@ -4,6 +4,7 @@ mod auth;
 mod balance;
 mod half;
 mod inboxes;
+mod memory;
 mod schemas;
 mod transactions;
 
@@ -155,6 +156,7 @@ geminga_runtime::metrics! {
         pub half: half::HalfMetrics;
         pub inboxes: inboxes::InboxMetrics;
         pub balance: balance::BalanceMetrics;
+        pub memory: memory::MemoryMetrics;
     }
     init = Self::start_at_zero;
 }

@@ -234,7 +234,7 @@ impl Core {
             lease_status,
             metadata_cache,
             authorizer: Arc::clone(&authorizer),
-            shares: Shares::new(&limits, metrics.auth.shares_reached.clone()),
+            shares: Shares::new(&limits, &metrics),
             metrics: metrics.clone(),
             random,
             tasks: tasks.clone(),

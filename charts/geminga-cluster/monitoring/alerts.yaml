@@ -157,6 +157,24 @@ groups:
             `geminga cluster balance --dry-run` lists them, and `geminga topic split` or `geminga topic update --segments` spreads them
           runbook: docs/operate/alerts.md#gemingasegmenttoohot
 
+      - alert: GemingaMemoryNearLimit
+        expr: process_resident_memory_bytes{geminga_cluster=~".*"} / geminga_broker_memory_limit_bytes{geminga_cluster=~".*"} > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit
+          runbook: docs/operate/alerts.md#gemingamemorynearlimit
+
+      - alert: GemingaClientsRefusedForMemory
+        expr: increase(geminga_broker_memory_refusals_total{geminga_cluster=~".*"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} refuses new connections, channels or streams
+            of a tenant that has its share of the memory
+          runbook: docs/operate/alerts.md#gemingaclientsrefusedformemory
+
       - alert: GemingaMemberDown
         expr: up{geminga_cluster=~".*", geminga_role!=""} == 0
         for: 5m

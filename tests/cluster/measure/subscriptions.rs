@@ -140,7 +140,7 @@ async fn crowd() {
     let (size, count) = (number("CONSUMERS", 10_000), number("COUNT", 100_000));
     let keyed = number("KEYED", 0) > 0;
     let kind = if keyed { SubscriptionType::KeyShared } else { SubscriptionType::Shared };
-    let server = Standalone::start().await;
+    let server = Standalone::start_within(Some(4 << 30)).await;
     let (client, topic) = (server.client().await, topic_name("jobs").expect("a name"));
     client.admin().create_topic(&topic, number("SEGMENTS", 16) as u32).await.expect("created");
     open(&client, "jobs", "work", kind).await.close().await.expect("closed");

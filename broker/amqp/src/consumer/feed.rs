@@ -43,7 +43,14 @@ async fn open_stream(
 ) -> Result<(Stream, ConsumeOpened), Refusal> {
     let mut backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(1));
     let pause = |_: &Refusal| (!client.amqp.core.is_draining()).then(|| backoff.next_pause());
-    let attempt = move || async move { Stream::open_consume(&client.host.session(), open).await };
+    let attempt = move || async move {
+        let opened = Stream::open_consume(&client.host.session(), open).await;
+        opened.map_err(|refusal| match (refusal.reason, deadline) {
+            // Only a new consumer is refused. One that exists waits for room.
+            (Reason::TooManyStreams, None) => Refusal::new(Reason::Busy, refusal.message),
+            _ => refusal,
+        })
+    };
     retrying(deadline, pause, attempt).await
 }
 

@@ -127,18 +127,17 @@ mod tests {
     use std::iter::from_fn;
 
     use futures::FutureExt;
-    use prometheus_client::metrics::counter::Counter;
 
     use super::{
         RequestKind::{Control, Publish},
         *,
     };
-    use crate::limits::Shares;
+    use crate::{limits::Shares, metrics::Metrics};
 
     /// Two connections of one tenant, and one of another.
     fn connections() -> [RequestBudget; 3] {
         let limits = Limits { reading_bytes_max: 9_000_000, ..Limits::default() };
-        let shares = Shares::new(&limits, Counter::default());
+        let shares = Shares::new(&limits, &Metrics::default());
         ["a", "a", "b"].map(|name| RequestBudget::new(shares.of(name), &limits))
     }
 

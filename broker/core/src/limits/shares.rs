@@ -2,6 +2,8 @@
 //!
 //! A tenant may hold up to `8 × weight × what is still free`. Alone it gets eight ninths. Tenants that all want more end up with
 //! shares in proportion to their weights. Some capacity always remains for the next tenant, so nothing has to be revoked.
+//!
+//! The objects that clients open are charged to one such pool, in bytes. So the tenant that holds the most is refused first.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +19,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{sync::Notify, time::Instant};
 
-use crate::{config::Limits, errors::Refusal};
+use crate::{config::Limits, errors::Refusal, metrics::Metrics};
 
 const TIMES_FREE: u64 = 8;
 /// Concurrent administrative calls, and lookups of topics and subscriptions. Further ones wait, in one queue per tenant.
@@ -47,6 +49,8 @@ pub(crate) enum Pool {
     RoutedBatchBytes,
     InboxBytes,
     SpillBytes,
+    /// Taken by [`Tenant::charge`].
+    ObjectBytes,
     Calls,
     Changes,
     Lookups,
@@ -54,11 +58,50 @@ pub(crate) enum Pool {
 
 const POOLS: usize = Pool::Lookups as usize + 1;
 
+/// The pools that are buffers in memory, with their kinds in the metrics.
+const BUFFERS: [(Pool, &str); 9] = [
+    (Pool::ReadingBytes, "reading"),
+    (Pool::ControlBytes, "reading"),
+    (Pool::ReserveBytes, "reading"),
+    (Pool::UncommittedBytes, "uncommitted"),
+    (Pool::RoutingBytes, "routing"),
+    (Pool::RoutedBatchBytes, "routing"),
+    (Pool::PublishBytes, "storing"),
+    (Pool::RelayBytes, "relaying"),
+    (Pool::InboxBytes, "inboxes"),
+];
+
+/// Something that a client opens, and that takes memory until it is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Object {
+    Connection,
+    Channel,
+    /// Also a producer or a consumer, which has one for each segment.
+    Stream,
+}
+
+impl Object {
+    const ALL: [(Self, &'static str); 3] =
+        [(Self::Connection, "connections"), (Self::Channel, "channels"), (Self::Stream, "streams")];
+
+    /// The measured resident memory of an idle one.
+    const fn bytes(self) -> u64 {
+        match self {
+            Self::Connection => 28 << 10,
+            Self::Channel => 8 << 10,
+            Self::Stream => 27 << 10,
+        }
+    }
+}
+
+/// The fact that marks the refusal of an object for lack of memory.
+pub const OBJECTS_BYTES_MAX: &str = "objects_bytes_max";
+
 #[derive(Debug)]
 pub(crate) struct Shares {
     common: Arc<Common>,
     weights: BTreeMap<String, u64>,
-    known: Mutex<Known>,
+    known: Arc<Mutex<Known>>,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +121,7 @@ struct Common {
     began: Instant,
     compete_until_ms: AtomicU64,
     reached: Counter,
+    refused_objects: Counter,
 }
 
 #[derive(Debug)]
@@ -87,12 +131,24 @@ struct Holder {
     name: String,
     weight: u64,
     held: [AtomicU64; POOLS],
+    /// Its bytes of [`Pool::ObjectBytes`], by [`Object`].
+    objects: [AtomicU64; Object::ALL.len()],
     queues: [tokio::sync::Mutex<()>; POOLS],
 }
 
 /// The tenant whose share a request uses. The default has no limits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tenant(Option<Arc<Holder>>);
+pub(crate) struct Tenant {
+    holder: Option<Arc<Holder>>,
+    only_for_objects: bool,
+}
+
+/// The memory of a client's object, which counts for its tenant until this is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    holder: Option<Arc<Holder>>,
+    object: Object,
+}
 
 /// A tenant's share of a resource, released when dropped.
 #[derive(Debug)]
@@ -103,7 +159,7 @@ pub struct Share {
 }
 
 impl Shares {
-    pub(crate) fn new(limits: &Limits, reached: Counter) -> Self {
+    pub(crate) fn new(limits: &Limits, metrics: &Metrics) -> Self {
         let (connections, streams) = (limits.connections_max as u64, limits.streams_max as u64);
         let common = Common {
             // In the order of `Pool`.
@@ -121,6 +177,7 @@ impl Shares {
                 limits.routing_bytes_max / 3,
                 limits.inboxes_bytes_max,
                 limits.spill_bytes_max,
+                limits.objects_bytes_max,
                 CALLS_MAX,
                 CHANGES_MAX,
                 LOOKUPS_MAX,
@@ -131,9 +188,18 @@ impl Shares {
             last_publisher: AtomicU64::new(0),
             began: Instant::now(),
             compete_until_ms: AtomicU64::new(0),
-            reached,
+            reached: metrics.auth.shares_reached.clone(),
+            refused_objects: metrics.memory.refusals.clone(),
         };
-        Self { common: Arc::new(common), weights: limits.weights.clone(), known: Mutex::default() }
+        let known = Arc::new(Mutex::new(Known::default()));
+        let (memory, reported) = (&metrics.memory, Arc::clone(&known));
+        memory.limit.set(i64::try_from(limits.memory_bytes).unwrap_or(i64::MAX));
+        memory.objects_limit.set(i64::try_from(limits.objects_bytes_max).unwrap_or(i64::MAX));
+        memory.tenants.read_from(move || {
+            let holders: Vec<_> = reported.lock().holders.values().cloned().collect();
+            holders.iter().map(|holder| (holder.name.clone(), holder.memory())).collect()
+        });
+        Self { common: Arc::new(common), weights: limits.weights.clone(), known }
     }
 
     /// The tenant for the memory of a protocol's clients, where they have no other.
@@ -145,7 +211,7 @@ impl Shares {
     pub(crate) fn of(&self, name: &str) -> Tenant {
         let mut known = self.known.lock();
         if let Some(holder) = known.holders.get(name) {
-            return Tenant(Some(Arc::clone(holder)));
+            return Tenant { holder: Some(Arc::clone(holder)), only_for_objects: false };
         }
         if known.holders.len() >= known.forget_at {
             known.holders.retain(|_, holder| Arc::strong_count(holder) > 1);
@@ -160,10 +226,11 @@ impl Shares {
             name: name.to_owned(),
             weight,
             held: Default::default(),
+            objects: Default::default(),
             queues: Default::default(),
         });
         known.holders.insert(name.to_owned(), Arc::clone(&holder));
-        Tenant(Some(holder))
+        Tenant { holder: Some(holder), only_for_objects: false }
     }
 }
 
@@ -183,8 +250,7 @@ impl Holder {
         if held > 0 && held + amount > left.saturating_mul(TIMES_FREE * self.weight) {
             return false;
         }
-        self.held[at].fetch_add(amount, SeqCst);
-        common.used[at].fetch_add(amount, SeqCst);
+        self.add(pool, amount);
         if pool == Pool::PublishBytes
             && ![0, self.number].contains(&common.last_publisher.swap(self.number, SeqCst))
         {
@@ -192,15 +258,86 @@ impl Holder {
         }
         true
     }
+
+    fn add(&self, pool: Pool, amount: u64) {
+        self.held[pool as usize].fetch_add(amount, SeqCst);
+        self.common.used[pool as usize].fetch_add(amount, SeqCst);
+    }
+
+    fn release(&self, pool: Pool, amount: u64) {
+        self.held[pool as usize].fetch_sub(amount, SeqCst);
+        self.common.used[pool as usize].fetch_sub(amount, SeqCst);
+        self.common.freed[pool as usize].notify_waiters();
+    }
+
+    /// Objects are never revoked, so a few tenants that leak them leave almost nothing. Small tenants may then exceed the total.
+    fn has_few_objects(&self) -> bool {
+        let at = Pool::ObjectBytes as usize;
+        let total = self.common.totals[at];
+        self.held[at].load(SeqCst) < total / 128
+            && self.common.used[at].load(SeqCst) < total + total / 8
+    }
+
+    /// Its bytes of each kind. A kind may occur several times.
+    fn memory(&self) -> Vec<(&'static str, u64)> {
+        let objects = Object::ALL.map(|(object, kind)| (kind, &self.objects[object as usize]));
+        let buffers = BUFFERS.map(|(pool, kind)| (kind, &self.held[pool as usize]));
+        objects.into_iter().chain(buffers).map(|(kind, held)| (kind, held.load(SeqCst))).collect()
+    }
+
+    fn refuse(&self, object: Object) -> Refusal {
+        self.common.reached.inc();
+        self.common.refused_objects.inc();
+        let reason = if object == Object::Stream { Reason::TooManyStreams } else { Reason::Busy };
+        let message = format!(
+            "{} has its fair share of this broker's memory for connections, channels, producers and consumers; close unused ones, or raise memory.limit_bytes",
+            self.name
+        );
+        Refusal::new(reason, message)
+            .with(OBJECTS_BYTES_MAX, self.common.totals[Pool::ObjectBytes as usize])
+    }
 }
 
 impl Tenant {
+    /// The same tenant with no limits but that for objects, which would otherwise exhaust the memory.
+    pub(crate) fn only_for_objects(self) -> Self {
+        Self { only_for_objects: true, ..self }
+    }
+
+    fn limited(&self) -> Option<&Arc<Holder>> {
+        self.holder.as_ref().filter(|_| !self.only_for_objects)
+    }
+
+    /// # Errors
+    /// Beyond the tenant's share: TOO_MANY_STREAMS for a stream, otherwise BUSY.
+    pub(crate) fn charge(&self, object: Object) -> Result<Charge, Refusal> {
+        self.charge_sparing(object, || false)
+    }
+
+    /// As [`Self::charge`], but exceeds the share for an object that `is_spared`.
+    pub(crate) fn charge_sparing(
+        &self,
+        object: Object,
+        is_spared: impl FnOnce() -> bool,
+    ) -> Result<Charge, Refusal> {
+        if let Some(holder) = &self.holder {
+            if !holder.take(Pool::ObjectBytes, object.bytes()) {
+                if !holder.has_few_objects() && !is_spared() {
+                    return Err(holder.refuse(object));
+                }
+                holder.add(Pool::ObjectBytes, object.bytes());
+            }
+            holder.objects[object as usize].fetch_add(object.bytes(), SeqCst);
+        }
+        Ok(Charge { holder: self.holder.clone(), object })
+    }
+
     pub(crate) fn name(&self) -> &str {
-        self.0.as_ref().map_or("", |holder| &holder.name)
+        self.limited().map_or("", |holder| &holder.name)
     }
 
     pub(crate) fn is_limited(&self) -> bool {
-        self.0.is_some()
+        self.limited().is_some()
     }
 
     /// None if it would have to wait, or other requests of this tenant are waiting.
@@ -208,7 +345,7 @@ impl Tenant {
         let takes = |holder: &Arc<Holder>| {
             holder.queues[pool as usize].try_lock().is_ok() && holder.take(pool, amount)
         };
-        self.0.as_ref().is_none_or(takes).then(|| Share { of: self.clone(), pool, amount })
+        self.limited().is_none_or(takes).then(|| Share { of: self.clone(), pool, amount })
     }
 
     /// Takes from a pool that has no waiting queue.
@@ -216,7 +353,7 @@ impl Tenant {
     /// # Errors
     /// TOO_MANY_STREAMS or BUSY.
     pub(crate) fn take_now(&self, pool: Pool, amount: u64) -> Result<Share, Refusal> {
-        if let Some(holder) = self.0.as_ref().filter(|holder| !holder.take(pool, amount)) {
+        if let Some(holder) = self.limited().filter(|holder| !holder.take(pool, amount)) {
             holder.common.reached.inc();
             let (reason, what) = match pool {
                 Pool::Streams => (Reason::TooManyStreams, "streams"),
@@ -236,7 +373,7 @@ impl Tenant {
         if let Some(share) = self.try_take(pool, amount) {
             return share;
         }
-        if let Some(holder) = &self.0 {
+        if let Some(holder) = self.limited() {
             holder.common.reached.inc();
             let _first = holder.queues[pool as usize].lock().await;
             loop {
@@ -252,7 +389,7 @@ impl Tenant {
 
     /// Whether the tenant has so many bytes in the bookies' queues that other publishing tenants would wait behind them.
     pub(crate) fn is_ahead(&self) -> bool {
-        self.0.as_ref().is_some_and(|holder| {
+        self.limited().is_some_and(|holder| {
             let common = &holder.common;
             holder.held[Pool::PublishBytes as usize].load(SeqCst)
                 > common.pipelined_bytes.saturating_mul(holder.weight)
@@ -269,10 +406,23 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        if let (Some(holder), at) = (&self.of.0, self.pool as usize) {
-            holder.held[at].fetch_sub(self.amount, SeqCst);
-            holder.common.used[at].fetch_sub(self.amount, SeqCst);
-            holder.common.freed[at].notify_waiters();
+        if let Some(holder) = self.of.limited() {
+            holder.release(self.pool, self.amount);
+        }
+    }
+}
+
+impl Charge {
+    pub(crate) fn is_for(&self, tenant: &Tenant) -> bool {
+        self.holder.as_ref().map(Arc::as_ptr) == tenant.holder.as_ref().map(Arc::as_ptr)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        if let Some(holder) = &self.holder {
+            holder.objects[self.object as usize].fetch_sub(self.object.bytes(), SeqCst);
+            holder.release(Pool::ObjectBytes, self.object.bytes());
         }
     }
 }
@@ -288,11 +438,12 @@ mod tests {
     fn tenants() -> [Tenant; 3] {
         let limits = Limits {
             broker_bytes_max: 9_000,
+            objects_bytes_max: 900 * Object::Channel.bytes(),
             pipelined_bytes: 100,
             weights: [("heavy".into(), 3)].into(),
             ..Limits::default()
         };
-        let shares = Shares::new(&limits, Counter::default());
+        let shares = Shares::new(&limits, &Metrics::default());
         ["light", "heavy", "quiet"].map(|name| shares.of(name))
     }
 
@@ -313,6 +464,32 @@ mod tests {
         }
         assert_eq!((10.0 * floods[1].1.len() as f64 / floods[0].1.len() as f64).round(), 30.0);
         assert!(all(&quiet).collect::<Vec<_>>().len() > 200);
+    }
+
+    #[test]
+    fn objects_of_all_kinds_share_one_budget_and_the_largest_tenant_is_refused_first() {
+        let [leaky, _, quiet] = tenants().map(Tenant::only_for_objects);
+        let mut leaked: Vec<_> = from_fn(|| leaky.charge(Object::Channel).ok()).collect();
+        assert_eq!(leaked.len(), 800);
+        assert_eq!(leaky.charge(Object::Stream).unwrap_err().reason, Reason::TooManyStreams);
+        assert_eq!(leaky.charge(Object::Connection).unwrap_err().reason, Reason::Busy);
+        assert!(leaky.charge_sparing(Object::Connection, || true).is_ok());
+        assert!(from_fn(|| quiet.charge(Object::Stream).ok()).collect::<Vec<_>>().len() > 20);
+        leaked.pop();
+        assert!(leaky.charge(Object::Channel).is_ok());
+        assert!(!leaky.is_limited());
+    }
+
+    #[test]
+    fn a_small_tenant_gets_objects_after_many_have_leaked_but_the_total_stays_bounded() {
+        let limits = Limits { objects_bytes_max: 128 << 20, ..Limits::default() };
+        let shares = Shares::new(&limits, &Metrics::default());
+        let leak = |number: usize| {
+            let tenant = shares.of(&number.to_string());
+            from_fn(|| tenant.charge(Object::Channel).ok()).collect::<Vec<_>>()
+        };
+        let leaked: Vec<_> = (0..100).map(leak).collect();
+        assert_eq!((leaked[10].len(), leaked[99].len()), (128, 1));
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ use crate::{
     auth::{Caller, Pass},
     config::Limits,
     errors::Refusal,
-    limits::{Pool, RequestBudget, Share, Tenant},
+    limits::{Charge, Object, Pool, RequestBudget, Share, Tenant},
 };
 
 /// The peer address of the broker's own internal requests.
@@ -41,7 +41,7 @@ struct Inner {
     /// Whether the lifetime depends on the broker at the other end.
     is_of_broker: AtomicBool,
     /// The connection's share, charged to the tenant of the first admitted request.
-    share: OnceLock<Share>,
+    share: OnceLock<(Share, Option<Charge>)>,
     /// Whether a request on it got past the auth layer.
     has_entered: AtomicBool,
     /// Its protocol deletes acknowledged messages by default.
@@ -57,7 +57,7 @@ struct OfRequest {
     pass: Pass,
     /// The principal's tenant, until the request names its resource.
     tenant: Mutex<Tenant>,
-    stream: Mutex<Option<Share>>,
+    stream: Mutex<Option<(Share, Charge)>>,
     /// Whether this represents all requests of a logged-in client, rather than one request.
     is_login: bool,
 }
@@ -244,13 +244,25 @@ impl Connection {
     /// # Errors
     /// BUSY or TOO_MANY_STREAMS beyond the tenant's share.
     pub(crate) fn count_for(&self, tenant: Tenant) -> Result<(), Refusal> {
+        self.count_sparing(tenant, || !self.request.is_login)
+    }
+
+    /// As [`Self::count_for`]. A new connection that `is_spared` is not refused for its memory.
+    pub(crate) fn count_sparing(
+        &self,
+        tenant: Tenant,
+        is_spared: impl FnOnce() -> bool,
+    ) -> Result<(), Refusal> {
         if !self.is_admitted() {
-            let _or_by_another_request =
-                self.inner.share.set(tenant.take_now(Pool::Connections, 1)?);
+            let share = tenant.take_now(Pool::Connections, 1)?;
+            // A caller in this process has no socket and no buffers.
+            let charge =
+                self.lifetime().map(|_| tenant.charge_sparing(Object::Connection, is_spared));
+            let _or_by_another_request = self.inner.share.set((share, charge.transpose()?));
         }
         let mut stream = self.request.stream.lock();
-        if stream.take().is_some() {
-            *stream = Some(tenant.take_now(Pool::Streams, 1)?);
+        if stream.take_if(|(_, charge)| !charge.is_for(&tenant)).is_some() {
+            *stream = Some(stream_of(&tenant)?);
         }
         *self.request.tenant.lock() = tenant;
         Ok(())
@@ -287,10 +299,14 @@ impl Connection {
                 Refusal::new(Reason::TooManyStreams, message).with("streams_max", streams_max)
             );
         }
-        let share = self.tenant().take_now(Pool::Streams, 1)?;
+        let share = stream_of(&self.tenant())?;
         *self.request.stream.lock() = Some(share);
         Ok(slot)
     }
+}
+
+fn stream_of(tenant: &Tenant) -> Result<(Share, Charge), Refusal> {
+    Ok((tenant.take_now(Pool::Streams, 1)?, tenant.charge(Object::Stream)?))
 }
 
 pub(crate) fn stale() -> Refusal {

@@ -8,7 +8,13 @@ use geminga_proto::{
 };
 
 use super::Session;
-use crate::{auth::Authorized, config::Mode, context::Slot, errors::Refusal, limits::Pool};
+use crate::{
+    auth::Authorized,
+    config::Mode,
+    context::Slot,
+    errors::Refusal,
+    limits::{Charge, Object, Pool},
+};
 
 /// Counts a stream that a protocol serves by itself against the limits on streams, until it is dropped.
 #[derive(Debug)]
@@ -89,6 +95,14 @@ impl Session {
     pub async fn in_lookup_turn<T>(&self, read: impl Future<Output = T>) -> T {
         let _turn = self.connection.tenant().take(Pool::Lookups, 1).await;
         read.await
+    }
+
+    /// Charges a channel of this connection to its tenant.
+    ///
+    /// # Errors
+    /// BUSY beyond the tenant's share of memory.
+    pub fn hold_channel(&self) -> Result<Charge, Refusal> {
+        self.counted(self.connection.tenant().charge(Object::Channel))
     }
 
     /// Takes a slot of the connection, the tenant and the broker.

@@ -72,7 +72,9 @@ impl Amqp {
         let (namespace, name) = topic.rsplit_once('/').expect("a full name");
         if self.host.is_none() {
             self.host = Some(namespace.to_owned());
-            self.wire.open_host(namespace).await.map_err(refused)?;
+            // A channel that finds no memory is closed with 406.
+            let opened = self.wire.open_host(namespace).await;
+            opened.map_err(|code| if code == 406 { Refused::Retriable } else { refused(code) })?;
             self.select_confirms().await?;
         }
         assert_eq!(self.host.as_deref(), Some(namespace), "a connection has one virtual host");

@@ -178,6 +178,30 @@ async fn a_publisher_is_blocked_while_its_messages_cannot_be_stored_and_loses_no
     tokio::join!(Box::pin(publish_without_bookies(1)), Box::pin(publish_without_bookies(1 << 20)));
 }
 
+#[tokio::test]
+async fn a_channel_or_consumer_that_finds_no_memory_is_refused_and_the_connection_goes_on() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        // For a connection with five channels.
+        config.limits.objects_bytes_max = 80 << 10;
+    })
+    .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.ok(1, &queue("q")).await;
+    for channel in 3..=5 {
+        wire.ok(channel, &ChannelOpen::default()).await;
+    }
+    assert_eq!(wire.call(6, &ChannelOpen::default()).await.err(), Some(406));
+    wire.send(6, &ChannelCloseOk {}).await;
+    assert_eq!(wire.call(5, &consumer("q")).await.err(), Some(406));
+    wire.send(5, &ChannelCloseOk {}).await;
+    let held = || cluster.metric("geminga_broker_amqp_channels");
+    eventually("the closed channel has ended", async || held() == 4).await;
+    wire.ok(6, &ChannelOpen::default()).await;
+    wire.publish(6, "q", &["x"]).await;
+    assert_eq!(wire.counts(1, "q").await, Ok((1, 0)));
+}
+
 /// A connection with the exclusive queue `own`, which holds two of the returned body and cannot spill, and a second connection.
 async fn small_exclusive_queue() -> (Cluster, [Wire; 2], String) {
     let cluster = Cluster::start_with(|config| {

@@ -1,10 +1,13 @@
-//! The connection limit, fair shares (S8), the publish rate and the size limit.
+//! The connection limit, fair shares (S8), the memory of objects, the publish rate and the size limit.
 
-use geminga_proto::{admin::v1::SetPoliciesRequest, v1::Policies};
+use geminga_proto::{
+    admin::v1::SetPoliciesRequest,
+    v1::{OpenPublish, Policies},
+};
 use tokio::time::Instant;
 
 use super::{grpc::Grpc, *};
-use crate::harness::eventually;
+use crate::harness::{eventually, reason};
 
 /// The topic of a second tenant.
 const QUIET: Segment = Segment { topic: "quiet/a/t", number: 0 };
@@ -64,6 +67,60 @@ pub(super) async fn a_tenant_at_its_share_of_connections_leaves_some_to_the_next
     assert_eq!(open.len(), 48, "a tenant alone gets eight ninths");
     assert_eq!(metric(&cluster, r#"refused_total{reason="BUSY"}"#), 1);
     assert_eq!(connected::<A>(cluster.broker(), &quiet).await.publish(QUIET, "x").await, Ok(0));
+}
+
+pub(super) async fn a_tenant_that_leaks_clients_is_refused_while_its_old_ones_others_and_admins_go_on<
+    A: Adapter,
+>() {
+    let cluster = one_broker::<A>(|config| config.limits.objects_bytes_max = 2 << 20).await;
+    let (leaky, quiet) =
+        (cluster.user("leaky", &["publish public"]).await, quiet_tenant(&cluster).await);
+    let reader = cluster.user("quiet/reader", &["manage quiet"]).await;
+    let (broker, mut leaked) = (cluster.broker(), Vec::new());
+    let refused = loop {
+        match connect_and_publish::<A>(broker, Some(&leaky), FIRST).await {
+            Ok(client) => leaked.push(client),
+            Err(refused) => break refused,
+        }
+        assert!(leaked.len() < 100, "nothing is refused");
+    };
+    assert!(matches!(refused, Refused::Retriable | Refused::Closed), "{refused:?}");
+    assert!(metric(&cluster, "memory_refusals_total") > 0);
+    let held = metric(&cluster, r#"tenant_memory_bytes{tenant="public""#);
+    assert!((500_000..2_100_000).contains(&held), "{held}");
+
+    leaked[0].send(FIRST, Message::of("x")).await.expect("sent");
+    assert_eq!(leaked[0].stored().await, Ok(()));
+    assert_eq!(connected::<A>(broker, &quiet).await.publish(QUIET, "x").await, Ok(0));
+    assert_eq!(connected::<A>(broker, &reader).await.read(QUIET, 0).await, Ok("x".to_owned()));
+    // More than the refused client may have left room for.
+    let admins = [cluster.client().await, cluster.client().await, cluster.client().await];
+    for admin in &admins {
+        admin.places(TOPIC).await;
+    }
+
+    drop(leaked);
+    let again = async || connect_and_publish::<A>(broker, Some(&leaky), FIRST).await.ok();
+    until("its memory is free", again).await;
+}
+
+#[tokio::test]
+async fn leaked_streams_are_refused_without_authentication_too() {
+    let cluster = Cluster::start_with(|config| config.limits.objects_bytes_max = 1 << 20).await;
+    let (client, mut leaked) = (cluster.client().await, Vec::new());
+    client.topic(TOPIC, 1).await;
+    let status = loop {
+        let open = OpenPublish { topic: TOPIC.into(), ..OpenPublish::default() };
+        match client.open_producer(open).await {
+            Ok(producer) => leaked.push(producer),
+            Err(status) => break status,
+        }
+        assert!(leaked.len() < 100, "nothing is refused");
+    };
+    assert_eq!(reason(&status), Reason::TooManyStreams);
+    assert!(status.message().contains("raise memory.limit_bytes"), "{status}");
+    leaked[0].publish(1, "x").await;
+    cluster.client().await.places(TOPIC).await;
 }
 
 pub(super) async fn a_tenant_that_is_ahead_of_another_has_one_publish_in_flight<A: Adapter>() {

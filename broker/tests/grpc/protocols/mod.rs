@@ -49,6 +49,7 @@ macro_rules! suite {
             grants::changes_and_denials_are_audited,
             limits::all_listeners_share_one_connection_limit,
             limits::a_tenant_at_its_share_of_connections_leaves_some_to_the_next,
+            limits::a_tenant_that_leaks_clients_is_refused_while_its_old_ones_others_and_admins_go_on,
             limits::a_tenant_that_is_ahead_of_another_has_one_publish_in_flight,
             limits::a_tenant_whose_publishes_fill_the_budgets_does_not_hold_up_another,
             limits::a_publish_rate_slows_a_producer_down_and_loses_nothing,
