@@ -1,7 +1,7 @@
 //! Divides a process's memory among its buffers and caches.
 //!
 //! Every bound is a share of one limit. The shares do not all fill at once, and several count the same bytes: a published batch is
-//! in flight, then waits for bookies, then lies in the tail cache. The rest of the limit is for code, topics and connections.
+//! in flight, then waits for bookies, then lies in the tail cache. The rest of the limit is for code and topics.
 
 use geminga_bookie::BookieConfig;
 use geminga_broker::{BrokerConfig, ManagedLedgerConfig};
@@ -74,6 +74,8 @@ impl Memory {
 
     pub(crate) fn size_broker(self, config: &mut BrokerConfig) {
         let limits = &mut config.limits;
+        limits.memory_bytes = self.0;
+        limits.objects_bytes_max = self.0 / 2;
         limits.broker_bytes_max = self.share(8, 24, 2048);
         limits.connection_bytes_max = self.share(16, 16, 64);
         limits.publish_window_bytes = self.share(32, 8, 32);
@@ -162,6 +164,11 @@ mod tests {
         let (caches, ledgers) = (memory.managed_ledgers(), memory.ledger_client());
         let per = |bytes: u64, user: &str| format!("; {} per {user}", bytes / MIB);
         vec![
+            (
+                "[connections, AMQP channels and streams](../operate/tenants.md#memory-of-connections-channels-and-streams). When it is full, new ones are refused",
+                limits.objects_bytes_max,
+                String::new(),
+            ),
             (
                 "publish requests that are read over REST, Kafka, Pulsar and AMQP; other requests and a reserve each take a quarter as much again",
                 limits.reading_bytes_max,

@@ -137,6 +137,10 @@ pub struct Limits {
     pub half_messages_max: u64,
     /// Most bytes of one topic's half messages from the oldest undecided one on, and from the oldest dead letter on.
     pub half_bytes_max: u64,
+    /// The memory that these limits are shares of. It is only reported.
+    pub memory_bytes: u64,
+    /// The memory of the connections, channels and streams that clients have open.
+    pub objects_bytes_max: u64,
     /// Most connections at a time; more are closed at once.
     pub connections_max: usize,
     /// Most connections from one address; none means no limit but `connections_max`. One address may be that of a balancer, a
@@ -330,6 +334,8 @@ impl Default for Limits {
             half_bytes_max: 1 << 30,
             receive_window_bytes: 4 * MIB as u32,
             send_buffer_bytes: MIB as usize / 4,
+            memory_bytes: 2048 * MIB,
+            objects_bytes_max: 1024 * MIB,
             connections_max: 10_000,
             connections_per_address_max: None,
             streams_max: 50_000,
