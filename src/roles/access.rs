@@ -87,6 +87,7 @@ pub(crate) fn configure_access(
         admin_token_from_afar: false,
         issuers: issuers(settings)?,
         audit_file: settings.path("audit.file"),
+        audit_access: settings.parse("audit.access")?,
     };
     let weight = |item: &str| {
         let (tenant, weight) = item.split_once('=')?;

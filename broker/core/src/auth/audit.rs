@@ -1,5 +1,5 @@
 //! The audit log: one JSON line for each failed authentication, refusal and change. Repeated refusals are only counted, so that
-//! they cannot fill a disk.
+//! they cannot fill a disk. With `audit.access` it has logins, opened streams and reads too, without their repeats.
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +18,8 @@ use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
 use tokio::{sync::oneshot, time::timeout};
 
+use super::accesses::{Access, Accesses};
+
 /// The time for which repeats are counted before their total is written.
 pub(super) const WINDOW: Duration = Duration::from_secs(10);
 /// Different refusals that get a line in one window; the rest share one.
@@ -29,7 +31,7 @@ const DETAIL_CHARS_MAX: usize = 2_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Event {
-    /// `sasl_credentials`, `permission` or `change`.
+    /// `proof`, `permission`, `change`, `login` or `access`.
     pub(super) kind: &'static str,
     pub(super) verdict: &'static str,
     pub(super) principal: String,
@@ -43,6 +45,7 @@ pub(super) struct Event {
 pub(super) struct Audit {
     lines: SyncSender<(String, oneshot::Sender<()>)>,
     repeats: Mutex<BTreeMap<Event, u64>>,
+    accesses: Mutex<Accesses>,
     broker: String,
     clock: SharedClock,
     lost: Counter,
@@ -80,7 +83,14 @@ impl Audit {
             .name("audit".into())
             .spawn(write)
             .map_err(|error| FileError::new(Path::new("the audit"), error))?;
-        Ok(Self { lines, repeats: Mutex::default(), broker, clock, lost })
+        Ok(Self {
+            lines,
+            repeats: Mutex::default(),
+            accesses: Mutex::default(),
+            broker,
+            clock,
+            lost,
+        })
     }
 
     pub(super) async fn change(&self, event: &Event) {
@@ -105,11 +115,42 @@ impl Audit {
         }
     }
 
+    pub(super) fn access(&self, access: &Access) {
+        if !self.accesses.lock().needs_line(access) {
+            return;
+        }
+        let (kind, action, resource) = match &access.to {
+            Some((action, scope)) => ("access", action.as_str(), scope.to_string()),
+            None => ("login", "", String::new()),
+        };
+        let event = Event {
+            kind,
+            verdict: "allowed",
+            principal: access.principal.to_string(),
+            address: Some(access.address),
+            action,
+            resource,
+            detail: String::new(),
+        };
+        self.write(&event, 1);
+    }
+
     /// Writes what was counted.
     pub(super) async fn end_window(&self) {
         let (repeats, mut last) = (std::mem::take(&mut *self.repeats.lock()), None);
         for (event, count) in repeats.into_iter().filter(|(_, count)| *count > 0) {
             last = Some(self.write(&event, count));
+        }
+        let unlisted = self.accesses.lock().end_window();
+        for (principal, count) in unlisted {
+            let others = Event {
+                kind: "access",
+                verdict: "allowed",
+                principal: principal.to_string(),
+                detail: "other accesses, too many to list".to_owned(),
+                ..Event::default()
+            };
+            last = Some(self.write(&others, count));
         }
         if let Some(last) = last {
             let _written_or_late = timeout(WRITE_MAX, last).await;

@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Authorized, Authorizer, Caller, Pass, audit::Event};
+use super::{Authorized, Authorizer, Caller, Pass, accesses::Access, audit::Event};
 use crate::{config::Mode, errors::Refusal};
 
 /// The shortest interval between a stream's permission checks, however many grants change; and the longest, for expiry and file
@@ -119,6 +119,7 @@ impl Authorizer {
         // Recorded first, so that a change is seen either by the check below or by the task that watches the stream.
         pass.needs.lock().clone_from(&needs);
         self.check_all(pass, &needs).inspect_err(|_| pass.needs.lock().clear())?;
+        self.audit_request(pass, request, &needs);
         Ok(needs.into_iter().next().map(|(_, scope)| scope))
     }
 
@@ -127,7 +128,37 @@ impl Authorizer {
     /// # Errors
     /// As [`Self::admit`].
     pub(crate) fn check(&self, pass: &Pass, request: &dyn Authorized) -> Result<(), Refusal> {
-        self.check_all(pass, &request.needs()?)
+        let needs = request.needs()?;
+        self.check_all(pass, &needs)?;
+        self.audit_request(pass, request, &needs);
+        Ok(())
+    }
+
+    fn audit_request(&self, pass: &Pass, request: &dyn Authorized, needs: &[(Action, Scope)]) {
+        if self.config.audit_access
+            && request.is_access()
+            && let Some((action, scope)) = needs.first()
+        {
+            self.audit_access(pass, Some((*action, scope)));
+        }
+    }
+
+    /// Audits accepted credentials. Those of a relayed request were presented to another broker.
+    pub(crate) fn audit_login(&self, pass: &Pass) {
+        if self.config.audit_access && !pass.is_relayed && !pass.caller.principal.is_anonymous() {
+            self.audit_access(pass, None);
+        }
+    }
+
+    fn audit_access(&self, pass: &Pass, to: Option<(Action, &Scope)>) {
+        let principal = &pass.caller.principal;
+        if let Some(audit) = self.audit.as_ref().filter(|_| !principal.is_broker()) {
+            audit.access(&Access {
+                principal: principal.clone(),
+                address: pass.address.ip(),
+                to: to.map(|(action, scope)| (action, scope.clone())),
+            });
+        }
     }
 
     fn check_all(&self, pass: &Pass, needs: &[(Action, Scope)]) -> Result<(), Refusal> {

@@ -3,9 +3,10 @@
 //! ```text
 //! request ─► identify   a token (rights, issuers and jwt), a certificate, or a relaying broker's headers (relayed)
 //!         ─► decide     the request's row of the table against the caller's grants (rights, kept by follow)
-//!         ─► audit      what was refused or changed
+//!         ─► audit      what was refused or changed, and on request who logged in and read (accesses)
 //! ```
 
+mod accesses;
 mod audit;
 mod basic;
 mod caller;
@@ -102,7 +103,8 @@ impl Authorizer {
                 metrics.audit_lost.clone(),
             )
         };
-        let audit = (asks || config.audit_file.is_some()).then(audit).transpose()?;
+        let audit =
+            (asks || config.audit_file.is_some() || config.audit_access).then(audit).transpose()?;
         let admin_token = config.admin_token_file.as_deref().map(admin_token).transpose()?;
         let issuers = Issuers::start(&config.issuers, &metrics, tasks)?;
         let (updates, rights) = watch::channel(Rights::default());

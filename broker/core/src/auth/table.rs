@@ -39,6 +39,11 @@ pub trait Authorized: std::fmt::Debug {
         false
     }
 
+    /// Whether the request opens a stream or reads messages, so that `audit.access` records its first permission.
+    fn is_access(&self) -> bool {
+        false
+    }
+
     /// Every (action, resource) pair.
     ///
     /// # Errors
@@ -47,10 +52,10 @@ pub trait Authorized: std::fmt::Debug {
 }
 
 macro_rules! table {
-    (changes: $changes:literal; $($request:ty => |$r:ident| $action:ident, $resource:expr;)*) => {
+    ($flag:ident: $value:literal; $($request:ty => |$r:ident| $action:ident, $resource:expr;)*) => {
         $(impl Authorized for $request {
-            fn is_change(&self) -> bool {
-                $changes
+            fn $flag(&self) -> bool {
+                $value
             }
 
             fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
@@ -119,21 +124,25 @@ pub(crate) fn scope_or_cluster(text: &str) -> Result<Scope, Refusal> {
 pub(crate) struct ReadMetrics;
 
 table! {
-    changes: false;
-    PublishRequest              => |r| Publish,  topic(&r.topic)?;
+    is_access: true;
     OpenPublish                 => |r| Publish,  topic(&r.topic)?;
-    SettleRequest               => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     PullRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    ReceiveRequest              => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    PeekRequest                 => |r| Consume,  peeked(r)?;
+    SearchMessagesRequest       => |r| Consume,  topic(&r.topic)?;
+    CheckHalfRequest            => |r| Publish,  topic(&r.topic)?;
+    ListHalfRequest             => |r| Publish,  topic(&r.topic)?;
+}
+
+table! {
+    is_change: false;
+    PublishRequest              => |r| Publish,  topic(&r.topic)?;
+    SettleRequest               => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     SendRequest                 => |r| Publish,  topic(&r.topic)?;
     PrepareHalfRequest          => |r| Publish,  topic(&r.topic)?;
     CommitHalfRequest           => |r| Publish,  topic(&r.topic)?;
     RollbackHalfRequest         => |r| Publish,  topic(&r.topic)?;
-    CheckHalfRequest            => |r| Publish,  topic(&r.topic)?;
-    ListHalfRequest             => |r| Publish,  topic(&r.topic)?;
-    ReceiveRequest              => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     DoneRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
-    PeekRequest                 => |r| Consume,  peeked(r)?;
-    SearchMessagesRequest       => |r| Consume,  topic(&r.topic)?;
     PreviewSeekRequest          => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     ExplainRequest              => |r| Describe, subscription(&r.topic, &r.subscription)?;
     ListDelayedRequest          => |r| Describe, subscription(&r.topic, &r.subscription)?;
@@ -168,7 +177,7 @@ table! {
 }
 
 table! {
-    changes: true;
+    is_change: true;
     SeekRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
     PurgeSubscriptionRequest    => |r| Consume,  subscription(&r.topic, &r.name)?;
@@ -215,7 +224,7 @@ pub(crate) struct SetKafkaAcl {
     pub is_wanted: bool,
 }
 
-table! { changes: true;
+table! { is_change: true;
     DeleteRecords               => |r| Delete,   topic(&r.topic)?;
     SetKafkaAcl                 => |r| Grant,    namespace(&r.namespace)?;
 }
@@ -271,6 +280,10 @@ impl Authorized for ChangeSchemas {
 }
 
 impl Authorized for OpenConsume {
+    fn is_access(&self) -> bool {
+        true
+    }
+
     /// Consuming needs permission on the subscription; creating it implicitly needs the permissions of `CreateSubscription`.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         if self.reader.is_some() {

@@ -64,6 +64,8 @@ pub struct AuthConfig {
     pub issuers: Vec<IssuerConfig>,
     /// None: standard error, unless the mode is open.
     pub audit_file: Option<PathBuf>,
+    /// Whether logins, opened streams and reads are audited too.
+    pub audit_access: bool,
 }
 
 /// An issuer of signed tokens.

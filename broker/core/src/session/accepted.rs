@@ -171,7 +171,7 @@ impl Accepted {
 
     async fn identify(&self, credentials: Credentials<'_>) -> Result<Pass, Refusal> {
         let (authorizer, peer) = (&self.shared.authorizer, self.connection.handshake().peer());
-        match credentials {
+        let pass = match credentials {
             Credentials::Headers(headers) => authorizer.identify(headers, peer, self.peer()).await,
             // Boxed, so that the future of each HTTP request does not reserve space for them.
             Credentials::Certificate => {
@@ -184,7 +184,8 @@ impl Accepted {
             Credentials::Sasl(sasl_credentials) => {
                 Box::pin(authorizer.identify_by(Some(sasl_credentials), peer, self.peer())).await
             }
-        }
+        };
+        pass.inspect(|pass| authorizer.audit_login(pass))
     }
 
     /// Counts and audits a failed authentication.

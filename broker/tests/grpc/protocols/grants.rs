@@ -1,7 +1,9 @@
 //! Authentication, authorization and the audit log (S1).
 
+use std::collections::BTreeSet;
+
 use geminga_proto::access::{Principal, TokenHash};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::*;
@@ -103,4 +105,44 @@ pub(super) async fn changes_and_denials_are_audited<A: Adapter>() {
     let wrong = connect_and_publish::<A>(cluster.broker(), Some("gmt_wrong"), FIRST).await;
     assert!(wrong.is_err());
     audited(&log, json!({"audit": "proof", "verdict": "refused", "address": "127.0.0.1"})).await;
+}
+
+pub(super) async fn logins_and_reads_are_audited_only_on_request_and_without_repeats<A: Adapter>() {
+    for is_asked in [false, true] {
+        let log = NamedTempFile::new().expect("a file");
+        let cluster = one_broker::<A>(|config| {
+            (config.auth.audit_file, config.auth.audit_access) =
+                (Some(log.path().into()), is_asked);
+        })
+        .await;
+        admin::<A>(cluster.broker()).await.publish(FIRST, "x").await.expect("stored");
+        let token = cluster.user("reader", &["consume public/default/t"]).await;
+        for _ in 0..2 {
+            connected::<A>(cluster.broker(), &token).await.read(FIRST, 0).await.expect("read");
+        }
+        // Lines are written in order.
+        assert!(
+            connect_and_publish::<A>(cluster.broker(), Some("gmt_wrong"), FIRST).await.is_err()
+        );
+        audited(&log, json!({"audit": "proof"})).await;
+        let text = std::fs::read_to_string(log.path()).expect("readable");
+        let lines: Vec<Value> = text
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+            .filter(|line| line["principal"] == "user:reader" && line["verdict"] == "allowed")
+            .collect();
+        if !is_asked {
+            assert!(lines.is_empty(), "{text}");
+            continue;
+        }
+        let (logins, reads): (Vec<&Value>, Vec<&Value>) =
+            lines.iter().partition(|line| line["audit"] == "login");
+        assert!(logins.len() == 1 && logins[0]["address"] == "127.0.0.1", "{text}");
+        // Some adapters make a subscription for each read.
+        let resources: BTreeSet<&str> =
+            reads.iter().filter_map(|line| line["resource"].as_str()).collect();
+        assert!(!reads.is_empty() && resources.len() == reads.len(), "{text}");
+        assert!(resources.iter().all(|name| name.starts_with(FIRST.topic)), "{text}");
+        assert!(reads.iter().all(|line| line["action"] == "consume"), "{text}");
+    }
 }

@@ -47,6 +47,7 @@ macro_rules! suite {
             grants::each_action_needs_its_grant,
             grants::a_revoked_grant_or_token_ends_access_on_an_open_connection,
             grants::changes_and_denials_are_audited,
+            grants::logins_and_reads_are_audited_only_on_request_and_without_repeats,
             limits::all_listeners_share_one_connection_limit,
             limits::a_tenant_at_its_share_of_connections_leaves_some_to_the_next,
             limits::a_tenant_that_leaks_clients_is_refused_while_its_old_ones_others_and_admins_go_on,

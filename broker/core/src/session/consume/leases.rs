@@ -11,7 +11,7 @@ use geminga_proto::{
     ids::SegmentId,
     internal::v1::segment_request::{AwaitMessages, DescribeCursor, PullForKafka},
     names::SubscriptionName,
-    v1::{Delivery, Extend, OffsetRange, Release, Settle, SettleRequest, settle},
+    v1::{Delivery, Extend, OffsetRange, PullRequest, Release, Settle, SettleRequest, settle},
 };
 use geminga_runtime::{boxed, budget::Permit};
 use tokio::time::Instant;
@@ -59,7 +59,12 @@ impl Session {
         consumer: String,
         (messages_max, bytes_max): (u32, u64),
     ) -> Result<Leased, Refusal> {
-        self.check_subscription(Action::Consume, &topic.name, &subscription.name)?;
+        let request = PullRequest {
+            topic: topic.name.to_string(),
+            subscription: subscription.name.to_string(),
+            ..PullRequest::default()
+        };
+        self.shared.authorizer.check(self.connection.pass(), &request)?;
         let budget = &self.shared.dispatch_bytes;
         let call = PullForKafka {
             name: subscription.name.to_string(),
