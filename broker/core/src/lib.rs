@@ -98,7 +98,7 @@ mod tier;
 mod transactions;
 
 pub use self::{
-    auth::basic_credentials,
+    auth::{basic_credentials, kafka_principal},
     catalog::{
         Coverage, LOG_RETENTION_MS, NewTopic, State, Subscription, Topic, default_retention_ms,
         inheriting,

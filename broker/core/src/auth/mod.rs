@@ -20,6 +20,7 @@ mod relayed;
 mod rights;
 pub(crate) mod sasl;
 mod table;
+mod transactional_ids;
 
 use std::{
     path::Path,
@@ -42,6 +43,7 @@ use self::{audit::Audit, issuers::Issuers};
 pub use self::{
     basic::basic_credentials,
     table::{Authorized, Needs},
+    transactional_ids::kafka_principal,
 };
 pub(crate) use self::{
     caller::{Caller, Pass},

@@ -1,4 +1,5 @@
-//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace, and have no effect.
+//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace. Only those for transactional ids have an
+//! effect.
 
 use geminga_metadata::keys;
 use geminga_proto::{

@@ -1,12 +1,12 @@
 //! The policies of the cluster, the tenants and the namespaces, as watches last saw them, for requests that should not wait for the
-//! metadata store. They are hints (MD2): the levels may be of different revisions.
+//! metadata store. They are hints (MD2): the levels may be of different revisions. A namespace's Kafka ACL entries come with them.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_metadata::{Change, Key, KeyValue, Revision, SharedStore, keys};
 use geminga_proto::{
     names::{NamespaceName, TopicName},
-    storage::v1::{NamespaceValue, TenantValue},
+    storage::v1::{KafkaAcl, NamespaceValue, TenantValue},
     v1::Policies,
 };
 use geminga_runtime::{boxed, tasks::Tasks, watch};
@@ -28,13 +28,14 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// When cluster, tenant, namespace and topic were last changed, as last seen.
 pub(crate) type Hint = [Option<Revision>; 4];
 
-type Decode = fn(&KeyValue) -> Option<Policies>;
+type Decode = fn(&KeyValue) -> Option<(Policies, Vec<KafkaAcl>)>;
 
 struct Level {
     /// None for a cluster whose policies were never set.
     revision: Option<Revision>,
     /// None if the record cannot be read.
     policies: Option<Policies>,
+    kafka_acls: Option<Arc<[KafkaAcl]>>,
 }
 
 /// Clones share it.
@@ -58,13 +59,14 @@ impl PolicyCache {
             tasks.spawn(name, store_watch::follow(store.clone(), prefix, apply));
         };
         follow("tenant watch", keys::tenants(), |item| {
-            Some(own_of(TenantValue::decode_value(item).ok()?.policies))
+            Some((own_of(TenantValue::decode_value(item).ok()?.policies), Vec::new()))
         });
         follow("namespace watch", keys::namespaces(), |item| {
-            Some(own_of(NamespaceValue::decode_value(item).ok()?.policies))
+            let value = NamespaceValue::decode_value(item).ok()?;
+            Some((own_of(value.policies), value.kafka_acls))
         });
         follow("cluster policy watch", keys::cluster_policies(), |item| {
-            decode(&item.key, item.value.clone()).ok()
+            Some((decode(&item.key, item.value.clone()).ok()?, Vec::new()))
         });
     }
 
@@ -93,6 +95,20 @@ impl PolicyCache {
         let levels = [("namespace", namespace), ("tenant", tenant), ("cluster", cluster)];
         let (policies, sources) = laid_over(unset, &levels);
         Some(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
+    }
+
+    /// Reads the store only if the namespace is not cached.
+    pub(crate) async fn kafka_acls(
+        &self,
+        catalog: &Catalog,
+        namespace: &NamespaceName,
+    ) -> Result<Arc<[KafkaAcl]>, Refusal> {
+        let key = keys::namespace(namespace);
+        let cached = self.levels.lock().get(&key).and_then(|level| level.kafka_acls.clone());
+        match cached {
+            Some(acls) => Ok(acls),
+            None => Box::pin(catalog.kafka_acls(namespace)).await.map(Arc::from),
+        }
     }
 
     /// For a topic that was last changed at this revision.
@@ -135,8 +151,10 @@ impl PolicyCache {
     }
 
     fn apply(&self, prefix: &Key, decode: Decode, seen: Seen<'_>) {
-        let level =
-            |item: &KeyValue| Level { revision: Some(item.mod_revision), policies: decode(item) };
+        let level = |item: &KeyValue| {
+            let (policies, acls) = decode(item).unzip();
+            Level { revision: Some(item.mod_revision), policies, kafka_acls: acls.map(Arc::from) }
+        };
         let mut levels = self.levels.lock();
         match seen {
             Seen::All(all, _) => {
@@ -153,7 +171,8 @@ impl PolicyCache {
             }
         }
         if *prefix == keys::cluster_policies() {
-            let unset = Level { revision: None, policies: Some(Policies::default()) };
+            let unset =
+                Level { revision: None, policies: Some(Policies::default()), kafka_acls: None };
             levels.entry(prefix.clone()).or_insert(unset);
         }
         drop(levels);

@@ -3,7 +3,7 @@
 //! A coordinator knows neither grants nor the other coordinators. It answers `foreign` if another principal owns the transaction, and
 //! `crowded` if the tenant has used its share there; the session then checks, and repeats the request.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
 pub use geminga_proto::internal::v1::Holder;
@@ -19,6 +19,7 @@ use geminga_proto::{
     },
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
+    storage::v1::KafkaAcl,
     txn::{COORDINATORS, TxnId},
     v1::{
         BeginTransactionRequest, BeginTransactionResponse, DescribeTransactionRequest,
@@ -36,6 +37,7 @@ pub use crate::transactions::TRANSACTIONAL_ID_KEPT_MS;
 use crate::{
     auth::{Change, EndForeignTransaction, Needs, scope_or_cluster},
     catalog::{Limit, bad_token},
+    config::Mode,
     errors::Refusal,
     feature_level::Feature,
     spans,
@@ -99,7 +101,7 @@ impl Session {
                 request;
             let (name, has_id) = (NamespaceName::parse(&namespace)?, !transactional_id.is_empty());
             if has_id {
-                self.admit_holder(&namespace, &transactional_id)?;
+                self.admit_holder(&namespace, &transactional_id).await?;
             } else {
                 self.admit_needs(vec![self.within(&name, &[Action::Publish, Action::Consume])])?;
             }
@@ -187,7 +189,7 @@ impl Session {
                 producer_id,
                 epoch: epoch.cast_unsigned().into(),
             };
-            let coordinator = self.admit_holder(&holder.namespace, transactional_id)?;
+            let coordinator = self.admit_holder(&holder.namespace, transactional_id).await?;
             let timeout_ms = self.transaction_limits(namespace).await?.timeout_ms(timeout_ms)?;
             transactions::create(&self.shared).await?;
             let (holder, resumes) = (Some(holder), current.is_some());
@@ -229,7 +231,8 @@ impl Session {
         segments: &'a [(TopicName, SegmentId)],
     ) -> Call<'a, ()> {
         self.in_time(async move {
-            let coordinator = self.admit_holder(&holder.namespace, &holder.transactional_id)?;
+            let coordinator =
+                self.admit_holder(&holder.namespace, &holder.transactional_id).await?;
             let needs =
                 segments.iter().map(|(name, _)| (Action::Publish, Scope::Topic(name.clone())));
             self.shared.authorizer.check(self.connection.pass(), &Needs(needs.collect()))?;
@@ -256,7 +259,8 @@ impl Session {
     /// As [`Self::end_transaction`]; TXN_NOT_OPEN for a commit without a transaction.
     pub fn end_held_transaction(&self, holder: Holder, commit: bool) -> Call<'_, ()> {
         self.in_time(async move {
-            let coordinator = self.admit_holder(&holder.namespace, &holder.transactional_id)?;
+            let coordinator =
+                self.admit_holder(&holder.namespace, &holder.transactional_id).await?;
             self.end(coordinator, By::Holder(holder), commit).await
         })
     }
@@ -272,7 +276,8 @@ impl Session {
         ids: &'a ProducerIds,
     ) -> Call<'a, (i64, i16)> {
         self.in_time(async move {
-            let coordinator = self.admit_holder(&holder.namespace, &holder.transactional_id)?;
+            let coordinator =
+                self.admit_holder(&holder.namespace, &holder.transactional_id).await?;
             let (arrived, store) = (Instant::now(), self.shared.catalog.store());
             let words = "a transaction cannot end its epoch until every node is upgraded";
             self.shared.feature_level.check(EPOCH_PER_TRANSACTION_SINCE, words, store).await?;
@@ -461,10 +466,20 @@ impl Session {
     }
 
     /// Checks that the caller may use a transactional id, and returns its coordinator.
-    fn admit_holder(&self, namespace: &str, transactional_id: &str) -> Result<u8, Refusal> {
-        self.admit_needs(vec![self.within(&NamespaceName::parse(namespace)?, &[Action::Publish])])?;
+    async fn admit_holder(&self, namespace: &str, transactional_id: &str) -> Result<u8, Refusal> {
+        let name = NamespaceName::parse(namespace)?;
+        self.admit_needs(vec![self.within(&name, &[Action::Publish])])?;
         check_id(transactional_id)?;
+        let (acls, pass) = (self.enforced_acls(&name).await?, self.connection.pass());
+        self.shared.authorizer.check_transactional_id(pass, (&name, transactional_id), &acls)?;
         Ok(coordinator_of_id(namespace, transactional_id))
+    }
+
+    async fn enforced_acls(&self, of: &NamespaceName) -> Result<Arc<[KafkaAcl]>, Refusal> {
+        if self.shared.authorizer.mode() == Mode::Open {
+            return Ok(Arc::default());
+        }
+        self.shared.services.policies.kafka_acls(&self.shared.catalog, of).await
     }
 
     pub(super) async fn transaction_limits(
@@ -560,8 +575,8 @@ impl Session {
         Ok(limit.most - open)
     }
 
-    /// Checks that the caller may end another principal's transaction: it has the grants for all of its participants, or manages
-    /// its namespace; if it has none, those of its participants. Returns the entry for the audit log too.
+    /// Checks that the caller may end another principal's transaction: it has the grants for all of its participants and may use its
+    /// transactional id, or manages its namespace; if it has none, those of its participants. Returns the entry for the audit log too.
     async fn approve(
         &self,
         found: Found,
@@ -589,8 +604,17 @@ impl Session {
         if needs.is_empty() {
             needs.push(idle.clone());
         }
+        let is_reserved = match &namespace {
+            Some(of) if !transaction.transactional_id.is_empty() => {
+                let (acls, caller) =
+                    (self.enforced_acls(of).await?, &self.connection.pass().caller);
+                let id = (of, transaction.transactional_id.as_str());
+                self.shared.authorizer.is_reserved_for_others(caller, id, &acls)
+            }
+            _ => false,
+        };
         // The refusal must not name a topic that the caller may not see.
-        if !needs.iter().all(|(action, scope)| self.may(*action, scope)) {
+        if is_reserved || !needs.iter().all(|(action, scope)| self.may(*action, scope)) {
             let manages =
                 |name: &NamespaceName| (Action::Configure, Scope::Namespace(name.clone()));
             let of_topics: Vec<(Action, Scope)> =

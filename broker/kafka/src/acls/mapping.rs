@@ -2,6 +2,7 @@
 //!
 //! An entry is accepted only if it reads back exactly as it was given, and never gives more than it says.
 
+use geminga_core::kafka_principal;
 use geminga_kafka_protocol::messages::{AclCreation, AclFilter};
 use geminga_proto::{
     access::{Grant, Principal, Role, Scope},
@@ -33,8 +34,8 @@ const ROLES: [(i8, Role); 4] =
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Stored {
     Grant(Grant),
-    /// It is kept with the namespace, and has no effect.
-    Inert(KafkaAcl),
+    /// It is kept with the namespace. The core enforces those for transactional ids, and the others have no effect.
+    Entry(KafkaAcl),
 }
 
 /// # Errors
@@ -56,7 +57,7 @@ pub(super) fn to_stored(acl: &AclCreation, namespace: &NamespaceName) -> Result<
             if !(1..=NAME_BYTES_MAX).contains(&acl.resource_name.len()) {
                 return Err(format!("the resource name must have 1 to {NAME_BYTES_MAX} bytes"));
             }
-            Stored::Inert(KafkaAcl {
+            Stored::Entry(KafkaAcl {
                 resource_type: acl.resource_type.into(),
                 resource_name: acl.resource_name.clone(),
                 pattern_type: acl.resource_pattern_type.into(),
@@ -85,16 +86,9 @@ fn principal(text: &str) -> Result<Principal, String> {
         Some(name) => Principal::parse(&format!("user:{name}")).ok(),
         None => None,
     };
-    parsed.filter(|principal| shown_principal(principal) == text).ok_or_else(|| {
+    parsed.filter(|principal| kafka_principal(principal) == text).ok_or_else(|| {
         "the principal must be User:NAME, User:ANONYMOUS, or User: before another principal, as in User:cert:NAME".to_owned()
     })
-}
-
-fn shown_principal(principal: &Principal) -> String {
-    match principal.as_str() {
-        _ if principal.is_anonymous() => ANONYMOUS.to_owned(),
-        name => format!("User:{}", name.strip_prefix("user:").unwrap_or(name)),
-    }
 }
 
 fn grant(
@@ -120,7 +114,7 @@ pub(super) fn to_acl(stored: &Stored, namespace: &NamespaceName) -> Option<AclCr
         AclCreation { host: WILDCARD.into(), permission_type: ALLOW, ..Default::default() };
     let grant = match stored {
         Stored::Grant(grant) => grant,
-        Stored::Inert(acl) => {
+        Stored::Entry(acl) => {
             return Some(AclCreation {
                 resource_type: acl.resource_type as i8,
                 resource_name: acl.resource_name.clone(),
@@ -142,7 +136,7 @@ pub(super) fn to_acl(stored: &Stored, namespace: &NamespaceName) -> Option<AclCr
         resource_type: TOPIC,
         resource_name: if of == namespace { name.to_owned() } else { format!("{of}/{name}") },
         resource_pattern_type,
-        principal: shown_principal(&grant.principal),
+        principal: kafka_principal(&grant.principal),
         operation: ROLES.iter().find(|(_, role)| *role == grant.role)?.0,
         ..allows
     })

@@ -134,8 +134,8 @@ fn check_admin(client: &Client) -> Result<(), Failure> {
 async fn entries(client: &Client) -> Result<Vec<(AclCreation, Stored)>, Failure> {
     check_admin(client)?;
     let namespace = &client.namespace;
-    let (grants, inert) = client.session.administered_acls(namespace).await.map_err(failure)?;
-    let all = grants.into_iter().map(Stored::Grant).chain(inert.into_iter().map(Stored::Inert));
+    let (grants, others) = client.session.administered_acls(namespace).await.map_err(failure)?;
+    let all = grants.into_iter().map(Stored::Grant).chain(others.into_iter().map(Stored::Entry));
     Ok(all.filter_map(|stored| Some((mapping::to_acl(&stored, namespace)?, stored))).collect())
 }
 
@@ -155,7 +155,7 @@ async fn set(client: &Client, stored: &Stored, is_wanted: bool) -> Result<(), Re
                     .map(drop),
             }
         }
-        Stored::Inert(acl) => session.set_inert_acl(&client.namespace, acl, is_wanted).await,
+        Stored::Entry(acl) => session.set_acl_entry(&client.namespace, acl, is_wanted).await,
     }
 }
 

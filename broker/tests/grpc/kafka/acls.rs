@@ -1,7 +1,10 @@
 //! ACLs are grants, and authorized operations say what those allow.
 
 use super::{access::logged_in, *};
-use crate::{access::on, harness::Cluster};
+use crate::{
+    access::on,
+    harness::{Cluster, refused},
+};
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
@@ -157,4 +160,35 @@ async fn observe_mode_counts_a_missing_grant_once_for_each_request() {
     let metrics = cluster.registry.encode();
     let counted = r#"{principal="user:a",action="consume",verdict="observed"} 3"#;
     assert!(metrics.lines().any(|line| line.ends_with(counted)), "{metrics}");
+}
+
+#[tokio::test]
+async fn an_acl_reserves_a_transactional_id_over_kafka_and_the_native_api() {
+    const TRANSACTIONAL_ID: i8 = 5;
+    async fn take(wire: &mut Wire, id: &str) -> Code {
+        wire.ask(super::transactions::taking(id, 60_000)).await.error_code
+    }
+    let (cluster, namespace) = (with_access_control().await, "public/default");
+    let mut admin = user(&cluster, "admin", &["admin public/default"]).await;
+    let grants = ["publish public/default/t"];
+    let (mut app, mut other) =
+        (user(&cluster, "app", &grants).await, user(&cluster, "other", &grants).await);
+    let native_app = cluster.showing(&cluster.user("app", &[]).await).await;
+    let native_other = cluster.showing(&cluster.user("other", &[]).await).await;
+    assert_eq!(take(&mut other, "pay").await, Code::NONE);
+
+    assert_eq!(create(&mut admin, TRANSACTIONAL_ID, "pay", WRITE).await, Code::NONE);
+    assert_eq!(take(&mut admin, "pay").await, Code::NONE);
+    assert_eq!(take(&mut app, "pay").await, Code::NONE);
+    let txn = native_app.begin_as(namespace, "pay", None).await.expect("begun").txn;
+    assert_eq!(take(&mut other, "pay").await, Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    let denied = geminga_proto::reason::Reason::PermissionDenied;
+    assert_eq!(refused(native_other.begin_as(namespace, "pay", None).await), denied);
+    assert_eq!(refused(native_other.end(&txn, false).await), denied);
+    native_app.commit(&txn).await;
+    assert_eq!(take(&mut other, "payroll").await, Code::NONE, "other ids stay open");
+
+    assert!(delete_all(&mut admin).await.is_ok());
+    cluster.grant("user:other publish public/default/t").await;
+    native_other.begin_as(namespace, "pay", None).await.expect("it is open again");
 }

@@ -1,4 +1,4 @@
-//! Access control lists: the grants that a caller administers, and entries that are stored but have no effect.
+//! Access control lists: the grants that a caller administers, and Kafka's entries that have no equivalent grant.
 
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
@@ -8,10 +8,10 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use crate::{auth::SetKafkaAcl, errors::Refusal, limits::Pool, rights, session::Session};
+use crate::{auth::SetKafkaAcl, catalog, errors::Refusal, limits::Pool, rights, session::Session};
 
 impl Session {
-    /// The grants within all scopes that the caller administers, and the inert entries of `namespace` if the caller administers that.
+    /// The grants within all scopes that the caller administers, and the other entries of `namespace` if the caller administers that.
     ///
     /// # Errors
     /// An error of the metadata store.
@@ -23,14 +23,14 @@ impl Session {
         let shared = &self.shared;
         let _turn = self.connection.tenant().take(Pool::Calls, 1).await;
         rights::current(shared).await?;
-        let inert = match self.may(Action::Grant, &Scope::Namespace(namespace.clone())) {
+        let entries = match self.may(Action::Grant, &Scope::Namespace(namespace.clone())) {
             true => shared.catalog.kafka_acls(namespace).await?,
             false => Vec::new(),
         };
         let own = self.scopes(Action::Grant);
         let is_own = |grant: &&Grant| own.iter().any(|own| own.contains(&grant.scope));
         let grants = shared.authorizer.rights().grants.iter().filter(is_own).cloned().collect();
-        Ok((grants, inert))
+        Ok((grants, entries))
     }
 
     /// Adds or removes an entry that has no equivalent grant.
@@ -38,7 +38,7 @@ impl Session {
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
     #[boxed]
-    pub async fn set_inert_acl(
+    pub async fn set_acl_entry(
         &self,
         namespace: &NamespaceName,
         acl: &KafkaAcl,
@@ -50,7 +50,14 @@ impl Session {
             let words = "ACLs for groups and transactional ids cannot be stored until every node is upgraded";
             let store = shared.catalog.store();
             shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
-            shared.catalog.set_kafka_acl(namespace, acl, is_wanted).await
+            shared.catalog.set_kafka_acl(namespace, acl, is_wanted).await?;
+            let scope = catalog::Scope::Namespace(namespace.clone());
+            shared
+                .services
+                .policies
+                .catch_up(&shared.catalog, &shared.metadata_cache, &scope)
+                .await;
+            Ok(())
         };
         self.administer(&request, change).await
     }
