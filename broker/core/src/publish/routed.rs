@@ -10,6 +10,7 @@ use geminga_proto::{
 };
 
 use super::{
+    Overload,
     batch::{self, Of},
     unary,
 };
@@ -18,6 +19,7 @@ use crate::{
     errors::Refusal,
     listener::Connection,
     ownership::{Callers, Segment},
+    schemas,
 };
 
 /// A repeated batch is stored once.
@@ -38,6 +40,12 @@ pub(crate) async fn store(
         let namespace = Scope::Namespace(segment.topic().namespace().clone());
         client.with(client.pass().fork(), shared.tenant(client.pass(), Some(&namespace)))
     } else {
+        // Any publisher can send messages this way, through a queue of its own.
+        if schemas::validates(segment) {
+            schemas::validate_if_registered(shared, segment, batch.clone()).await?;
+        }
+        let admission = batch::admission(&batch);
+        drop(Box::pin(admission.admit(shared, segment, None, Overload::Refuse)).await?);
         Connection::internal(limits)
     };
     unary::store(shared, &sender, segment, batch, (Some(name), true)).await.map(drop)

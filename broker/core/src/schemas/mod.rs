@@ -43,7 +43,7 @@ pub(crate) use self::{
     pulsar_reader::id_in_version,
     replicas::{Registries, View, change, in_memory, knowing, latest},
     show::{parse_guid, unknown_schema},
-    validate::{validate, validates},
+    validate::{validate, validate_if_registered, validates},
 };
 pub use self::{pulsar_reader::PulsarReader, reader::SchemaReader};
 use crate::{errors::Refusal, limits::TenantThreads};

@@ -50,6 +50,28 @@ pub(crate) fn validate<'a>(
     })
 }
 
+/// As [`validate`], but a topic whose subject has no versions takes every value. So a dead-letter queue that only inherits the policy
+/// keeps taking poison messages.
+pub(crate) fn validate_if_registered<'a>(
+    context: &'a SharedContext,
+    segment: &'a Segment,
+    batch: Batch,
+) -> BoxFuture<'a, Result<(), Refusal>> {
+    Box::pin(async move {
+        let violation = match validate(context, segment, batch).await {
+            Err(refusal) if refusal.reason == Reason::SchemaViolation => refusal,
+            other => return other,
+        };
+        let (topic, within) = (segment.topic(), context.config.limits.load_deadline);
+        let view = timeout(within, latest(context, topic.namespace())).await;
+        let view = view.map_err(|_| late())?.map_err(busy)?;
+        if view.state().version(&value_subject(topic), 0, false).is_ok() {
+            return Err(violation);
+        }
+        if view.is_provisional { Err(busy(unconfirmed())) } else { Ok(()) }
+    })
+}
+
 /// Reads the log only if the registry in memory lacks a version that the batch names.
 async fn check_in_registry(
     context: &SharedContext,

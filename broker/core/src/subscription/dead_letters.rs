@@ -1,6 +1,6 @@
 //! Publishes the copies of dead letters in batches, through their topic's owner, as a named producer. A dead letter's number is its
 //! sequence, so a copy that is published again after a crash is stored once (L1). Those of a subscription that asks for it go to the
-//! [`router`] instead.
+//! [`router`] instead, unless a queue's schema refuses them.
 
 use std::sync::Arc;
 
@@ -274,10 +274,17 @@ impl DeadLetters {
         letters: &[DeadLetter],
         (prev, extent): (u64, &Extent),
     ) -> Result<u64, Refusal> {
+        let mut invalid = None;
         if let Some(subscription) = self.routed(shared, segment) {
-            return Box::pin(self.try_route(shared, segment, subscription, (letters, extent)))
-                .await;
+            match Box::pin(self.try_route(shared, segment, subscription, (letters, extent))).await {
+                // A larger batch is halved until the letter is alone.
+                Err(refusal) if refusal.reason == Reason::SchemaViolation && letters.len() == 1 => {
+                    invalid = Some([DeadLetter { reason: refusal.message, ..letters[0].clone() }]);
+                }
+                routed => return routed,
+            }
         }
+        let letters = invalid.as_ref().map_or(letters, |one| one.as_slice());
         let name = TopicName::parse(&self.topic.lock().clone())?;
         let Copies { all, kept } = self.copies(shared, segment, (letters, extent), &name).await?;
         let first = letters[0].number;

@@ -125,7 +125,7 @@ impl<'a, M> Forwarder<'a, M> {
             (Reason::SubscriptionFull | Reason::InboxFull, DeadLetter) => Verdict::QueueFull,
             // After a crash, a batch whose beginning was stored before is a conflict, while that beginning alone is a duplicate.
             (SequenceConflict | InvalidRequest | ReadDamaged, DeadLetter)
-            | (Reason::MessageTooLarge, _) => Verdict::MessageRejected,
+            | (Reason::MessageTooLarge | Reason::SchemaViolation, _) => Verdict::MessageRejected,
             (reason, Published) if reason.retry() == Retry::Never => Verdict::MessageRejected,
             _ => Verdict::Failed,
         };
@@ -171,7 +171,7 @@ pub struct QueueWriter<'a> {
     pub topic: &'a TopicName,
     /// None for an inbox. A topic is named by its id, so that a late batch neither creates it again nor reaches its successor.
     pub segment: Option<SegmentId>,
-    /// The messages are new, so a topic's rules and schemas apply. Copies of stored messages are exempt.
+    /// The messages are new, so all of a topic's rules apply. Dead letters need only match its schema, and keep to its rate.
     pub of_clients: bool,
 }
 
@@ -215,7 +215,7 @@ mod tests {
             (refused(Reason::LayoutChanged), [failed; 3]),
             (refused(Reason::MessageTooLarge), [rejected; 3]),
             (refused(Reason::InvalidRequest), [rejected, failed, rejected]),
-            (refused(Reason::SchemaViolation), [rejected, failed, failed]),
+            (refused(Reason::SchemaViolation), [rejected; 3]),
             (refused(Reason::ReadDamaged), [failed, failed, rejected]),
             (refused(Reason::TopicNotFound), [missing, missing, [Halved, QueueMissing]]),
             (refused(Reason::SegmentNotFound), [missing, failed, failed]),

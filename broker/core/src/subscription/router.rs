@@ -4,13 +4,23 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, stream};
-use geminga_proto::{key_hash::key_hash, names::TopicName, reason::Reason, v1::Batch};
+use geminga_proto::{
+    inbox::InboxAddress,
+    key_hash::key_hash,
+    names::{SubscriptionName, TopicName},
+    reason::Reason,
+    v1::Batch,
+};
 
-use super::{Forwarder, MessageKind, QueueWriter, Verdict, copies};
+use super::{
+    Forwarder, MessageKind, QueueWriter, Verdict, copies,
+    dead_letter_topic::{new_topic, protect},
+};
 use crate::{
     context::SharedContext,
     errors::Refusal,
     hooks::{Extension, Letters, RoutedLetter, Routes},
+    lifecycle,
 };
 
 /// Queues that are sent to at a time.
@@ -19,11 +29,14 @@ const TARGETS_AT_ONCE: usize = 16;
 /// Routes the letters and stores their copies. It may be repeated.
 ///
 /// # Errors
-/// An error of the router, or of a queue. Other queues may have stored their copies.
+/// An error of the router, or of a queue. Other queues may have stored their copies. SCHEMA_VIOLATION only if no
+/// queue failed for another reason, and never for the letters of an inbox.
 pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<(), Refusal> {
     let router = shared.extension()?;
     let producer = letters.producer.clone();
-    let from = Origin { producer: &producer, waits: router.keeps_letters(&letters.subscription) };
+    let inbox = InboxAddress::of(&letters.topic).map(|_| letters.subscription.name.clone());
+    let waits = router.keeps_letters(&letters.subscription);
+    let from = Origin { producer: &producer, waits, inbox: inbox.as_ref() };
     let routes = router.route_letters(letters).await?;
     for step in if from.waits { in_order(routes) } else { vec![routes] } {
         let stores: Vec<_> = step
@@ -31,7 +44,10 @@ pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<()
             .map(|(to, copies)| store(shared, &*router, from, to, copies))
             .collect();
         let stored: Vec<_> = stream::iter(stores).buffer_unordered(TARGETS_AT_ONCE).collect().await;
-        stored.into_iter().collect::<Result<(), _>>()?;
+        let refusals = stored.into_iter().filter_map(Result::err);
+        if let Some(refusal) = refusals.min_by_key(|one| one.reason == Reason::SchemaViolation) {
+            return Err(refusal);
+        }
     }
     Ok(())
 }
@@ -65,14 +81,16 @@ struct Origin<'a> {
     producer: &'a str,
     /// Its letters wait for a queue that refuses them or is gone.
     waits: bool,
+    /// Its name, if it is an inbox, which has no dead-letter topic of its own.
+    inbox: Option<&'a SubscriptionName>,
 }
 
 /// Stores the copies that the queue does not have yet. Unless the dead letters wait, those that it refuses by themselves are dropped,
-/// because a full or missing queue would hold up all others.
+/// because a full or missing queue would hold up all others. One that its schema refuses is never dropped.
 async fn store(
     shared: &SharedContext,
     router: &dyn Extension,
-    Origin { producer, waits }: Origin<'_>,
+    Origin { producer, waits, inbox }: Origin<'_>,
     to: TopicName,
     copies: Vec<RoutedLetter>,
 ) -> Result<(), Refusal> {
@@ -88,6 +106,15 @@ async fn store(
             forwarder.on_stored();
             continue;
         };
+        if refusal.reason == Reason::SchemaViolation {
+            let Some(inbox) = inbox else { return Err(refusal) };
+            if forwarder.on_refusal(&refusal, || false) != Verdict::Halved {
+                let aside = to.of_dead_letters(inbox, segment.map_or(0, |id| id.topic.0));
+                Box::pin(set_aside(shared, producer, &aside, forwarder.batch())).await?;
+                forwarder.on_stored();
+            }
+            continue;
+        }
         let dropped = match forwarder.on_refusal(&refusal, || router.may_return(&to)) {
             Verdict::Halved => continue,
             Verdict::SequenceChanged => return Err(Refusal::new(Reason::Busy, refusal.message)),
@@ -101,6 +128,29 @@ async fn store(
         forwarder.skip(dropped);
     }
     Ok(())
+}
+
+/// Stores copies once in a dead-letter topic, which is created if it is missing.
+async fn set_aside(
+    shared: &SharedContext,
+    producer: &str,
+    name: &TopicName,
+    copies: &[RoutedLetter],
+) -> Result<(), Refusal> {
+    let topic = match shared.catalog.topic(name).await {
+        Err(refusal) if refusal.reason == Reason::TopicNotFound => {
+            lifecycle::create_topic_unlimited(shared, name, new_topic()).await?
+        }
+        topic => topic?,
+    };
+    protect(shared, &topic).await?;
+    let mut forwarder = Forwarder::new(MessageKind::Routed, copies);
+    let segment = forwarder.resume(shared, producer, name).await?;
+    if forwarder.remaining().is_empty() {
+        return Ok(());
+    }
+    let writer = QueueWriter { producer, topic: name, segment, of_clients: false };
+    writer.store(shared, batch_of(forwarder.remaining())).await
 }
 
 fn batch_of(letters: &[RoutedLetter]) -> Batch {

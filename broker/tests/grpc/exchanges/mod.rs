@@ -4,6 +4,7 @@ mod admin;
 mod brokers;
 mod letters;
 mod lifetimes;
+mod policies;
 
 use std::time::Duration;
 

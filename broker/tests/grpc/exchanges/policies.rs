@@ -1,0 +1,95 @@
+//! The policies of a topic hold for the messages that a dead-letter exchange routes there.
+
+use geminga_broker::amqp::{Outcome, QueueDeclaration, Value, VirtualHost};
+use geminga_proto::{
+    admin::v1::{CreateSubscriptionRequest, DescribeTopicRequest, SetPoliciesRequest},
+    v1::{Policies, SchemaValidation, SubscriptionStart, SubscriptionType},
+};
+
+use super::{
+    NAMESPACE, binding, bodies, connect, durable, letters::until_refused, message, numbers,
+    publish_numbers, receive,
+};
+use crate::{
+    harness::{Client, Cluster, eventually},
+    schemas::avro,
+};
+
+/// Avro strings of the schema with the id 1.
+const VALID: [&str; 2] = ["\0\0\0\0\x01\x02a", "\0\0\0\0\x01\x02b"];
+
+/// Sets the policies of a topic before it is loaded, and binds it to `amq.fanout` as a queue.
+async fn target(client: &Client, host: &VirtualHost, name: &str, policies: Policies) {
+    client.topic(&format!("{NAMESPACE}/{name}"), 1).await;
+    set(client, name, policies).await;
+    host.declare_queue(durable(name, &[])).await.expect("declared");
+    host.bind(binding("amq.fanout", name, "")).await.expect("bound");
+}
+
+async fn set(client: &Client, name: &str, policies: Policies) {
+    let scope = format!("{NAMESPACE}/{name}");
+    let request = SetPoliciesRequest { scope, policies: Some(policies), unset: Vec::new() };
+    client.admin().set_policies(request).await.expect("set");
+}
+
+fn delay_queue(name: &str) -> QueueDeclaration {
+    let exchange = ("x-dead-letter-exchange", Value::text("amq.fanout"));
+    durable(name, &[("x-message-ttl", Value::U8(0)), exchange])
+}
+
+/// The values of the first messages of a dead-letter topic.
+async fn kept(client: &Client, host: &VirtualHost, name: &str, count: usize) -> Vec<String> {
+    let topic = format!("{NAMESPACE}/{name}");
+    eventually("the dead-letter topic exists", async || {
+        client.admin().describe_topic(DescribeTopicRequest { name: topic.clone() }).await.is_ok()
+    })
+    .await;
+    let request = CreateSubscriptionRequest {
+        topic: topic.clone(),
+        name: "amqp".into(),
+        start: SubscriptionStart::Earliest.into(),
+        settings: Some(crate::types::settings(SubscriptionType::Shared)),
+        queue: None,
+    };
+    client.admin().create_subscription(request).await.expect("created");
+    bodies(&receive(host, name, count).await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_message_of_a_delay_queue_is_kept_aside_and_a_queue_without_a_schema_takes_it() {
+    for (exclusive, aside) in [(false, "delay~amqp~dlq"), (true, "orders~inbox~dlq")] {
+        let cluster = Cluster::start().await;
+        let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+        client.register(NAMESPACE, "orders-value", avro(r#""string""#)).await.expect("id 1");
+        let schema_validation = Some(SchemaValidation::Payload.into());
+        for name in ["orders", "poison"] {
+            let policies = Policies { schema_validation, ..Policies::default() };
+            target(&client, &host, name, policies).await;
+        }
+        let delay = QueueDeclaration { exclusive, durable: !exclusive, ..delay_queue("delay") };
+        host.declare_queue(delay).await.expect("declared");
+        let sent = ["first", VALID[0], "second", "third", VALID[1]];
+        let mut confirms = Vec::new();
+        for body in sent {
+            confirms.push(host.publish(&message("", "delay", body), true).await.expect("accepted"));
+        }
+        assert_eq!(futures::future::join_all(confirms).await, [Outcome::Stored; 5]);
+        assert_eq!(bodies(&receive(&host, "orders", 2).await), VALID);
+        assert_eq!(bodies(&receive(&host, "poison", 5).await), sent);
+        assert_eq!(kept(&client, &host, aside, 3).await, ["first", "second", "third"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_messages_of_a_delay_queue_wait_for_the_rate_limit_of_their_target() {
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let rate = |per_s| Policies { publish_messages_per_s: Some(per_s), ..Policies::default() };
+    target(&client, &host, "orders", rate(0)).await;
+    host.declare_queue(delay_queue("delay")).await.expect("declared");
+    assert_eq!(publish_numbers(&host, "delay", 3).await, [Outcome::Stored; 3]);
+    until_refused(&cluster, "RATE_LIMITED").await;
+    assert_eq!(host.find_queue("orders").await.expect("found").messages, 0);
+    set(&client, "orders", rate(1_000)).await;
+    assert_eq!(bodies(&receive(&host, "orders", 3).await), numbers(3));
+}
