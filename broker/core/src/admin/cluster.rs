@@ -27,7 +27,7 @@ use super::{
     ledgers,
 };
 use crate::{
-    balancer,
+    auth, balancer,
     catalog::Record,
     context::Context,
     errors::Refusal,
@@ -40,6 +40,20 @@ const NO_BACKUP: &str =
 const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows their disks; delete topics, enlarge the disks, or add bookies";
 /// A backup is overdue after this many intervals.
 const LATE: u32 = 4;
+
+/// Names the first namespaces whose ACLs on transactional ids are from before they were enforced.
+fn acl_advice(context: &Context) -> Option<String> {
+    const NAMED_MAX: usize = 10;
+    let all = context.services.policies.namespaces_with(auth::is_unenforced);
+    let mut named: Vec<String> = all.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    if all.len() > NAMED_MAX {
+        named.push(format!("and {} more", all.len() - NAMED_MAX));
+    }
+    (!all.is_empty()).then(|| format!(
+        "Kafka ACLs on transactional ids from before feature level 17 restrict nobody, in {}: to enforce them, remove them and add them again at that level",
+        named.join(", ")
+    ))
+}
 
 /// All statistics but the load come from one revision of the store.
 pub(crate) async fn describe(
@@ -68,6 +82,7 @@ pub(crate) async fn describe(
     let mut brokers = all(keys::brokers()).await?.1;
     advice.extend(crate::feature_level::hold_advice(record.feature_level, &brokers));
     advice.extend(crate::object_stores::advice(&all(keys::object_stores()).await?.1));
+    advice.extend(acl_advice(context));
     brokers.retain(|item| {
         storage::Broker::decode_value(item).map_or(true, |broker| broker.cut_off_from.is_empty())
     });

@@ -55,6 +55,7 @@ pub(crate) use self::{
         ChangeSchemas, DeleteRecords, EndForeignTransaction, ReadMetrics, SetKafkaAcl,
         scope_or_cluster,
     },
+    transactional_ids::is_unenforced,
 };
 use crate::{
     config::{AuthConfig, BrokerConfig, Mode},

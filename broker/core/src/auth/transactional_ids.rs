@@ -26,23 +26,34 @@ pub fn kafka_principal(principal: &Principal) -> String {
     }
 }
 
-/// Whether an entry names the id or a prefix of it, and no such entry is for one of these principals. An entry for `*` lets its
-/// principal use every id, and reserves none.
+fn allows_writing(acl: &KafkaAcl) -> bool {
+    acl.resource_type == TRANSACTIONAL_ID && [ALL, WRITE].contains(&acl.operation)
+}
+
+/// Such an entry lets its principal use every id, and reserves none.
+fn is_wildcard(acl: &KafkaAcl) -> bool {
+    acl.pattern_type != PREFIXED && acl.resource_name == "*"
+}
+
+/// Whether an entry would reserve an id if it were added again.
+pub(crate) fn is_unenforced(acl: &KafkaAcl) -> bool {
+    allows_writing(acl) && !is_wildcard(acl) && !acl.is_enforced
+}
+
+/// Whether an enforced entry names the id or a prefix of it, and no entry lets one of these principals use it.
 fn excludes(acls: &[KafkaAcl], id: &str, principals: impl FnOnce() -> Vec<String>) -> bool {
-    let to_write = acls.iter().filter(|acl| {
-        acl.resource_type == TRANSACTIONAL_ID && [ALL, WRITE].contains(&acl.operation)
+    let mut matching = acls.iter().filter(|acl| {
+        allows_writing(acl)
+            && match acl.pattern_type {
+                PREFIXED => id.starts_with(&acl.resource_name),
+                _ => id == acl.resource_name || is_wildcard(acl),
+            }
     });
-    let is_wildcard = |acl: &KafkaAcl| acl.pattern_type != PREFIXED && acl.resource_name == "*";
-    let reserves = |acl: &KafkaAcl| match acl.pattern_type {
-        PREFIXED => id.starts_with(&acl.resource_name),
-        _ => id == acl.resource_name && !is_wildcard(acl),
-    };
-    if !to_write.clone().any(reserves) {
+    if !matching.clone().any(|acl| acl.is_enforced && !is_wildcard(acl)) {
         return false;
     }
     let principals = principals();
-    let mut own = to_write.filter(|acl| principals.contains(&acl.principal));
-    !own.any(|acl| reserves(acl) || is_wildcard(acl))
+    !matching.any(|acl| principals.contains(&acl.principal))
 }
 
 impl Authorizer {
@@ -89,11 +100,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_to_write_reserves_its_id_or_prefix_and_the_wildcard_reserves_none() {
+    fn an_entry_to_write_reserves_its_id_or_prefix_unless_it_is_old_or_the_wildcard() {
         const LITERAL: i32 = 3;
         let acls = [
             ("User:a", TRANSACTIONAL_ID, WRITE, LITERAL, "pay"),
             ("User:b", TRANSACTIONAL_ID, ALL, PREFIXED, "job-"),
+            ("User:e", TRANSACTIONAL_ID, WRITE, PREFIXED, "pay"),
             ("User:c", TRANSACTIONAL_ID, WRITE, LITERAL, "*"),
             ("User:d", TRANSACTIONAL_ID, 8, PREFIXED, "pay"), // DESCRIBE
             ("User:d", 3, ALL, PREFIXED, "pay"),              // a group
@@ -104,10 +116,11 @@ mod tests {
             pattern_type,
             principal: principal.to_owned(),
             operation,
+            is_enforced: principal != "User:e",
         });
-        for (id, allowed) in [("pay", "ac"), ("job-1", "bc"), ("pay-1", "abcd"), ("*", "abcd")] {
+        for (id, allowed) in [("pay", "ace"), ("job-1", "bc"), ("pay-1", "abcde"), ("*", "abcde")] {
             let may = |user: &char| !excludes(&acls, id, || vec![format!("User:{user}")]);
-            assert_eq!("abcd".chars().filter(may).collect::<String>(), allowed, "{id}");
+            assert_eq!("abcde".chars().filter(may).collect::<String>(), allowed, "{id}");
         }
     }
 }

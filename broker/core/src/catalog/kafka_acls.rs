@@ -22,7 +22,7 @@ impl Catalog {
         Ok(found.map(|(value, _)| value.kafka_acls).unwrap_or_default())
     }
 
-    /// Adds or removes one entry.
+    /// Adds or removes one entry, whether it is enforced or not. Adding never ends its enforcement.
     ///
     /// # Errors
     /// NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
@@ -33,15 +33,20 @@ impl Catalog {
         is_wanted: bool,
     ) -> Result<(), Refusal> {
         let key = keys::namespace(name);
+        let forms = [false, true].map(|is_enforced| KafkaAcl { is_enforced, ..acl.clone() });
         for _ in 0..TRIES_MAX {
             let Some((mut value, revision)) = self.get::<NamespaceValue>(&key).await? else {
                 self.namespace(name).await?; // gives the right refusal
                 continue;
             };
-            if value.kafka_acls.contains(acl) == is_wanted {
+            let is_done = match value.kafka_acls.iter().find(|other| forms.contains(other)) {
+                Some(stored) => is_wanted && (stored.is_enforced || !acl.is_enforced),
+                None => !is_wanted,
+            };
+            if is_done {
                 return Ok(());
             }
-            value.kafka_acls.retain(|other| other != acl);
+            value.kafka_acls.retain(|other| !forms.contains(other));
             value.kafka_acls.extend(is_wanted.then(|| acl.clone()));
             if is_wanted && value.encoded_len() > RECORD_BYTES_MAX {
                 return Err(Refusal::request(format!(

@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use geminga_metadata::{Change, Key, KeyValue, Revision, SharedStore, keys};
+use geminga_metadata::{
+    Change, Key, KeyValue, Revision, SharedStore,
+    keys::{self, ParsedKey},
+};
 use geminga_proto::{
     names::{NamespaceName, TopicName},
     storage::v1::{KafkaAcl, NamespaceValue, TenantValue},
@@ -109,6 +112,20 @@ impl PolicyCache {
             Some(acls) => Ok(acls),
             None => Box::pin(catalog.kafka_acls(namespace)).await.map(Arc::from),
         }
+    }
+
+    /// The namespaces that have such an ACL entry, as last seen.
+    pub(crate) fn namespaces_with(&self, is_such: fn(&KafkaAcl) -> bool) -> Vec<NamespaceName> {
+        let has_one = |level: &Level| {
+            level.kafka_acls.as_deref().is_some_and(|acls| acls.iter().any(is_such))
+        };
+        let levels = self.levels.lock();
+        let found = levels.iter().filter(|(_, level)| has_one(level));
+        let names = found.filter_map(|(key, _)| match keys::parse(key)? {
+            ParsedKey::Namespace(name) => Some(name),
+            _ => None,
+        });
+        names.collect()
     }
 
     /// For a topic that was last changed at this revision.

@@ -63,6 +63,7 @@ pub(super) fn to_stored(acl: &AclCreation, namespace: &NamespaceName) -> Result<
                 pattern_type: acl.resource_pattern_type.into(),
                 principal: acl.principal.clone(),
                 operation: acl.operation.into(),
+                is_enforced: false, // the core decides
             })
         }
         _ => {

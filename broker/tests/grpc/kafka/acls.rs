@@ -4,10 +4,12 @@ use super::{access::logged_in, *};
 use crate::{
     access::on,
     harness::{Cluster, refused},
+    newer::{kill_and_hold_level, remove_older_broker},
 };
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
+const TRANSACTIONAL_ID: i8 = 5;
 const READ: i8 = 3;
 const WRITE: i8 = 4;
 const ANY: i8 = 1;
@@ -52,6 +54,10 @@ async fn described(wire: &mut Wire) -> Result<Vec<(i8, String, i8)>, Code> {
         one.acls.iter().map(|acl| (one.resource_type, one.resource_name.clone(), acl.operation))
     });
     if answer.error_code == Code::NONE { Ok(entries.collect()) } else { Err(answer.error_code) }
+}
+
+async fn take(wire: &mut Wire, id: &str) -> Code {
+    wire.ask(super::transactions::taking(id, 60_000)).await.error_code
 }
 
 /// The number of deleted entries.
@@ -164,10 +170,6 @@ async fn observe_mode_counts_a_missing_grant_once_for_each_request() {
 
 #[tokio::test]
 async fn an_acl_reserves_a_transactional_id_over_kafka_and_the_native_api() {
-    const TRANSACTIONAL_ID: i8 = 5;
-    async fn take(wire: &mut Wire, id: &str) -> Code {
-        wire.ask(super::transactions::taking(id, 60_000)).await.error_code
-    }
     let (cluster, namespace) = (with_access_control().await, "public/default");
     let mut admin = user(&cluster, "admin", &["admin public/default"]).await;
     let grants = ["publish public/default/t"];
@@ -191,4 +193,41 @@ async fn an_acl_reserves_a_transactional_id_over_kafka_and_the_native_api() {
     assert!(delete_all(&mut admin).await.is_ok());
     cluster.grant("user:other publish public/default/t").await;
     native_other.begin_as(namespace, "pay", None).await.expect("it is open again");
+}
+
+#[tokio::test]
+async fn an_acl_from_before_the_upgrade_reserves_nothing_until_it_is_added_again() {
+    let mut cluster = with_access_control().await;
+    kill_and_hold_level(&mut cluster, 16).await;
+    cluster
+        .start_broker(|settings| {
+            on(&mut settings.broker);
+            listens(&mut settings.broker);
+        })
+        .await;
+    let status = async || {
+        let request = geminga_proto::admin::v1::DescribeClusterRequest {};
+        cluster.client().await.admin().describe_cluster(request).await.expect("status").into_inner()
+    };
+    let is_advised = async || {
+        let is_it = |line: &String| line.contains("ACLs") && line.contains("public/default");
+        status().await.advice.iter().any(is_it)
+    };
+    let mut admin = user(&cluster, "admin", &["admin public/default"]).await;
+    let mut other = user(&cluster, "other", &["publish public/default/t"]).await;
+    for id in ["pay", "unused"] {
+        assert_eq!(create(&mut admin, TRANSACTIONAL_ID, id, WRITE).await, Code::NONE);
+    }
+    remove_older_broker(&cluster).await;
+    assert_eq!(create(&mut admin, TRANSACTIONAL_ID, "new", WRITE).await, Code::NONE);
+    let denied = Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+    assert_eq!(take(&mut other, "new").await, denied);
+    assert_eq!(take(&mut other, "pay").await, Code::NONE);
+
+    assert_eq!(create(&mut admin, TRANSACTIONAL_ID, "pay", WRITE).await, Code::NONE);
+    assert_eq!(take(&mut other, "pay").await, denied);
+    assert!(is_advised().await, "one entry is still old");
+    assert_eq!(delete_all(&mut admin).await, Ok(4), "three entries, and the grant of `other`");
+    assert_eq!(described(&mut admin).await, Ok(Vec::new()));
+    assert!(!is_advised().await);
 }

@@ -1,7 +1,7 @@
 //! Access control lists: the grants that a caller administers, and Kafka's entries that have no equivalent grant.
 
 use geminga_proto::{
-    KAFKA_APPLICATIONS_SINCE,
+    ENFORCED_ACLS_SINCE, KAFKA_APPLICATIONS_SINCE,
     access::{Action, Grant, Scope},
     names::NamespaceName,
     storage::v1::KafkaAcl,
@@ -33,7 +33,7 @@ impl Session {
         Ok((grants, entries))
     }
 
-    /// Adds or removes an entry that has no equivalent grant.
+    /// Adds or removes an entry that has no equivalent grant. One that is added once every node is upgraded is enforced.
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
@@ -50,7 +50,15 @@ impl Session {
             let words = "ACLs for groups and transactional ids cannot be stored until every node is upgraded";
             let store = shared.catalog.store();
             shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
-            shared.catalog.set_kafka_acl(namespace, acl, is_wanted).await?;
+            let is_enforced =
+                match shared.feature_level.raise_and_check(ENFORCED_ACLS_SINCE, words, store).await
+                {
+                    Ok(()) => true,
+                    Err(refusal) if refusal.fact("feature_level").is_some() => false,
+                    Err(refusal) => return Err(refusal),
+                };
+            let acl = KafkaAcl { is_enforced, ..acl.clone() };
+            shared.catalog.set_kafka_acl(namespace, &acl, is_wanted).await?;
             let scope = catalog::Scope::Namespace(namespace.clone());
             shared
                 .services
