@@ -40,15 +40,32 @@ pub(crate) async fn store(
         let namespace = Scope::Namespace(segment.topic().namespace().clone());
         client.with(client.pass().fork(), shared.tenant(client.pass(), Some(&namespace)))
     } else {
-        // Any publisher can send messages this way, through a queue of its own.
-        if schemas::validates(segment) {
-            schemas::validate_if_registered(shared, segment, batch.clone()).await?;
-        }
-        let admission = batch::admission(&batch);
-        drop(Box::pin(admission.admit(shared, segment, None, Overload::Refuse)).await?);
+        Box::pin(admit_dead_letters(shared, segment, &batch)).await?;
         Connection::internal(limits)
     };
     unary::store(shared, &sender, segment, batch, (Some(name), true)).await.map(drop)
+}
+
+/// Any publisher can send dead letters to a topic, through a queue of its own. So with `strict_publish` its schema and rate apply.
+async fn admit_dead_letters(
+    shared: &SharedContext,
+    segment: &Segment,
+    batch: &Batch,
+) -> Result<(), Refusal> {
+    let is_strict = match shared
+        .metadata_cache
+        .with_topic(segment.id().topic, |topic| topic.kafka.strict_publish)
+    {
+        Some(is_strict) => is_strict,
+        None => shared.catalog.topic(segment.topic()).await?.kafka.strict_publish,
+    };
+    if !is_strict {
+        return Ok(());
+    }
+    if schemas::validates(segment) {
+        schemas::validate_if_registered(shared, segment, batch.clone()).await?;
+    }
+    batch::admission(batch).admit(shared, segment, None, Overload::Refuse).await.map(drop)
 }
 
 /// Stores a batch that a broker has built for a hidden topic. A repeated one is stored again.

@@ -171,7 +171,7 @@ pub struct QueueWriter<'a> {
     pub topic: &'a TopicName,
     /// None for an inbox. A topic is named by its id, so that a late batch neither creates it again nor reaches its successor.
     pub segment: Option<SegmentId>,
-    /// The messages are new, so all of a topic's rules apply. Dead letters need only match its schema, and keep to its rate.
+    /// The messages are new, so all of a topic's rules apply. To dead letters at most its schema and its rate do.
     pub of_clients: bool,
 }
 

@@ -2,7 +2,9 @@
 
 use geminga_broker::amqp::{Outcome, QueueDeclaration, Value, VirtualHost};
 use geminga_proto::{
-    admin::v1::{CreateSubscriptionRequest, DescribeTopicRequest, SetPoliciesRequest},
+    admin::v1::{
+        CreateSubscriptionRequest, DescribeTopicRequest, SetPoliciesRequest, UpdateTopicRequest,
+    },
     v1::{Policies, SchemaValidation, SubscriptionStart, SubscriptionType},
 };
 
@@ -81,15 +83,50 @@ async fn an_invalid_message_of_a_delay_queue_is_kept_aside_and_a_queue_without_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_messages_of_a_delay_queue_wait_for_the_rate_limit_of_their_target() {
+async fn the_messages_of_a_delay_queue_wait_for_the_rate_of_their_target_even_if_it_is_closed() {
+    for exclusive in [false, true] {
+        let cluster = Cluster::start().await;
+        let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+        let rate = |per_s| Policies { publish_messages_per_s: Some(per_s), ..Policies::default() };
+        target(&client, &host, "orders", rate(0)).await;
+        let delay = QueueDeclaration { exclusive, durable: !exclusive, ..delay_queue("delay") };
+        host.declare_queue(delay).await.expect("declared");
+        assert_eq!(publish_numbers(&host, "delay", 3).await, [Outcome::Stored; 3]);
+        until_refused(&cluster, "RATE_LIMITED").await;
+        if exclusive {
+            host.delete_queue("delay", false, false).await.expect("deleted");
+            let refusals = || {
+                let metrics = cluster.registry.encode();
+                metrics.lines().filter(|line| line.contains("RATE_LIMITED")).collect::<String>()
+            };
+            let before = refusals();
+            eventually("they are refused again", async || refusals() != before).await;
+        }
+        assert_eq!(host.find_queue("orders").await.expect("found").messages, 0);
+        set(&client, "orders", rate(1_000)).await;
+        assert_eq!(bodies(&receive(&host, "orders", 3).await), numbers(3));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_strict_publish_neither_the_schema_nor_the_rate_binds_a_delay_queue() {
     let cluster = Cluster::start().await;
     let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
-    let rate = |per_s| Policies { publish_messages_per_s: Some(per_s), ..Policies::default() };
-    target(&client, &host, "orders", rate(0)).await;
-    host.declare_queue(delay_queue("delay")).await.expect("declared");
+    client.register(NAMESPACE, "orders-value", avro(r#""string""#)).await.expect("id 1");
+    let (name, strict_publish) = (format!("{NAMESPACE}/orders"), Some(false));
+    client.topic(&name, 1).await;
+    let request = UpdateTopicRequest { name, strict_publish, ..Default::default() };
+    client.admin().update_topic(request).await.expect("updated");
+    let policies = Policies {
+        schema_validation: Some(SchemaValidation::Payload.into()),
+        publish_messages_per_s: Some(0),
+        ..Policies::default()
+    };
+    set(&client, "orders", policies).await;
+    for queue in [durable("orders", &[]), delay_queue("delay")] {
+        host.declare_queue(queue).await.expect("declared");
+    }
+    host.bind(binding("amq.fanout", "orders", "")).await.expect("bound");
     assert_eq!(publish_numbers(&host, "delay", 3).await, [Outcome::Stored; 3]);
-    until_refused(&cluster, "RATE_LIMITED").await;
-    assert_eq!(host.find_queue("orders").await.expect("found").messages, 0);
-    set(&client, "orders", rate(1_000)).await;
     assert_eq!(bodies(&receive(&host, "orders", 3).await), numbers(3));
 }

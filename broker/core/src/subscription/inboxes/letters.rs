@@ -7,6 +7,7 @@ use geminga_proto::{
     ids::TopicId,
     inbox::InboxAddress,
     names::{SubscriptionName, TopicName},
+    reason::Reason,
 };
 use geminga_records::StoredBatch;
 use geminga_runtime::backoff::Backoff;
@@ -71,7 +72,7 @@ impl Route {
     }
 
     /// Routes the first of these letters, and returns the number of the last one that is done. A failure is retried until the
-    /// inbox ends.
+    /// inbox ends, and a wait for a queue's rate or schema check beyond that.
     pub(super) async fn send(&self, shared: &SharedContext, inbox: &Inbox, dead: Dead) -> u64 {
         let letters = match self.first_letters(&dead).await {
             Ok(letters) => letters,
@@ -85,7 +86,8 @@ impl Route {
             (letters.letters.last().map_or(0, |letter| letter.number), BACKOFF);
         while let Err(refusal) = router::route(shared, letters.clone()).await {
             shared.metrics.refuse(refusal.reason);
-            if inbox.queue.lock().has_ended {
+            let waits = matches!(refusal.reason, Reason::RateLimited | Reason::Busy);
+            if !waits && inbox.queue.lock().has_ended {
                 tracing::warn!(%refusal, "failed to store the dead letters of an inbox that has ended; they are dropped");
                 shared.metrics.dead_letters_dropped.inc_by(dead.len() as u64);
                 return dead.last().map_or(last, |(letter, _)| letter.number);
