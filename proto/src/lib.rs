@@ -108,6 +108,9 @@ pub const ACTIVE_TOPICS_SINCE: u32 = 17;
 /// From this level on, a Kafka producer can have one epoch for each transaction (KIP-890).
 pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;
 
+/// From this level on, a new Kafka ACL entry reserves its transactional id.
+pub const ENFORCED_ACLS_SINCE: u32 = 17;
+
 /// From this level on, a schema can have Confluent's metadata and rules.
 pub const SCHEMA_EXTENSIONS_SINCE: u32 = 17;
 

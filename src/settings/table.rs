@@ -547,6 +547,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Audit log: the file to which denials and changes are appended as JSON lines; empty: standard error, unless auth.mode is open",
     ),
     setting(
+        "audit.access",
+        Broker,
+        "false",
+        "Also write logins, opened streams and reads of messages to the audit log; repeats are left out for up to 10 minutes",
+    ),
+    setting(
         "shares.weights",
         Broker,
         "",
