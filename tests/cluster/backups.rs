@@ -31,32 +31,12 @@ async fn schema_id(cluster: &Cluster, primitive: &str) -> u32 {
     added.expect("registered").registered.expect("a schema").id
 }
 
-/// Waits until the topic closes one more ledger.
-async fn a_ledger_is_closed(cluster: &Cluster, topic: &str) {
-    let list = ["ledger", "ls", "--topic", topic];
-    let before = cluster.cli(&list).await;
-    let before = before.as_array().expect("a list");
-    let has_changed =
-        |it: &Value| before.iter().all(|old| old["id"] != it["id"] || old["state"] != it["state"]);
-    eventually("a ledger is closed", async || {
-        let ledgers = cluster.cli(&list).await;
-        ledgers
-            .as_array()?
-            .iter()
-            .any(|it| has_changed(it) && it["state"] == "Closed")
-            .then_some(())
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     let backups = tempfile::tempdir().expect("a temporary directory");
     let url = format!("file://{}", backups.path().display());
-    let spec = ClusterSpec {
-        settings: vec![("backup-url", url.clone()), ("ledger-roll-ms", "3000".into())],
-        ..ClusterSpec::default()
-    };
+    let spec =
+        ClusterSpec { settings: vec![("backup-url", url.clone())], ..ClusterSpec::default() };
     let mut cluster = Cluster::start(spec).await;
     let files = tempfile::tempdir().expect("a temporary directory");
     let definitions = files.path().join("definitions.json");
@@ -77,10 +57,20 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     let owner = cluster.owner(load.topic()).await;
     cluster.kill(&owner);
     load.goes_on("another broker serves the topic").await;
-    cluster.start_member(&owner);
-    cluster.ready(&owner).await;
-    a_ledger_is_closed(&cluster, "orders").await;
-    load.goes_on("a ledger has rolled over").await;
+    cluster.start_member_with(&owner, &[("ledger-roll-ms", "3000")]);
+    eventually("it has its share again, and a ledger has rolled over", async || {
+        let rolls = cluster.metric(&owner, "geminga_managed_ledger_rolls_total").await?;
+        (rolls > 0.0).then_some(())
+    })
+    .await;
+    // A segment waits for etcd if that fails in the middle of its move or rollover.
+    cluster.cli(&["broker", "drain", &owner]).await;
+    eventually("the other broker has everything", async || {
+        let brokers = cluster.cli(&["broker", "ls"]).await;
+        brokers.as_array()?.iter().find(|it| it["id"] == owner && it["bundles"] == 0).map(drop)
+    })
+    .await;
+    load.goes_on("nothing moves or rolls over").await;
     cluster.etcd.wipe().await;
     load.goes_on("etcd is there and empty").await;
     for member in cluster.bookies().into_iter().chain(cluster.brokers()) {

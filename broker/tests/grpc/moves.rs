@@ -14,7 +14,10 @@ use geminga_runtime::tasks::Tasks;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::{Client, Cluster, Pair, Producer, SHORT_LEASE, eventually, open_consume};
+use crate::{
+    harness::{Client, Cluster, Pair, Producer, SHORT_LEASE, eventually, open_consume},
+    outage::provisional,
+};
 
 pub(crate) const TOPIC: &str = "public/default/t";
 const SEGMENTS: u32 = 8;
@@ -139,6 +142,26 @@ async fn a_new_broker_gets_its_share_under_load_without_an_error() {
     let share = owners(&client).await.iter().filter(|owner| *owner == "broker-1").count();
     assert_eq!(moves as usize, share, "I20: each moved once, the others not at all");
     drop(other);
+}
+
+#[tokio::test]
+async fn no_move_begins_when_the_store_has_failed_and_the_claims_are_not_provisional_yet() {
+    let pair = Pair::start(|config| config.lease_ttl = 2 * SHORT_LEASE).await;
+    let client = Client::of(&pair.other).await;
+    client.topic(TOPIC, 16).await;
+    let (topic, segment) = (TOPIC.into(), pair.segment_of_other(TOPIC).await);
+    let open = OpenPublish { topic, segment, stream_number: 1, ..OpenPublish::default() };
+    let mut producer = client.open_producer(open).await.expect("opened");
+    producer.publish(1, "before").await;
+    let drain = DrainBrokerRequest { id: "broker-1".into(), cancel: false, balance: false };
+    let (mut admin, mut ready) = (client.admin(), pair.other.ready());
+    let cut = async {
+        ready.wait_for(|ready| !ready).await.expect("it runs");
+        pair.cluster.store.set_partitioned(true);
+    };
+    let (_wished, ()) = tokio::join!(biased; admin.drain_broker(drain), cut);
+    provisional(&pair.cluster).await;
+    assert_eq!(producer.publish(1, "during").await.base_offset, 1);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! here                                     there
+//! the store answers a read of the claim
 //! Expect ────────────────────────────────► prepares; waits for the claim instead of sending clients back
 //! new opens are sent there
 //! GoAway{owner, drain_by} to producers     (they finish, and open there)
@@ -36,7 +37,7 @@ use super::{
     balance::{Move, Situation, Throttle, plan},
     hint, not_owner,
 };
-use crate::errors::Refusal;
+use crate::errors::{Refusal, provisional};
 
 /// Bundles that are handed over at the same time.
 const MOVES_AT_ONCE: usize = 4;
@@ -48,7 +49,7 @@ const IDLE_AT_ONCE: usize = 8;
 pub(super) const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Longest time that a broker waits for a bundle that was announced to it.
 const EXPECT_MAX: Duration = Duration::from_secs(60);
-/// Timeout of a call to the broker that receives a bundle.
+/// Timeout of a call to the store, or to the broker that receives a bundle.
 const TELL_MAX: Duration = Duration::from_secs(2);
 
 impl Ownership {
@@ -153,6 +154,11 @@ impl Ownership {
         let inner = &self.inner;
         let mut slot = slots.acquire().await.ok();
         if let Some(one) = self.loaded_of(bundle).first() {
+            // Claims turn provisional only seconds after the store has failed, and without it nobody could load the segments again.
+            if !*inner.stopping.borrow() {
+                let read = timeout(TELL_MAX, inner.claims.read(bundle)).await;
+                read.map_err(|_| provisional())??;
+            }
             // The other broker redirects clients back if the claim is not released in time.
             let within = u32::try_from((drain + CLOSE_MAX).as_millis()).unwrap_or(u32::MAX);
             let verb = Verb::Expect(Expect { within_ms: within });
