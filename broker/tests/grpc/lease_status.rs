@@ -11,13 +11,12 @@ use geminga_proto::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{Client, Cluster, eventually, reason, refused};
+use crate::harness::{Client, Cluster, SHORT_LEASE, eventually, reason, refused};
 
 const TOPIC: &str = "public/default/t";
-const TTL: Duration = Duration::from_secs(1);
 
 fn short(config: &mut BrokerConfig) {
-    config.lease_ttl = TTL;
+    config.lease_ttl = SHORT_LEASE;
 }
 
 fn open(stream_number: u64, token: bytes::Bytes) -> OpenPublish {
@@ -42,7 +41,7 @@ async fn an_outage_longer_than_the_lease_ends_no_stream_and_the_claims_are_made_
     consumer.delivery().await;
     cluster.store.set_partitioned(true);
     let (begun, mut offset) = (Instant::now(), 1);
-    while begun.elapsed() < TTL * 3 {
+    while begun.elapsed() < SHORT_LEASE * 2 {
         assert_eq!(producer.publish(1, "x").await.base_offset, offset);
         assert_eq!(consumer.delivery().await, [offset]);
         offset += 1;

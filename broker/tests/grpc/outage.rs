@@ -20,7 +20,9 @@ use tonic::Status;
 
 use crate::{
     half,
-    harness::{Client, Cluster, Settings, TIMEOUT, batch, eventually, open_consume, reason},
+    harness::{
+        Client, Cluster, SHORT_LEASE, Settings, TIMEOUT, batch, eventually, open_consume, reason,
+    },
 };
 
 const TOPIC: &str = "public/default/t";
@@ -103,7 +105,7 @@ async fn what_needs_a_change_is_refused(client: &Client) {
 }
 
 async fn started() -> (Cluster, Client) {
-    let cluster = Cluster::start_with(|config| config.lease_ttl = Duration::from_secs(3)).await;
+    let cluster = Cluster::start_with(|config| config.lease_ttl = SHORT_LEASE).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let shared = OpenConsume {
@@ -201,7 +203,7 @@ async fn every_segment_of_a_watched_topic_works_without_the_store_also_after_a_m
 #[tokio::test(flavor = "multi_thread")]
 async fn quiet_topics_with_clients_and_transactions_work_without_the_store() {
     let cluster = Cluster::start_as(|settings| {
-        settings.broker.lease_ttl = Duration::from_secs(3);
+        settings.broker.lease_ttl = SHORT_LEASE;
         settings.broker.sample_interval = Duration::from_millis(50);
         settings.managed.tick = Duration::from_millis(50);
         settings.managed.idle_after = Duration::from_millis(200);

@@ -18,7 +18,7 @@ use super::{
     NAMESPACE, binding, bodies, code, connect, direct, durable, exclusive, message, numbers,
     publish, publish_numbers, receive,
 };
-use crate::harness::{Cluster, Pair, STALE_AFTER, TIMEOUT, eventually};
+use crate::harness::{Cluster, Pair, SHORT_LEASE, STALE_AFTER, TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_published_at_the_other_broker_follows_each_answered_change_and_keeps_its_order() {
@@ -65,7 +65,6 @@ async fn an_exclusive_queue_is_locked_and_reached_everywhere_until_its_connectio
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_is_cut_off_routes_nothing_by_its_old_bindings_and_loses_its_exclusive_queues()
  {
-    let short = |config: &mut BrokerConfig| config.lease_ttl = Duration::from_secs(1);
     let cluster = Cluster::start_with(short).await;
     let here = connect(cluster.broker()).await;
     here.declare_queue(exclusive("inside")).await.expect("declared");
@@ -90,7 +89,6 @@ async fn a_broker_that_is_cut_off_routes_nothing_by_its_old_bindings_and_loses_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_crash_a_client_can_declare_its_exclusive_queue_again_at_once() {
-    let short = |config: &mut BrokerConfig| config.lease_ttl = Duration::from_secs(2);
     let mut cluster = Cluster::start_with(short).await;
     let before = connect(cluster.broker()).await;
     before.declare_queue(exclusive("pidbox")).await.expect("declared");
@@ -100,6 +98,10 @@ async fn after_a_crash_a_client_can_declare_its_exclusive_queue_again_at_once() 
     let host = connect(cluster.broker()).await;
     host.declare_queue(exclusive("pidbox")).await.expect("its name is free");
     assert_eq!(publish(&host, "amq.fanout", "").await, Outcome::Unroutable);
+}
+
+fn short(config: &mut BrokerConfig) {
+    config.lease_ttl = SHORT_LEASE;
 }
 
 /// No lease ends or is renewed by itself within a test.
