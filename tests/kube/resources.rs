@@ -267,7 +267,7 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
 
     // Metrics and health.
     let page = metrics(world.health).await;
-    assert!(page.contains("geminga_operator_leader 1"), "{page}");
+    assert!(page.contains("geminga_operator_leader 1\n"), "{page}");
     assert!(
         page.contains("geminga_operator_reconciles_total{kind=\"Topic\",outcome=\"ready\"}"),
         "{page}"

@@ -118,10 +118,8 @@ async fn started() -> (Cluster, Client) {
 }
 
 pub(crate) async fn provisional(cluster: &Cluster) {
-    eventually("claims are provisional", async || {
-        cluster.registry.encode().contains("geminga_broker_provisional 1")
-    })
-    .await;
+    eventually("claims are provisional", async || cluster.metric("geminga_broker_provisional") > 0)
+        .await;
 }
 
 #[tokio::test]
