@@ -11,6 +11,8 @@ pub(crate) struct KeyState {
     pub(crate) is_native: AtomicBool,
     /// The kind of keys that the segment takes until the metadata store is back to mark the topic.
     pub(crate) unmarked: parking_lot::Mutex<Option<FoundKeys>>,
+    /// A producer waits for the store because others have stored such keys. So the mark `Open` may be outdated.
+    pub(crate) knows_of_unmarked: AtomicBool,
     pub(crate) search: Mutex<KeySearch>,
 }
 

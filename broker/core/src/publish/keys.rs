@@ -130,6 +130,16 @@ impl KeyCheck {
             || (matches!(self.rule, KeyRule::Taken | KeyRule::EndsSampling) && self.has_key)
     }
 
+    /// What a search finds once the keys that need admission are stored.
+    fn kind(&self) -> FoundKeys {
+        let (none, misplaced) = (FoundKeys::default(), self.rule != KeyRule::EndsSampling);
+        match self.writer {
+            Writer::Native => FoundKeys { native: true, ..none },
+            Writer::Kafka => FoundKeys { kafka: true, misplaced, ..none },
+            Writer::Pulsar => FoundKeys { pulsar: true, pulsar_misplaced: misplaced, ..none },
+        }
+    }
+
     /// As the topic is now: it may have grown or switched its partitioner since the check began.
     fn is_misplaced_in(&self, topic: &Topic) -> bool {
         topic.segments.len() as u32 <= self.segments
@@ -156,12 +166,35 @@ pub(super) async fn admit_placed(
     segment: &Arc<Segment>,
     keys: KeyCheck,
 ) -> Result<Topic, Refusal> {
-    match mark_placed(shared, segment, keys).await {
-        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => {
-            admit_unmarked(shared, segment, keys).await
-        }
-        marked => marked,
+    match by_store(segment, keys, mark_placed(shared, segment, keys)).await? {
+        Some(topic) => Ok(topic),
+        None => admit_unmarked(shared, segment, keys).await,
     }
+}
+
+/// Awaits a decision that needs the metadata store. None if that is unavailable, or if such keys are waiting for their mark already.
+async fn by_store<T>(
+    segment: &Segment,
+    keys: KeyCheck,
+    decision: impl Future<Output = Result<T, Refusal>>,
+) -> Result<Option<T>, Refusal> {
+    if *segment.keys().unmarked.lock() == Some(keys.kind()) {
+        return Ok(None);
+    }
+    match decision.await {
+        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => Ok(None),
+        Err(refusal) if refusal.is_transient() => Err(refusal),
+        decided => {
+            segment.keys().knows_of_unmarked.store(false, Relaxed);
+            decided.map(Some)
+        }
+    }
+}
+
+/// Whether the mark says that no stored key keeps other keys out.
+fn is_open(topic: &Topic, segment: &Segment) -> bool {
+    topic.kafka.key_placement() == KeyPlacement::Open
+        && !segment.keys().knows_of_unmarked.load(Relaxed)
 }
 
 #[boxed]
@@ -174,7 +207,6 @@ async fn mark_placed(
     let check = |topic: &Topic| check_mark(topic, writer, keys.is_misplaced_in(topic));
     let mut topic = stored_topic(shared, segment, check).await?;
     for _ in 0..TRIES_MAX {
-        let placement = topic.kafka.key_placement();
         let rule = KeyCheck::rule(shared, &topic, writer);
         if rule == KeyRule::Any {
             return Ok(topic);
@@ -189,7 +221,7 @@ async fn mark_placed(
         }
         let may_adopt = writer == Writer::Kafka;
         // In a cluster without Kafka's listener, native keys that are placed by ranges set no mark.
-        let is_known = may_adopt && placement == KeyPlacement::Open && !topic.is_placed_by_ranges();
+        let is_known = may_adopt && is_open(&topic, segment) && !topic.is_placed_by_ranges();
         let found = match is_known {
             true => FoundKeys::default(),
             false => key_search::in_topic(shared, &topic, segment.id(), writer).await?,
@@ -221,20 +253,11 @@ async fn admit_unmarked(
     keys: KeyCheck,
 ) -> Result<Topic, Refusal> {
     let (topic, unmarked) = (cached_topic(shared, segment).await?, &segment.keys().unmarked);
-    let none = FoundKeys::default();
-    let (kind, placed_as) = match keys.writer {
-        Writer::Native => (FoundKeys { native: true, ..none }, Writer::Native),
-        _ if keys.rule == KeyRule::EndsSampling => {
-            (FoundKeys { kafka: true, ..none }, Writer::Native)
-        }
-        Writer::Kafka => (FoundKeys { kafka: true, misplaced: true, ..none }, Writer::Kafka),
-        Writer::Pulsar => {
-            (FoundKeys { pulsar: true, pulsar_misplaced: true, ..none }, Writer::Pulsar)
-        }
-    };
-    if *unmarked.lock() == Some(kind) {
+    check_mark(&topic, keys.writer, keys.is_misplaced_in(&topic))?;
+    if *unmarked.lock() == Some(keys.kind()) {
         return Ok(topic);
     }
+    let placed_as = if keys.rule == KeyRule::EndsSampling { Writer::Native } else { keys.writer };
     let found = key_search::in_topic(shared, &topic, segment.id(), placed_as).await?;
     let has_others = match placed_as {
         Writer::Native => !found.native && (found.misplaced || found.pulsar_misplaced),
@@ -242,11 +265,12 @@ async fn admit_unmarked(
         Writer::Pulsar => found.native || found.kafka,
     };
     if has_others {
+        segment.keys().knows_of_unmarked.store(true, Relaxed);
         return Err(needs_store(&topic));
     }
     let mut unmarked = unmarked.lock();
     if unmarked.is_none() {
-        *unmarked = Some(kind);
+        *unmarked = Some(keys.kind());
         shared.tasks.spawn("key mark", mark_later(Arc::clone(shared), Arc::clone(segment), keys));
     }
     Ok(topic)
@@ -451,15 +475,16 @@ pub(super) async fn admit_native(
     segment: &Arc<Segment>,
     batch: &Batch,
 ) -> Result<(), Refusal> {
-    let admitted = match mark_native(shared, segment, Some(batch)).await {
-        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => {
+    let (keys, mark) = (KeyCheck::default(), mark_native(shared, segment, Some(batch)));
+    let admit = async {
+        if by_store(segment, keys, mark).await?.is_none() {
             let topic = cached_topic(shared, segment).await?;
             check_not_switched(shared, &topic, segment.id(), batch)?;
-            admit_unmarked(shared, segment, KeyCheck::default()).await.map(drop)
+            admit_unmarked(shared, segment, keys).await?;
         }
-        marked => marked,
+        Ok(())
     };
-    admitted.inspect_err(|refusal| rules::log(shared, segment, refusal))
+    admit.await.inspect_err(|refusal| rules::log(shared, segment, refusal))
 }
 
 /// `batch` is none for keys that are stored already.
@@ -482,7 +507,7 @@ async fn mark_native(
                 segment.keys().is_native.store(true, Relaxed);
                 return Ok(());
             }
-            KeyPlacement::Open if !is_by_pulsar => FoundKeys::default(),
+            _ if is_open(&topic, segment) && !is_by_pulsar => FoundKeys::default(),
             _ => key_search::in_topic(shared, &topic, id, Writer::Native).await?,
         };
         let mark = |stored: &mut Topic| {

@@ -387,10 +387,9 @@ async fn in_an_outage(has_ranges: bool) -> (Cluster, Client, Wire) {
     (cluster, client, wire)
 }
 
-/// Ends the outage, and waits until the topic has this mark.
+/// Waits until the topic has this mark.
 async fn until_marked(cluster: &Cluster, mark: storage::kafka_topic::KeyPlacement) {
     let record = geminga_metadata::keys::topic(cluster.topic_id(TOPIC).await);
-    cluster.store.set_partitioned(false);
     eventually("the topic is marked", async || {
         let stored = cluster.store.get(&record).await.expect("read").1.expect("there");
         let topic = storage::TopicValue::decode(stored.value).expect("a topic");
@@ -413,6 +412,7 @@ async fn first_native_keys_need_no_store_and_keep_misplaced_ones_out() {
         }
         let waits = codes.iter().find(|(code, _)| *code == Code::NOT_ENOUGH_REPLICAS);
         let (_, elsewhere) = waits.expect("a code that clients retry");
+        cluster.store.set_partitioned(false);
         until_marked(&cluster, storage::kafka_topic::KeyPlacement::Native).await;
         assert_eq!(produce_with_retries(&cluster, *elsewhere, "a").await, Code::INVALID_RECORD);
     }
@@ -426,8 +426,10 @@ async fn first_keys_of_another_partitioner_need_no_store_and_keep_native_ones_ou
             assert_eq!(wire.produce("t", index, kafka_keyed("a")).await.0, Code::NONE);
         }
         assert_eq!(refused(publish_keyed(&client, "a").await), Reason::MetadataUnavailable);
-        until_marked(&cluster, storage::kafka_topic::KeyPlacement::Custom).await;
+        // The native producer competes with the mark.
+        cluster.store.set_partitioned(false);
         assert_eq!(publish_with_retries(&cluster, "a").await, Err(Reason::InvalidRequest));
+        until_marked(&cluster, storage::kafka_topic::KeyPlacement::Custom).await;
     }
 }
 
