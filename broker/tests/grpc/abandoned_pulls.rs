@@ -105,6 +105,18 @@ async fn the_late_answer_to_a_share_fetch_is_given_back() {
 }
 
 #[tokio::test]
+async fn the_next_ordered_pull_also_waits_for_a_call_that_was_dropped_after_its_pull() {
+    let (_pair, session, segment) = messages_at("broker-0", SubscriptionType::Failover, 2).await;
+    let (consumer_name, messages_max, wait_ms) = ("c".to_owned(), 1, 10_000);
+    let request = PullRequest { consumer_name, messages_max, wait_ms, ..pulling(segment) };
+    let first = session.pull(request.clone()).await.expect("pulled").deliveries;
+    let release = given_back(segment, &first);
+    drop(session.release_if_dropped(|| DoneRequest { release, ..doing() }));
+    let next = session.pull(request).await.expect("pulled").deliveries;
+    assert_eq!(next[0].deliver, first[0].deliver);
+}
+
+#[tokio::test]
 async fn a_call_that_is_dropped_after_its_pull_gives_the_messages_back() {
     let (pair, session, segment) = one_message_at("broker-1", SubscriptionType::Shared).await;
     let pulled = session.pull(PullRequest { wait_ms: 30_000, ..pulling(segment) }).await;

@@ -3,10 +3,17 @@
 use std::mem::take;
 
 use futures::FutureExt;
-use geminga_proto::v1::DoneRequest;
+use geminga_proto::{
+    names::{SubscriptionName, TopicName},
+    v1::DoneRequest,
+};
 
 use super::{MESSAGES_MAX, done::done};
-use crate::{context::SharedContext, listener::Connection, subscription::spawn_give_back};
+use crate::{
+    context::SharedContext,
+    listener::Connection,
+    subscription::{Origin, spawn_give_back},
+};
 
 /// When it is dropped, it carries out the releases that its function returns.
 #[must_use]
@@ -37,11 +44,19 @@ impl<F: FnOnce() -> DoneRequest> Drop for UnsentMessages<'_, F> {
 
 fn give_back(shared: &SharedContext, connection: Connection, mut request: DoneRequest) {
     let (context, releases) = (shared.clone(), take(&mut request.release));
+    let origin = origin_of(shared, &request);
     let work = async move {
         for some in releases.chunks(MESSAGES_MAX) {
             let part = DoneRequest { release: some.to_vec(), ..request.clone() };
             let _or_their_leases_end = done(&context, &connection, part).await;
         }
     };
-    spawn_give_back(shared, work.boxed());
+    spawn_give_back(shared, origin, work.boxed());
+}
+
+fn origin_of(shared: &SharedContext, request: &DoneRequest) -> Option<Origin> {
+    let cache = &shared.metadata_cache;
+    let topic = cache.topic_named(&TopicName::parse(&request.topic).ok()?)?.id;
+    let found = cache.subscription(topic, &SubscriptionName::parse(&request.subscription).ok()?)?;
+    Some(Origin { topic, subscription: found.id, segment: None })
 }

@@ -1,14 +1,15 @@
 //! Gives back the messages of a pull whose caller has left, or has stopped waiting for a late segment. That counts no attempt.
 //!
 //! The dispatcher does so itself until it answers. This module covers the answer's way from there, and `messages::unsent` the rest of
-//! the call. The next pull waits for that, so it does not overtake those messages. Whatever fails here comes again when its lease ends.
+//! the call. The next ordered pull through this broker waits for that, so it does not overtake those messages. Whatever fails here
+//! comes again when its lease ends.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use geminga_proto::{
-    ids::{SegmentId, SubscriptionId},
-    v1::{Delivery, Release, Settle, SettleRequest, settle::Verb},
+    ids::{SegmentId, SubscriptionId, TopicId},
+    v1::{Delivery, Release, Settle, SettleRequest, SubscriptionType, settle::Verb},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -32,9 +33,18 @@ const RELEASES_AT_ONCE: usize = 4;
 
 type Deliveries = Result<Vec<Delivery>, Refusal>;
 
-/// The abandoned pulls whose messages this broker is giving back, each with a token that is cancelled at its end.
+/// The origin of messages that are given back.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    pub topic: TopicId,
+    pub subscription: SubscriptionId,
+    /// None for any.
+    pub segment: Option<u32>,
+}
+
+/// The give-backs that this broker runs, each with a token that is cancelled at its end.
 #[derive(Default)]
-pub(crate) struct GiveBacks(Mutex<Vec<(SegmentId, SubscriptionId, CancellationToken)>>);
+pub(crate) struct GiveBacks(Mutex<Vec<(Origin, CancellationToken)>>);
 
 /// A pull on one segment.
 pub(crate) struct SegmentPull<'a> {
@@ -45,16 +55,19 @@ pub(crate) struct SegmentPull<'a> {
 }
 
 impl SegmentPull<'_> {
-    /// Waits until earlier pulls on this segment and subscription have given their messages back. Cancel-safe.
+    /// Waits until earlier pulls on this segment have given their messages back, if the subscription keeps an order. Cancel-safe.
     pub(super) async fn after_give_backs(&self) {
-        let mut earlier = {
-            let mut running = self.shared.services.give_backs.0.lock();
-            running.retain(|(.., ended)| !ended.is_cancelled());
-            running.clone()
+        let is_earlier = |(of, ended): &&(Origin, CancellationToken)| {
+            (of.topic, of.subscription) == (self.id.topic, self.subscription.id)
+                && of.segment.is_none_or(|segment| segment == self.id.segment)
+                && !ended.is_cancelled()
         };
-        earlier.retain(|(id, of, _)| (*id, *of) == (self.id, self.subscription.id));
-        for (.., ended) in earlier {
-            ended.cancelled().await;
+        if self.subscription.settings.r#type() != SubscriptionType::Shared {
+            let running = &self.shared.services.give_backs.0;
+            let earlier = Vec::from_iter(running.lock().iter().filter(is_earlier).cloned());
+            for (_, ended) in earlier {
+                ended.cancelled().await;
+            }
         }
     }
 
@@ -87,14 +100,8 @@ impl SegmentPull<'_> {
         let Some(topic) = cached else { return };
         let (shared, connection) = (Arc::clone(self.shared), self.connection.clone());
         let (of, segment) = ((topic, self.subscription.clone()), self.id.segment);
-        let ended = CancellationToken::new();
-        let mut running = self.shared.services.give_backs.0.lock();
-        running.retain(|(.., ended)| !ended.is_cancelled());
-        running.push((self.id, self.subscription.id, ended.clone()));
-        drop(running);
-        let ends = ended.drop_guard();
+        let origin = Origin { topic: of.0.id, subscription: of.1.id, segment: Some(segment) };
         let work = async move {
-            let _ends = ends;
             let release = |delivery: Delivery| {
                 let (ranges, handle) = (delivery.deliver, delivery.handle);
                 let verb = Some(Verb::Release(Release { ranges, handle, ..Release::default() }));
@@ -110,14 +117,24 @@ impl SegmentPull<'_> {
             let deliveries = answer.await.unwrap_or_default();
             stream::iter(deliveries).for_each_concurrent(RELEASES_AT_ONCE, release).await;
         };
-        spawn_give_back(self.shared, work.boxed());
+        spawn_give_back(self.shared, Some(origin), work.boxed());
     }
 }
 
 /// Runs `work` in the background for the time of one call, unless too many such tasks run.
-pub(crate) fn spawn_give_back(shared: &SharedContext, work: BoxFuture<'static, ()>) {
-    let context = Arc::clone(shared);
+pub(crate) fn spawn_give_back(
+    shared: &SharedContext,
+    origin: Option<Origin>,
+    work: BoxFuture<'static, ()>,
+) {
+    let (context, ended) = (Arc::clone(shared), CancellationToken::new());
+    let mut running = shared.services.give_backs.0.lock();
+    running.retain(|(_, ended)| !ended.is_cancelled());
+    running.extend(origin.map(|origin| (origin, ended.clone())));
+    drop(running);
+    let ends = ended.drop_guard();
     shared.tasks.spawn("give back", async move {
+        let _ends = ends;
         let Ok(_permit) = context.remote_waits.give_backs.try_acquire() else { return };
         let _or_their_leases_end = timeout(context.config.limits.unary_deadline, work).await;
     });
