@@ -2,7 +2,10 @@
 //! sequence, so a copy that is published again after a crash is stored once (L1). Those of a subscription that asks for it go to the
 //! [`router`] instead, unless a queue's schema refuses them.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use futures::future::BoxFuture;
 use geminga_managed_ledger::StoredBatch;
@@ -52,6 +55,8 @@ pub(super) struct DeadLetters {
     /// The subscription at the dispatcher's start, if it has a router.
     routed: Option<Arc<Subscription>>,
     kept: Arc<Mutex<Option<Kept>>>,
+    /// Letters in a batch: 1 after an invalid letter, and twice as many after each routed batch.
+    batch_max: Arc<AtomicUsize>,
 }
 
 /// The last batch that could not be split, if a copy has its bytes.
@@ -88,6 +93,7 @@ impl DeadLetters {
             subscription: subscription.name.clone(),
             routed: subscription.flags.routes_dead_letters.then(|| Arc::new(subscription.clone())),
             kept: Arc::default(),
+            batch_max: Arc::new(AtomicUsize::new(usize::MAX)),
         };
         this.settings(&subscription.settings);
         this
@@ -112,6 +118,7 @@ impl DeadLetters {
         let (this, shared, segment) = (self.clone(), Arc::clone(shared), Arc::clone(segment));
         Box::pin(async move {
             let mut forwarder = Forwarder::new(MessageKind::DeadLetter, letters.as_slice());
+            forwarder.limit_batches(this.batch_max.load(Relaxed));
             let first = &letters[0];
             let (mut prev, mut extent) = (first.number - 1, Extent::Whole);
             let timeout = shared.config.limits.letter_timeout;
@@ -146,12 +153,16 @@ impl DeadLetters {
                     }
                     _ => {}
                 }
+                shared.metrics.refuse(refusal.reason);
+                if let Some(pause) = router::rate_pause(&refusal) {
+                    sleep(pause).await;
+                    continue;
+                }
                 let id = segment.id();
                 tracing::warn!(
                     topic = %id.topic, segment = id.segment, subscription = %this.subscription,
                     offset = first.offset, %refusal, "failed to store a dead letter; will retry"
                 );
-                shared.metrics.refuse(refusal.reason);
                 sleep(forwarder.next_pause()).await;
             }
         })
@@ -262,7 +273,8 @@ impl DeadLetters {
             return Ok(letters[0].number);
         };
         let producer = self.producer.clone();
-        router::route(shared, Letters { topic, subscription, producer, letters: found }).await?;
+        router::route(shared, Letters { topic, subscription, producer, letters: found }, false)
+            .await?;
         Ok(last)
     }
 
@@ -277,12 +289,22 @@ impl DeadLetters {
         let mut invalid = None;
         if let Some(subscription) = self.routed(shared, segment) {
             match Box::pin(self.try_route(shared, segment, subscription, (letters, extent))).await {
-                // A larger batch is halved until the letter is alone.
-                Err(refusal) if refusal.reason == Reason::SchemaViolation && letters.len() == 1 => {
+                Err(refusal) if refusal.reason == Reason::SchemaViolation => {
+                    shared.metrics.refuse(refusal.reason);
+                    if letters.len() > 1 {
+                        return Err(refusal); // the batch is halved until the letter is alone
+                    }
+                    self.batch_max.store(1, Relaxed);
                     invalid = Some([DeadLetter { reason: refusal.message, ..letters[0].clone() }]);
                 }
-                routed => return routed,
+                Err(refusal) => return Err(refusal),
+                Ok(last) => {
+                    self.batch_max.store(self.batch_max.load(Relaxed).saturating_mul(2), Relaxed);
+                    return Ok(last);
+                }
             }
+        } else {
+            self.batch_max.store(usize::MAX, Relaxed);
         }
         let letters = invalid.as_ref().map_or(letters, |one| one.as_slice());
         let name = TopicName::parse(&self.topic.lock().clone())?;

@@ -1,7 +1,7 @@
 //! Sends dead letters to the queues that the extension chooses, as AMQP's dead-letter exchanges do. A letter's number
 //! is its sequence at each queue, so each stores it once, also if the letters are sent again in other batches after a crash (L1).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_proto::{
@@ -9,7 +9,7 @@ use geminga_proto::{
     key_hash::key_hash,
     names::{SubscriptionName, TopicName},
     reason::Reason,
-    v1::Batch,
+    v1::{Batch, PublishRequest},
 };
 
 use super::{
@@ -21,22 +21,42 @@ use crate::{
     errors::Refusal,
     hooks::{Extension, Letters, RoutedLetter, Routes},
     lifecycle,
+    listener::Connection,
+    publish,
 };
 
 /// Queues that are sent to at a time.
 const TARGETS_AT_ONCE: usize = 16;
+/// So that letters notice a raised rate.
+const RATE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Routes the letters and stores their copies. It may be repeated.
+/// Whether a queue's rate or schema check asks its letters to wait.
+pub(super) fn is_wait(refusal: &Refusal) -> bool {
+    matches!(refusal.reason, Reason::RateLimited | Reason::Busy)
+}
+
+/// The pause that a queue's rate asks for. A backoff would make the letters slower than that rate.
+pub(super) fn rate_pause(refusal: &Refusal) -> Option<Duration> {
+    let pause = refusal.retry_after.filter(|_| refusal.reason == Reason::RateLimited)?;
+    Some(pause.min(RATE_PAUSE_MAX))
+}
+
+/// Routes the letters and stores their copies. It may be repeated. An inbox's letters that are `overdue` are set aside where they
+/// would have to wait.
 ///
 /// # Errors
 /// An error of the router, or of a queue. Other queues may have stored their copies. SCHEMA_VIOLATION only if no
 /// queue failed for another reason, and never for the letters of an inbox.
-pub(super) async fn route(shared: &SharedContext, letters: Letters) -> Result<(), Refusal> {
+pub(super) async fn route(
+    shared: &SharedContext,
+    letters: Letters,
+    overdue: bool,
+) -> Result<(), Refusal> {
     let router = shared.extension()?;
     let producer = letters.producer.clone();
     let inbox = InboxAddress::of(&letters.topic).map(|_| letters.subscription.name.clone());
     let waits = router.keeps_letters(&letters.subscription);
-    let from = Origin { producer: &producer, waits, inbox: inbox.as_ref() };
+    let from = Origin { producer: &producer, waits, inbox: inbox.as_ref(), overdue };
     let routes = router.route_letters(letters).await?;
     for step in if from.waits { in_order(routes) } else { vec![routes] } {
         let stores: Vec<_> = step
@@ -83,6 +103,7 @@ struct Origin<'a> {
     waits: bool,
     /// Its name, if it is an inbox, which has no dead-letter topic of its own.
     inbox: Option<&'a SubscriptionName>,
+    overdue: bool,
 }
 
 /// Stores the copies that the queue does not have yet. Unless the dead letters wait, those that it refuses by themselves are dropped,
@@ -90,7 +111,7 @@ struct Origin<'a> {
 async fn store(
     shared: &SharedContext,
     router: &dyn Extension,
-    Origin { producer, waits, inbox }: Origin<'_>,
+    Origin { producer, waits, inbox, overdue }: Origin<'_>,
     to: TopicName,
     copies: Vec<RoutedLetter>,
 ) -> Result<(), Refusal> {
@@ -106,7 +127,7 @@ async fn store(
             forwarder.on_stored();
             continue;
         };
-        if refusal.reason == Reason::SchemaViolation {
+        if refusal.reason == Reason::SchemaViolation || (overdue && is_wait(&refusal)) {
             let Some(inbox) = inbox else { return Err(refusal) };
             if forwarder.on_refusal(&refusal, || false) != Verdict::Halved {
                 let aside = to.of_dead_letters(inbox, segment.map_or(0, |id| id.topic.0));
@@ -130,7 +151,7 @@ async fn store(
     Ok(())
 }
 
-/// Stores copies once in a dead-letter topic, which is created if it is missing.
+/// Stores copies once in a dead-letter topic, which is created if it is missing. No rate limits them.
 async fn set_aside(
     shared: &SharedContext,
     producer: &str,
@@ -149,8 +170,15 @@ async fn set_aside(
     if forwarder.remaining().is_empty() {
         return Ok(());
     }
-    let writer = QueueWriter { producer, topic: name, segment, of_clients: false };
-    writer.store(shared, batch_of(forwarder.remaining())).await
+    let request = PublishRequest {
+        topic: name.to_string(),
+        segment: segment.map(|id| id.segment),
+        producer_name: producer.to_owned(),
+        batch: Some(batch_of(forwarder.remaining())),
+        sequences_have_gaps: true,
+    };
+    let own = Connection::internal(&shared.config.limits);
+    publish::publish_admitted(shared, &own, request).await.map(drop)
 }
 
 fn batch_of(letters: &[RoutedLetter]) -> Batch {
@@ -160,4 +188,18 @@ fn batch_of(letters: &[RoutedLetter]) -> Batch {
         (letter.record.clone(), hash, letter.schedule)
     });
     copies::batch(messages.collect(), (number(letters.first()), number(letters.last())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn letters_pause_as_long_as_a_rate_asks_and_other_refusals_leave_that_to_the_backoff() {
+        let pause = |reason, pause| rate_pause(&Refusal::new(reason, "refused").after(pause));
+        let short = Duration::from_millis(7);
+        assert_eq!(pause(Reason::RateLimited, short), Some(short));
+        assert_eq!(pause(Reason::RateLimited, Duration::MAX), Some(RATE_PAUSE_MAX));
+        assert_eq!(pause(Reason::Busy, short), None);
+    }
 }

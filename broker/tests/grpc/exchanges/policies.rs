@@ -1,5 +1,7 @@
 //! The policies of a topic hold for the messages that a dead-letter exchange routes there.
 
+use std::time::Duration;
+
 use geminga_broker::amqp::{Outcome, QueueDeclaration, Value, VirtualHost};
 use geminga_proto::{
     admin::v1::{
@@ -129,4 +131,40 @@ async fn without_strict_publish_neither_the_schema_nor_the_rate_binds_a_delay_qu
     host.bind(binding("amq.fanout", "orders", "")).await.expect("bound");
     assert_eq!(publish_numbers(&host, "delay", 3).await, [Outcome::Stored; 3]);
     assert_eq!(bodies(&receive(&host, "orders", 3).await), numbers(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_letters_of_a_closed_exclusive_queue_are_set_aside_when_they_have_waited_too_long() {
+    let cluster = Cluster::start_with(|config| config.limits.letter_timeout = Duration::ZERO).await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    // The dead-letter topic inherits this rate.
+    let policies = Policies { publish_messages_per_s: Some(0), ..Policies::default() };
+    client.set_policies(policies).await.expect("set");
+    target(&client, &host, "orders", policies).await;
+    let delay = QueueDeclaration { exclusive: true, durable: false, ..delay_queue("delay") };
+    host.declare_queue(delay).await.expect("declared");
+    assert_eq!(publish_numbers(&host, "delay", 1).await, [Outcome::Stored]);
+    until_refused(&cluster, "RATE_LIMITED").await;
+    host.delete_queue("delay", false, false).await.expect("deleted");
+    assert_eq!(kept(&client, &host, "orders~inbox~dlq", 1).await, numbers(1));
+    assert_eq!(host.find_queue("orders").await.expect("found").messages, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_of_many_invalid_messages_is_routed_once() {
+    const COUNT: usize = 32;
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    client.register(NAMESPACE, "orders-value", avro(r#""string""#)).await.expect("id 1");
+    let schema_validation = Some(SchemaValidation::Id.into());
+    target(&client, &host, "orders", Policies { schema_validation, ..Policies::default() }).await;
+    host.declare_queue(delay_queue("delay")).await.expect("declared");
+    assert_eq!(publish_numbers(&host, "delay", COUNT).await, [Outcome::Stored; COUNT]);
+    assert_eq!(kept(&client, &host, "delay~amqp~dlq", COUNT).await, numbers(COUNT));
+    let metrics = cluster.registry.encode();
+    let counted = metrics.lines().find_map(|line| {
+        line.split_once(r#"refused_total{reason="SCHEMA_VIOLATION"} "#)?.1.parse::<usize>().ok()
+    });
+    let halvings = COUNT.ilog2() as usize;
+    assert!(counted.is_some_and(|n| (COUNT..=COUNT + halvings).contains(&n)), "{counted:?}");
 }

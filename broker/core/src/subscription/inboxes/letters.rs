@@ -1,18 +1,17 @@
 //! Hands an inbox's dead letters to the router.
 
-use std::io;
+use std::{io, sync::OnceLock};
 
 use geminga_metadata::Revision;
 use geminga_proto::{
     ids::TopicId,
     inbox::InboxAddress,
     names::{SubscriptionName, TopicName},
-    reason::Reason,
 };
 use geminga_records::StoredBatch;
 use geminga_runtime::backoff::Backoff;
 use prost::Message;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     super::{
@@ -37,6 +36,8 @@ pub(super) struct Route {
     topic: TopicName,
     subscription: Subscription,
     producer: String,
+    /// When letters first had to wait after the end of the inbox.
+    waits_since: OnceLock<Instant>,
 }
 
 impl Route {
@@ -68,11 +69,12 @@ impl Route {
             topic: address.topic().clone(),
             subscription,
             producer: format!("inbox~{number:016x}~dlq"),
+            waits_since: OnceLock::new(),
         }
     }
 
     /// Routes the first of these letters, and returns the number of the last one that is done. A failure is retried until the
-    /// inbox ends, and a wait for a queue's rate or schema check beyond that.
+    /// inbox ends. Beyond that, letters wait `letter_timeout` for a queue's rate or schema check, and have as long again to be set aside.
     pub(super) async fn send(&self, shared: &SharedContext, inbox: &Inbox, dead: Dead) -> u64 {
         let letters = match self.first_letters(&dead).await {
             Ok(letters) => letters,
@@ -84,19 +86,30 @@ impl Route {
         };
         let (last, mut backoff) =
             (letters.letters.last().map_or(0, |letter| letter.number), BACKOFF);
-        while let Err(refusal) = router::route(shared, letters.clone()).await {
+        let timeout = shared.config.limits.letter_timeout;
+        loop {
+            let waited = self.waits_since.get().map(Instant::elapsed);
+            let overdue = waited.is_some_and(|waited| waited >= timeout);
+            let Err(refusal) = router::route(shared, letters.clone(), overdue).await else {
+                return last;
+            };
             shared.metrics.refuse(refusal.reason);
-            let waits = matches!(refusal.reason, Reason::RateLimited | Reason::Busy);
-            if !waits && inbox.queue.lock().has_ended {
+            let goes_on = waited.map_or(router::is_wait(&refusal), |waited| waited / 2 < timeout);
+            let has_ended = inbox.queue.lock().has_ended;
+            if has_ended && goes_on {
+                self.waits_since.get_or_init(Instant::now);
+            } else if has_ended {
                 tracing::warn!(%refusal, "failed to store the dead letters of an inbox that has ended; they are dropped");
                 shared.metrics.dead_letters_dropped.inc_by(dead.len() as u64);
                 return dead.last().map_or(last, |(letter, _)| letter.number);
             }
-            tracing::warn!(%refusal, "failed to store the dead letters of an inbox; will retry");
+            let pause = router::rate_pause(&refusal).unwrap_or_else(|| {
+                tracing::warn!(%refusal, "failed to store the dead letters of an inbox; will retry");
+                backoff.next_pause()
+            });
             inbox.change(|queue| queue.is_routing.send_replace(false));
-            sleep(backoff.next_pause()).await;
+            sleep(pause).await;
         }
-        last
     }
 
     /// # Errors
