@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     harness::{TIMEOUT, eventually_ok},
-    samples::{APPLICATIONS, COVERAGE, KAFKA, KEYS, TRANSACTIONS},
+    samples::{ACLS, APPLICATIONS, COVERAGE, KAFKA, KEYS, TRANSACTIONS},
     servers::Server,
 };
 
@@ -111,4 +111,17 @@ async fn data_with_a_partial_subscription_and_a_log_start_for_groups_opens_whole
     let start = [expired, &NO_ERROR, &no_time.to_be_bytes(), &2i64.to_be_bytes()];
     answers(&server, LIST_OFFSETS, &request, &start).await;
     crate::compare(&COVERAGE, &server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_acl_still_reserves_its_transactional_id() {
+    const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: [u8; 2] = [0, 53];
+    let (directory, flags) = (ACLS.unpacked(), [("auth-mode", "on".to_owned())]);
+    let server = Server::standalone_with(directory.path(), &flags).await.expect("it opens");
+    crate::compare(&ACLS, &server);
+    let address = server.kafka.as_deref().expect("a standalone");
+    for (id, code) in [("reserved", TRANSACTIONAL_ID_AUTHORIZATION_FAILED), ("open", NO_ERROR)] {
+        let request = [&text(id)[..], &60_000_u32.to_be_bytes()].concat();
+        assert_eq!(call(address, INIT_PRODUCER_ID, &request)[4..6], code, "{id}");
+    }
 }

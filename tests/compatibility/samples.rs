@@ -88,6 +88,8 @@ pub(crate) const COVERAGE: Sample = sample!("aa63965", "coverage");
 pub(crate) const RESTORED: Sample = sample!("273f550", "restored");
 /// A topic that is active until 2090.
 pub(crate) const ACTIVE: Sample = sample!("308a80d", "active");
+/// A Kafka ACL entry that reserves the transactional id `reserved`.
+pub(crate) const ACLS: Sample = sample!("bb12fab", "acls");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];

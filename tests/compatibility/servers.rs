@@ -34,6 +34,14 @@ impl Server {
     /// # Errors
     /// Returns its output if it exited before it served.
     pub(crate) async fn standalone(directory: &Path) -> Result<Self, String> {
+        Self::standalone_with(directory, &[]).await
+    }
+
+    /// As [`Self::standalone`], with more flags.
+    pub(crate) async fn standalone_with(
+        directory: &Path,
+        more: &[(&str, String)],
+    ) -> Result<Self, String> {
         let [address, kafka] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
         let data = directory.join("data");
         let flags = [
@@ -44,6 +52,7 @@ impl Server {
             ("amqp-listen", "off".to_owned()),
             ("tier-url", tier_url(directory)),
         ];
+        let flags = [&flags[..], more].concat();
         let processes = vec![start("standalone", directory, "health-listen", &flags)];
         let directory = directory.into();
         Self { address, kafka: Some(kafka), directory, processes, etcd: None }.ready().await

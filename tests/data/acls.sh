@@ -8,6 +8,7 @@ allow() {
 
 content_of_acls() {
     allow pay reserved
+    g grant add anonymous manage public/default
 }
 
 questions_of_acls() {
