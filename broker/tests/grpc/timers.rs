@@ -7,7 +7,8 @@ use geminga_proto::v1::{OpenConsume, SubscriptionType};
 use crate::{
     harness::{Client, Cluster, Consumer, SHORT_DEADLINE_MS, eventually},
     types::{
-        TOPIC, accept, delays::delayed, delivery, offsets, open, publish_batch, settings, settle,
+        TOPIC, accept, delays::delayed, delivery, offsets, open, publish_batch, reopened, settings,
+        settle,
     },
 };
 
@@ -22,9 +23,7 @@ async fn consumers(client: &Client) -> Vec<Consumer> {
         [SubscriptionType::Shared, SubscriptionType::KeyShared].repeat(2).into_iter().enumerate()
     {
         let open = OpenConsume { subscription: format!("s{n}"), ..open("one", &settings(kind)) };
-        let consumer = client.open_consumer(open).await.expect("opened");
-        consumer.credit(1 << 40, 1 << 40).await;
-        all.push(consumer);
+        all.push(reopened(client, open).await);
     }
     all
 }

@@ -28,11 +28,22 @@ impl<B: Batch> Core<B> {
         self.offsets.timers() + self.offsets.fired_timers()
     }
 
-    /// The most timers that the backlog can need; none if no batch had delays.
+    /// The timers that would give one to each delayed message that is known; none if no batch had delays.
     #[must_use]
     pub fn timers_wanted(&self) -> Option<u64> {
-        let most = self.terms.limits().parked_messages_max;
-        self.timers.are_expected().then(|| self.offsets.backlog().min(most))
+        self.timers.are_expected().then(|| {
+            let coming = self.timers.coming(self.offsets.frontier());
+            let known = self.timers_in_use() + self.offsets.deferred().offsets().len() + coming;
+            known.min(self.terms.limits().parked_messages_max)
+        })
+    }
+
+    /// Counts a batch with delays that was read.
+    pub(super) fn note_delays(&mut self, batch: &B) {
+        self.timers.note_read(batch.count());
+        let frontier = self.offsets.frontier();
+        let coming = self.count_not_due(batch, &[(batch.base().max(frontier), batch.end())]);
+        self.timers.note_coming(coming, (frontier, batch.end()));
     }
 
     /// An estimate of the memory of timers and deferred messages.
@@ -48,12 +59,33 @@ impl<B: Batch> Core<B> {
 
     /// A message that was never delivered waits for its time: with a timer of its own, or deferred if all timers are nearer.
     pub(super) fn park(&mut self, offset: u64, due: u64) {
-        self.reading.pass_delayed();
+        self.reading.pass_delayed(1);
+        self.timers.note_parked(1);
         if self.free_timer_for(due) {
             self.put(offset, offset + 1, Some(delayed(due)));
         } else {
             self.defer((due, offset, offset + 1));
         }
+    }
+
+    /// Parks the fresh message at `start`. If it is deferred, so are the next ones below `end` that get no timer either, as one run.
+    /// Returns the offset after them.
+    pub(super) fn park_from(&mut self, batch: &B, start: u64, end: u64) -> u64 {
+        let due_of = |offset: u64| batch.deliver_at((offset - batch.base()) as u32);
+        let last_timer = self.offsets.most_distant().map_or(0, |timer| timer.0);
+        let (is_full, now) = (!self.has_capacity_for_timer(), self.terms.now());
+        let distant = (start..end).map(due_of);
+        let distant = distant.take_while(|due| is_full && *due >= last_timer && *due > now);
+        let (messages, due) = distant
+            .fold((0_u64, u64::MAX), |(messages, first), due| (messages + 1, due.min(first)));
+        if messages == 0 {
+            self.park(start, due_of(start));
+            return start + 1;
+        }
+        self.reading.pass_delayed(messages);
+        self.timers.note_parked(messages);
+        self.defer((due, start, start + messages));
+        start + messages
     }
 
     pub(super) fn has_capacity_for_timer(&self) -> bool {

@@ -218,7 +218,7 @@ impl<B: Batch> Core<B> {
         let delays = !in_order && batch.has_delays();
         let (mut runs, mut messages): (Vec<(u64, u64)>, u64) = (Vec::new(), 0);
         while messages < capacity && runs.len() < RUNS_MAX {
-            let Some((start, until)) = self.offsets.next_fresh(at, end) else {
+            let Some((start, fresh_end)) = self.offsets.next_fresh(at, end) else {
                 at = end;
                 break;
             };
@@ -227,7 +227,7 @@ impl<B: Batch> Core<B> {
             if ready_first && in_order {
                 break;
             }
-            let until = until.min(start.saturating_add(capacity - messages));
+            let until = fresh_end.min(start.saturating_add(capacity - messages));
             if !delays {
                 runs.push((start, until));
                 (messages, at) = (messages + until - start, until);
@@ -239,11 +239,10 @@ impl<B: Batch> Core<B> {
                     Some((_, last)) if *last == start => *last += 1,
                     _ => runs.push((start, start + 1)),
                 }
-                messages += 1;
+                (messages, at) = (messages + 1, start + 1);
             } else {
-                self.park(start, due);
+                at = self.park_from(batch, start, fresh_end);
             }
-            at = start + 1;
         }
         (runs, messages, at)
     }

@@ -85,7 +85,7 @@ impl<B: Batch> Core<B> {
         let mut gone = RangeSet::default();
         for batch in batches {
             if batch.has_delays() && self.terms.is_shared() {
-                self.timers.note_read(batch.count());
+                self.note_delays(&batch);
             }
             if batch.open_txn().is_some() {
                 // Its transaction may have ended since, so nothing but the parking of fresh messages may use it.

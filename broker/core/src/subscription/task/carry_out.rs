@@ -48,8 +48,10 @@ impl Dispatcher {
         match action {
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::Read { of, generation, from, bytes_max, messages_max } => {
+                // A read from the cache gives timers to deferred messages at once, and brings fresh ones that need them next.
+                self.limit_timers();
                 self.read((of, generation), from, (bytes_max, messages_max));
-                self.limit_timers(); // before the core sees the first delayed messages
+                self.limit_timers();
             }
             Action::Record { id, change } => self.record(id, change),
             Action::Revoke { consumer, attempt, seeks, runs } => {

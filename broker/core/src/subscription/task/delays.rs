@@ -50,7 +50,7 @@ impl Drop for Timers {
 }
 
 impl Dispatcher {
-    /// Asks for a share of the broker's timers: at once when the backlog has outgrown the last demand, and otherwise at intervals.
+    /// Asks for a share of the broker's timers: at once when the demand has grown, and otherwise at intervals.
     pub(super) fn limit_timers(&mut self) {
         let Some(wanted) = self.core.timers_wanted() else { return };
         let wanted = if wanted <= TIMERS_MIN { 0 } else { wanted.next_power_of_two() };

@@ -10,11 +10,14 @@ pub(crate) struct Timers {
     are_expected: bool,
     /// Messages of such batches that were read since the last break.
     read: u64,
+    /// Delayed messages that were read ahead of the frontier and are not parked yet, and an offset after all of them.
+    coming: u64,
+    coming_until: u64,
 }
 
 impl Timers {
     pub(crate) fn new(max: u64) -> Self {
-        Self { max, are_expected: false, read: 0 }
+        Self { max, are_expected: false, read: 0, coming: 0, coming_until: 0 }
     }
 
     /// At least one, so that deferred messages that are due can always be read.
@@ -34,6 +37,20 @@ impl Timers {
     pub(crate) fn note_read(&mut self, messages: u32) {
         self.are_expected = true;
         self.read += u64::from(messages);
+    }
+
+    /// The delayed messages that are known to lie ahead of the frontier. One that was read twice may count twice.
+    pub(crate) fn coming(&self, frontier: u64) -> u64 {
+        if frontier < self.coming_until { self.coming } else { 0 }
+    }
+
+    pub(crate) fn note_coming(&mut self, messages: u64, (frontier, until): (u64, u64)) {
+        self.coming = self.coming(frontier) + messages;
+        self.coming_until = self.coming_until.max(until);
+    }
+
+    pub(crate) fn note_parked(&mut self, messages: u64) {
+        self.coming = self.coming.saturating_sub(messages);
     }
 
     /// Whether a break is due. If so, it counts as taken.

@@ -240,6 +240,21 @@ fn a_deferred_message_that_is_due_precedes_the_later_ones_of_its_key() {
 }
 
 #[test]
+fn a_subscription_wants_timers_for_its_delayed_messages_and_not_for_its_backlog() {
+    let due_of = |offset: u64| if offset < 3 { DAY_MS + offset } else { 0 };
+    let mut run = Run::new(Kind::Shared, MANY, 100, 100, due_of);
+    run.core.set_credit(1, 1, MANY);
+    let is_read = |action: &Action<Stored>| matches!(action, Action::Read { .. });
+    let read = std::iter::from_fn(|| run.core.step()).find(is_read);
+    let Some(Action::Read { of, generation, .. }) = read else { panic!("no read") };
+    run.core.on_read(of, generation, vec![run.log[0].clone()]);
+    assert_eq!(run.core.timers_wanted(), Some(3), "before they are parked");
+    assert_eq!((run.take(), run.core.timers_wanted()), (vec![3], Some(3)));
+    run.core.on_cursor(4);
+    assert_eq!(run.core.timers_wanted(), Some(0));
+}
+
+#[test]
 fn delayed_messages_are_loaded_in_turns_with_a_break_after_each() {
     let Run { mut core, log, .. } = Run::new(Kind::Shared, 100, 64, 1_024, |_| DAY_MS);
     let mut breaks = 0;

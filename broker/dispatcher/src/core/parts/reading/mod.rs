@@ -232,8 +232,8 @@ impl<B: Batch> Reading<B> {
         self.next
     }
 
-    pub(crate) fn pass_delayed(&mut self) {
-        self.passed += 1;
+    pub(crate) fn pass_delayed(&mut self, messages: u64) {
+        self.passed += messages;
     }
 
     pub(crate) fn pass_unseen(&mut self, messages: u64) {
