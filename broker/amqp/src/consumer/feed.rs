@@ -46,7 +46,7 @@ async fn open_stream(
     let attempt = move || async move {
         let opened = Stream::open_consume(&client.host.session(), open).await;
         opened.map_err(|refusal| match (refusal.reason, deadline) {
-            // Only a new consumer is refused. One that exists waits for room.
+            // Only a new consumer is refused. One that exists waits for memory.
             (Reason::TooManyStreams, None) => Refusal::new(Reason::Busy, refusal.message),
             _ => refusal,
         })

@@ -25,7 +25,7 @@ struct Division {
 /// Demands above zero.
 #[derive(Debug, Default)]
 struct Demands {
-    /// How many there are of each size.
+    /// The number of demands of each size.
     sizes: BTreeMap<u64, u64>,
     count: u64,
     sum: u64,

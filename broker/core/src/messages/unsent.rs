@@ -12,7 +12,7 @@ use super::{MESSAGES_MAX, done::done};
 use crate::{
     context::SharedContext,
     listener::Connection,
-    subscription::{Origin, spawn_give_back},
+    subscription::{LeaseSource, spawn_give_back},
 };
 
 /// When it is dropped, it carries out the releases that its function returns.
@@ -44,19 +44,19 @@ impl<F: FnOnce() -> DoneRequest> Drop for UnsentMessages<'_, F> {
 
 fn give_back(shared: &SharedContext, connection: Connection, mut request: DoneRequest) {
     let (context, releases) = (shared.clone(), take(&mut request.release));
-    let origin = origin_of(shared, &request);
+    let source = source_of(shared, &request);
     let work = async move {
         for some in releases.chunks(MESSAGES_MAX) {
             let part = DoneRequest { release: some.to_vec(), ..request.clone() };
             let _or_their_leases_end = done(&context, &connection, part).await;
         }
     };
-    spawn_give_back(shared, origin, work.boxed());
+    spawn_give_back(shared, source, work.boxed());
 }
 
-fn origin_of(shared: &SharedContext, request: &DoneRequest) -> Option<Origin> {
+fn source_of(shared: &SharedContext, request: &DoneRequest) -> Option<LeaseSource> {
     let cache = &shared.metadata_cache;
     let topic = cache.topic_named(&TopicName::parse(&request.topic).ok()?)?.id;
     let found = cache.subscription(topic, &SubscriptionName::parse(&request.subscription).ok()?)?;
-    Some(Origin { topic, subscription: found.id, segment: None })
+    Some(LeaseSource { topic, subscription: found.id, segment: None })
 }

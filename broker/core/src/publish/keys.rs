@@ -130,7 +130,7 @@ impl KeyCheck {
             || (matches!(self.rule, KeyRule::Taken | KeyRule::EndsSampling) && self.has_key)
     }
 
-    /// What a search finds once the keys that need admission are stored.
+    /// The result of a search once the keys that need admission are stored.
     fn kind(&self) -> FoundKeys {
         let (none, misplaced) = (FoundKeys::default(), self.rule != KeyRule::EndsSampling);
         match self.writer {

@@ -33,9 +33,9 @@ const RELEASES_AT_ONCE: usize = 4;
 
 type Deliveries = Result<Vec<Delivery>, Refusal>;
 
-/// The origin of messages that are given back.
+/// The source of messages that are given back.
 #[derive(Clone, Copy)]
-pub(crate) struct Origin {
+pub(crate) struct LeaseSource {
     pub topic: TopicId,
     pub subscription: SubscriptionId,
     /// None for any.
@@ -44,7 +44,7 @@ pub(crate) struct Origin {
 
 /// The give-backs that this broker runs, each with a token that is cancelled at its end.
 #[derive(Default)]
-pub(crate) struct GiveBacks(Mutex<Vec<(Origin, CancellationToken)>>);
+pub(crate) struct GiveBacks(Mutex<Vec<(LeaseSource, CancellationToken)>>);
 
 /// A pull on one segment.
 pub(crate) struct SegmentPull<'a> {
@@ -57,7 +57,7 @@ pub(crate) struct SegmentPull<'a> {
 impl SegmentPull<'_> {
     /// Waits until earlier pulls on this segment have given their messages back, if the subscription keeps an order. Cancel-safe.
     pub(super) async fn after_give_backs(&self) {
-        let is_earlier = |(of, ended): &&(Origin, CancellationToken)| {
+        let is_earlier = |(of, ended): &&(LeaseSource, CancellationToken)| {
             (of.topic, of.subscription) == (self.id.topic, self.subscription.id)
                 && of.segment.is_none_or(|segment| segment == self.id.segment)
                 && !ended.is_cancelled()
@@ -100,7 +100,7 @@ impl SegmentPull<'_> {
         let Some(topic) = cached else { return };
         let (shared, connection) = (Arc::clone(self.shared), self.connection.clone());
         let (of, segment) = ((topic, self.subscription.clone()), self.id.segment);
-        let origin = Origin { topic: of.0.id, subscription: of.1.id, segment: Some(segment) };
+        let source = LeaseSource { topic: of.0.id, subscription: of.1.id, segment: Some(segment) };
         let work = async move {
             let release = |delivery: Delivery| {
                 let (ranges, handle) = (delivery.deliver, delivery.handle);
@@ -117,20 +117,20 @@ impl SegmentPull<'_> {
             let deliveries = answer.await.unwrap_or_default();
             stream::iter(deliveries).for_each_concurrent(RELEASES_AT_ONCE, release).await;
         };
-        spawn_give_back(self.shared, Some(origin), work.boxed());
+        spawn_give_back(self.shared, Some(source), work.boxed());
     }
 }
 
 /// Runs `work` in the background for the time of one call, unless too many such tasks run.
 pub(crate) fn spawn_give_back(
     shared: &SharedContext,
-    origin: Option<Origin>,
+    source: Option<LeaseSource>,
     work: BoxFuture<'static, ()>,
 ) {
     let (context, ended) = (Arc::clone(shared), CancellationToken::new());
     let mut running = shared.services.give_backs.0.lock();
     running.retain(|(_, ended)| !ended.is_cancelled());
-    running.extend(origin.map(|origin| (origin, ended.clone())));
+    running.extend(source.map(|source| (source, ended.clone())));
     drop(running);
     let ends = ended.drop_guard();
     shared.tasks.spawn("give back", async move {

@@ -49,7 +49,7 @@ mod unused;
 mod view;
 mod waiting;
 
-pub(crate) use abandoned::{GiveBacks, Origin, SegmentPull, spawn_give_back};
+pub(crate) use abandoned::{GiveBacks, LeaseSource, SegmentPull, spawn_give_back};
 pub(crate) use always_on::{
     follow as follow_settings, keep_loaded, keep_running, reread as reread_settings,
 };

@@ -93,7 +93,7 @@ pub(super) async fn a_tenant_that_leaks_clients_is_refused_while_its_old_ones_ot
     assert_eq!(leaked[0].stored().await, Ok(()));
     assert_eq!(connected::<A>(broker, &quiet).await.publish(QUIET, "x").await, Ok(0));
     assert_eq!(connected::<A>(broker, &reader).await.read(QUIET, 0).await, Ok("x".to_owned()));
-    // More than the refused client may have left room for.
+    // More than the refused client may have left free.
     let admins = [cluster.client().await, cluster.client().await, cluster.client().await];
     for admin in &admins {
         admin.places(TOPIC).await;

@@ -1,4 +1,4 @@
-//! How many timers a subscription may keep in memory, and how long it has worked on delayed messages without a break.
+//! A subscription's limit on timers in memory, and its work on delayed messages since the last break.
 
 /// Messages of batches with delays that one read asks for, and after which the caller lets other tasks run.
 pub(crate) const TURN_MESSAGES: u64 = 8_192;
