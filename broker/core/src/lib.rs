@@ -98,7 +98,7 @@ mod tier;
 mod transactions;
 
 pub use self::{
-    auth::{basic_credentials, kafka_principal},
+    auth::{basic_credentials, kafka_acl},
     catalog::{
         Coverage, LOG_RETENTION_MS, NewTopic, State, Subscription, Topic, default_retention_ms,
         inheriting,

@@ -15,6 +15,7 @@ mod follow;
 mod identify;
 mod issuers;
 mod jwt;
+pub mod kafka_acl;
 mod login;
 mod relayed;
 mod rights;
@@ -43,7 +44,6 @@ use self::{audit::Audit, issuers::Issuers};
 pub use self::{
     basic::basic_credentials,
     table::{Authorized, Needs},
-    transactional_ids::kafka_principal,
 };
 pub(crate) use self::{
     caller::{Caller, Pass},

@@ -2,37 +2,26 @@
 //! its namespace.
 
 use geminga_proto::{
-    access::{Action, Principal, Scope},
+    access::{Action, Scope},
     names::NamespaceName,
     reason::Reason,
     storage::v1::KafkaAcl,
 };
 
-use super::{Authorizer, Caller, Pass};
+use super::{
+    Authorizer, Caller, Pass,
+    kafka_acl::{ALL, PREFIXED, TRANSACTIONAL_ID, WRITE, kafka_principal},
+};
 use crate::{config::Mode, errors::Refusal};
 
-/// Kafka's numbers for the resource type, the pattern type and the operations.
-const TRANSACTIONAL_ID: i32 = 5;
-const PREFIXED: i32 = 4;
-const ALL: i32 = 2;
-const WRITE: i32 = 4;
-
-/// A principal as Kafka's ACL entries name it.
-#[must_use]
-pub fn kafka_principal(principal: &Principal) -> String {
-    match principal.as_str() {
-        _ if principal.is_anonymous() => "User:ANONYMOUS".to_owned(),
-        name => format!("User:{}", name.strip_prefix("user:").unwrap_or(name)),
-    }
-}
-
 fn allows_writing(acl: &KafkaAcl) -> bool {
-    acl.resource_type == TRANSACTIONAL_ID && [ALL, WRITE].contains(&acl.operation)
+    acl.resource_type == i32::from(TRANSACTIONAL_ID)
+        && [ALL, WRITE].map(i32::from).contains(&acl.operation)
 }
 
 /// Such an entry lets its principal use every id, and reserves none.
 fn is_wildcard(acl: &KafkaAcl) -> bool {
-    acl.pattern_type != PREFIXED && acl.resource_name == "*"
+    acl.pattern_type != i32::from(PREFIXED) && acl.resource_name == "*"
 }
 
 /// Whether an entry would reserve an id if it were added again.
@@ -44,9 +33,10 @@ pub(crate) fn is_unenforced(acl: &KafkaAcl) -> bool {
 fn excludes(acls: &[KafkaAcl], id: &str, principals: impl FnOnce() -> Vec<String>) -> bool {
     let mut matching = acls.iter().filter(|acl| {
         allows_writing(acl)
-            && match acl.pattern_type {
-                PREFIXED => id.starts_with(&acl.resource_name),
-                _ => id == acl.resource_name || is_wildcard(acl),
+            && if acl.pattern_type == i32::from(PREFIXED) {
+                id.starts_with(&acl.resource_name)
+            } else {
+                id == acl.resource_name || is_wildcard(acl)
             }
     });
     if !matching.clone().any(|acl| acl.is_enforced && !is_wildcard(acl)) {
@@ -101,7 +91,7 @@ mod tests {
 
     #[test]
     fn an_entry_to_write_reserves_its_id_or_prefix_unless_it_is_old_or_the_wildcard() {
-        const LITERAL: i32 = 3;
+        const LITERAL: i8 = 3;
         let acls = [
             ("User:a", TRANSACTIONAL_ID, WRITE, LITERAL, "pay"),
             ("User:b", TRANSACTIONAL_ID, ALL, PREFIXED, "job-"),
@@ -111,11 +101,11 @@ mod tests {
             ("User:d", 3, ALL, PREFIXED, "pay"),              // a group
         ]
         .map(|(principal, resource_type, operation, pattern_type, name)| KafkaAcl {
-            resource_type,
+            resource_type: resource_type.into(),
             resource_name: name.to_owned(),
-            pattern_type,
+            pattern_type: pattern_type.into(),
             principal: principal.to_owned(),
-            operation,
+            operation: operation.into(),
             is_enforced: principal != "User:e",
         });
         for (id, allowed) in [("pay", "ace"), ("job-1", "bc"), ("pay-1", "abcde"), ("*", "abcde")] {

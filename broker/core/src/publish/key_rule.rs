@@ -4,7 +4,9 @@
 //! themselves, and may use any hash as long as no other protocol writes keys. The first writer decides, by a mark in the topic's record.
 //! On a topic that was created with Kafka's or Pulsar's partitioner, every other protocol must follow that.
 
-use geminga_proto::{storage::v1::kafka_topic::KeyPlacement, v1::Partitioner};
+use geminga_proto::{
+    internal::v1::FoundKeys, storage::v1::kafka_topic::KeyPlacement, v1::Partitioner,
+};
 
 use crate::catalog::Topic;
 
@@ -18,6 +20,15 @@ pub(crate) enum Writer {
 }
 
 impl Writer {
+    /// Whether a search has found keys of another kind, which keep it from placing keys in its own way.
+    pub(super) fn conflicts_with(self, found: FoundKeys) -> bool {
+        match self {
+            Self::Native => !found.native && (found.misplaced || found.pulsar_misplaced),
+            Self::Kafka => found.native || found.pulsar,
+            Self::Pulsar => found.native || found.kafka,
+        }
+    }
+
     /// The mark of a topic whose keys it places.
     pub(super) fn mark(self) -> KeyPlacement {
         match self {

@@ -3,8 +3,10 @@
 //! `key_rule.rs` says what a topic allows each kind of producer. This file applies that, and sets the topic's mark by a compare-and-swap.
 //! Without `strict_publish`, the topics with Pulsar's partitioner are exempt.
 //!
-//! Keys that were stored without a mark count as the first writer's: `key_search.rs` finds them. So while the metadata store
-//! is unavailable, that search alone decides, and the mark follows later.
+//! Keys that were stored without a mark count as the first writer's: `key_search.rs` finds them. `outage.rs` relies on that
+//! while the metadata store is unavailable.
+
+mod outage;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -21,8 +23,9 @@ use geminga_proto::{
     v1::{Batch, Partitioner, PayloadFormat},
 };
 use geminga_runtime::boxed;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use self::outage::{admit_unmarked, by_store};
 use super::{
     batch::has_keys,
     key_rule::{KeyRule, Writer},
@@ -45,8 +48,6 @@ const OLD_LAYOUT_MS: u64 = 11 * 60_000;
 const STORE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A decision is repeated if another writer has changed the layout or the mark meanwhile.
 const TRIES_MAX: usize = 8;
-/// The pause after a failure to set the mark of keys that are stored.
-const MARK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Compares the keys of a batch for a segment that its producer has chosen with the topic's partitioner. The default accepts every key.
 #[derive(Clone, Copy, Debug, Default)]
@@ -168,26 +169,7 @@ pub(super) async fn admit_placed(
 ) -> Result<Topic, Refusal> {
     match by_store(segment, keys, mark_placed(shared, segment, keys)).await? {
         Some(topic) => Ok(topic),
-        None => admit_unmarked(shared, segment, keys).await,
-    }
-}
-
-/// Awaits a decision that needs the metadata store. None if that is unavailable, or if such keys are waiting for their mark already.
-async fn by_store<T>(
-    segment: &Segment,
-    keys: KeyCheck,
-    decision: impl Future<Output = Result<T, Refusal>>,
-) -> Result<Option<T>, Refusal> {
-    if *segment.keys().unmarked.lock() == Some(keys.kind()) {
-        return Ok(None);
-    }
-    match decision.await {
-        Err(refusal) if refusal.reason == Reason::MetadataUnavailable => Ok(None),
-        Err(refusal) if refusal.is_transient() => Err(refusal),
-        decided => {
-            segment.keys().knows_of_unmarked.store(false, Relaxed);
-            decided.map(Some)
-        }
+        None => admit_unmarked(shared, segment, keys, None).await,
     }
 }
 
@@ -204,14 +186,13 @@ async fn mark_placed(
     keys: KeyCheck,
 ) -> Result<Topic, Refusal> {
     let writer = keys.writer;
-    let check = |topic: &Topic| check_mark(topic, writer, keys.is_misplaced_in(topic));
-    let mut topic = stored_topic(shared, segment, check).await?;
+    let mut topic = stored_topic(shared, segment).await?;
     for _ in 0..TRIES_MAX {
         let rule = KeyCheck::rule(shared, &topic, writer);
         if rule == KeyRule::Any {
             return Ok(topic);
         }
-        check(&topic)?;
+        check_mark(&topic, writer, keys.is_misplaced_in(&topic))?;
         if rule == KeyRule::EndsSampling {
             topic = end_sampling(shared, &topic, segment.id()).await?;
             continue;
@@ -226,8 +207,7 @@ async fn mark_placed(
             true => FoundKeys::default(),
             false => key_search::in_topic(shared, &topic, segment.id(), writer).await?,
         };
-        let has_others = if writer == Writer::Kafka { found.pulsar } else { found.kafka };
-        if has_others && !found.native {
+        if writer.conflicts_with(found) && !found.native {
             return Err(would_split(&topic, writer));
         }
         let mark = |stored: &mut Topic| {
@@ -245,61 +225,6 @@ async fn mark_placed(
     Err(contended(&topic))
 }
 
-/// Lets keys pass without the metadata store, unless the topic has keys of another kind. Returns the cached topic.
-#[boxed]
-async fn admit_unmarked(
-    shared: &SharedContext,
-    segment: &Arc<Segment>,
-    keys: KeyCheck,
-) -> Result<Topic, Refusal> {
-    let (topic, unmarked) = (cached_topic(shared, segment).await?, &segment.keys().unmarked);
-    check_mark(&topic, keys.writer, keys.is_misplaced_in(&topic))?;
-    if *unmarked.lock() == Some(keys.kind()) {
-        return Ok(topic);
-    }
-    let placed_as = if keys.rule == KeyRule::EndsSampling { Writer::Native } else { keys.writer };
-    let found = key_search::in_topic(shared, &topic, segment.id(), placed_as).await?;
-    let has_others = match placed_as {
-        Writer::Native => !found.native && (found.misplaced || found.pulsar_misplaced),
-        Writer::Kafka => found.native || found.pulsar,
-        Writer::Pulsar => found.native || found.kafka,
-    };
-    if has_others {
-        segment.keys().knows_of_unmarked.store(true, Relaxed);
-        return Err(needs_store(&topic));
-    }
-    let mut unmarked = unmarked.lock();
-    if unmarked.is_none() {
-        *unmarked = Some(keys.kind());
-        shared.tasks.spawn("key mark", mark_later(Arc::clone(shared), Arc::clone(segment), keys));
-    }
-    Ok(topic)
-}
-
-/// Marks the topic when the store is back, so that the mark does not wait for the next such key.
-async fn mark_later(shared: SharedContext, segment: Arc<Segment>, keys: KeyCheck) {
-    let mark = async {
-        loop {
-            shared.lease_status.until_confirmed().await;
-            let marked = match keys.writer {
-                Writer::Native => mark_native(&shared, &segment, None).await,
-                _ => mark_placed(&shared, &segment, keys).await.map(drop),
-            };
-            match marked {
-                Err(refusal) if refusal.is_transient() => sleep(MARK_AGAIN_AFTER).await,
-                Err(refusal) => return rules::log(&shared, &segment, &refusal),
-                Ok(()) => return,
-            }
-        }
-    };
-    tokio::select! {
-        biased;
-        () = mark => {}
-        _ = segment.ended() => {}
-    }
-    segment.keys().unmarked.lock().take();
-}
-
 /// Gives the topic to its Pulsar producers if they have misplaced a key between the samples, and otherwise binds them too.
 async fn end_sampling(
     shared: &SharedContext,
@@ -315,21 +240,10 @@ async fn end_sampling(
     change_if_same(shared, topic, mark).await
 }
 
-/// Reads a segment's topic from the store. While that is unavailable, `check` may still refuse by the cached topic.
-async fn stored_topic(
-    shared: &Context,
-    segment: &Segment,
-    check: impl Fn(&Topic) -> Result<(), Refusal>,
-) -> Result<Topic, Refusal> {
-    let cached = cached_topic(shared, segment).await?;
-    change(shared, &cached, |_| Ok(())).await.or_else(|refusal| check(&cached).and(Err(refusal)))
-}
-
-async fn cached_topic(shared: &Context, segment: &Segment) -> Result<Topic, Refusal> {
-    match shared.metadata_cache.topic(segment.id().topic) {
-        Some(cached) => Ok(cached),
-        None => shared.catalog.topic(segment.topic()).await,
-    }
+/// Reads a segment's topic from the store.
+async fn stored_topic(shared: &Context, segment: &Segment) -> Result<Topic, Refusal> {
+    let cached = rules::with_topic(shared, segment, Topic::clone).await?;
+    change(shared, &cached, |_| Ok(())).await
 }
 
 fn set_mark(topic: &mut Topic, placement: KeyPlacement) {
@@ -478,9 +392,7 @@ pub(super) async fn admit_native(
     let (keys, mark) = (KeyCheck::default(), mark_native(shared, segment, Some(batch)));
     let admit = async {
         if by_store(segment, keys, mark).await?.is_none() {
-            let topic = cached_topic(shared, segment).await?;
-            check_not_switched(shared, &topic, segment.id(), batch)?;
-            admit_unmarked(shared, segment, keys).await?;
+            admit_unmarked(shared, segment, keys, Some(batch)).await?;
         }
         Ok(())
     };
@@ -494,13 +406,13 @@ async fn mark_native(
     segment: &Segment,
     batch: Option<&Batch>,
 ) -> Result<(), Refusal> {
-    let (id, check) = (segment.id(), |topic: &Topic| check_mark(topic, Writer::Native, false));
-    let mut topic = stored_topic(shared, segment, check).await?;
+    let id = segment.id();
+    let mut topic = stored_topic(shared, segment).await?;
     for _ in 0..TRIES_MAX {
         if !has_rule(shared, &topic) {
             return Ok(());
         }
-        check(&topic)?;
+        check_mark(&topic, Writer::Native, false)?;
         let is_by_pulsar = topic.partitioner == Partitioner::Pulsar;
         let found = match topic.kafka.key_placement() {
             KeyPlacement::Native => {
@@ -511,7 +423,7 @@ async fn mark_native(
             _ => key_search::in_topic(shared, &topic, id, Writer::Native).await?,
         };
         let mark = |stored: &mut Topic| {
-            if found.native || !(found.misplaced || found.pulsar_misplaced) {
+            if !Writer::Native.conflicts_with(found) {
                 batch.map_or(Ok(()), |batch| check_not_switched(shared, stored, id, batch))?;
                 set_mark(stored, KeyPlacement::Native);
             } else if found.pulsar_misplaced {

@@ -12,7 +12,7 @@ use geminga_proto::{
 use super::{
     Overload,
     batch::{self, Of},
-    unary,
+    rules, unary,
 };
 use crate::{
     context::SharedContext,
@@ -52,14 +52,7 @@ async fn admit_dead_letters(
     segment: &Segment,
     batch: &Batch,
 ) -> Result<(), Refusal> {
-    let is_strict = match shared
-        .metadata_cache
-        .with_topic(segment.id().topic, |topic| topic.kafka.strict_publish)
-    {
-        Some(is_strict) => is_strict,
-        None => shared.catalog.topic(segment.topic()).await?.kafka.strict_publish,
-    };
-    if !is_strict {
+    if !rules::with_topic(shared, segment, |topic| topic.kafka.strict_publish).await? {
         return Ok(());
     }
     if schemas::validates(segment) {

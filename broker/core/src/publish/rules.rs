@@ -232,6 +232,19 @@ pub(super) fn log(shared: &Context, segment: &Segment, refusal: &Refusal) {
     }
 }
 
+/// Reads a segment's topic: the cached one, or else the store's.
+pub(super) async fn with_topic<T>(
+    shared: &Context,
+    segment: &Segment,
+    read: impl Fn(&Topic) -> T,
+) -> Result<T, Refusal> {
+    if let Some(cached) = shared.metadata_cache.with_topic(segment.id().topic, &read) {
+        return Ok(cached);
+    }
+    let stored = shared.catalog.topic(segment.topic()).await?;
+    Ok(read(&stored))
+}
+
 fn writer_of(batch: &Batch) -> Writer {
     if batch.format() == PayloadFormat::Pulsar { Writer::Pulsar } else { Writer::Native }
 }
@@ -267,12 +280,10 @@ async fn open_and_check(
     cached: Option<RuleCheck>,
 ) -> Result<(), Refusal> {
     let writer = writer_of(batch);
+    let begin = |topic: &Topic| RuleCheck::of_batch(shared, topic, segment.id().segment, batch);
     let check = match cached {
         Some(check) => check,
-        None => {
-            let topic = shared.catalog.topic(segment.topic()).await?;
-            RuleCheck::of_batch(shared, &topic, segment.id().segment, batch)
-        }
+        None => with_topic(shared, segment, begin).await?,
     };
     let inflated_bytes = match writer {
         Writer::Pulsar => Frame::of(&batch.payload).map_or(0, |it| it.metadata().uncompressed_size),

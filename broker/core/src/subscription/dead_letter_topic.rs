@@ -3,7 +3,7 @@
 use geminga_proto::{
     RETENTION_RULE_SINCE,
     dead_letter::REPLAY,
-    names::SubscriptionName,
+    names::{SubscriptionName, TopicName},
     policies::{BYTES_MAX, TIME_MAX_MS},
     reason::Reason,
     v1::{Policies, SubscriptionSettings, SubscriptionType},
@@ -11,14 +11,37 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use crate::{
+    auth::Pass,
     catalog::{Beginning, Flags, NewTopic, Start, Topic, with_defaults},
     context::SharedContext,
     errors::Refusal,
     lifecycle,
 };
 
+/// Finds or creates a dead-letter topic, and protects it. Unless a caller has configured it, the topic is the broker's own, and no
+/// limit on the number of topics applies.
+///
+/// # Errors
+/// A refusal of the creation; an error of the metadata store, or from loading a segment.
+#[boxed]
+pub(super) async fn prepare(
+    shared: &SharedContext,
+    name: &TopicName,
+    configured_by: Option<&Pass>,
+) -> Result<Topic, Refusal> {
+    let topic = match shared.catalog.topic(name).await {
+        Err(refusal) if refusal.reason == Reason::TopicNotFound => match configured_by {
+            Some(caller) => lifecycle::create_topic_as(shared, caller, name, new_topic()).await?,
+            None => lifecycle::create_topic_unlimited(shared, name, new_topic()).await?,
+        },
+        topic => topic?,
+    };
+    protect(shared, &topic).await?;
+    Ok(topic)
+}
+
 /// A dead-letter topic as the broker creates it.
-pub(super) fn new_topic() -> NewTopic {
+fn new_topic() -> NewTopic {
     NewTopic { policies: without_inherited_limits(None), ..NewTopic::default() }
 }
 
@@ -30,13 +53,9 @@ fn without_inherited_limits(own: Option<Policies>) -> Option<Policies> {
     Some(own)
 }
 
-/// Prepares a dead-letter topic of the broker's. Where it has a subscription, the acks of that say what was handled. A topic that
+/// Protects a dead-letter topic of the broker's. Where it has a subscription, the acks of that say what was handled. A topic that
 /// somebody else created stays as they configured it.
-///
-/// # Errors
-/// An error of the metadata store, or from loading a segment.
-#[boxed]
-pub(super) async fn protect(shared: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
+async fn protect(shared: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
     let is_brokers =
         topic.policies == new_topic().policies || topic.name.to_string().ends_with("~dlq");
     if !is_brokers || shared.feature_level.get() < RETENTION_RULE_SINCE {

@@ -23,8 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Forwarder, MessageKind, Verdict,
     copies::{self, Copy, Extent, Origin, Source},
-    dead_letter_topic::{new_topic, protect},
-    router,
+    dead_letter_topic, router,
 };
 use crate::{
     auth::{Caller, Pass},
@@ -33,7 +32,6 @@ use crate::{
     context::SharedContext,
     errors::{Refusal, newer},
     hooks::{Letter, Letters},
-    lifecycle,
     listener::{Connection, NOWHERE},
     ownership::Segment,
     publish, storage_errors,
@@ -320,17 +318,7 @@ impl DeadLetters {
                 &PublishRequest { topic: name.to_string(), ..PublishRequest::default() },
             )?;
         }
-        let topic = match shared.catalog.topic(&name).await {
-            // Unless a caller configured it, the topic is the broker's own, and no limit on the number of topics applies.
-            Err(refusal) if refusal.reason == Reason::TopicNotFound => match &namer {
-                Some(namer) => {
-                    lifecycle::create_topic_as(shared, namer, &name, new_topic()).await?
-                }
-                None => lifecycle::create_topic_unlimited(shared, &name, new_topic()).await?,
-            },
-            topic => topic?,
-        };
-        protect(shared, &topic).await?;
+        let topic = dead_letter_topic::prepare(shared, &name, namer.as_ref()).await?;
         let segments = topic.segments_without_splits();
         // With its TTL or delay a copy would expire or wait again.
         let copies = all.into_iter().map(|Copy { record, hash, schedule, .. }| {

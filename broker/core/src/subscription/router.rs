@@ -12,15 +12,11 @@ use geminga_proto::{
     v1::{Batch, PublishRequest},
 };
 
-use super::{
-    Forwarder, MessageKind, QueueWriter, Verdict, copies,
-    dead_letter_topic::{new_topic, protect},
-};
+use super::{Forwarder, MessageKind, QueueWriter, Verdict, copies, dead_letter_topic};
 use crate::{
     context::SharedContext,
     errors::Refusal,
     hooks::{Extension, Letters, RoutedLetter, Routes},
-    lifecycle,
     listener::Connection,
     publish,
 };
@@ -158,13 +154,7 @@ async fn set_aside(
     name: &TopicName,
     copies: &[RoutedLetter],
 ) -> Result<(), Refusal> {
-    let topic = match shared.catalog.topic(name).await {
-        Err(refusal) if refusal.reason == Reason::TopicNotFound => {
-            lifecycle::create_topic_unlimited(shared, name, new_topic()).await?
-        }
-        topic => topic?,
-    };
-    protect(shared, &topic).await?;
+    dead_letter_topic::prepare(shared, name, None).await?;
     let mut forwarder = Forwarder::new(MessageKind::Routed, copies);
     let segment = forwarder.resume(shared, producer, name).await?;
     if forwarder.remaining().is_empty() {

@@ -2,7 +2,7 @@
 //!
 //! An entry is accepted only if it reads back exactly as it was given, and never gives more than it says.
 
-use geminga_core::kafka_principal;
+use geminga_core::kafka_acl::{ANONYMOUS, PREFIXED, TRANSACTIONAL_ID, kafka_principal};
 use geminga_kafka_protocol::messages::{AclCreation, AclFilter};
 use geminga_proto::{
     access::{Grant, Principal, Role, Scope},
@@ -18,14 +18,11 @@ const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
-const TRANSACTIONAL_ID: i8 = 5;
 /// Pattern types. `MATCH` selects every entry that applies to a name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
 const ALLOW: i8 = 3;
 const WILDCARD: &str = "*";
-const ANONYMOUS: &str = "User:ANONYMOUS";
 
 const ROLES: [(i8, Role); 4] =
     [(WRITE, Role::Publish), (READ, Role::Consume), (DESCRIBE, Role::View), (ALL, Role::Manage)];
