@@ -162,6 +162,7 @@ resources! {
     GET "/v1/console/actions" list_actions("geminga.admin.v1" ListActionsRequest) -> ListActionsResponse [];
     GET "/v1/console/topics" list_topic_activity("geminga.admin.v1" ListTopicActivityRequest) -> ListTopicActivityResponse [];
     GET "/v1/console/lag" list_lag("geminga.admin.v1" ListLagRequest) -> ListLagResponse [];
+    GET "/v1/console/memory" list_memory_usage("geminga.admin.v1" ListMemoryUsageRequest) -> ListMemoryUsageResponse [];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/search" search_messages("geminga.admin.v1" SearchMessagesRequest) -> SearchMessagesResponse [OF_TOPIC];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek/preview" preview_seek("geminga.admin.v1" PreviewSeekRequest) -> PreviewSeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/replay" replay_dead_letters("geminga.admin.v1" ReplayDeadLettersRequest) -> ReplayDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];

@@ -295,6 +295,7 @@ service! {
         list_actions(ListActionsRequest) -> ListActionsResponse;
         list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse;
         list_lag(ListLagRequest) -> ListLagResponse;
+        list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse;
         search_messages(SearchMessagesRequest) -> SearchMessagesResponse;
         preview_seek(PreviewSeekRequest) -> PreviewSeekResponse;
         list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse;

@@ -13,12 +13,13 @@ use geminga_proto::{
         DescribeTopicRequest, DiscardDeadLettersRequest, DrainBookieRequest, DrainBrokerRequest,
         GetPoliciesRequest, ListActionsRequest, ListBookiesRequest, ListBrokersRequest,
         ListDeadLettersRequest, ListDelayedRequest, ListGrantsRequest, ListLagRequest,
-        ListLedgersRequest, ListNamespacesRequest, ListPrincipalsRequest, ListSubscriptionsRequest,
-        ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest,
-        OffloadTopicRequest, PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest,
-        ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest,
-        SkipBarrierRequest, SplitSegmentRequest, TierStatusRequest, UpdatePrincipalRequest,
-        UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
+        ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest, ListPrincipalsRequest,
+        ListSubscriptionsRequest, ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest,
+        LocateTopicRequest, OffloadTopicRequest, PreviewSeekRequest, PurgeSubscriptionRequest,
+        RemoveGrantRequest, ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest,
+        SetPoliciesRequest, SkipBarrierRequest, SplitSegmentRequest, TierStatusRequest,
+        UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
+        WhoAmIRequest,
     },
     internal::v1::{AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
@@ -382,7 +383,13 @@ macro_rules! own {
     };
 }
 
-own!(WhoAmIRequest, ListActionsRequest, ListTopicActivityRequest, ListLagRequest);
+own!(
+    WhoAmIRequest,
+    ListActionsRequest,
+    ListTopicActivityRequest,
+    ListLagRequest,
+    ListMemoryUsageRequest
+);
 
 impl Authorized for CanRequest {
     /// Every caller may ask about itself.

@@ -5,9 +5,11 @@ use std::{cmp::Reverse, sync::Arc};
 use geminga_proto::{
     access::{Action, Scope},
     admin::v1::{
-        LagOrder, ListLagRequest, ListLagResponse, ListTopicActivityRequest,
-        ListTopicActivityResponse, SubscriptionLag, TopicActivity, TopicOrder,
+        LagOrder, ListLagRequest, ListLagResponse, ListMemoryUsageRequest, ListMemoryUsageResponse,
+        ListTopicActivityRequest, ListTopicActivityResponse, SubscriptionLag, TenantMemory,
+        TopicActivity, TopicOrder,
     },
+    names::TenantName,
 };
 use tokio::task::yield_now;
 
@@ -119,6 +121,32 @@ pub(crate) async fn lag(
     };
     response.subscriptions = page.into_iter().map(shown).collect();
     Ok(response)
+}
+
+pub(crate) async fn memory_usage(
+    context: &SharedContext,
+    connection: &Connection,
+    request: ListMemoryUsageRequest,
+) -> Result<ListMemoryUsageResponse, Refusal> {
+    let size = within("page_size", request.page_size.into(), PAGE_SIZE, PAGE_SIZE_MAX)? as usize;
+    let (snapshot, scopes) = snapshot_for(context, connection).await?;
+    let matches = |row: &TenantMemory| {
+        row.tenant.contains(&request.contains) || row.broker.contains(&request.contains)
+    };
+    // The memory of a principal or a protocol belongs to no tenant.
+    let scope =
+        |row: &TenantMemory| TenantName::parse(&row.tenant).map_or(Scope::Cluster, Scope::Tenant);
+    let found = visible(&scopes, &snapshot.tenant_memory, matches, scope).await;
+    let page = page(&found, |row| row.bytes, request.skip as usize, size);
+    let mut brokers =
+        if scopes.contains(&Scope::Cluster) { snapshot.broker_memory.clone() } else { Vec::new() };
+    brokers.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+    Ok(ListMemoryUsageResponse {
+        tenants: page.into_iter().cloned().collect(),
+        total: found.len() as u64,
+        brokers,
+        silent_brokers: snapshot.silent_brokers.clone(),
+    })
 }
 
 fn unknown_order(order: i32) -> Refusal {

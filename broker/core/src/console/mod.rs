@@ -3,6 +3,7 @@
 //! ```text
 //! each broker   tracker.rs  rates of its own segments, and the time series of each lag (`time_series.rs`)
 //!               clients.rs  the producers and consumers that are connected to it
+//!               memory.rs   its memory, by tenant
 //! called broker snapshot.rs a short-lived snapshot of all names and brokers' reports ─► lists.rs: filtered, sorted, paged
 //!               search.rs, preview.rs, letters/: on the segments' owners, as the calls of any client
 //! ```
@@ -12,6 +13,7 @@ mod clients;
 mod filter;
 mod letters;
 mod lists;
+mod memory;
 mod preview;
 mod search;
 mod snapshot;
@@ -23,7 +25,7 @@ pub(crate) use self::{
     actions::actions,
     clients::Clients,
     letters::{discard, list as dead_letters, read_producers_here, replay, take_off_here},
-    lists::{lag, topics},
+    lists::{lag, memory_usage, topics},
     preview::{preview, preview_here, unsettled_here},
     search::search,
     snapshot::Snapshots,

@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::join_all;
 use geminga_proto::{
-    admin::v1::{CoursePoint, Lag, SubscriptionLag, TopicActivity},
+    admin::v1::{BrokerMemory, CoursePoint, Lag, SubscriptionLag, TenantMemory, TopicActivity},
     dead_letter,
     ids::TopicId,
     internal::v1::{
@@ -45,6 +45,8 @@ pub(super) struct Snapshot {
     pub(super) topics: Vec<TopicRow>,
     pub(super) subscriptions: Vec<LagRow>,
     pub(super) silent_brokers: Vec<String>,
+    pub(super) broker_memory: Vec<BrokerMemory>,
+    pub(super) tenant_memory: Vec<TenantMemory>,
 }
 
 #[derive(Debug)]
@@ -161,7 +163,12 @@ impl Snapshots {
     }
 }
 
-async fn take(context: &Context, reports: Vec<ReportReply>) -> Snapshot {
+async fn take(context: &Context, mut reports: Vec<ReportReply>) -> Snapshot {
+    let mut snapshot = Snapshot::default();
+    for memory in reports.iter_mut().filter_map(|report| report.memory.take()) {
+        snapshot.broker_memory.extend(memory.broker);
+        snapshot.tenant_memory.extend(memory.tenants);
+    }
     let mut segments: BTreeMap<(u64, u32), Segment> = BTreeMap::new();
     for receiver in reports.into_iter().flat_map(|report| report.segments) {
         tokio::task::coop::consume_budget().await;
@@ -174,7 +181,6 @@ async fn take(context: &Context, reports: Vec<ReportReply>) -> Snapshot {
             Entry::Occupied(_) => {}
         }
     }
-    let mut snapshot = Snapshot::default();
     loop {
         let last = snapshot.topics.last().map(|row| &*row.name);
         let some = context.metadata_cache.listed_after(last, TOPICS_A_TURN);

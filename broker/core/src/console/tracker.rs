@@ -77,6 +77,7 @@ impl Tracker {
             reply.courses.push(self.course(context, *of, &request.times_ms));
         }
         if request.courses.is_empty() {
+            reply.memory = Some(super::memory::report(context));
             for segment in context.ownership.served() {
                 consume_budget().await;
                 reply.segments.push(self.statistics(&segment, context.catalog.now_ms()));

@@ -40,6 +40,10 @@ impl TenantMemory {
     pub(crate) fn read_from(&self, source: impl Fn() -> Usage + Send + 'static) {
         *self.0.lock() = Some(Box::new(source));
     }
+
+    pub(crate) fn usage(&self) -> Usage {
+        self.0.lock().as_ref().map_or_else(Vec::new, |source| source())
+    }
 }
 
 impl fmt::Debug for TenantMemory {
@@ -50,7 +54,7 @@ impl fmt::Debug for TenantMemory {
 
 impl EncodeMetric for TenantMemory {
     fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
-        let mut usage = self.0.lock().as_ref().map_or_else(Vec::new, |source| source());
+        let mut usage = self.usage();
         usage.sort_by_cached_key(|(_, kinds)| Reverse(kinds.iter().map(|it| it.1).sum::<u64>()));
         let gauges = Family::<HeldAs, Gauge>::default();
         let add = |tenant: &str, kind: &'static str, bytes: u64| {

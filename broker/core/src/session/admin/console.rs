@@ -3,9 +3,9 @@
 use geminga_proto::admin::v1::{
     DiscardDeadLettersRequest, DiscardDeadLettersResponse, ListActionsRequest, ListActionsResponse,
     ListDeadLettersRequest, ListDeadLettersResponse, ListLagRequest, ListLagResponse,
-    ListTopicActivityRequest, ListTopicActivityResponse, PreviewSeekRequest, PreviewSeekResponse,
-    ReplayDeadLettersRequest, ReplayDeadLettersResponse, SearchMessagesRequest,
-    SearchMessagesResponse,
+    ListMemoryUsageRequest, ListMemoryUsageResponse, ListTopicActivityRequest,
+    ListTopicActivityResponse, PreviewSeekRequest, PreviewSeekResponse, ReplayDeadLettersRequest,
+    ReplayDeadLettersResponse, SearchMessagesRequest, SearchMessagesResponse,
 };
 
 use crate::{
@@ -18,6 +18,7 @@ impl Session {
         with caller:
         list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse = console::topics;
         list_lag(ListLagRequest) -> ListLagResponse = console::lag;
+        list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse = console::memory_usage;
         search_messages(SearchMessagesRequest) -> SearchMessagesResponse = console::search;
         list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = console::dead_letters;
         discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse = console::discard;
