@@ -1,24 +1,81 @@
 //! A set of offsets as packed runs, for sets with millions of them: a run takes two bytes where it and the gap before it are
-//! shorter than 128 offsets, and four where they are shorter than 16,384.
+//! shorter than 128 offsets, and four where they are shorter than 16,384. Where runs are dense the set is a bitmap, so no
+//! pattern of acks takes much more than a bit for each offset.
+
+mod bitmap;
 
 use std::collections::BTreeMap;
 
 use prost::encoding::{decode_varint, encode_varint};
 
-/// Runs in one leaf. A look-up or a change unpacks one leaf as far as it must.
+use self::bitmap::{BITS_MAX, Bitmap};
+
+/// Runs in one packed leaf. A look-up or a change unpacks one leaf as far as it must.
 const LEAF_RUNS_MAX: usize = 64;
 /// A leaf with fewer runs is merged with the one before it.
 const LEAF_RUNS_MIN: usize = LEAF_RUNS_MAX / 4;
 /// The spare capacity that a leaf gets when it grows, bytes.
 const LEAF_SPARE_BYTES: usize = 16;
+/// A bitmap with fewer runs is packed again.
+const BITMAP_RUNS_MIN: usize = LEAF_RUNS_MAX * 3 / 4;
+/// The estimated memory of a leaf apart from its content: its entry in a tree whose nodes are half full, and its allocation.
+const LEAF_BYTES: usize = 80;
 
 /// Offsets, kept as half-open runs `[start, end)` that neither overlap nor touch.
 #[derive(Clone, Debug, Default)]
 pub struct OffsetSet {
-    /// Packed runs, by the start of the first one.
-    leaves: BTreeMap<u64, Vec<u8>>,
+    /// No leaf is empty. Its key is at or before its first run, and beyond the end of all earlier runs.
+    leaves: BTreeMap<u64, Leaf>,
     len: u64,
     runs: usize,
+    /// The sum of [`Leaf::bytes`].
+    bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+enum Leaf {
+    /// The first run begins at the key.
+    Packed(Vec<u8>),
+    Dense(Bitmap),
+}
+
+impl Leaf {
+    /// Whether this many runs from `first` to `end` fit into one leaf.
+    fn holds(runs: usize, first: u64, end: u64) -> bool {
+        runs <= LEAF_RUNS_MAX || end - first <= BITS_MAX
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Packed(packed) => LEAF_BYTES + packed.len(),
+            Self::Dense(bitmap) => LEAF_BYTES + bitmap.bytes(),
+        }
+    }
+
+    fn last(&self, key: u64) -> Option<(u64, u64)> {
+        match self {
+            Self::Packed(packed) => unpack(key, packed).last(),
+            Self::Dense(bitmap) => bitmap.last_run().map(|run| (key + run.0, key + run.1)),
+        }
+    }
+
+    /// The runs of the leaf with this key. Offsets below `from` may be left out.
+    fn runs(&self, key: u64, from: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
+        let (mut at, mut rest): (u64, &[u8]) = match self {
+            Self::Packed(packed) => (key, packed.as_slice()),
+            Self::Dense(_) => (key.max(from), Default::default()),
+        };
+        std::iter::from_fn(move || {
+            let run = match self {
+                Self::Packed(_) => next_run(at, &mut rest)?,
+                Self::Dense(bitmap) => {
+                    bitmap.next_run(at - key).map(|run| (key + run.0, key + run.1))?
+                }
+            };
+            at = run.1;
+            Some(run)
+        })
+    }
 }
 
 impl OffsetSet {
@@ -38,6 +95,30 @@ impl OffsetSet {
     #[must_use]
     pub fn runs(&self) -> usize {
         self.runs
+    }
+
+    /// An estimate of the memory in use.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+
+    /// The number of offsets within `[start, end)`. Dense runs are not visited one by one.
+    #[must_use]
+    pub fn count(&self, start: u64, end: u64) -> u64 {
+        let count = |(key, leaf): (&u64, &Leaf)| match leaf {
+            Leaf::Packed(packed) => unpack(*key, packed)
+                .map(|run| run.1.min(end).saturating_sub(run.0.max(start)))
+                .sum::<u64>(),
+            Leaf::Dense(bitmap) => bitmap.count(start.saturating_sub(*key), end - *key),
+        };
+        self.leaves_from(start).take_while(|(key, _)| **key < end).map(count).sum()
+    }
+
+    /// The leaves that may have offsets at or after this one.
+    fn leaves_from(&self, start: u64) -> impl Iterator<Item = (&u64, &Leaf)> + '_ {
+        let first = self.leaves.range(..=start).next_back().map_or(start, |(first, _)| *first);
+        self.leaves.range(first..)
     }
 
     /// Whether the offset is in the set.
@@ -66,7 +147,7 @@ impl OffsetSet {
     /// The last run.
     #[must_use]
     pub fn last(&self) -> Option<(u64, u64)> {
-        self.leaves.last_key_value().and_then(|(first, leaf)| unpack(*first, leaf).last())
+        self.leaves.last_key_value().and_then(|(key, leaf)| leaf.last(*key))
     }
 
     /// All runs, in order.
@@ -76,10 +157,8 @@ impl OffsetSet {
 
     /// The runs within `[start, end)`, clipped to that range.
     pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
-        let first = self.leaves.range(..=start).next_back().map_or(start, |(first, _)| *first);
-        self.leaves
-            .range(first..)
-            .flat_map(|(first, leaf)| unpack(*first, leaf))
+        self.leaves_from(start)
+            .flat_map(move |(key, leaf)| leaf.runs(*key, start))
             .skip_while(move |run| run.1 <= start)
             .map(move |run| (run.0.max(start), run.1.min(end)))
             .take_while(|run| run.0 < run.1)
@@ -101,19 +180,34 @@ impl OffsetSet {
 
     /// Removes `[start, end)`.
     pub fn remove(&mut self, start: u64, end: u64) {
-        if self.next_inside(start).is_some_and(|first| first < end)
+        if let Some(start) = self.next_inside(start).filter(|first| *first < end)
             && !self.edit_leaf(start, end, false)
         {
             self.replace(start, end, None);
         }
     }
 
-    /// Adds or removes `[start, end)` by rewriting only the runs that it touches. Returns false, and changes nothing, if that
-    /// would change a leaf's first offset, involve a second leaf, or leave too few or too many runs in the leaf.
+    /// Adds or removes `[start, end)` by rewriting only the runs that it touches. Returns false if [`Self::replace`] must follow,
+    /// because the change moves a leaf's key, involves a second leaf, or leaves too few or too many runs in the leaf.
     fn edit_leaf(&mut self, start: u64, end: u64, adds: bool) -> bool {
         let runs_min = if self.leaves.len() == 1 { 1 } else { LEAF_RUNS_MIN };
-        let found = self.leaves.range_mut(..=end).next_back();
-        let Some((&first, leaf)) = found.filter(|(first, _)| **first < start) else { return false };
+        let Some((&first, leaf)) = self.leaves.range_mut(..=end).next_back() else { return false };
+        let leaf = match leaf {
+            Leaf::Packed(packed) if first < start => packed,
+            Leaf::Dense(bitmap) if first <= start && (!adds || end - first <= BITS_MAX) => {
+                let (start, end) = (start - first, end - first);
+                self.len -= bitmap.count(start, end);
+                self.runs -= bitmap.runs();
+                self.bytes -= bitmap.bytes();
+                bitmap.fill(start, end, adds);
+                let runs = bitmap.runs();
+                self.len += if adds { end - start } else { 0 };
+                self.runs += runs;
+                self.bytes += bitmap.bytes();
+                return runs >= BITMAP_RUNS_MIN;
+            }
+            _ => return false,
+        };
         // The first `kept` bytes stay. Their last run ends at `from`.
         let (mut rest, mut kept, mut from) = (&leaf[..], 0, first);
         let mut next = next_run(from, &mut rest);
@@ -140,6 +234,7 @@ impl OffsetSet {
         if leaf.len() + growth > leaf.capacity() {
             leaf.reserve_exact(growth + LEAF_SPARE_BYTES);
         }
+        self.bytes = self.bytes - old.len() + packed.len();
         drop(leaf.splice(old, packed));
         self.runs = self.runs - old_runs + new().count();
         self.len = self.len - old_len + new().map(|run| run.1 - run.0).sum::<u64>();
@@ -175,25 +270,58 @@ impl OffsetSet {
         {
             runs = [self.take_leaf(before), runs].concat();
         }
-        let leaves = runs.len().div_ceil(LEAF_RUNS_MAX);
-        runs.chunks(runs.len().div_ceil(leaves)).for_each(|leaf| self.put_leaf(leaf));
+        self.put_leaves(&runs);
+        self.join_leaves(runs[0].0, runs[runs.len() - 1].1);
+    }
+
+    /// Joins the neighbours around `[start, end)` that one bitmap covers.
+    fn join_leaves(&mut self, start: u64, end: u64) {
+        let mut key = self.leaves.range(..start).next_back().map_or(start, |(key, _)| *key);
+        while key < end
+            && let Some((&next, leaf)) = self.leaves.range(key + 1..).next()
+        {
+            if next - key < BITS_MAX && leaf.last(next).is_some_and(|run| run.1 - key <= BITS_MAX) {
+                let joined = [self.take_leaf(key), self.take_leaf(next)].concat();
+                self.put_leaf(&joined);
+                key = joined[0].0;
+            } else {
+                key = next;
+            }
+        }
+    }
+
+    /// Halves the runs until they fit into leaves.
+    fn put_leaves(&mut self, runs: &[(u64, u64)]) {
+        let (Some(&(first, _)), Some(&(_, end))) = (runs.first(), runs.last()) else { return };
+        if Leaf::holds(runs.len(), first, end) {
+            self.put_leaf(runs);
+        } else {
+            runs.chunks(runs.len().div_ceil(2)).for_each(|half| self.put_leaves(half));
+        }
     }
 
     fn take_leaf(&mut self, first: u64) -> Vec<(u64, u64)> {
-        let leaf = self.leaves.remove(&first).unwrap_or_default();
-        let mut runs = Vec::with_capacity(leaf.len() / 2);
-        runs.extend(unpack(first, &leaf));
+        let Some(leaf) = self.leaves.remove(&first) else { return Vec::new() };
+        let mut runs = Vec::with_capacity((leaf.bytes() - LEAF_BYTES) / 2);
+        runs.extend(leaf.runs(first, first));
         self.runs -= runs.len();
         self.len -= runs.iter().map(|run| run.1 - run.0).sum::<u64>();
+        self.bytes -= leaf.bytes();
         runs
     }
 
     fn put_leaf(&mut self, runs: &[(u64, u64)]) {
         let Some(&(first, _)) = runs.first() else { return };
+        let leaf = if runs.len() > LEAF_RUNS_MAX {
+            Leaf::Dense(Bitmap::of(first, runs))
+        } else {
+            let mut packed = pack(first, runs);
+            packed.shrink_to_fit();
+            Leaf::Packed(packed)
+        };
         self.runs += runs.len();
         self.len += runs.iter().map(|run| run.1 - run.0).sum::<u64>();
-        let mut leaf = pack(first, runs);
-        leaf.shrink_to_fit();
+        self.bytes += leaf.bytes();
         self.leaves.insert(first, leaf);
     }
 }
@@ -214,11 +342,13 @@ impl Extend<(u64, u64)> for OffsetSet {
         for (start, end) in runs.into_iter().filter(|run| run.0 < run.1) {
             let follows = last_end.is_none_or(|last_end| last_end < start);
             last_end = last_end.max(Some(end));
+            if follows && leaf.first().is_some_and(|run| !Leaf::holds(leaf.len() + 1, run.0, end)) {
+                self.put_leaf(&leaf);
+                leaf.clear();
+            }
             leaf.push((start, end));
             if !follows {
                 leaf.drain(..).for_each(|run| self.insert(run.0, run.1));
-            } else if leaf.len() == LEAF_RUNS_MAX {
-                self.put_leaf(&std::mem::take(&mut leaf));
             }
         }
         leaf.into_iter().for_each(|run| self.insert(run.0, run.1));
@@ -284,91 +414,4 @@ fn long_run(mut packed: &[u8]) -> Option<(u64, u64, &[u8])> {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const OFFSETS: u64 = 1_200;
-
-    fn runs_of(model: &[bool], inside: bool, start: u64, end: u64) -> Vec<(u64, u64)> {
-        let mut runs: Vec<(u64, u64)> = Vec::new();
-        for offset in (start..end).filter(|offset| model[*offset as usize] == inside) {
-            match runs.last_mut() {
-                Some(last) if last.1 == offset => last.1 += 1,
-                _ => runs.push((offset, offset + 1)),
-            }
-        }
-        runs
-    }
-
-    proptest! {
-        #[test]
-        fn it_holds_the_same_offsets_as_a_plain_set(
-            stride in 1u64..9,
-            changes in prop::collection::vec(
-                (any::<bool>(), 0u64..900, prop_oneof![9 => 0u64..4, 1 => 0u64..300]), 0..100,
-            ),
-        ) {
-            let mut model: Vec<bool> = (0..OFFSETS).map(|at| at < 900 && at % stride == 0).collect();
-            let mut set = OffsetSet::default();
-            set.extend((0..900).filter(|at| at % stride == 0).map(|at| (at, at + 1)));
-            for (add, start, len) in changes {
-                if add { set.insert(start, start + len) } else { set.remove(start, start + len) }
-                model[start as usize..(start + len) as usize].fill(add);
-                let all = runs_of(&model, true, 0, OFFSETS);
-                prop_assert_eq!(&set.iter().collect::<Vec<_>>(), &all);
-                prop_assert_eq!((set.runs(), set.last()), (all.len(), all.last().copied()));
-                prop_assert_eq!(set.len(), all.iter().map(|run| run.1 - run.0).sum::<u64>());
-                let (from, to) = (start / 2, start + 5);
-                prop_assert_eq!(set.within(from, to).collect::<Vec<_>>(), runs_of(&model, true, from, to));
-                prop_assert_eq!(set.gaps(from, to).collect::<Vec<_>>(), runs_of(&model, false, from, to));
-                let next = |inside: bool| (from..OFFSETS).find(|at| model[*at as usize] == inside);
-                prop_assert_eq!(set.next_inside(from), next(true));
-                prop_assert_eq!(Some(set.next_outside(from)), next(false));
-                prop_assert_eq!(set.contains(from), model[from as usize]);
-            }
-        }
-
-        #[test]
-        fn foreign_bytes_unpack_without_a_panic(from: u64, bytes: Vec<u8>) {
-            let mut set = OffsetSet::default();
-            set.extend(unpack(from, &bytes));
-            prop_assert!(set.iter().all(|run| from <= run.0 && run.0 < run.1));
-        }
-    }
-
-    #[test]
-    fn few_changes_in_random_order_pack_a_whole_leaf_again() {
-        const CHANGES: u64 = 20_000;
-        // With the larger width, gaps and lengths take several bytes.
-        for width in [1, 1_000] {
-            let (mut set, mut packed_again) = (OffsetSet::default(), 0);
-            for n in 0..CHANGES {
-                let start = n * 7_919 % CHANGES * width;
-                if !set.edit_leaf(start, start + width, true) {
-                    packed_again += 1;
-                    set.insert(start, start + width);
-                }
-                assert_eq!(set.len(), (n + 1) * width);
-            }
-            assert_eq!(set.iter().collect::<Vec<_>>(), [(0, CHANGES * width)]);
-            assert!(packed_again < CHANGES / 5, "{packed_again} of {CHANGES}");
-        }
-    }
-
-    #[test]
-    fn leaves_stay_full_and_small_when_most_gaps_close() {
-        let mut set = OffsetSet::default();
-        for offset in (0..100_000).step_by(2) {
-            set.insert(offset, offset + 1);
-        }
-        let bytes = |set: &OffsetSet| set.leaves.values().map(Vec::len).sum::<usize>();
-        assert_eq!((set.runs(), bytes(&set)), (50_000, 100_000));
-        for offset in (1..100_000).step_by(2).filter(|offset| offset % 100 != 99) {
-            set.insert(offset, offset + 1);
-        }
-        assert_eq!((set.runs(), bytes(&set)), (1_000, 2_000));
-        assert!(set.leaves.len() <= 1 + 1_000 / LEAF_RUNS_MIN, "{} leaves", set.leaves.len());
-    }
-}
+mod tests;
