@@ -111,6 +111,9 @@ pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;
 /// From this level on, a new Kafka ACL entry reserves its transactional id.
 pub const ENFORCED_ACLS_SINCE: u32 = 17;
 
+/// From this level on, policies can limit a tenant's totals.
+pub const TENANT_TOTALS_SINCE: u32 = 17;
+
 /// From this level on, a schema can have Confluent's metadata and rules.
 pub const SCHEMA_EXTENSIONS_SINCE: u32 = 17;
 

@@ -78,6 +78,19 @@ fields! {
     deduplication          <= 1;
     delete_acknowledged    <= 1;
     retention_expires_groups <= 1;
+    tenant_stored_bytes_max <= BYTES_MAX;
+    tenant_segments_max <= COUNT_MAX;
+    tenant_namespaces_max <= COUNT_MAX;
+    tenant_connections_max <= COUNT_MAX;
+    tenant_publish_messages_per_s <= COUNT_MAX;
+    tenant_publish_bytes_per_s <= BYTES_MAX;
+    tenant_deliver_messages_per_s <= COUNT_MAX;
+    tenant_deliver_bytes_per_s <= BYTES_MAX;
+}
+
+/// The fields that limit a tenant as a whole.
+pub fn totals() -> impl Iterator<Item = &'static Field> {
+    FIELDS.iter().filter(|field| field.name.starts_with("tenant_"))
 }
 
 #[cfg(test)]

@@ -161,11 +161,17 @@ reasons! {
         "The filter has a syntax error, or is too long; the error details give the position.",
         "Correct the filter at the position that the message names.";
     RateLimited, "RATE_LIMITED", ResourceExhausted, Safe,
-        "The topic's publish rate limit is exceeded; nothing of the batch was stored.",
+        "The publish rate limit of the topic or its tenant is exceeded; nothing of the batch was stored.",
         "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set.";
     TooManyTopics, "TOO_MANY_TOPICS", ResourceExhausted, Safe,
         "The namespace has reached its limit of topics.",
         "Delete unused topics, or change the policy: geminga policy set.";
+    TenantLimit, "TENANT_LIMIT", ResourceExhausted, Safe,
+        "The tenant has reached its limit of segments, namespaces or connections.",
+        "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set.";
+    StorageQuota, "STORAGE_QUOTA", ResourceExhausted, Safe,
+        "The tenant has reached its limit of stored bytes; nothing of the batch was stored.",
+        "Delete topics, shorten their retention, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set.";
     TooManySubscriptions, "TOO_MANY_SUBSCRIPTIONS", ResourceExhausted, Safe,
         "The topic has reached its limit of subscriptions.",
         "Delete unused subscriptions, or change the policy: geminga policy set.";

@@ -23,6 +23,7 @@ use crate::{
 
 pub(crate) fn tenant(tenant: &catalog::Tenant, namespaces: Option<usize>) -> Tenant {
     Tenant {
+        totals: Vec::new(),
         name: tenant.name.to_string(),
         created_at_ms: tenant.created_at_ms,
         namespaces: namespaces.map(bounded),

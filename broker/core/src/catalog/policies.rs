@@ -53,6 +53,14 @@ pub(crate) const BUILT_IN: Policies = Policies {
     delete_acknowledged: None,
     retention_expires_groups: None,
     schema_validation: None,
+    tenant_stored_bytes_max: None,
+    tenant_segments_max: None,
+    tenant_namespaces_max: None,
+    tenant_connections_max: None,
+    tenant_publish_messages_per_s: None,
+    tenant_publish_bytes_per_s: None,
+    tenant_deliver_messages_per_s: None,
+    tenant_deliver_bytes_per_s: None,
 };
 
 /// Flink asks for an hour.
