@@ -5,6 +5,8 @@ use std::path::Path;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
+pub use crate::raw::release_free_memory;
+
 /// With fewer files than this a busy role meets its limit.
 const FILES_FEW: u64 = 4_096;
 
@@ -47,6 +49,15 @@ pub fn machine_memory() -> Option<u64> {
     let report = std::fs::read_to_string("/proc/meminfo").ok()?;
     let total = report.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     Some(total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
+}
+
+/// This process's resident memory in bytes, where the system reports it. Mapped files do not count, since the system can evict them.
+#[must_use]
+pub fn anonymous_memory() -> Option<u64> {
+    let report = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = report.split_ascii_whitespace().skip(1).map(str::parse::<u64>);
+    let (resident, of_files) = (pages.next()?.ok()?, pages.next()?.ok()?);
+    Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
 }
 
 /// The lowest memory limit of the process's control group and its ancestors, for cgroup v2 and v1.

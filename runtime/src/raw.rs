@@ -1,5 +1,5 @@
-//! All `unsafe` code of the project, behind safe interfaces: the counting allocator, the `BufMut` of a [`PieceWriter`], and the
-//! mapping behind [`crate::disk::Buffers`].
+//! All `unsafe` code of the project, behind safe interfaces: the counting allocator and its trimming, the `BufMut` of a [`PieceWriter`],
+//! and the mapping behind [`crate::disk::Buffers`].
 #![expect(
     unsafe_code,
     reason = "two traits are unsafe, and no library lends out disjoint parts of one mapping"
@@ -50,6 +50,18 @@ unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller's contract is the same.
         unsafe { System.dealloc(block, layout) }
+    }
+}
+
+/// Makes the allocator return its free pages to the system. It locks each heap in turn, so call it seldom. Only glibc needs this.
+pub fn release_free_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    {
+        // SAFETY: this is glibc's signature. The function is thread-safe, accepts any value, and touches only free blocks.
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
     }
 }
 
