@@ -143,7 +143,8 @@ fn without_secrets(item: &KeyValue) -> Bytes {
     let list = is_list.then(|| ListValue::decode(&item.value[..]).ok()).flatten();
     match list {
         Some(list) if !list.handle_key.is_empty() => {
-            ListValue { handle_key: Bytes::new(), ..list }.encode_to_vec().into()
+            // A summary names revisions of this store.
+            ListValue { handle_key: Bytes::new(), summary: None, ..list }.encode_to_vec().into()
         }
         _ => item.value.clone(),
     }

@@ -105,6 +105,9 @@ pub const OWNER_DELETES_UNUSED_SINCE: u32 = 17;
 /// From this level on, active topics are stored, and all their segments work through an outage of the metadata store.
 pub const ACTIVE_TOPICS_SINCE: u32 = 17;
 
+/// From this level on, the ledger list of an unloaded segment has its summary.
+pub const SUMMARIES_SINCE: u32 = 17;
+
 /// From this level on, a Kafka producer can have one epoch for each transaction (KIP-890).
 pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;
 

@@ -163,6 +163,8 @@ pub struct Limits {
     pub dispatch_bytes_max: u64,
     /// Memory of the timers of delayed messages, all subscriptions together (L6). The most distant messages get none.
     pub timers_bytes_max: u64,
+    /// Memory of loaded segments and their dispatchers. Near it, idle ones are unloaded (O11).
+    pub segments_bytes_max: u64,
     /// Read-ahead of one consume stream, payload bytes.
     pub read_ahead_bytes_max: u64,
     /// Payload bytes of relayed streams and calls on their way through this broker: half of it to owners, half back (O6). A
@@ -344,6 +346,7 @@ impl Default for Limits {
             broker_bytes_max: 256 * MIB,
             dispatch_bytes_max: 256 * MIB,
             timers_bytes_max: 256 * MIB,
+            segments_bytes_max: 512 * MIB,
             relay_bytes_max: 64 * MIB,
             read_ahead_bytes_max: 2 * MIB,
             outbox_bytes_max: MIB as usize,

@@ -6,7 +6,10 @@ use std::{
 };
 
 use geminga_metadata::{Compare, KeyValue, Op, StoreError, keys};
-use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
+use geminga_proto::{
+    ids::{LedgerId, SegmentId, TopicId},
+    storage::v1::SegmentSummary,
+};
 use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
 
@@ -24,6 +27,33 @@ use crate::{
     segment::ManagedLedger,
     types::{Claim, Origin},
 };
+
+/// The statistics of a segment, as far as its ledger list has them.
+#[derive(Clone, Debug, PartialEq)]
+pub enum StoredSummary {
+    /// Its last owner has unloaded it.
+    Unloaded(SegmentSummary),
+    /// It has no messages. Its cursors and timers are unknown.
+    Empty(SegmentSummary),
+    Unknown,
+}
+
+impl StoredSummary {
+    fn of(value: &[u8]) -> Self {
+        match (List::decode(value), List::summary_in(value)) {
+            (Ok(_), Some(summary)) => Self::Unloaded(summary),
+            (Ok(list), None) if !has_messages(&list) => Self::Empty(SegmentSummary {
+                epoch: list.epoch.0,
+                first_offset: list.closed_end().0,
+                next_offset: list.closed_end().0,
+                ledgers: list.data.len() as u32,
+                compacted_to: list.compacted_to.0,
+                ..SegmentSummary::default()
+            }),
+            _ => Self::Unknown,
+        }
+    }
+}
 
 /// Loads and deletes segments. Clones share everything.
 #[derive(Clone, Debug)]
@@ -97,6 +127,23 @@ impl ManagedLedgers {
             found.is_some_and(|found| List::decode(&found.value).is_ok_and(|it| has_messages(&it)))
         };
         Ok(found.into_iter().map(keeps).collect())
+    }
+
+    /// Takes at most [`geminga_metadata::TXN_OPS_MAX`] segments.
+    ///
+    /// # Errors
+    /// The store's error.
+    #[boxed]
+    pub async fn summaries(
+        &self,
+        segments: &[SegmentId],
+    ) -> Result<Vec<StoredSummary>, StoreError> {
+        let lists: Vec<_> = segments.iter().copied().map(keys::segment_list).collect();
+        let (_, found) = self.0.store.get_many(&lists).await?;
+        let summary = |found: Option<KeyValue>| {
+            found.map_or(StoredSummary::Unknown, |found| StoredSummary::of(&found.value))
+        };
+        Ok(found.into_iter().map(summary).collect())
     }
 
     /// If a segment is certainly empty, a condition that holds until it is loaded or written to.

@@ -92,7 +92,7 @@ pub use error::{
     CompactedReadError, DeleteError, LoadError, ProducerError, PublishError, ReadError,
     SettleError, SplitError, TierError,
 };
-pub use factory::ManagedLedgers;
+pub use factory::{ManagedLedgers, StoredSummary};
 pub use length::{Length, LengthBelow, LengthLimit};
 pub use metrics::ManagedLedgerMetrics;
 pub use newer::Newer;
@@ -101,7 +101,9 @@ pub use policy::{BacklogAction, CompactionPolicy, TierPolicy};
 pub use policy_keys::PolicyKeys;
 pub use recalls::Recalls;
 pub use resources::ManagedLedgersParts;
-pub use segment::{DeliveryRules, Joining, KeptBy, ManagedLedger, Overdue, Retained, Traffic};
+pub use segment::{
+    ClosedSegment, DeliveryRules, Joining, KeptBy, ManagedLedger, Overdue, Retained, Traffic,
+};
 pub use transactions::{JoinError, Joiner, OpenTxn};
 pub use types::{
     Claim, CompactedRead, CompactionStatus, CursorView, DeadLetter, DeadLetterCounts, KeyOwner,

@@ -49,7 +49,12 @@ pub(crate) async fn load(
     // A cursor that damage reset to the beginning (C4) starts at the first retained offset.
     let first = view.first_offset_with_view();
     state.cursors.values_mut().for_each(|cursor| cursor.settle_trimmed(first));
-    let Replayed { window, dues, transactions, bytes } = replay(&view, &taken.list, &state).await?;
+    let Replayed { mut window, dues, transactions, bytes } =
+        replay(&view, &taken.list, &state).await?;
+    // An idle segment had no streams, so its producers were last seen when the log says.
+    if taken.summary.is_none() {
+        window.begin_absences(view.moment().now_ms);
+    }
     tracing::info!(
         topic = segment.topic.0,
         segment = segment.segment,
@@ -70,6 +75,7 @@ pub(crate) async fn load(
         replayed_bytes: bytes,
         dedup_next,
         lost: state.lost,
+        summary: taken.summary,
     };
     let ledger = segment::start(Arc::clone(resources), segment, view, state, loaded, lineage);
     resources.metrics.load_duration.observe(begun.elapsed().as_secs_f64());
@@ -179,7 +185,6 @@ async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, 
         })
         .await?;
     }
-    window.begin_absences(view.moment().now_ms);
     transactions.open().flat_map(|open| &open.producers).for_each(|id| window.pin(id));
     Ok(Replayed { window, dues, transactions, bytes })
 }

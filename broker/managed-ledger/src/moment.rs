@@ -38,6 +38,15 @@ impl Moment {
         Self { now_ms, certain_ms: u64::MAX }
     }
 
+    /// The moment after this time, if the clock runs steadily and is trusted once it has done so for `proven`.
+    pub(crate) fn after(self, time: Duration, proven: Duration) -> Self {
+        let time_ms = time.as_millis() as u64;
+        let steady_ms = self.certain_ms.saturating_add(time_ms);
+        let certain_ms =
+            if u128::from(steady_ms) < proven.as_millis() { steady_ms } else { u64::MAX };
+        Self { now_ms: self.now_ms.saturating_add(time_ms), certain_ms }
+    }
+
     /// Anything before the returned time is older than `age_ms`; none while that cannot be determined.
     pub(crate) fn before(&self, age_ms: u64) -> Option<u64> {
         self.can_tell(age_ms).then(|| self.now_ms.saturating_sub(age_ms))

@@ -14,6 +14,12 @@ impl PolicyKeys {
         Self(read.into_iter().map(|(key, found)| (key, revision_of(found))).collect())
     }
 
+    /// The last change of any of the keys.
+    #[must_use]
+    pub fn revision(&self) -> Option<Revision> {
+        self.0.iter().filter_map(|(_, revision)| *revision).max()
+    }
+
     /// # Errors
     /// Why the policy may be outdated.
     pub(crate) async fn check(&self, store: &SharedStore) -> Result<(), String> {

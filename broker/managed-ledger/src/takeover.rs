@@ -15,7 +15,7 @@ use geminga_ledger::{
 use geminga_metadata::{Committed, Compare, KeyValue, Op, Revision, Txn, commit, keys};
 use geminga_proto::{
     ids::{EntryId, Epoch, LedgerId, Offset, SegmentId, generation_base_64},
-    storage::v1::EntryHeader,
+    storage::v1::{EntryHeader, SegmentSummary},
 };
 use geminga_runtime::boxed;
 use tokio::time::Instant;
@@ -41,6 +41,8 @@ pub(crate) struct Taken {
     pub(crate) list: List,
     /// The list key's revision.
     pub(crate) revision: Revision,
+    /// Present if the last owner has unloaded the segment while it was idle.
+    pub(crate) summary: Option<Box<SegmentSummary>>,
 }
 
 /// A ledger to recover, as of TK1.
@@ -142,7 +144,8 @@ impl Takeover<'_> {
 
         let recovered =
             try_join_all(started.iter().map(|one| self.recover_one(one, revision))).await?;
-        self.close_all(&list_key, list, revision, recovered).await.map(Some)
+        let taken = self.close_all(&list_key, list, revision, recovered).await?;
+        Ok(Some(Taken { summary: List::summary_in(&found.value).map(Box::new), ..taken }))
     }
 
     /// The listed ledgers that are not closed.
@@ -271,7 +274,7 @@ impl Takeover<'_> {
         mut recovered: Vec<(Closing, Counts)>,
     ) -> Result<Taken, LoadError> {
         if recovered.is_empty() {
-            return Ok(Taken { list, revision });
+            return Ok(Taken { list, revision, summary: None });
         }
         for (closing, counts) in &recovered {
             list.close(closing.id(), *counts);
@@ -287,14 +290,14 @@ impl Takeover<'_> {
                 }
             }
             match commit(&self.resources.store, &txn, &self.resources.tasks.token()).await {
-                Committed::Done(revision) => return Ok(Taken { list, revision }),
+                Committed::Done(revision) => return Ok(Taken { list, revision, summary: None }),
                 Committed::Conflict { found, .. } => {
                     let now = found.first().cloned().flatten();
                     match now {
                         Some(now) if now.mod_revision == revision => {}
                         // An earlier attempt has committed: the epoch nonce is the same, and everything is closed.
                         Some(now) if carries(&now, &list.epoch_nonce) => {
-                            return Ok(Taken { list, revision: now.mod_revision });
+                            return Ok(Taken { list, revision: now.mod_revision, summary: None });
                         }
                         _ => return Err(LoadError::ClaimLost),
                     }

@@ -71,6 +71,7 @@ pub(crate) fn segment_state(segment: &Segment) -> SegmentState {
     SegmentState {
         segment: segment.id().segment,
         loaded: true,
+        summarized: false,
         epoch: segment.epoch().0,
         next_offset: segment.ledger().next_offset().0,
         first_offset: segment.ledger().first_offset().0,

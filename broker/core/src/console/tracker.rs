@@ -104,6 +104,7 @@ impl Tracker {
         let compaction = segment.ledger().compaction();
         ReportedSegment {
             compacted_to: compaction.compacted_to.0,
+            is_unloaded: false,
             compacting: compaction.is_running,
             compaction_error: compaction.last_error,
             topic: segment.id().topic.0,

@@ -79,7 +79,15 @@ impl<B: Batch> Core<B> {
 
     /// Whether the rules have work to do, now or later, even without consumers.
     pub(super) fn rules_have_work(&self) -> bool {
-        let expires = !matches!(self.expiry.first, First::Nothing | First::Known(_, None));
+        matches!(self.expiry.first, First::Known(_, Some(_))) || self.rules_have_work_now()
+    }
+
+    pub(super) fn rules_have_work_now(&self) -> bool {
+        let expires = match self.expiry.first {
+            First::Nothing => false,
+            First::Known(_, time_ms) => time_ms.is_some_and(|at| at <= self.terms.now()),
+            First::Unread | First::New(_) => true,
+        };
         let scouts = self.terms.scouts() && self.next_to_scout() < self.offsets.end();
         expires || scouts || self.offsets.dropped() > 0
     }

@@ -82,6 +82,19 @@ impl<B: Batch> Core<B> {
     /// again by reading, and need no timer without consumers.
     #[must_use]
     pub fn is_idle(&self) -> bool {
+        self.is_quiet() && !self.rules_have_work()
+    }
+
+    /// As [`Self::is_idle`], until [`Self::next_time`]: a new dispatcher that starts by then misses nothing.
+    #[must_use]
+    pub fn only_waits(&self) -> bool {
+        self.is_quiet()
+            && !self.rules_have_work_now()
+            && !self.is_reading()
+            && self.offsets.first_lease_end().is_none()
+    }
+
+    fn is_quiet(&self) -> bool {
         self.members.len() == 0
             && self.records.is_empty()
             && !self.is_holding()
@@ -90,7 +103,6 @@ impl<B: Batch> Core<B> {
             && !self.members.in_grace(self.terms.now())
             && !self.members.suspects.are_kept(self.terms.now())
             && self.rate.owes_nothing()
-            && !self.rules_have_work()
     }
 
     /// Whether work in flight may make more messages deliverable without further input.

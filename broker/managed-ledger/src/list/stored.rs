@@ -37,6 +37,17 @@ impl List {
         Ok(bytes)
     }
 
+    /// The stored bytes of an unloaded segment's list; none if the summary does not fit.
+    pub(crate) fn encode_with(&self, summary: wire::SegmentSummary) -> Option<Vec<u8>> {
+        let bytes = wire::ListValue { summary: Some(summary), ..self.to_wire() }.encode_to_vec();
+        (bytes.len() <= LIST_BYTES_MAX).then_some(bytes)
+    }
+
+    /// The summary in a stored value, which [`Self::decode`] leaves out.
+    pub(crate) fn summary_in(bytes: &[u8]) -> Option<wire::SegmentSummary> {
+        wire::ListValue::decode(bytes).ok()?.summary
+    }
+
     pub(super) fn to_wire(&self) -> wire::ListValue {
         wire::ListValue {
             format: FORMAT,
@@ -62,6 +73,7 @@ impl List {
             tombstones_next: self.tombstones.next.0,
             tombstones_next_at_ms: self.tombstones.next_at_ms,
             split_epoch: self.split_epoch,
+            summary: None,
         }
     }
 

@@ -25,6 +25,7 @@ use crate::{
         progress::Progress,
         round::{Ask, Change, Compaction, CompactionError, Finished},
     },
+    moment::Moment,
     policy::TierPolicy,
     types::TierProgress,
 };
@@ -164,7 +165,7 @@ impl Owner {
             due::is_purge_due(policy, list, start, self.compaction.dropped_below)
         });
         let policy = policy.unwrap_or_default();
-        let may_be_due = self.may_be_due(&policy);
+        let may_be_due = self.may_be_due(&policy, self.shared.view.moment());
         if !purges && !may_be_due && forced <= list.compacted_to && list.compacting.is_empty() {
             return;
         }
@@ -190,7 +191,7 @@ impl Owner {
     }
 
     /// Whether the policy may want a compaction, by bounds that need no read.
-    fn may_be_due(&self, policy: &TierPolicy) -> bool {
+    pub(super) fn may_be_due(&self, policy: &TierPolicy, now: Moment) -> bool {
         let (list, open) = (self.changes.list(), *self.shared.open_counts.lock());
         let from = self.shared.view.first_dirty();
         let behind = backlog::estimate(list, &open, from);
@@ -201,8 +202,7 @@ impl Owner {
             bytes: behind.bytes.saturating_sub(unstable.bytes),
             oldest_ms: oldest_ms.max(self.compaction.dirty_since_ms),
         };
-        behind.messages > unstable.messages
-            && due::is_due(policy, list, dirty, self.shared.view.moment())
+        behind.messages > unstable.messages && due::is_due(policy, list, dirty, now)
     }
 
     pub(super) fn compaction_ended(&mut self, result: Result<Finished, String>) {

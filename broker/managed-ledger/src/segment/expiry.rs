@@ -153,7 +153,7 @@ impl Owner {
 
     /// Whether a message may have expired, judging by the list. A message that is only waiting for its due time is no reason to
     /// search.
-    fn may_have_expired(&self, open: &Counts, end: Offset, cutoff_ms: u64) -> bool {
+    pub(super) fn may_have_expired(&self, open: &Counts, end: Offset, cutoff_ms: u64) -> bool {
         let (list, dues) = (self.changes.list(), self.shared.dues.lock());
         let slowest = self.settling.slowest_cursor();
         if !slowest.is_some_and(|at| limits::may_have_expired(list, open, at, cutoff_ms)) {

@@ -30,6 +30,7 @@ use crate::{
     error::ReadError,
     limits::{self, StartRule},
     list::List,
+    moment::Moment,
     offload::plan,
     policy::TierPolicy,
     types::Settlement,
@@ -55,6 +56,10 @@ pub(super) struct LogStart {
 }
 
 impl LogStart {
+    pub(super) fn is_searching(&self) -> bool {
+        self.search.is_some()
+    }
+
     /// Waits for the search to finish. Cancel-safe.
     pub(super) async fn searched(&mut self) -> Result<Offset, ReadError> {
         take_outcome(&mut self.search).await
@@ -93,14 +98,7 @@ impl Owner {
         let (rule, with_view) = (self.start_rule(&policy), policy.compaction.expires);
         let (list, start) = (self.changes.list(), self.shared.view.log_start());
         let (open, end) = (*self.shared.open_counts.lock(), *self.shared.end.borrow());
-        let now = self.shared.resources.moment();
-        let cutoff_ms = rule.age_ms.and_then(|age_ms| {
-            let cutoff_ms = limits::in_steps(now.before(age_ms)?, age_ms, self.shared.segment);
-            let oldest_key = list.compacted.first().filter(|_| start < list.compacted_to);
-            (limits::may_have_expired(list, &open, start, cutoff_ms)
-                || oldest_key.is_some_and(|row| row.counts.first_publish_ms < cutoff_ms))
-            .then_some(cutoff_ms)
-        });
+        let cutoff_ms = self.cutoff_to_search(rule, start, self.shared.resources.moment());
         let is_new = std::mem::replace(&mut self.log_start.cutoff_ms, cutoff_ms) != cutoff_ms;
         let cutoff_ms = cutoff_ms.filter(|_| is_new);
         let (by_size, bytes) = match rule.bytes {
@@ -130,6 +128,21 @@ impl Owner {
             Ok(found)
         };
         self.log_start.search = Some(search.boxed());
+    }
+
+    /// The rule's cutoff by age, if the list tells that messages from `start` on may be older.
+    pub(super) fn cutoff_to_search(
+        &self,
+        rule: StartRule,
+        start: Offset,
+        now: Moment,
+    ) -> Option<u64> {
+        let (age_ms, list) = (rule.age_ms?, self.changes.list());
+        let cutoff_ms = limits::in_steps(now.before(age_ms)?, age_ms, self.shared.segment);
+        let oldest_key = list.compacted.first().filter(|_| start < list.compacted_to);
+        (limits::may_have_expired(list, &self.shared.open_counts.lock(), start, cutoff_ms)
+            || oldest_key.is_some_and(|row| row.counts.first_publish_ms < cutoff_ms))
+        .then_some(cutoff_ms)
     }
 
     /// A search that could not read is repeated at the next tick.

@@ -43,6 +43,7 @@ mod traffic;
 mod transactions;
 mod trims;
 mod under_way;
+mod unload;
 mod zones;
 
 use std::{
@@ -55,7 +56,10 @@ use std::{
 };
 
 use geminga_ledger::ensemble::Available;
-use geminga_proto::ids::{Epoch, LedgerId, Offset, SegmentId, SubscriptionId};
+use geminga_proto::{
+    ids::{Epoch, LedgerId, Offset, SegmentId, SubscriptionId},
+    storage::v1::SegmentSummary,
+};
 use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -66,6 +70,7 @@ pub use self::{
     retained::{KeptBy, Retained},
     traffic::Traffic,
     transactions::Joining,
+    unload::ClosedSegment,
 };
 use crate::{
     birth::{BIRTHS_SINCE, CHAPTERS_SINCE, Lineage},
@@ -152,6 +157,7 @@ pub(crate) struct Shared {
     /// See [`ManagedLedger::split_epoch`].
     split_epoch: AtomicU64,
     cursor_copies: tokio::sync::Mutex<cursor_copies::Copies>,
+    summary_at_load: Option<Box<SegmentSummary>>,
 }
 
 impl Shared {
@@ -207,6 +213,8 @@ enum Command {
     SetOrigin(Box<Origin>),
     Split(Box<split::Split>),
     Close(oneshot::Sender<()>),
+    PrepareUnload(oneshot::Sender<()>),
+    Unload(oneshot::Sender<ClosedSegment>),
 }
 
 /// A change of one cursor, or a recall.
@@ -233,6 +241,7 @@ pub(crate) struct Loaded {
     pub(crate) dedup_next: Offset,
     /// Entries of the cursor log that are lost.
     pub(crate) lost: u64,
+    pub(crate) summary: Option<Box<SegmentSummary>>,
 }
 
 /// Starts the owner of a loaded segment.
@@ -286,6 +295,7 @@ pub(crate) fn start(
         split_epoch: AtomicU64::new(loaded.current.list.split_epoch.max(lineage.split_epoch())),
         lineage: Mutex::new(lineage),
         cursor_copies: tokio::sync::Mutex::default(),
+        summary_at_load: loaded.summary.take(),
     });
     let owner = owner::Owner::new(Arc::clone(&shared), loaded);
     shared

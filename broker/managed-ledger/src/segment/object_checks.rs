@@ -42,6 +42,10 @@ impl Drop for Running {
 }
 
 impl ObjectChecks {
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
     /// The ledger to check now: one of those that an operator `asked` for, else the first of those `due` for deletion.
     pub(super) fn to_check(
         &self,

@@ -128,6 +128,11 @@ impl OldLedgers {
         OldLedgersEvent::UploadEnded(ledger, result)
     }
 
+    /// Whether an upload or a check of objects runs, or an operator waits for one.
+    pub(super) fn is_busy(&self) -> bool {
+        self.upload.is_some() || self.checks.is_running() || !self.forced.watchers.is_empty()
+    }
+
     // ---- uploads ----
 
     /// Whether an upload may be begun now.

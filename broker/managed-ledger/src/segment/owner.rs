@@ -35,6 +35,7 @@ use super::{
     replay::Replay,
     settling::Settling,
     split::Split,
+    unload::Unloading,
     zones,
 };
 use crate::{
@@ -64,6 +65,7 @@ pub(super) struct Owner {
     pub(super) log_start: LogStart,
     /// The split in progress. No batch is accepted meanwhile (SP1).
     pub(super) split: Option<Box<Split>>,
+    pub(super) unloading: Unloading,
     /// The last field, so that the status which it reports on drop follows the end of everything else.
     pub(super) life: Life,
 }
@@ -107,6 +109,7 @@ impl Owner {
             expiry: Expiry::new(Arc::clone(&shared), dues),
             log_start: LogStart::default(),
             split: None,
+            unloading: Unloading::default(),
             life: Life::new(Arc::clone(&shared)),
             shared,
         }
@@ -309,6 +312,14 @@ impl Owner {
             Command::SetOrigin(origin) => self.set_origin(*origin),
             Command::Split(split) => self.begin_split(split),
             Command::Close(answer) => self.begin_close(Some(answer)),
+            Command::PrepareUnload(answer) => {
+                self.unloading.prepared = Some(answer);
+                self.check_ages_and_sizes();
+            }
+            Command::Unload(answer) => {
+                self.unloading.closed = Some(answer);
+                self.begin_close(None);
+            }
         }
     }
 
@@ -354,6 +365,7 @@ impl Owner {
         }
         self.start_compaction();
         self.note_waiting();
+        self.answer_if_prepared();
     }
 
     /// Whether nothing is waiting or in flight.
@@ -377,6 +389,11 @@ impl Owner {
             self.publishing.lane.want_roll();
         }
         self.check_idleness();
+        self.check_ages_and_sizes();
+    }
+
+    /// Begins the work that policies and timeouts have made due.
+    fn check_ages_and_sizes(&mut self) {
         self.look_again();
         self.shared.view.expire_caches();
         self.watch_backlog();
@@ -443,6 +460,8 @@ impl Owner {
                 | Command::Split(_)
                 | Command::Leases(..)
                 | Command::State(_)
+                | Command::PrepareUnload(_)
+                | Command::Unload(_)
                 | Command::LookForDelays(_)
                 | Command::EndTransaction(_)
                 | Command::ProducerStored(..) => {}
@@ -453,6 +472,7 @@ impl Owner {
         self.quota.fail_held(&PublishError::Fenced);
         self.publishing.fail(&PublishError::Fenced);
         self.fail_settles(&SettleError::Fenced);
+        self.answer_if_closed();
         self.life.ended();
     }
 }

@@ -1,0 +1,147 @@
+//! Closes an idle segment, and finds the time until which its policy has no work (O11). That time comes from the rules that act on
+//! a loaded segment, asked about the future.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use geminga_metadata::{Compare, Op, StoreError, Txn, keys};
+use geminga_proto::{SUMMARIES_SINCE, policies::TIME_MAX_MS, storage::v1::SegmentSummary};
+use geminga_runtime::boxed;
+use tokio::sync::oneshot;
+
+use super::{Command, ManagedLedger, owner::Owner};
+use crate::{
+    change::Current,
+    limits,
+    list::Counts,
+    moment::Moment,
+    offload::plan::{self, Plan, Situation},
+};
+
+/// A segment that was closed cleanly.
+#[derive(Debug)]
+pub struct ClosedSegment {
+    current: Current,
+    /// The time until its policy may have work, or a delayed message comes due; none: never.
+    pub maintenance_in: Option<Duration>,
+}
+
+/// The caller that waits for each step.
+#[derive(Default)]
+pub(super) struct Unloading {
+    pub(super) prepared: Option<oneshot::Sender<()>>,
+    pub(super) closed: Option<oneshot::Sender<ClosedSegment>>,
+}
+
+impl ManagedLedger {
+    /// Does the work that is due. False if some of it takes long, or if a reader follows the log. Cancel-safe.
+    #[boxed]
+    pub async fn prepare_unload(&self) -> bool {
+        let (answer, prepared) = oneshot::channel();
+        !self.shared.is_followed()
+            && self.commands.send(Command::PrepareUnload(answer)).await.is_ok()
+            && prepared.await.is_ok()
+    }
+
+    /// As [`Self::close`]. None if the segment was fenced.
+    #[boxed]
+    pub async fn unload(&self) -> Option<ClosedSegment> {
+        let (answer, closed) = oneshot::channel();
+        self.commands.send(Command::Unload(answer)).await.ok()?;
+        closed.await.ok()
+    }
+
+    /// Adds the summary to the ledger list, unless that has changed since the close, or the summary does not fit.
+    ///
+    /// # Errors
+    /// The store's error.
+    #[boxed]
+    pub async fn store_summary(
+        &self,
+        closed: ClosedSegment,
+        summary: SegmentSummary,
+    ) -> Result<(), StoreError> {
+        let (resources, key) = (&self.shared.resources, keys::segment_list(self.shared.segment));
+        if resources.feature_level.load(Ordering::Relaxed) >= SUMMARIES_SINCE
+            && let Some(value) = closed.current.list.encode_with(summary)
+        {
+            let is_unchanged = Compare::ModRevision(key.clone(), closed.current.revision);
+            resources.store.txn(Txn::new().when(is_unchanged).then(Op::put(key, value))).await?;
+        }
+        Ok(())
+    }
+
+    /// The summary that the last owner has stored, if it unloaded the segment.
+    #[must_use]
+    pub fn summary_at_load(&self) -> Option<&SegmentSummary> {
+        self.shared.summary_at_load.as_deref()
+    }
+}
+
+impl Owner {
+    pub(super) fn answer_if_prepared(&mut self) {
+        if self.unloading.prepared.is_none() {
+            return;
+        }
+        if self.compaction.is_running() || self.old_ledgers.is_busy() || self.split.is_some() {
+            self.unloading.prepared = None;
+        } else if self.is_quiet()
+            && self.changes.is_free()
+            && self.expiry.is_quiet()
+            && !self.log_start.is_searching()
+            && let Some(answer) = self.unloading.prepared.take()
+        {
+            let _or_gone = answer.send(());
+        }
+    }
+
+    pub(super) fn answer_if_closed(&mut self) {
+        let Some(answer) = self.unloading.closed.take() else { return };
+        if self.life.fenced().is_some() {
+            return;
+        }
+        let (now, proven) = (self.shared.resources.moment(), self.shared.config().clock_proven);
+        let not_due = self.not_due_at(now);
+        let maintenance_in = first_time(|time| {
+            let then = now.after(time, proven);
+            self.policy_has_work(then) || (not_due > 0 && self.not_due_at(then) < not_due)
+        });
+        drop(answer.send(ClosedSegment { current: self.changes.current(), maintenance_in }));
+    }
+
+    /// The delayed messages from the slowest cursor on.
+    fn not_due_at(&self, now: Moment) -> u64 {
+        let backlog = self.settling.slowest_cursor().map(|slowest| (slowest.0, u64::MAX));
+        self.shared.dues.lock().not_due(backlog.into_iter(), now.now_ms)
+    }
+
+    /// For a closed segment. A later moment never turns a yes into a no.
+    fn policy_has_work(&self, now: Moment) -> bool {
+        let Some(policy) = self.shared.policy.borrow().clone() else { return false };
+        let (list, end) = (self.changes.list(), self.shared.stable_offset());
+        let start = self.shared.view.log_start().max(list.external_log_start);
+        let expires = |cutoff_ms| self.may_have_expired(&Counts::default(), end, cutoff_ms);
+        limits::expires_before(&policy, now).is_some_and(expires)
+            || self.cutoff_to_search(self.start_rule(&policy), start, now).is_some()
+            || self.may_be_due(&policy, now)
+            || self.decide_by(Some(policy), |present| {
+                let plan = plan::plan(&Situation { now, ..present.clone() });
+                Plan { upload: plan.upload.filter(|_| present.cold), ..plan } != Plan::default()
+            })
+    }
+}
+
+/// The first whole second from which a condition holds, up to the longest time of a policy.
+fn first_time(holds: impl Fn(Duration) -> bool) -> Option<Duration> {
+    let (mut low, mut high) = (0, TIME_MAX_MS / 1_000);
+    if !holds(Duration::from_secs(high)) {
+        return None;
+    }
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match holds(Duration::from_secs(middle)) {
+            true => high = middle,
+            false => low = middle + 1,
+        }
+    }
+    Some(Duration::from_secs(low))
+}
