@@ -363,6 +363,11 @@ fn print_updated(topic: &Topic, format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
+/// False for a moment after a restart or a crash of the segment's broker.
+pub(crate) fn is_known(state: &SegmentState) -> bool {
+    state.loaded || state.summarized
+}
+
 /// A page for people, everything for programs.
 fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     let layout = topic.layout.clone().unwrap_or_default();
@@ -375,15 +380,14 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     }
     let sum = |of: fn(&SegmentState) -> u64| topic.segments.iter().map(of).sum::<u64>();
     let kept = sum(|state| state.next_offset.saturating_sub(state.first_offset));
-    let (all, loaded) = (topic.segments.len(), topic.segments.iter().filter(|state| state.loaded));
-    // The size of a segment that is not loaded is unknown.
+    let (all, known) = (topic.segments.len(), topic.segments.iter().filter(|it| is_known(it)));
     let counts = format!("{kept} of {} published", sum(|state| state.next_offset));
     let stored = output::size(sum(|state| state.stored_bytes));
-    let (messages, stored) = match loaded.count() {
-        loaded if loaded == all => (counts, stored),
+    let (messages, stored) = match known.count() {
+        known if known == all => (counts, stored),
         0 => ("unknown: no segment is loaded yet".to_owned(), "unknown".to_owned()),
-        loaded => (
-            format!("{counts}, on {loaded} of {all} segments: the others are not loaded yet"),
+        known => (
+            format!("{counts}, on {known} of {all} segments: the others are not loaded yet"),
             stored,
         ),
     };
@@ -441,7 +445,7 @@ fn segment_row(topic: &Topic, layout: &Layout, info: &SegmentInfo) -> Value {
     }
     if let Some(found) = topic.segments.iter().find(|state| state.segment == info.segment) {
         state["loaded"] = found.loaded.into();
-        let known = |value: u64| if found.loaded { value.into() } else { Value::Null };
+        let known = |value: u64| if is_known(found) { value.into() } else { Value::Null };
         state["epoch"] = known(found.epoch);
         state["first_offset"] = known(found.first_offset);
         state["next_offset"] = known(found.next_offset);

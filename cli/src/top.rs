@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep_until};
 
 use self::screen::Screen;
 use super::{
-    Code, Failure, Format, Global, StopSignals, listing,
+    Code, Failure, Format, Global, StopSignals,
+    admin::is_known,
+    listing,
     output::{self, Stream},
     sub,
 };
@@ -240,11 +242,14 @@ async fn look(
                 Err(error) => return Err(error.into()),
             }
         }
-        let published: u64 = topic.segments.iter().map(|state| state.next_offset).sum();
-        look.counts.insert((topic.name.clone(), String::new()), published);
-        for sub in &subs {
-            let settled = published.saturating_sub(listing::backlog_of(sub));
-            look.counts.insert((topic.name.clone(), sub.name.clone()), settled);
+        // A segment that becomes known would look like a burst of messages.
+        if topic.segments.iter().all(is_known) {
+            let published: u64 = topic.segments.iter().map(|state| state.next_offset).sum();
+            look.counts.insert((topic.name.clone(), String::new()), published);
+            for sub in &subs {
+                let settled = published.saturating_sub(listing::backlog_of(sub));
+                look.counts.insert((topic.name.clone(), sub.name.clone()), settled);
+            }
         }
         look.topics.push((topic, subs));
     }
@@ -273,11 +278,12 @@ fn rows(before: &Look, now: &Look) -> Vec<Value> {
             .iter()
             .map(|state| state.next_offset.saturating_sub(state.first_offset))
             .sum();
+        let known = |value: u64| topic.segments.iter().any(is_known).then_some(value);
         rows.push(json!({
             "topic": topic.name,
             "rate": rate(&topic.name, ""),
-            "messages": kept,
-            "stored_bytes": topic.segments.iter().map(|state| state.stored_bytes).sum::<u64>(),
+            "messages": known(kept),
+            "stored_bytes": known(topic.segments.iter().map(|state| state.stored_bytes).sum()),
         }));
         for found in subs {
             let consumers: u64 = found

@@ -32,12 +32,12 @@ fn consume_from_creates_a_missing_topic_with_a_note_unless_that_is_turned_off() 
 }
 
 #[test]
-fn describe_shows_no_zeros_for_a_topic_that_is_not_loaded() {
+fn describe_knows_the_size_of_a_topic_that_is_not_loaded() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let server = Standalone::start(data.path(), 1);
     server.ok(&["topic", "create", "orders"]);
     let page = server.ok(&["topic", "describe", "orders"]);
-    assert!(page.contains("unknown: no segment is loaded yet") && !page.contains("0B"), "{page}");
+    assert!(page.contains("0 of 0 published") && !page.contains("unknown"), "{page}");
 }
 
 #[test]

@@ -28,7 +28,7 @@ use tokio::{
 };
 
 use crate::{
-    catalog::{Record, half::Logs},
+    catalog::Record,
     context::{Context, SharedContext},
     ownership::PRODUCER_COUNTS_FOR,
     store_watch::{self, Seen, pause_after_sample},
@@ -169,7 +169,7 @@ async fn commit(context: &Context, mut changes: Vec<Txn>) {
     }
 }
 
-/// Loads this broker's segments of active topics one at a time, which leaves the other turns to clients.
+/// Loads this broker's segments of active topics while memory is spare, one at a time, which leaves the other turns to clients.
 async fn run_loader(shared: SharedContext, stored: SharedActivities) {
     let (ownership, interval) = (&shared.ownership, shared.config.sample_interval);
     let mut failed_at = BTreeMap::<SegmentId, Instant>::new();
@@ -209,21 +209,15 @@ async fn run_loader(shared: SharedContext, stored: SharedActivities) {
 fn segments_of(context: &Context, id: TopicId) -> Vec<SegmentId> {
     let cache = &context.metadata_cache;
     let is_subscribed = cache.subscriptions_of(id).is_some_and(|count| count > 0);
-    let segments = cache.with_topic(id, |topic| {
-        let is_ending = topic.deleting || (topic.is_of_queue && !is_subscribed);
-        topic.segment_ids().filter(|_| !is_ending).collect::<Vec<_>>()
-    });
-    let mut segments = segments.unwrap_or_default();
-    if !segments.is_empty() && cache.has_half_logs(id) {
-        let Logs { prepared, dead_letters, outcomes } = Logs::of(id);
-        segments.extend([prepared, dead_letters, outcomes]);
-    }
-    segments
+    let is_abandoned =
+        !is_subscribed && cache.with_topic(id, |topic| topic.is_of_queue) == Some(true);
+    if is_abandoned { Vec::new() } else { cache.segments_of(id) }
 }
 
 fn is_missing(context: &Context, id: SegmentId) -> bool {
     let ownership = &context.ownership;
-    ownership.loaded(id).is_none()
+    ownership.memory().has_spare()
+        && ownership.loaded(id).is_none()
         && ownership.is_ours(id)
         && context.lease_status.confirmed()
         && *ownership.ready().borrow()

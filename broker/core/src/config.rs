@@ -72,7 +72,7 @@ pub struct BrokerConfig {
     pub sweep_interval: Duration,
     /// Interval of the check that this broker sees the cluster's object stores (X7).
     pub marker_interval: Duration,
-    /// Interval of the check for segments that have a policy but that no client has loaded.
+    /// The shortest time for which a segment stays unloaded although its policy has work. Other checks of unloaded segments follow from it.
     pub unasked_interval: Duration,
     /// The interval between samples of each loaded segment's rates and backlog, for the console and the metrics. It grows with
     /// very many segments.

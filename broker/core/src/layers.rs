@@ -51,6 +51,7 @@ const ORDER: &[&str] = &[
     "discovery",
     "tier",
     "backups",
+    "unloading",
     "segments",
     "session",
     "extension",

@@ -34,7 +34,7 @@
 //! extension                                     the interface for the exchanges
 //! session                                       the interface for protocols
 //! segments                                      a segment's owner answers other brokers
-//! admin   discovery   tier   backups            administration and background tasks
+//! admin   discovery   tier   backups unloading  administration and background tasks
 //! balancer                                      load balancing between brokers
 //! console   half   messages                     statistics, search and replay; half messages; single messages
 //! subscription ─► publish ─► transactions       consuming, publishing; coordinators and participants
@@ -96,6 +96,7 @@ mod store_watch;
 mod subscription;
 mod tier;
 mod transactions;
+mod unloading;
 
 pub use self::{
     auth::{basic_credentials, kafka_acl},

@@ -1,6 +1,7 @@
 //! The broker's metrics.
 
 mod auth;
+mod backlog;
 mod balance;
 mod half;
 mod inboxes;
@@ -9,6 +10,8 @@ mod schemas;
 mod transactions;
 
 pub(crate) use auth::AuthMetrics;
+use backlog::BacklogGauge;
+pub(crate) use backlog::BacklogTable;
 use std::sync::atomic::AtomicU64;
 
 use geminga_runtime::metrics::Counted;
@@ -46,13 +49,6 @@ pub struct BlockedBy {
 pub struct SegmentOf {
     pub topic: String,
     pub segment: u32,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
-pub struct BacklogOf {
-    pub topic: String,
-    pub segment: u32,
-    pub subscription: String,
 }
 
 geminga_runtime::metrics! {
@@ -110,17 +106,19 @@ geminga_runtime::metrics! {
         pub blocked: Family<BlockedBy, Gauge> = "geminga_broker_dispatch_blocked", "Subscriptions whose next message is blocked, by cause";
         pub consumers: Gauge = "geminga_broker_consumers", "Consumers attached";
         pub segments: Gauge = "geminga_broker_segments", "Segments that this broker serves";
+        pub unloaded_segments: Gauge = "geminga_broker_unloaded_segments", "Segments of this broker that are not in memory";
+        pub segment_evictions: Counter = "geminga_broker_segment_evictions", "Idle segments unloaded because the memory for segments was full";
         pub segment_load_duration: Histogram = "geminga_broker_segment_load_duration" in Seconds,
             "Segment load time, from the first request until the segment is served", seconds();
-        pub backlog: Family<BacklogOf, Gauge> = "geminga_broker_subscription_backlog", "Messages not settled";
-        pub backlog_bytes: Family<BacklogOf, Gauge> = "geminga_broker_subscription_backlog_bytes",
+        pub backlog: BacklogGauge = "geminga_broker_subscription_backlog", "Messages not settled";
+        pub backlog_bytes: BacklogGauge = "geminga_broker_subscription_backlog_bytes",
             "Payload bytes of messages not settled, estimated";
-        pub backlog_delayed: Family<BacklogOf, Gauge> = "geminga_broker_subscription_backlog_delayed",
+        pub backlog_delayed: BacklogGauge = "geminga_broker_subscription_backlog_delayed",
             "Messages not settled whose delivery time has not come";
         /// A delayed message counts from its due time.
-        pub backlog_age: Family<BacklogOf, Gauge> = "geminga_broker_subscription_backlog_age" in Seconds,
+        pub backlog_age: BacklogGauge = "geminga_broker_subscription_backlog_age" in Seconds,
             "Age of the oldest message that is due and not settled, estimated";
-        pub subscription_dead_letters: Family<BacklogOf, Gauge> = "geminga_broker_subscription_dead_letters", "Messages dead-lettered so far";
+        pub subscription_dead_letters: BacklogGauge = "geminga_broker_subscription_dead_letters", "Messages dead-lettered so far";
         /// Until the segment has their marker. A segment without any has no series.
         pub open_transactions: Family<SegmentOf, Gauge> = "geminga_broker_segment_open_transactions",
             "Open transactions with messages in a segment";

@@ -8,16 +8,17 @@ use futures::{
     stream::{BoxStream, MapErr},
 };
 use geminga_proto::{
-    admin::v1::SegmentState,
+    admin::v1::{CursorState, SegmentState},
     ids::{SegmentId, SubscriptionId, TopicId},
     internal::v1::{
         AwaitTopologyReply, AwaitTopologyRequest, PresenceReply, PresenceRequest, ReportReply,
-        ReportRequest, SegmentReply, SegmentRequest,
+        ReportRequest, SegmentReply, SegmentRequest, Waiting,
         segment_request::{EnsureCursor, Verb},
         segments_server::Segments,
     },
     names::SubscriptionName,
     reason::Reason,
+    storage::v1::segment_summary::Cursor,
 };
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
@@ -33,7 +34,7 @@ use crate::{
     ownership::make_cursor,
     publish,
     relay::{OwnerCall, Steps, calls, in_steps, walk_here},
-    schemas, storage_errors, subscription, tier,
+    schemas, storage_errors, subscription, tier, unloading,
 };
 
 /// A move waits this long for the next owner to prepare; the old owner serves meanwhile.
@@ -58,6 +59,9 @@ async fn performed(
 ) -> Result<SegmentReply, Refusal> {
     let ownership = &context.ownership;
     let mut reply = SegmentReply::default();
+    if answer_unloaded(context, id, verb, &mut reply).is_some() {
+        return Ok(reply);
+    }
     // Each handler gives the type of reply that `relay::calls` pairs with its request. The second group loads the segment first.
     macro_rules! handlers {
         (|$call:ident| $($direct:ident => $plain:expr,)* |_, $segment:ident| $($loaded:ident => $handler:expr,)*) => {
@@ -178,6 +182,42 @@ async fn performed(
         TierStatus => Some(describe::tier(segment)),
     }
     Ok(reply)
+}
+
+/// Answers a request for statistics from the segment's summary, so that a list of all queues loads none.
+fn answer_unloaded(
+    context: &SharedContext,
+    id: SegmentId,
+    verb: &Verb,
+    reply: &mut SegmentReply,
+) -> Option<()> {
+    match verb {
+        Verb::DescribeCursor(call) => {
+            let found =
+                unloading::current_cursor(context, id, |it| it.subscription == call.subscription)?;
+            let cursor = Some(CursorState {
+                segment: id.segment,
+                mark_delete_next: found.mark_delete_next,
+                backlog_messages: found.messages,
+                holes: found.holes,
+                dead_letters: found.dead_letters,
+                ..CursorState::default()
+            });
+            call.write_reply(
+                calls::DescribeCursorReply { cursor, kafka_group: None, idle_ms: found.idle_ms() },
+                reply,
+            );
+        }
+        Verb::CountWaiting(call) => {
+            // A use must reach a subscription that expires.
+            let is_it =
+                |it: &Cursor| it.name == call.name && !(call.is_use && it.idle_ms.is_some());
+            let messages = unloading::current_cursor(context, id, is_it)?.waiting_messages?;
+            call.write_reply(Some(Waiting { messages, held: 0, consumers: 0 }), reply);
+        }
+        _ => return None,
+    }
+    Some(())
 }
 
 /// The owner reads the subscription's key, creates the cursor, and reads the key again: otherwise a late request would leave a

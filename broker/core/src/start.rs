@@ -211,6 +211,7 @@ impl Core {
             store: store.clone(),
             catalog: catalog.clone(),
             managed,
+            apply_policies: tier::apply_policies,
             lease: lease.clone(),
             metrics: metrics.clone(),
             tasks: tasks.child("ownership"),
@@ -266,7 +267,6 @@ impl Core {
         tasks.spawn("temporary subscriptions", subscription::sweep_temporary(Arc::clone(&shared)));
         tasks.spawn("idle subscriptions", subscription::expire_idle(Arc::clone(&shared)));
         tasks.spawn("always-on dispatchers", subscription::keep_running(Arc::clone(&shared)));
-        tasks.spawn("always-on segments", subscription::keep_loaded(Arc::clone(&shared)));
         tasks.spawn("tracker", shared.services.tracker.clone().keep(Arc::clone(&shared)));
         let balancer = shared.services.balancer.clone();
         tasks.spawn("load balancer", balancer.keep(Arc::clone(&shared)));
@@ -277,6 +277,7 @@ impl Core {
         crate::active_topics::start(&shared, tasks);
         crate::object_stores::start(&shared, &lease, tasks);
         tier::start(&shared, &store, tasks);
+        crate::unloading::start(&shared, tasks);
         backups::start(&shared, &store, &lease, tasks);
         tasks.spawn("feature level", shared.feature_level.clone().keep_raised(store.clone()));
         let server = tasks.child("server");

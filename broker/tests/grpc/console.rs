@@ -54,7 +54,9 @@ async fn publish_on_stream(client: &Client, segment: u32, messages: u32) {
 
 #[tokio::test]
 async fn any_broker_reports_the_statistics_of_all_and_a_moved_segment_leaves_a_gap() {
-    let pair = Pair::start(|_| {}).await;
+    let pair =
+        Pair::start(|config| config.unasked_interval = std::time::Duration::from_secs(86_400))
+            .await;
     let client = subscribed(&pair.cluster, 16, SubscriptionType::Shared).await;
     // Calls would make the topic active, and the other's segments would be loaded again before the gap is seen.
     for segment in 0..16 {

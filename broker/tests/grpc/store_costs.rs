@@ -71,8 +71,11 @@ async fn an_unloaded_segment_of_a_claimed_bundle_is_not_read_again_when_the_brok
         apply(&cluster, Op::put(other, Bytes::new())).await;
         sleep(Duration::from_secs(60)).await;
     }
-    let reads = cluster.reads_by_key.lock().get(&keys::topic(segment.topic)).copied();
-    assert!(matches!(reads, Some(1 | 2)), "{reads:?}: once, and once in each hour");
+    let reads = cluster.reads_by_key.lock().clone();
+    for key in [keys::topic(segment.topic), keys::segment_list(segment)] {
+        assert_eq!(reads.get(&key), None);
+    }
+    assert_eq!(cluster.metric("geminga_broker_unloaded_segments "), 1);
 }
 
 #[tokio::test]

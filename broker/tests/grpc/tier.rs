@@ -246,13 +246,11 @@ async fn after_a_crash_policies_act_also_on_segments_that_nobody_asks_for() {
     let cold = ColdStorage::in_memory();
     let mut cluster = Cluster::start_as(small(&cold)).await;
     let client = cluster.client().await;
-    let (empty, without_policy) = ("public/default/empty", "public/default/plain");
-    for topic in [empty, without_policy, TOPIC] {
+    let empty = "public/default/empty";
+    for topic in [empty, TOPIC] {
         client.topic(topic, 1).await;
     }
-    for topic in [without_policy, TOPIC] {
-        fill(&mut client.producer(topic).await).await;
-    }
+    fill(&mut client.producer(TOPIC).await).await;
     cluster.kill().await;
     let often = |settings: &mut Settings| {
         small(&cold)(settings);
@@ -265,11 +263,9 @@ async fn after_a_crash_policies_act_also_on_segments_that_nobody_asks_for() {
     }
     let id = cluster.topic_id(TOPIC).await;
     eventually("it is offloaded", async || cluster.topics_with_objects(&cold).await == [id]).await;
-    for topic in [empty, without_policy] {
-        let request = DescribeTopicRequest { name: topic.into() };
-        let described = client.admin().describe_topic(request).await.expect("described");
-        assert!(!described.into_inner().segments[0].loaded, "{topic}");
-    }
+    let described =
+        client.admin().describe_topic(DescribeTopicRequest { name: empty.into() }).await;
+    assert!(!described.expect("described").into_inner().segments[0].loaded);
 }
 
 #[tokio::test]

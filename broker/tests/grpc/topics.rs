@@ -134,7 +134,7 @@ async fn a_long_list_comes_in_bounded_frames_and_a_slow_reader_gets_many_changes
 }
 
 #[tokio::test]
-async fn an_unused_segment_leaves_memory_unless_it_has_a_backlog_and_comes_back_whole() {
+async fn an_unused_segment_leaves_memory_also_with_a_backlog_and_comes_back_whole() {
     let cluster =
         Cluster::start_with(|config| config.unload_after = std::time::Duration::from_millis(100))
             .await;
@@ -159,7 +159,8 @@ async fn an_unused_segment_leaves_memory_unless_it_has_a_backlog_and_comes_back_
             .loaded
     };
     crate::harness::eventually("it is unloaded", async || !is_loaded(&idle).await).await;
-    assert!(is_loaded(&behind).await);
+    crate::harness::eventually("it is unloaded", async || !is_loaded(&behind).await).await;
+    assert_eq!(client.consumer(&behind, "s").await.deliveries(1).await, [0]);
     stays.publish(1, "x").await;
     assert_eq!(client.consumer(&idle, "s").await.deliveries(2).await, [0, 1]);
 }

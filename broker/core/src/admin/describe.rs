@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use geminga_dispatcher::Rate;
-use geminga_managed_ledger::{BacklogAction, TierPolicy};
+use geminga_managed_ledger::{BacklogAction, StoredSummary, TierPolicy};
+use geminga_metadata::TXN_OPS_MAX;
 use geminga_proto::{
     admin::v1::{
         CursorState, KafkaGroup, Namespace, SegmentState, SegmentTier, Subscription, Tenant, Topic,
     },
-    ids::SubscriptionId,
+    ids::{SegmentId, SubscriptionId},
     internal::v1::segment_request::Describe,
+    storage::v1::SegmentSummary,
     v1::{self as pb, Policies, SubscriptionStart},
 };
 
@@ -54,33 +56,51 @@ pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
     }
 }
 
-/// The topic with the state of every segment, as reported by its owner. No segment is loaded for this.
+/// The topic with the state of every segment, from its owner or its stored summary. No segment is loaded for this.
 pub(crate) async fn topic_with_segments(context: &SharedContext, found: &catalog::Topic) -> Topic {
     let states = found.segment_ids().map(|id| async move {
         let reply = relay::ask_if_claimed(context, id, Describe {}).await;
         let unknown = SegmentState { segment: id.segment, ..SegmentState::default() };
         reply.flatten().unwrap_or(unknown)
     });
-    Topic { segments: futures::future::join_all(states).await, ..topic(found) }
+    let mut segments = futures::future::join_all(states).await;
+    let mut unloaded: Vec<_> = segments.iter_mut().filter(|state| !state.loaded).collect();
+    for some in unloaded.chunks_mut(TXN_OPS_MAX) {
+        let ids: Vec<_> =
+            some.iter().map(|it| SegmentId { topic: found.id, segment: it.segment }).collect();
+        let Ok(stored) = context.catalog.read(context.ownership.managed().summaries(&ids)).await
+        else {
+            break;
+        };
+        for (state, stored) in some.iter_mut().zip(stored) {
+            if let StoredSummary::Unloaded(summary) | StoredSummary::Empty(summary) = stored {
+                **state = summarized(state.segment, &summary);
+            }
+        }
+    }
+    Topic { segments, ..topic(found) }
 }
 
 pub(crate) fn segment_state(segment: &Segment) -> SegmentState {
-    let stats = segment.ledger().stats();
-    let compaction = segment.ledger().compaction();
-    let stable_offset = segment.ledger().stable_offset().0;
+    let stable_offset = Some(segment.ledger().stable_offset().0);
+    let state = summarized(segment.id().segment, &segment.log_summary());
+    SegmentState { loaded: true, summarized: false, stable_offset, ..state }
+}
+
+fn summarized(segment: u32, summary: &SegmentSummary) -> SegmentState {
     SegmentState {
-        segment: segment.id().segment,
-        loaded: true,
-        summarized: false,
-        epoch: segment.epoch().0,
-        next_offset: segment.ledger().next_offset().0,
-        first_offset: segment.ledger().first_offset().0,
-        stored_bytes: stats.stored_bytes,
-        ledgers: u32::try_from(stats.ledgers).unwrap_or(u32::MAX),
-        compacted_to: compaction.compacted_to.0,
-        compacted_messages: compaction.messages,
-        compacted_bytes: compaction.bytes,
-        stable_offset: Some(stable_offset),
+        segment,
+        loaded: false,
+        summarized: true,
+        epoch: summary.epoch,
+        next_offset: summary.next_offset,
+        first_offset: summary.first_offset,
+        stored_bytes: summary.stored_bytes,
+        ledgers: summary.ledgers,
+        compacted_to: summary.compacted_to,
+        compacted_messages: summary.compacted_messages,
+        compacted_bytes: summary.compacted_bytes,
+        stable_offset: Some(summary.next_offset),
     }
 }
 

@@ -14,7 +14,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    ids::TopicId,
+    ids::{SegmentId, TopicId},
     names::{NamespaceName, SubscriptionName, TopicName},
     storage::v1::{SubscriptionValue, TopicValue},
     v1::SubscriptionType,
@@ -26,6 +26,7 @@ use tokio::{sync::Notify, time::Instant};
 use super::{
     Record, State, Subscription, Topic,
     announced::{self, Announced, Step},
+    half::Logs,
     queue_settings::is_always_on,
 };
 use crate::{
@@ -207,6 +208,41 @@ impl MetadataCache {
         self.store_watch.lock().topics.range(behind).next().map(|(_, topic)| Topic::clone(topic))
     }
 
+    /// Whether it has read all topics and subscriptions once.
+    pub(crate) fn is_loaded(&self) -> bool {
+        let store_watch = self.store_watch.lock();
+        store_watch.topics_seen.is_some() && store_watch.subscriptions_seen
+    }
+
+    pub(crate) fn topic_ids(&self) -> Vec<TopicId> {
+        self.store_watch.lock().topics.keys().copied().collect()
+    }
+
+    /// The last change of a topic or of one of its subscriptions, as last seen.
+    pub(crate) fn settings_revision(&self, topic: TopicId) -> Option<Revision> {
+        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
+        let store_watch = self.store_watch.lock();
+        let its = store_watch
+            .subscriptions
+            .range((topic, least)..)
+            .take_while(|((of, _), _)| *of == topic);
+        Some(
+            its.map(|(_, stored)| stored.revision)
+                .fold(store_watch.topics.get(&topic)?.revision, Ord::max),
+        )
+    }
+
+    /// A topic's segments with those for its half messages; none while it is being deleted.
+    pub(crate) fn segments_of(&self, id: TopicId) -> Vec<SegmentId> {
+        let own = |topic: &Topic| topic.segment_ids().filter(|_| !topic.deleting).collect();
+        let mut segments: Vec<_> = self.with_topic(id, own).unwrap_or_default();
+        if !segments.is_empty() && self.has_half_logs(id) {
+            let Logs { prepared, dead_letters, outcomes } = Logs::of(id);
+            segments.extend([prepared, dead_letters, outcomes]);
+        }
+        segments
+    }
+
     /// The cached topics whose names follow `last`: about `rows` of them, counting their subscriptions too.
     pub(crate) fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -374,6 +410,10 @@ impl MetadataCache {
             self.store_watch.lock().always_on.iter().map(|(topic, _)| *topic).collect();
         topics.dedup();
         topics
+    }
+
+    pub(crate) fn has_any_always_on(&self) -> bool {
+        !self.store_watch.lock().always_on.is_empty()
     }
 
     /// Whether the topic is among [`Self::always_on_topics`].

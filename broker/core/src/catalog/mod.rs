@@ -207,7 +207,7 @@ impl Catalog {
         found.map(|found| Ok((R::decode_value(&found)?, found.mod_revision))).transpose()
     }
 
-    async fn read<T>(
+    pub(crate) async fn read<T>(
         &self,
         read: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, Refusal> {

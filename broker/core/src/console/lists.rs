@@ -41,6 +41,7 @@ pub(crate) async fn topics(
     for TopicRow { shown, .. } in &found {
         sum.segments += shown.segments;
         sum.segments_loaded += shown.segments_loaded;
+        sum.segments_reported += shown.segments_reported;
         sum.subscriptions += shown.subscriptions;
         sum.published_messages_per_s += shown.published_messages_per_s;
         sum.published_bytes_per_s += shown.published_bytes_per_s;

@@ -188,8 +188,8 @@ async fn take(context: &Context, mut reports: Vec<ReportReply>) -> Snapshot {
             break;
         }
         for topic in some {
-            let loaded = segments.range((topic.id.0, 0)..=(topic.id.0, u32::MAX));
-            snapshot.add(topic, &loaded.map(|(_, receiver)| receiver).collect::<Vec<_>>());
+            let reported = segments.range((topic.id.0, 0)..=(topic.id.0, u32::MAX));
+            snapshot.add(topic, &reported.map(|(_, receiver)| receiver).collect::<Vec<_>>());
         }
         yield_now().await;
     }
@@ -206,15 +206,16 @@ async fn take(context: &Context, mut reports: Vec<ReportReply>) -> Snapshot {
 
 impl Snapshot {
     /// Its `dead_letters` are all that were ever decided, until [`Self::outstanding`] is known.
-    fn add(&mut self, topic: Listed, loaded: &[&Segment]) {
+    fn add(&mut self, topic: Listed, reported: &[&Segment]) {
         let mut shown = TopicActivity {
             name: topic.name.to_string(),
             segments: topic.segments,
-            segments_loaded: loaded.len() as u64,
+            segments_loaded: reported.iter().filter(|it| !it.is_unloaded).count() as u64,
+            segments_reported: reported.len() as u64,
             subscriptions: topic.subscriptions.len() as u64,
             ..TopicActivity::default()
         };
-        for receiver in loaded {
+        for receiver in reported {
             shown.published_messages_per_s += receiver.published_messages_per_s;
             shown.published_bytes_per_s += receiver.published_bytes_per_s;
             shown.stored_messages += receiver.stored_messages;
@@ -232,15 +233,19 @@ impl Snapshot {
                 ..SubscriptionLag::default()
             };
             let (id, mut lag, mut decided) = (subscription.id.0, Lag::default(), 0);
-            for receiver in loaded {
+            for receiver in reported {
                 let Ok(at) = receiver.cursors.binary_search_by_key(&id, |of| of.subscription)
                 else {
+                    let is_empty = receiver.is_unloaded && receiver.stored_messages == 0;
+                    row.segments_reported +=
+                        u64::from(is_empty && subscription.coverage.covers(receiver.segment));
                     continue;
                 };
                 let cursor = &receiver.cursors[at];
                 add(&mut lag, cursor.lag.unwrap_or_default());
                 decided += cursor.dead_letters;
-                row.segments_loaded += 1;
+                row.segments_reported += 1;
+                row.segments_loaded += u64::from(!receiver.is_unloaded);
                 row.settled_messages_per_s += cursor.settled_messages_per_s;
                 row.consumers = row.consumers.max(cursor.consumers);
             }
@@ -258,7 +263,7 @@ impl Snapshot {
         self.topics.push(TopicRow { name: topic.name, shown });
     }
 
-    /// The dead letters of a dead-letter topic that were not replayed; none while it is not loaded.
+    /// The dead letters of a dead-letter topic that were not replayed; none while it is not reported.
     fn outstanding(&self, topic: &str) -> Option<u64> {
         let name = TopicName::parse(topic).ok()?;
         let Ok(at) = self.topics.binary_search_by(|row| (*row.name).cmp(&name)) else {
@@ -269,7 +274,7 @@ impl Snapshot {
         let mut its = self.subscriptions[first..].iter().take_while(|row| *row.topic == name);
         let replay = its.find(|row| row.name.as_str() == dead_letter::REPLAY);
         let left = replay.and_then(|replay| replay.shown.lag).map(|lag| lag.messages);
-        (letters.segments_loaded == letters.segments)
+        (letters.segments_reported == letters.segments)
             .then(|| left.unwrap_or(letters.stored_messages))
     }
 }

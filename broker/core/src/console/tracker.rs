@@ -1,6 +1,10 @@
 //! Tracks the rates of this broker's segments, and the time series of each lag. Tracking restarts whenever a segment is loaded.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use geminga_proto::{
     admin::v1::{CoursePoint, Lag},
@@ -12,6 +16,7 @@ use geminga_proto::{
         },
         report_request::Of,
     },
+    storage::v1::{SegmentSummary, segment_summary::Cursor},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -23,7 +28,6 @@ use super::time_series::{Behind, TimeSeries, add};
 use crate::{
     context::{Context, SharedContext},
     ownership::Segment,
-    subscription,
 };
 
 /// Clones share it.
@@ -78,9 +82,17 @@ impl Tracker {
         }
         if request.courses.is_empty() {
             reply.memory = Some(super::memory::report(context));
-            for segment in context.ownership.served() {
+            let (served, unloaded) =
+                (context.ownership.served(), context.ownership.unloaded().all());
+            let loaded: BTreeSet<_> = served.iter().map(|segment| segment.id()).collect();
+            for segment in served {
                 consume_budget().await;
                 reply.segments.push(self.statistics(&segment, context.catalog.now_ms()));
+            }
+            for (id, segment) in unloaded {
+                consume_budget().await;
+                let summary = segment.summary.as_ref().filter(|_| !loaded.contains(&id));
+                reply.segments.extend(summary.map(|it| reported(id, it, context.catalog.now_ms())));
             }
         }
         reply
@@ -88,33 +100,23 @@ impl Tracker {
 
     /// Rates are from the last sample; everything else is current.
     pub(crate) fn statistics(&self, segment: &Segment, now_ms: u64) -> ReportedSegment {
-        let (all, stats) = (self.0.lock(), segment.ledger().stats());
+        let summary = SegmentSummary { cursors: segment.backlogs(), ..segment.log_summary() };
+        let (mut report, all) = (reported(segment.id(), &summary, now_ms), self.0.lock());
         let tracked = all.get(&segment.id()).filter(|tracked| tracked.epoch == segment.epoch());
-        let cursor = |(id, _): (SubscriptionId, _)| {
-            Some(ReportedCursor {
-                subscription: id.0,
-                lag: Some(behind(segment, id)?.at(now_ms)),
-                settled_messages_per_s: tracked
-                    .and_then(|of| of.cursor(id))
-                    .map_or(0.0, |of| of.settled_per_s),
-                consumers: segment.dispatchers().seen(id).map_or(0, |seen| seen.consumers),
-                dead_letters: subscription::dead_letters(segment, id),
-            })
-        };
+        for cursor in &mut report.cursors {
+            let id = SubscriptionId(cursor.subscription);
+            cursor.settled_messages_per_s =
+                tracked.and_then(|of| of.cursor(id)).map_or(0.0, |of| of.settled_per_s);
+            cursor.consumers = segment.dispatchers().seen(id).map_or(0, |seen| seen.consumers);
+        }
         let compaction = segment.ledger().compaction();
         ReportedSegment {
-            compacted_to: compaction.compacted_to.0,
             is_unloaded: false,
             compacting: compaction.is_running,
             compaction_error: compaction.last_error,
-            topic: segment.id().topic.0,
-            segment: segment.id().segment,
-            epoch: segment.epoch().0,
             published_messages_per_s: tracked.map_or(0.0, |of| of.messages_per_s),
             published_bytes_per_s: tracked.map_or(0.0, |of| of.bytes_per_s),
-            stored_messages: stats.next_offset.0.saturating_sub(stats.first_offset.0),
-            stored_bytes: stats.stored_bytes,
-            cursors: segment.subscriptions().into_iter().filter_map(cursor).collect(),
+            ..report
         }
     }
 
@@ -173,8 +175,8 @@ impl Tracked {
         (self.end, self.looked_at) = (end, Instant::now());
         // Both are in the order of their ids.
         let mut before = std::mem::take(&mut self.cursors).into_iter().peekable();
-        for (id, _) in segment.subscriptions() {
-            let Some(behind) = behind(segment, id) else { continue };
+        for backlog in segment.backlogs() {
+            let (id, behind) = (SubscriptionId(backlog.subscription), behind(&backlog));
             let settled = end.0.saturating_sub(behind.messages);
             while before.next_if(|deleted| deleted.id < id).is_some() {}
             let new =
@@ -189,8 +191,33 @@ impl Tracked {
     }
 }
 
-fn behind(segment: &Segment, id: SubscriptionId) -> Option<Behind> {
-    let (backlog, not_due) = segment.backlog(id)?;
-    let oldest_ms = backlog.oldest_publish_ms.unwrap_or(u64::MAX);
-    Some(Behind { messages: backlog.messages, not_due, bytes: backlog.bytes, oldest_ms })
+/// The report of a segment without clients.
+fn reported(id: SegmentId, summary: &SegmentSummary, now_ms: u64) -> ReportedSegment {
+    let cursor = |cursor: &Cursor| ReportedCursor {
+        subscription: cursor.subscription,
+        lag: Some(behind(cursor).at(now_ms)),
+        dead_letters: cursor.dead_letters,
+        ..ReportedCursor::default()
+    };
+    ReportedSegment {
+        topic: id.topic.0,
+        segment: id.segment,
+        epoch: summary.epoch,
+        is_unloaded: true,
+        compacted_to: summary.compacted_to,
+        stored_messages: summary.next_offset.saturating_sub(summary.first_offset),
+        stored_bytes: summary.stored_bytes,
+        cursors: summary.cursors.iter().map(cursor).collect(),
+        ..ReportedSegment::default()
+    }
+}
+
+fn behind(cursor: &Cursor) -> Behind {
+    let oldest_ms = cursor.oldest_ms.unwrap_or(u64::MAX);
+    Behind {
+        messages: cursor.messages,
+        not_due: cursor.delayed_messages,
+        bytes: cursor.bytes,
+        oldest_ms,
+    }
 }

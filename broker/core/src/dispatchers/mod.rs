@@ -197,6 +197,20 @@ pub(crate) struct Seen {
     pub idle_before: Duration,
     /// It has no consumers, and has yet to store dead letters, which its deletion would lose.
     pub has_letters_due: bool,
+    /// None while it has clients or work.
+    pub rest: Option<Rest>,
+}
+
+/// A dispatcher that only waits for a time, so that its segment can be unloaded until then.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rest {
+    pub until_ms: Option<u64>,
+    pub waiting_messages: u64,
+    /// The subscription's setting; 0: it does not expire.
+    pub expires_ms: u64,
+    /// It holds for this end of the log, and this revision of the settings.
+    pub end: u64,
+    pub revision: Revision,
 }
 
 impl Seen {
@@ -310,6 +324,23 @@ impl Dispatchers {
     /// Whether none runs.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.lock().is_empty()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.entries.lock().len()
+    }
+
+    /// The state of all that run, if each rests at this end of the log and no external consumer reads it.
+    pub(crate) fn resting(&self, end: u64) -> Option<BTreeMap<SubscriptionId, Rest>> {
+        if self.external_consumers.lock().values().any(|one| Instant::now() < one.valid_until) {
+            return None;
+        }
+        let rest = |(id, entry): (&SubscriptionId, &Entry)| {
+            let rest = entry.seen.lock().rest?;
+            let is_current = (rest.end, rest.revision) == (end, entry.settings.borrow().0);
+            (is_current && entry.commands.capacity() == COMMANDS_MAX).then_some((*id, rest))
+        };
+        self.entries.lock().iter().map(rest).collect()
     }
 
     /// Removes a dispatcher that has ended.

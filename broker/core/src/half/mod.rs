@@ -28,7 +28,6 @@ use geminga_proto::{
 use prost::Message;
 
 pub(crate) use self::id::HalfId;
-pub(crate) use crate::catalog::half::Logs;
 use crate::{
     auth::{Caller, Pass},
     catalog::{Subscription, half},

@@ -23,7 +23,13 @@ impl Segment {
 
     /// Notes a pull, a settle or a commit.
     pub(crate) fn note_consumer_call(&self) {
+        self.has_consumer_call.store(true, Ordering::Relaxed);
         self.ledger().note_clients(CONSUMER_COUNTS_FOR);
+    }
+
+    /// Whether a message may have been delivered since the load.
+    pub(crate) fn has_had_consumers(&self) -> bool {
+        self.has_consumer_call.load(Ordering::Relaxed)
     }
 }
 
@@ -55,9 +61,13 @@ impl Ownership {
         topics
     }
 
-    /// The segments of these topics are not unloaded for being unused.
+    /// The segments of these topics are unloaded only for lack of memory, and last.
     pub(crate) fn set_active_topics(&self, topics: BTreeSet<TopicId>) {
         *self.inner.active_topics.lock() = topics;
+    }
+
+    pub(crate) fn is_active(&self, topic: TopicId) -> bool {
+        self.inner.active_topics.lock().contains(&topic)
     }
 
     /// Runs until it is dropped.

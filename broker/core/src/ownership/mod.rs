@@ -7,7 +7,8 @@
 //! members     a cache of the registered brokers and their claims, used for hints
 //! claims      this broker's claims: created, confirmed, created again, released
 //! lease_status confirms them in time, or marks them as provisional (O3)
-//! turns       limits concurrent segment loads; unload: removes idle segments from memory
+//! turns       limits concurrent segment loads; memory: charges loaded segments to tenants
+//! unload      removes segments from memory; unloaded: their summaries, and the times of their next loads
 //! clients     tells a segment's log that it has clients, so that its ledgers stay open
 //! cut_off     decides when a broker that is cut off steps aside (pure); step_aside carries that out (O8)
 //! balance     chooses bundles for other brokers (pure); moves hands them over
@@ -18,7 +19,6 @@
 //! [`Ownership::find`] instead locates a segment, for callers that can be redirected.
 
 mod anonymous;
-mod backlog_gauges;
 mod balance;
 mod claims;
 mod clients;
@@ -28,6 +28,7 @@ mod fetch_starts;
 mod key_state;
 mod lease_status;
 mod members;
+mod memory;
 mod moves;
 mod participation;
 mod pins;
@@ -36,8 +37,10 @@ mod registry;
 mod repair;
 mod segment;
 mod step_aside;
+mod summary;
 mod turns;
 mod unload;
+mod unloaded;
 mod unordered;
 
 use std::{
@@ -60,16 +63,17 @@ use geminga_runtime::{boxed, tasks::Tasks, waits::PollOnWake, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
+    task::coop::consume_budget,
     time::{Instant, sleep, timeout},
 };
 
 use crate::{
-    catalog::Catalog,
+    catalog::{Catalog, ConfiguredPolicies, Topic},
     config::BrokerConfig,
     errors::{Refusal, loading, not_owner, provisional},
     followers::Following,
     listener::Absences,
-    metrics::{BlockedBy, Metrics},
+    metrics::{BacklogTable, BlockedBy, Metrics},
     peers::Peers,
     presence::{
         Addresses, FailureDetector, FailureDetectorParts, GrpcDial, Identity, Registration,
@@ -77,7 +81,6 @@ use crate::{
     store_watch::pause_after_sample,
 };
 
-use backlog_gauges::BacklogGauges;
 use claims::{Claims, Made};
 use lease_status::Confirmed;
 pub(crate) use members::{ClaimSeen, Members};
@@ -90,9 +93,11 @@ pub(crate) use cursors::{make as make_cursor, open as open_cursor};
 pub(crate) use cut_off::CutOff;
 pub use fetch_starts::ExternalRead;
 pub(crate) use key_state::KeySearch;
+pub(crate) use memory::{CHARGE_BYTES, MemoryCharge, SegmentMemory};
 pub(crate) use pins::{Pin, Pins};
 pub(crate) use placement::{Member, View};
-pub(crate) use segment::Segment;
+pub(crate) use segment::{PolicyVersion, Segment};
+pub(crate) use unloaded::{Need, TIMER_LEAD_MS, Tenure, UnloadedSegment, UnloadedSegments};
 pub(crate) use unordered::{Callers, UnorderedClients, UnorderedStream};
 
 /// Time for writing the exact lease tables of a segment that ends cleanly (L4); without them messages are delivered again.
@@ -126,6 +131,8 @@ pub(crate) struct OwnershipParts {
     pub store: SharedStore,
     pub catalog: Catalog,
     pub managed: ManagedLedgers,
+    /// Gives a segment its policies. The flag is [`PolicyVersion::keeps_all`].
+    pub apply_policies: fn(&Segment, Option<&ConfiguredPolicies>, bool),
     pub lease: LeaseKeeper,
     /// Tells the ledger client whether the claims are confirmed (O3); none with an embedded store, which never fails alone.
     pub updates: Option<LeaseStatusSetter>,
@@ -148,6 +155,8 @@ struct Inner {
     failure_detector: FailureDetector,
     turns: Turns,
     registry: Registry,
+    memory: SegmentMemory,
+    unloaded: UnloadedSegments,
     confirmed: Confirmed,
     /// Bundles on their way to another broker, with that broker.
     leaving: Mutex<BTreeMap<Bundle, Member>>,
@@ -211,6 +220,8 @@ impl Ownership {
         });
         let claims = Claims::new(&parts, me);
         let tasks = parts.tasks.clone();
+        let unloads = !parts.config.unload_after.is_zero();
+        let bytes_max = if unloads { parts.config.limits.segments_bytes_max } else { u64::MAX };
         let inner = Inner {
             parts,
             instance,
@@ -220,6 +231,8 @@ impl Ownership {
             failure_detector,
             turns: Turns::default(),
             registry: Registry::default(),
+            memory: SegmentMemory::new(bytes_max),
+            unloaded: UnloadedSegments::default(),
             confirmed: Confirmed::default(),
             leaving: Mutex::default(),
             expected: Mutex::default(),
@@ -233,7 +246,6 @@ impl Ownership {
         let this = Self { inner: Arc::new(inner) };
         tasks.spawn("claims", this.clone().track_lease_status());
         tasks.spawn("reach", this.clone().watch_reach());
-        tasks.spawn("unload", this.clone().unload_unused());
         tasks.spawn("segment clients", this.clone().report_streams());
         tasks.spawn("balance", this.clone().keep_balance());
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
@@ -368,12 +380,6 @@ impl Ownership {
         stands.then(|| hint(id, address))
     }
 
-    /// Whether the cached claim on the segment's bundle is this broker's. A hint.
-    pub(crate) fn is_claimed_here(&self, id: SegmentId) -> bool {
-        let claim = self.inner.members.claim_of(self.bundle(id));
-        claim.is_some_and(|claim| claim.instance == self.inner.instance)
-    }
-
     /// The broker that clients should use for a segment: the one that claims its bundle, otherwise the preferred one.
     pub(crate) fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
         let members = &self.inner.members;
@@ -498,6 +504,7 @@ impl Ownership {
         }
         self.claim(id).await?;
         self.drop_segment(id, why).await;
+        self.inner.unloaded.remove(id);
         self.inner
             .parts
             .managed
@@ -601,6 +608,7 @@ impl Ownership {
                 let watcher = self.clone().watch_segment(Arc::clone(segment));
                 self.inner.parts.tasks.spawn("segment watcher", watcher);
                 self.note_transactions(segment);
+                self.inner.unloaded.remove(id);
             }
             Err(refusal) if refusal.reason == Reason::NotOwner => {}
             Err(refusal) => {
@@ -630,31 +638,61 @@ impl Ownership {
             }
             refusal
         })?;
-        let load = Box::pin(async {
-            let named = [(topic.id, topic.name.clone())];
-            let policies = async {
-                match has_policies(id, &topic.name) {
-                    true => parts.catalog.configured_policies_of(&named).await,
-                    false => Ok(Vec::new()),
-                }
-            };
-            let loading = parts.managed.load(id, claim, topic.origin_of(id.segment));
-            let (loaded, policies) = futures::future::join(loading, policies).await;
-            let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
-            ledger.delete_below(topic.deleted_below(id.segment));
-            if crate::catalog::compaction_policy(&topic.kafka).expired_with_log {
-                ledger.delete_below(ledger.first_offset_at_upgrade());
+        let load = |memory| self.inner.turns.load(self.open(id, &topic, claim, memory));
+        // A coordinator or a schema registry serves all of a broker's clients.
+        match has_policies(id, &topic.name) {
+            true => {
+                self.inner
+                    .memory
+                    .load(topic.name.namespace().tenant(), |charge| load(Some(charge)))
+                    .await
             }
-            let segment = Arc::new(Segment::new(id, topic.name, ledger));
-            // The policy keeper comes later than the first batch, which must be validated too.
-            if let Some(set) = policies?.pop().flatten() {
-                segment.set_limits(crate::limits::limits_of(&set));
+            false => load(None).await,
+        }
+    }
+
+    #[boxed]
+    async fn open(
+        &self,
+        id: SegmentId,
+        topic: &Topic,
+        claim: LedgerClaim,
+        memory: Option<MemoryCharge>,
+    ) -> Result<Arc<Segment>, Refusal> {
+        let parts = &self.inner.parts;
+        let named = [(topic.id, topic.name.clone())];
+        let policies = async {
+            match has_policies(id, &topic.name) {
+                true => parts.catalog.configured_policies_of(&named).await,
+                false => Ok(Vec::new()),
             }
-            // Missing cursors are created before the segment is served (C6).
-            cursors::restore(&parts.catalog, &segment).await?;
-            Ok(segment)
-        });
-        self.inner.turns.load(load).await
+        };
+        let loading = parts.managed.load(id, claim, topic.origin_of(id.segment));
+        let (loaded, policies) = futures::future::join(loading, policies).await;
+        let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
+        ledger.delete_below(topic.deleted_below(id.segment));
+        if crate::catalog::compaction_policy(&topic.kafka).expired_with_log {
+            ledger.delete_below(ledger.first_offset_at_upgrade());
+        }
+        let epoch = ledger.summary_at_load().map(|summary| summary.epoch);
+        let unloaded = self
+            .inner
+            .unloaded
+            .get(id)
+            .filter(|it| it.summary.as_ref().map(|it| it.epoch) == epoch);
+        let unloaded_for = unloaded.map_or(Duration::ZERO, |it| it.since.elapsed());
+        let segment = Arc::new(Segment::new(id, topic.name.clone(), ledger, unloaded_for, memory));
+        let policies = policies?.pop().flatten();
+        // Missing cursors are created before the segment is served, and before a policy trims it (C6).
+        cursors::restore(&parts.catalog, &segment).await?;
+        // The policy keeper comes later than the first batch, which the limits and quotas bind too.
+        let cluster = parts.catalog.cluster();
+        (parts.apply_policies)(
+            &segment,
+            policies.as_ref(),
+            cluster.generation != cluster.confirmed,
+        );
+        Ok(segment)
     }
 
     fn load_refused(&self, id: SegmentId, error: &LoadError) -> Refusal {
@@ -682,19 +720,22 @@ impl Ownership {
 
     async fn watch_backlog(self) {
         let metrics = &self.inner.parts.metrics;
-        let (mut gauges, mut open) = (BacklogGauges::new(metrics), BTreeSet::new());
+        let mut open = BTreeSet::new();
         loop {
-            sleep(self.sample_pause()).await;
+            let segments = self.segment_count() + self.inner.unloaded.count();
+            sleep(pause_after_sample(self.inner.parts.config.sample_interval, segments)).await;
             let now_ms = self.inner.parts.catalog.now_ms();
             // Causes that block nothing are reported as 0; otherwise the gauge would keep its last value.
             for by in (2..).map_while(|number| HeldBy::try_from(number).ok()) {
                 metrics.blocked.get_or_create(&BlockedBy { by: by.as_str_name() }).set(0);
             }
             let (mut delayed, mut consumers) = (0, 0);
-            let served = self.inner.registry.served();
+            let (served, unloaded) = (self.inner.registry.served(), self.inner.unloaded.all());
+            let loaded: BTreeSet<_> = served.iter().map(|segment| segment.id()).collect();
+            let mut backlogs = BacklogTable::default();
             open = participation::report_transactions(metrics, &served, now_ms, &open);
             for segment in served {
-                gauges.report(&segment, now_ms);
+                backlogs.add(segment.topic(), segment.id().segment, &segment.backlogs(), now_ms);
                 for seen in segment.dispatchers().all_seen() {
                     delayed += seen.delayed;
                     consumers += u64::from(seen.consumers);
@@ -703,7 +744,14 @@ impl Ownership {
                     }
                 }
             }
-            gauges.end_report();
+            metrics.unloaded_segments.set(i64::try_from(unloaded.len()).unwrap_or(i64::MAX));
+            for (id, segment) in unloaded {
+                if let Some(summary) = segment.summary.as_ref().filter(|_| !loaded.contains(&id)) {
+                    backlogs.add(&segment.topic, id.segment, &summary.cursors, now_ms);
+                }
+                consume_budget().await;
+            }
+            backlogs.publish(metrics);
             metrics.delayed.set(i64::try_from(delayed).unwrap_or(i64::MAX));
             metrics.consumers.set(i64::try_from(consumers).unwrap_or(i64::MAX));
         }

@@ -1,6 +1,13 @@
 //! The segments that are served or being loaded: one load at a time per segment, with a pause after a failed one.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use geminga_proto::{
     ids::{SegmentId, TopicId},
@@ -18,6 +25,8 @@ const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 const STABLE: Duration = Duration::from_secs(10);
 /// The registry and the task that watches the segment.
 const HOLDERS_AT_REST: usize = 2;
+/// Its task, and its wait for the segment's end.
+const HOLDERS_PER_DISPATCHER: usize = 2;
 
 pub(super) type LoadResult = Option<Result<Arc<Segment>, Refusal>>;
 
@@ -36,6 +45,10 @@ pub(super) enum Turn {
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     slots: Mutex<BTreeMap<SegmentId, Slot>>,
+    /// The number of segments that have left service or failed to load so far.
+    departures: AtomicU64,
+    /// The last time at which one left without a summary.
+    removed_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -46,6 +59,7 @@ struct Slot {
 
 #[derive(Debug)]
 enum State {
+    /// Also while it is being unloaded: a request then waits for the next load.
     Loading(watch::Sender<LoadResult>),
     Served {
         segment: Arc<Segment>,
@@ -89,6 +103,7 @@ impl Registry {
         let Some(slot) = slots.get_mut(&id) else { return };
         let State::Loading(sender) = &slot.state else { return };
         sender.send_replace(Some(result.clone()));
+        self.departures.fetch_add(u64::from(result.is_err()), Relaxed);
         match result {
             Ok(segment) => {
                 slot.state =
@@ -117,6 +132,7 @@ impl Registry {
         let until = Instant::now()
             + if slot.failures == 0 { Duration::ZERO } else { backoff(slot.failures) };
         slot.state = State::Resting { until, refusal: loading(id) };
+        self.note_removal();
         true
     }
 
@@ -127,30 +143,65 @@ impl Registry {
         };
         let segment = Arc::clone(segment);
         slots.remove(&id);
+        self.note_removal();
         Some(segment)
     }
 
-    /// Removes a segment that has not been held or requested for this time, if `may` allows it.
-    pub(super) fn remove_unused(
-        &self,
-        id: SegmentId,
-        time: Duration,
-        may: impl Fn(&Segment) -> bool,
-    ) -> Option<Arc<Segment>> {
+    fn note_removal(&self) {
+        *self.removed_at.lock() = Some(Instant::now());
+        self.departures.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn has_removed_since(&self, at: Instant) -> bool {
+        *self.removed_at.lock() > Some(at)
+    }
+
+    pub(super) fn departures(&self) -> u64 {
+        self.departures.load(Relaxed)
+    }
+
+    /// Runs this unless the segment is served, or being loaded or unloaded. No load begins meanwhile.
+    pub(super) fn while_absent(&self, id: SegmentId, run: impl FnOnce()) -> Option<()> {
+        let slots = self.slots.lock();
+        slots.get(&id).is_none_or(|slot| matches!(slot.state, State::Resting { .. })).then(run)
+    }
+
+    /// The segment with the time of its last request, unless a client or a call holds it.
+    pub(super) fn unheld(&self, id: SegmentId) -> Option<(Arc<Segment>, Instant)> {
         let mut slots = self.slots.lock();
         let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
             return None;
         };
-        if segment.is_used() {
+        if segment.has_streams() {
             *used_at = Instant::now();
-        }
-        if used_at.elapsed() < time || Arc::strong_count(segment) > HOLDERS_AT_REST || !may(segment)
-        {
             return None;
         }
-        let segment = Arc::clone(segment);
-        slots.remove(&id);
-        Some(segment)
+        (other_holders(segment) == 0).then(|| (Arc::clone(segment), *used_at))
+    }
+
+    /// Takes a segment from [`Self::unheld`] out of service, unless it was requested since. Requests wait until [`Self::end_unload`].
+    pub(super) fn begin_unload(&self, idle: &Arc<Segment>, last_use: Instant) -> bool {
+        let mut slots = self.slots.lock();
+        let Some(slot) = slots.get_mut(&idle.id()) else { return false };
+        let State::Served { segment, used_at, .. } = &slot.state else { return false };
+        let is_idle =
+            Arc::ptr_eq(segment, idle) && *used_at == last_use && other_holders(idle) <= 1;
+        if is_idle {
+            *slot = Slot { state: State::Loading(watch::Sender::new(None)), failures: 0 };
+        }
+        is_idle
+    }
+
+    /// True if a request waits, so that the caller must load the segment.
+    pub(super) fn end_unload(&self, id: SegmentId) -> bool {
+        let mut slots = self.slots.lock();
+        let state = slots.get(&id).map(|slot| &slot.state);
+        let is_awaited = matches!(state, Some(State::Loading(load)) if load.receiver_count() > 0);
+        if !is_awaited {
+            slots.remove(&id);
+        }
+        self.departures.fetch_add(1, Relaxed);
+        is_awaited
     }
 
     /// As [`Self::loaded`], for a client.
@@ -209,6 +260,11 @@ impl Registry {
         });
         served.collect()
     }
+}
+
+fn other_holders(segment: &Arc<Segment>) -> usize {
+    let own = HOLDERS_AT_REST + HOLDERS_PER_DISPATCHER * segment.dispatchers().count();
+    Arc::strong_count(segment).saturating_sub(own)
 }
 
 fn backoff(failures: u32) -> Duration {

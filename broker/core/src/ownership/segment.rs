@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    anonymous::Anonymous, fetch_starts::FetchStarts, key_state::KeyState,
+    anonymous::Anonymous, fetch_starts::FetchStarts, key_state::KeyState, memory::MemoryCharge,
     participation::Participation, unordered::UnorderedClients,
 };
 use crate::{
@@ -38,8 +39,14 @@ pub(crate) struct Segment {
     id: SegmentId,
     topic: TopicName,
     ledger: ManagedLedger,
-    /// The end of the log when this broker loaded it.
-    end_at_load: u64,
+    /// No earlier owner has delivered a message from this offset on.
+    undelivered_from: u64,
+    /// A consumer has called since the load.
+    pub(super) has_consumer_call: AtomicBool,
+    /// The time for which each subscription that expires had been unused at the load.
+    idle_at_load: Mutex<BTreeMap<SubscriptionId, Duration>>,
+    policy_version: Mutex<PolicyVersion>,
+    _memory: Option<MemoryCharge>,
     dispatchers: Dispatchers,
     subscriptions: Mutex<BTreeMap<SubscriptionId, Known>>,
     /// Those among them that are deleted when they have no consumers.
@@ -65,6 +72,15 @@ pub(crate) struct Segment {
     /// A producer without a stream has called since the last sample.
     pub(super) has_producer_call: AtomicBool,
     moving: watch::Sender<Option<Moving>>,
+}
+
+/// The origin of the policies that a segment has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PolicyVersion {
+    /// The last change of any level.
+    pub revision: Option<Revision>,
+    /// They delete nothing until a restore is confirmed.
+    pub keeps_all: bool,
 }
 
 /// A subscription with a cursor on a segment.
@@ -104,11 +120,28 @@ impl fmt::Debug for Segment {
 }
 
 impl Segment {
-    pub(super) fn new(id: SegmentId, topic: TopicName, ledger: ManagedLedger) -> Self {
+    pub(super) fn new(
+        id: SegmentId,
+        topic: TopicName,
+        ledger: ManagedLedger,
+        unloaded_for: Duration,
+        memory: Option<MemoryCharge>,
+    ) -> Self {
+        let summary = ledger.summary_at_load();
+        let idle = summary.into_iter().flat_map(|summary| &summary.cursors).filter_map(|cursor| {
+            Some((
+                SubscriptionId(cursor.subscription),
+                Duration::from_millis(cursor.idle_ms?) + unloaded_for,
+            ))
+        });
         Self {
             id,
             topic,
-            end_at_load: ledger.next_offset().0,
+            undelivered_from: summary.map_or(ledger.next_offset().0, |it| it.undelivered_from),
+            has_consumer_call: AtomicBool::new(false),
+            idle_at_load: Mutex::new(idle.collect()),
+            policy_version: Mutex::default(),
+            _memory: memory,
             ledger,
             dispatchers: Dispatchers::default(),
             subscriptions: Mutex::new(BTreeMap::new()),
@@ -141,8 +174,22 @@ impl Segment {
 
     /// The messages below this offset may have been delivered by an earlier owner.
     #[must_use]
-    pub(crate) fn end_at_load(&self) -> u64 {
-        self.end_at_load
+    pub(crate) fn undelivered_from(&self) -> u64 {
+        self.undelivered_from
+    }
+
+    /// The time for which a subscription was unused before the load; zero at every further call.
+    pub(crate) fn take_idle_time(&self, id: SubscriptionId) -> Duration {
+        let recorded = Duration::from_millis(self.ledger.take_idle_ms(id));
+        self.idle_at_load.lock().remove(&id).unwrap_or(recorded)
+    }
+
+    pub(crate) fn policy_version(&self) -> PolicyVersion {
+        *self.policy_version.lock()
+    }
+
+    pub(crate) fn set_policy_version(&self, version: PolicyVersion) {
+        *self.policy_version.lock() = version;
     }
 
     /// Its topic's name.

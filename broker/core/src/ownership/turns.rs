@@ -8,7 +8,7 @@ use tokio::{
 };
 
 /// Loads at the same time.
-const LOADS_MAX: usize = 32;
+pub(super) const LOADS_MAX: usize = 32;
 /// Of these, loads that no client waits for.
 const UNASKED_MAX: usize = 4;
 /// A load that takes longer continues without a permit: one that waits for bookies must not block those that need none.
@@ -36,7 +36,7 @@ impl Default for Turns {
 impl Turns {
     /// Runs a load once it has a permit.
     pub(super) async fn load<T>(&self, load: impl Future<Output = T>) -> T {
-        in_turn(&self.loads, load).await
+        in_turn(self.loads.acquire().await.ok(), load).await
     }
 
     /// A permit for a move that pauses clients: several such moves at once would each take longer.
@@ -46,12 +46,15 @@ impl Turns {
 
     /// Asks for a load that no client waits for.
     pub(super) async fn unasked<T>(&self, ask: impl Future<Output = T>) -> T {
-        in_turn(&self.unasked, ask).await
+        in_turn(self.unasked.acquire().await.ok(), ask).await
     }
 }
 
-async fn in_turn<T>(turns: &Semaphore, work: impl Future<Output = T>) -> T {
-    let (turn, mut work) = (turns.acquire().await, pin!(work));
+pub(super) async fn in_turn<T>(
+    turn: Option<SemaphorePermit<'_>>,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = pin!(work);
     if let Ok(done) = timeout(TURN_MAX, &mut work).await {
         return done;
     }

@@ -1,13 +1,20 @@
-//! Unloads a segment on request, or when it has been unused for a long time and has no pending work. Its claim stays, and the next
-//! request loads it as after a move.
+//! Unloads a segment on request, or because it is idle. Its claim stays, and the next request loads it as after a move.
 
-use geminga_proto::{ids::SegmentId, reason::Reason};
+use std::sync::Arc;
+
+use geminga_proto::{
+    ids::{Bundle, SegmentId},
+    reason::Reason,
+};
 use tokio::{
     sync::oneshot,
-    time::{sleep, timeout},
+    time::{Instant, timeout},
 };
 
-use super::{Ownership, Segment, loading, moves::CLOSE_MAX, registry::Turn};
+use super::{
+    Ownership, Segment, SegmentMemory, Tenure, UnloadedSegment, UnloadedSegments, loading,
+    moves::CLOSE_MAX, registry::Turn,
+};
 use crate::errors::Refusal;
 
 impl Ownership {
@@ -62,46 +69,94 @@ impl Ownership {
         marked
     }
 
-    /// Runs until it is dropped.
-    pub(super) async fn unload_unused(self) {
-        let (inner, unused_for) = (&self.inner, self.inner.parts.config.unload_after);
-        if unused_for.is_zero() {
-            return;
+    /// A loaded segment with the time of its last request, unless a client or a call holds it.
+    pub(crate) fn unheld(&self, id: SegmentId) -> Option<(Arc<Segment>, Instant)> {
+        self.inner.registry.unheld(id)
+    }
+
+    /// Runs `close` for a segment from [`Self::unheld`], unless it was requested since, and holds loads back meanwhile. Not cancel-safe.
+    pub(crate) async fn unload_idle(
+        &self,
+        segment: &Arc<Segment>,
+        used_at: Instant,
+        close: impl Future<Output = ()>,
+    ) -> bool {
+        let (inner, id) = (&self.inner, segment.id());
+        // Without the store it could not be loaded again (O3).
+        if !inner.parts.lease_status.confirmed()
+            || *inner.stopping.borrow()
+            || self.leaving(id).is_some()
+            || !inner.registry.begin_unload(segment, used_at)
+        {
+            return false;
         }
-        loop {
-            sleep(unused_for / 4).await;
-            let served: Vec<_> = self.served().iter().map(|segment| segment.id()).collect();
-            for id in served {
-                tokio::task::coop::consume_budget().await;
-                if inner.active_topics.lock().contains(&id.topic) {
-                    continue;
+        inner.parts.metrics.segments.dec();
+        let _or_recovered_later = timeout(CLOSE_MAX, close).await;
+        segment.end(loading(id));
+        if inner.registry.end_unload(id) {
+            inner.parts.tasks.spawn("segment load", self.clone().load(id));
+        }
+        true
+    }
+
+    pub(crate) fn memory(&self) -> &SegmentMemory {
+        &self.inner.memory
+    }
+
+    pub(crate) fn unloaded(&self) -> &UnloadedSegments {
+        &self.inner.unloaded
+    }
+
+    /// Records what was read from the store after `read_at`, unless the segment may have been in memory since then.
+    pub(crate) fn note_unloaded(
+        &self,
+        id: SegmentId,
+        mut read: UnloadedSegment,
+        read_at: Instant,
+    ) -> Option<Arc<UnloadedSegment>> {
+        let unloaded = &self.inner.unloaded;
+        self.inner.registry.while_absent(id, || {
+            match unloaded.get(id) {
+                _ if self.inner.registry.has_removed_since(read_at) => return,
+                Some(known) if known.since > read_at => return,
+                Some(known) if known.summary == read.summary => {
+                    (read.since, read.used_at) = (known.since, known.used_at)
                 }
-                // Without the store it could not be loaded again (O3).
-                let may = |segment: &Segment| {
-                    inner.parts.lease_status.confirmed() && has_no_duties(segment)
-                };
-                if let Some(segment) = inner.registry.remove_unused(id, unused_for, may) {
-                    inner.parts.metrics.segments.dec();
-                    segment.end(loading(id));
-                    let _or_recovered_later = timeout(CLOSE_MAX, segment.ledger().close()).await;
-                    tracing::debug!(topic = %id.topic, segment = id.segment, "segment unloaded");
-                }
+                _ => {}
             }
+            unloaded.insert(id, read);
+        })?;
+        unloaded.get(id)
+    }
+
+    /// An unloaded segment that nobody can have changed since its summary, as far as this broker's claim tells (O1).
+    pub(crate) fn surely_unloaded(&self, id: SegmentId) -> Option<Arc<UnloadedSegment>> {
+        let tenure = self.tenure(self.bundle(id)).filter(|it| matches!(it, Tenure::Claimed(_)))?;
+        let is_sure = self.inner.parts.lease_status.confirmed() && !self.is_in_memory(id);
+        self.inner.unloaded.get(id).filter(|segment| is_sure && segment.tenure == tenure)
+    }
+
+    /// Whether it is loaded, or being loaded or unloaded.
+    pub(crate) fn is_in_memory(&self, id: SegmentId) -> bool {
+        self.inner.registry.while_absent(id, || ()).is_none()
+    }
+
+    /// Rises whenever a segment leaves memory.
+    pub(crate) fn departures(&self) -> u64 {
+        self.inner.registry.departures()
+    }
+
+    /// None unless this broker has the bundle, or should claim it.
+    pub(crate) fn tenure(&self, bundle: Bundle) -> Option<Tenure> {
+        let inner = &self.inner;
+        let held =
+            inner.parts.lease.current().and_then(|lease| inner.claims.held_under(bundle, lease));
+        match (held, inner.members.claim_of(bundle)) {
+            (Some(claim), _) => Some(Tenure::Claimed(claim.create_revision)),
+            (None, Some(claim)) if claim.instance != inner.instance => None,
+            _ => self
+                .is_bundle_placed_here(bundle)
+                .then(|| Tenure::Unclaimed(inner.members.stable_since())),
         }
     }
-}
-
-/// Policies act on loaded segments only, and only these report a backlog and resolve their transactions.
-fn has_no_duties(segment: &Segment) -> bool {
-    let ledger = segment.ledger();
-    // Includes messages below the log start, which wait for a trim.
-    let keeps_messages = ledger.backlog(0.into()).messages > 0;
-    let waits = |id| {
-        ledger.backlog_of(id).is_some_and(|backlog| backlog.messages > 0)
-            || ledger.redelivery(id).is_some_and(|view| !view.dead.is_empty())
-    };
-    !(segment.is_used()
-        || !ledger.unresolved_transactions().is_empty()
-        || (keeps_messages && ledger.policy().is_some())
-        || segment.subscriptions().into_iter().any(|(id, _)| waits(id)))
 }

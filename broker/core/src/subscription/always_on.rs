@@ -1,10 +1,9 @@
 //! Runs the dispatchers that have work although no client uses them: for dead letters that are not copied yet, and for filters,
-//! expiry and length limits. The segments of the latter are loaded as soon as they are placed on this broker.
+//! expiry and length limits. `unloading` loads their segments when they have such work.
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream};
-use geminga_proto::{ids::SegmentId, names::SubscriptionName};
+use geminga_proto::names::SubscriptionName;
 use tokio::{
     task::coop::consume_budget,
     time::{Instant, sleep, sleep_until},
@@ -22,11 +21,6 @@ use crate::{
 
 /// Pause between two checks for dispatchers that should run, unless a segment is loaded.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// Pause between two checks for segments to load, for each [`TOPICS_PER_PAUSE`] topics.
-const LOAD_PAUSE: Duration = Duration::from_millis(500);
-const TOPICS_PER_PAUSE: usize = 10_000;
-/// Segments that are loaded at a time. Those that clients wait for must not queue behind many.
-const LOADS_AT_ONCE: usize = 4;
 
 /// Applies a subscription's settings on a segment that has its cursor, and starts its dispatcher if it has work without clients.
 ///
@@ -65,7 +59,7 @@ pub(crate) async fn reread(
 }
 
 /// Whether the cache has a later revision of the subscription that the segment acts on even while no dispatcher runs.
-pub(super) fn has_changed(shared: &Context, segment: &Segment, name: &SubscriptionName) -> bool {
+pub(crate) fn has_changed(shared: &Context, segment: &Segment, name: &SubscriptionName) -> bool {
     let Some(cached) = shared.metadata_cache.subscription(segment.id().topic, name) else {
         return false;
     };
@@ -111,45 +105,5 @@ pub(crate) async fn keep_running(shared: SharedContext) {
             changed = loads.changed() => if changed.is_err() { return },
             () = sleep_until(all_due) => {}
         }
-    }
-}
-
-/// Loads this broker's segments of topics with such subscriptions. Runs until it is dropped.
-pub(crate) async fn keep_loaded(shared: SharedContext) {
-    let mut changed = shared.metadata_cache.subscriptions_version();
-    loop {
-        changed.borrow_and_update();
-        let topics = shared.metadata_cache.always_on_topics();
-        let mut missing = Vec::new();
-        for topic in &topics {
-            let ids = shared.metadata_cache.with_topic(*topic, |topic| {
-                topic.segment_ids().filter(|_| !topic.deleting).collect::<Vec<_>>()
-            });
-            missing.extend(ids.into_iter().flatten().filter(|id| is_missing(&shared, *id)));
-            consume_budget().await;
-        }
-        let loads: Vec<_> = missing.into_iter().map(|id| load(&shared, id)).collect();
-        stream::iter(loads).buffer_unordered(LOADS_AT_ONCE).count().await;
-        sleep(LOAD_PAUSE * (1 + topics.len() / TOPICS_PER_PAUSE) as u32).await;
-        if topics.is_empty() && changed.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Whether this broker holds the segment's claim or should take it, and has not loaded it.
-fn is_missing(shared: &Context, id: SegmentId) -> bool {
-    let ownership = &shared.ownership;
-    ownership.loaded(id).is_none()
-        && shared.lease_status.confirmed()
-        && *ownership.ready().borrow()
-        && ownership.claimed_elsewhere(id).is_none()
-        && (ownership.is_placed_here(id) || ownership.is_claimed_here(id))
-}
-
-/// A failed load logs its own error, and the next round tries again.
-async fn load(shared: &SharedContext, id: SegmentId) {
-    if is_missing(shared, id) {
-        drop(Box::pin(shared.ownership.segment(id)).await);
     }
 }

@@ -225,12 +225,14 @@ impl<S: ConsumerStream> Consumers<S> {
         &mut self,
         core: &Core,
         delivery: &mut Delivery<Queued>,
-        end_at_load: u64,
+        undelivered_from: u64,
     ) -> v1::Delivery {
         let Delivery { consumer, attempt, lease_ms, .. } = *delivery;
         let redelivered = self.any_as_queue
             && self.by_id.get(&consumer).is_some_and(|consumer| consumer.as_queue)
-            && (attempt > 1 || delivery.batch.base() < end_at_load || core.has_suspects(delivery));
+            && (attempt > 1
+                || delivery.batch.base() < undelivered_from
+                || core.has_suspects(delivery));
         let handle = self.handle(consumer, attempt, core.seeks());
         let message = delivery_of(&delivery.batch.stored, offset_ranges(take(&mut delivery.runs)));
         v1::Delivery { attempt, handle, redelivered, lease_ms, ..message }

@@ -51,7 +51,8 @@ mod waiting;
 
 pub(crate) use abandoned::{GiveBacks, LeaseSource, SegmentPull, spawn_give_back};
 pub(crate) use always_on::{
-    follow as follow_settings, keep_loaded, keep_running, reread as reread_settings,
+    follow as follow_settings, has_changed as has_later_settings, keep_running,
+    reread as reread_settings,
 };
 pub(crate) use barrier::{await_cut_here, skip_barrier, skip_barrier_here};
 pub(crate) use calls::{

@@ -13,7 +13,7 @@ use std::{
 use futures::{StreamExt, stream};
 use geminga_proto::{
     OWNER_DELETES_UNUSED_SINCE,
-    ids::{SegmentId, SubscriptionId, TopicId},
+    ids::{SubscriptionId, TopicId},
     internal::v1::segment_request::{DeleteIfUnused, DescribeCursor},
     names::{SubscriptionName, TopicName},
     reason::Reason,
@@ -35,9 +35,9 @@ use crate::{
 
 /// Attempts to change the type; each failure means that another caller changed the subscription.
 const TRIES_MAX: u32 = 8;
-/// Pause between two checks for expired subscriptions, for each [`TOPICS_PER_PAUSE`] topics.
+/// Pause between two checks for expired subscriptions, for each [`SEGMENTS_PER_PAUSE`] loaded segments.
 const EXPIRY_PAUSE: Duration = Duration::from_millis(250);
-const TOPICS_PER_PAUSE: usize = 2_500;
+const SEGMENTS_PER_PAUSE: usize = 2_500;
 /// The shortest pause between two checks of one subscription that ask all its segments.
 const ASKED_PAUSE: Duration = Duration::from_secs(1);
 const EXPIRIES_AT_ONCE: usize = 8;
@@ -255,11 +255,12 @@ pub(crate) async fn expire(shared: SharedContext) {
     loop {
         changed.borrow_and_update();
         postponed.retain(|_, until| *until > Instant::now());
-        let (topics, mut due) = (shared.metadata_cache.always_on_topics(), Vec::new());
-        for topic in topics.iter().copied() {
-            let first = shared.ownership.loaded(SegmentId { topic, segment: 0 });
-            let names = first.map(|first| first.dispatchers().expired()).unwrap_or_default();
-            due.extend(names.into_iter().map(|name| (topic, name)));
+        // An unloaded segment is loaded before its subscription expires.
+        let mut due = Vec::new();
+        for first in shared.ownership.served().into_iter().filter(|it| it.id().segment == 0) {
+            due.extend(
+                first.dispatchers().expired().into_iter().map(|name| (first.id().topic, name)),
+            );
             consume_budget().await;
         }
         due.retain(|key| !postponed.contains_key(key));
@@ -270,8 +271,9 @@ pub(crate) async fn expire(shared: SharedContext) {
         let checks: Vec<_> = due.into_iter().map(|key| check_expiry(&shared, key)).collect();
         let later: Vec<_> = stream::iter(checks).buffer_unordered(EXPIRIES_AT_ONCE).collect().await;
         postponed.extend(later);
-        sleep(EXPIRY_PAUSE * (1 + topics.len() / TOPICS_PER_PAUSE) as u32).await;
-        if topics.is_empty() && changed.changed().await.is_err() {
+        sleep(EXPIRY_PAUSE * (1 + shared.ownership.segment_count() / SEGMENTS_PER_PAUSE) as u32)
+            .await;
+        if !shared.metadata_cache.has_any_always_on() && changed.changed().await.is_err() {
             return;
         }
     }

@@ -1,14 +1,11 @@
 //! Deletes the topic that a deleted queue has left behind, once it has no subscription, message, client or setting of its own.
 //!
-//! A segment that a client uses is loaded, and stays so for `broker.unload_ms`. Loads wait for the decision, so a use either prevents the
+//! A segment that a client uses counts as used for `broker.unload_ms`. Loads wait for the decision, so a use either prevents the
 //! deletion, or finds the topic gone.
 
-use geminga_proto::{
-    ids::{SegmentId, TopicId},
-    v1::Policies,
-};
+use geminga_proto::{ids::SegmentId, v1::Policies};
 use geminga_runtime::boxed;
-use tokio::task::coop::consume_budget;
+use tokio::{task::coop::consume_budget, time::sleep};
 
 use crate::{
     catalog::{Leftover, Topic},
@@ -18,7 +15,7 @@ use crate::{
 };
 
 /// Whether it exists only for a queue. One that somebody has configured is wanted, and an upgrade deletes none that it finds.
-pub(super) fn is_disposable(topic: &Topic) -> bool {
+fn is_disposable(topic: &Topic) -> bool {
     topic.is_of_queue
         && topic.segments.len() == 1
         && topic.default_retention_ms.is_some()
@@ -26,20 +23,31 @@ pub(super) fn is_disposable(topic: &Topic) -> bool {
         && topic.kafka.configs.is_empty()
 }
 
-/// Checks these topics, which are disposable and placed on this broker.
-pub(super) async fn delete_among(shared: &SharedContext, topics: &[TopicId]) {
+/// Runs until it is dropped.
+pub(super) async fn run_checks(shared: SharedContext) {
     let cache = &shared.metadata_cache;
-    for &topic in topics {
-        consume_budget().await;
-        let id = SegmentId { topic, segment: 0 };
-        if cache.subscriptions_of(topic) == Some(0)
-            && !cache.has_any_half_log(topic)
-            && shared.ownership.loaded(id).is_none()
-            && let Err(refusal) = delete_if_abandoned(shared, id).await
-        {
-            tracing::debug!(%topic, %refusal, "failed to check the topic of a deleted queue; will retry");
+    loop {
+        sleep(shared.config.unasked_interval).await;
+        for topic in cache.topic_ids() {
+            consume_budget().await;
+            let id = SegmentId { topic, segment: 0 };
+            if cache.subscriptions_of(topic) == Some(0)
+                && cache.with_topic(topic, is_disposable) == Some(true)
+                && !cache.has_any_half_log(topic)
+                && shared.ownership.is_placed_here(id)
+                && !is_used(&shared, id)
+                && let Err(refusal) = delete_if_abandoned(&shared, id).await
+            {
+                tracing::debug!(%topic, %refusal, "failed to check the topic of a deleted queue; will retry");
+            }
         }
     }
+}
+
+fn is_used(shared: &SharedContext, id: SegmentId) -> bool {
+    let used_at = || shared.ownership.unloaded().get(id)?.used_at;
+    shared.ownership.is_in_memory(id)
+        || used_at().is_some_and(|at| at.elapsed() < shared.config.unload_after)
 }
 
 #[boxed]

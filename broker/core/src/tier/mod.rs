@@ -3,7 +3,6 @@
 //! - `policies`: sends every served segment the policies of its cluster, tenant, namespace and topic. A segment without any such
 //!   policy is neither trimmed nor offloaded.
 //! - `check`: reports what policies keep, and what a change of them would delete; `notes` has its remarks on single topics.
-//! - `unasked`: loads the segments that have such a policy, and that no client asks for.
 //! - `abandoned`: deletes the topics of deleted queues, once they are empty and unused.
 //! - `sweep`: the janitor's rounds over cold storage (X4), which the brokers of a cluster share.
 
@@ -12,18 +11,18 @@ pub(crate) mod check;
 mod notes;
 mod policies;
 mod sweep;
-mod unasked;
 
 use geminga_metadata::SharedStore;
 use geminga_runtime::tasks::Tasks;
 
+pub(crate) use self::policies::tell as apply_policies;
 use crate::context::SharedContext;
 
 /// Starts all; they end with `tasks`.
 pub(crate) fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
     let levels = shared.services.policies.clone();
     levels.start(store, tasks);
-    tasks.spawn("unasked segments", unasked::keep_loading(shared.clone(), levels.clone()));
+    tasks.spawn("abandoned topics", abandoned::run_checks(shared.clone()));
     tasks.spawn("policy keeper", policies::keep(shared.clone(), levels));
     tasks.spawn("object sweep", sweep::keep_sweeping(shared.clone()));
 }

@@ -27,7 +27,7 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     limits::limits_of,
-    ownership::Segment,
+    ownership::{PolicyVersion, Segment},
     restore,
     store_watch::pause_after_pass,
 };
@@ -164,7 +164,7 @@ impl Keeper {
 
 /// Sends a segment its policy. Only an explicitly set policy may trim or offload anything; without one the segment has none. Limits
 /// stay unchanged if nothing could be read.
-fn tell(segment: &Segment, set: Option<&ConfiguredPolicies>, keeps_all: bool) {
+pub(crate) fn tell(segment: &Segment, set: Option<&ConfiguredPolicies>, keeps_all: bool) {
     if let Some(set) = set {
         segment.set_limits(limits_of(set));
     }
@@ -173,6 +173,14 @@ fn tell(segment: &Segment, set: Option<&ConfiguredPolicies>, keeps_all: bool) {
         Some(TierPolicy { read_from: set.read_from.clone(), ..policy })
     });
     let policy = if keeps_all { policy.map(TierPolicy::keeping_all) } else { policy };
+    set_policy(segment, policy);
+    segment.set_policy_version(PolicyVersion {
+        revision: set.and_then(|set| set.read_from.revision()),
+        keeps_all,
+    });
+}
+
+fn set_policy(segment: &Segment, policy: Option<TierPolicy>) {
     if segment.ledger().policy() == policy {
         return;
     }

@@ -5,6 +5,7 @@ mod brokers;
 mod letters;
 mod lifetimes;
 mod policies;
+mod unloaded;
 
 use std::time::Duration;
 

@@ -4,6 +4,7 @@ mod delivery;
 mod schedules;
 mod settings;
 mod unattended;
+mod unloaded;
 
 use std::ops::Range;
 

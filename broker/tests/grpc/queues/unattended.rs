@@ -60,7 +60,7 @@ async fn pair_with(queue: QueueSettings) -> (Pair, Client, u32) {
     (pair, client, segment)
 }
 
-async fn is_loaded(client: &Client, topic: &str) -> bool {
+pub(super) async fn is_loaded(client: &Client, topic: &str) -> bool {
     let described =
         client.admin().describe_topic(DescribeTopicRequest { name: topic.into() }).await;
     described.expect("described").into_inner().segments[0].loaded

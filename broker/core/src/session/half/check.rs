@@ -18,9 +18,9 @@ use tokio::{
 
 use super::{decide::Open, field, shown};
 use crate::{
-    catalog::{Topic, half::CHECK},
+    catalog::{Topic, half::CHECK, half::Logs},
     errors::Refusal,
-    half::{Logs, first_check_ms},
+    half::first_check_ms,
     messages::MESSAGES_MAX,
     relay,
     session::{Call, Session, call::too_late},

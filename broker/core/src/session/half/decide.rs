@@ -25,9 +25,10 @@ use geminga_runtime::backoff::Backoff;
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    catalog::half::Logs,
     context::shutting_down,
     errors::Refusal,
-    half::{HalfId, Logs, batch_of, first_check_ms},
+    half::{HalfId, batch_of, first_check_ms},
     limits::Pool,
     messages::{self, Outgoing},
     session::{Call, Session, call::too_late},

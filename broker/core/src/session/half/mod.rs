@@ -35,9 +35,9 @@ use tokio::sync::Semaphore;
 use super::{Call, Session};
 use crate::{
     auth::Authorized,
-    catalog::{Topic, bad_token},
+    catalog::{Topic, bad_token, half::Logs},
     errors::Refusal,
-    half::{HalfId, Logs, batch_of, first_check_ms},
+    half::{HalfId, batch_of, first_check_ms},
     lifecycle,
     messages::{self, MESSAGES_MAX, Outgoing},
     publish, relay,

@@ -11,7 +11,7 @@ use geminga_proto::{
 use tokio::time::sleep;
 
 use super::decide::{BACKOFF, Ending, Open, is_worth_repeating};
-use crate::{errors::Refusal, half::Logs, session::Session};
+use crate::{catalog::half::Logs, errors::Refusal, session::Session};
 
 impl Session {
     /// Makes the message a dead letter in the background. If that fails or too many are under way, it is due again later.

@@ -6,7 +6,7 @@ use geminga_managed_ledger::{Length, LengthBelow, Overdue, Settlement};
 use geminga_proto::{ids::Offset, v1::Overflow};
 
 use super::Dispatcher;
-use crate::dispatchers::{Removed, Seen};
+use crate::dispatchers::{Removed, Rest, Seen};
 
 impl Dispatcher {
     /// Starts the idle time again.
@@ -34,6 +34,7 @@ impl Dispatcher {
             seen.idle_since.get_or_insert(self.now);
         }
         seen.has_letters_due = consumers == 0 && self.core.has_dead_letters_due();
+        seen.rest = if self.is_deserted() { self.rest() } else { None };
         if self.queue.overflow() == Overflow::Reject {
             let length = self.core.length();
             let report = LengthBelow {
@@ -44,6 +45,21 @@ impl Dispatcher {
             };
             self.segment.ledger().report_length(self.id, report);
         }
+    }
+
+    fn rest(&self) -> Option<Rest> {
+        let (revision, _, queue, _) = &*self.settings_updates.borrow();
+        if *queue != self.queue || !self.core.only_waits() || !self.reads.is_empty() {
+            return None;
+        }
+        let length = self.core.length();
+        Some(Rest {
+            until_ms: self.core.next_time(),
+            waiting_messages: length.messages,
+            expires_ms: queue.expires_ms,
+            end: length.end,
+            revision: *revision,
+        })
     }
 
     /// Takes the messages that the topic's TTL or quota leaves to this subscription's action for expired messages.

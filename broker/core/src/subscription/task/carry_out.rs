@@ -101,8 +101,8 @@ impl Dispatcher {
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);
         let isolation_ms = self.core.isolation_ms(&delivery);
-        let end_at_load = self.segment.end_at_load();
-        let mut message = self.members.message(&self.core, &mut delivery, end_at_load);
+        let undelivered_from = self.segment.undelivered_from();
+        let mut message = self.members.message(&self.core, &mut delivery, undelivered_from);
         (message.suspect, message.isolation_ms) =
             (isolation_ms.is_some(), isolation_ms.unwrap_or(0));
         if let Some(pull) = self.pulls.get_mut(&consumer) {

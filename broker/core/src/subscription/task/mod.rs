@@ -218,7 +218,7 @@ impl Dispatcher {
         }
         core.on_rules(rules(&subscription.queue, subscription.filters_on_demand()));
         look_at_runs(&mut core, ledger, subscription.id);
-        seen.lock().idle_before = Duration::from_millis(ledger.take_idle_ms(subscription.id));
+        seen.lock().idle_before = segment.take_idle_time(subscription.id);
         let (inbox, began) = (Inbox::default(), Instant::now());
         Ok(Self {
             members: Consumers::new(&ledger.handle_key(), segment.epoch(), subscription.id),

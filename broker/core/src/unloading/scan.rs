@@ -1,0 +1,196 @@
+//! Finds this broker's unloaded segments, and has those loaded whose summary is missing or outdated. It reads a segment's ledger list
+//! once for each [`Tenure`], and does nothing while nothing changes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use geminga_managed_ledger::StoredSummary;
+use geminga_metadata::{StoreError, TXN_OPS_MAX};
+use geminga_proto::{
+    ids::{Bundle, SegmentId, TopicId},
+    names::{NamespaceName, TopicName},
+    v1::ExpiredAction,
+};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep},
+};
+
+use super::{policies_hash, visible};
+use crate::{
+    context::{Context, SharedContext},
+    ownership::{Need, Tenure, UnloadedSegment},
+    store_watch::pause_after_sample,
+};
+
+const TIMERS_PAUSE: Duration = Duration::from_millis(500);
+/// The other topics are scanned this often in `unasked_interval`.
+const SCANS_PER_INTERVAL: u32 = 20;
+/// For each broker of the cluster: after a restart or the loss of a zone they all need the store at once.
+const STORE_PAUSE: Duration = Duration::from_millis(10);
+/// A queue that leaves the TTL to its messages is loaded as if it had this one.
+const ASSUMED_TTL_MS: u64 = 60_000;
+/// All longer ones count as this one.
+const TTL_MS_MAX: u64 = 3_600_000;
+
+/// The topics of a scan. The many others must not delay those with timers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Topics {
+    /// A subscription has a filter, an expiry or a length limit.
+    WithTimers,
+    Others,
+}
+
+struct Scan<'a> {
+    context: &'a Context,
+    tenures: BTreeMap<Bundle, Option<Tenure>>,
+    hashes: BTreeMap<NamespaceName, Option<u32>>,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(shared: SharedContext, which: Topics) {
+    let (cache, ownership) = (&shared.metadata_cache, &shared.ownership);
+    let interval = match which {
+        Topics::WithTimers => TIMERS_PAUSE,
+        Topics::Others => shared.config.unasked_interval / SCANS_PER_INTERVAL,
+    };
+    let sources = [
+        cache.version(),
+        cache.subscriptions_version(),
+        shared.services.policies.version.subscribe(),
+        ownership.members().version(),
+    ];
+    let (mut scanned, mut count) = (None, 0);
+    loop {
+        sleep(pause_after_sample(interval, count)).await;
+        let versions = Some((sources.each_ref().map(|it| *it.borrow()), ownership.departures()));
+        if versions == scanned || !cache.is_loaded() || !shared.lease_status.confirmed() {
+            continue;
+        }
+        let mut scan = Scan { context: &shared, tenures: BTreeMap::new(), hashes: BTreeMap::new() };
+        let mut topics = cache.always_on_topics();
+        if which == Topics::Others {
+            let with_timers = std::mem::replace(&mut topics, cache.topic_ids());
+            topics.retain(|topic| with_timers.binary_search(topic).is_err());
+            scan.forget_deleted().await;
+        }
+        count = topics.len();
+        match scan.visit(topics, which).await {
+            Ok(()) => scanned = versions,
+            Err(error) => {
+                tracing::debug!(%error, "failed to read the summaries of segments; will retry")
+            }
+        }
+    }
+}
+
+/// The pause after a read or a load that nobody waits for.
+pub(super) fn store_pause(context: &Context) -> Duration {
+    STORE_PAUSE * context.ownership.members().with(|view| view.brokers.len()) as u32
+}
+
+impl Scan<'_> {
+    async fn forget_deleted(&self) {
+        let (cache, unloaded) = (&self.context.metadata_cache, self.context.ownership.unloaded());
+        for (id, _) in unloaded.all() {
+            consume_budget().await;
+            if cache.with_topic(visible(id.topic), |topic| topic.deleting) != Some(false) {
+                unloaded.remove(id);
+            }
+        }
+    }
+
+    async fn visit(&mut self, topics: Vec<TopicId>, which: Topics) -> Result<(), StoreError> {
+        let (context, mut unread) = (self.context, Vec::new());
+        let ownership = &context.ownership;
+        for topic in topics {
+            for id in context.metadata_cache.segments_of(topic) {
+                consume_budget().await;
+                let bundle = id.bundle(context.catalog.bundles());
+                let tenure =
+                    *self.tenures.entry(bundle).or_insert_with(|| ownership.tenure(bundle));
+                match (tenure, ownership.unloaded().get(id)) {
+                    _ if ownership.is_in_memory(id) => {}
+                    (None, _) => ownership.unloaded().remove(id),
+                    (Some(tenure), Some(known)) if known.tenure == tenure => self.check(id, &known),
+                    (Some(tenure), _) => unread.push((id, tenure)),
+                }
+            }
+        }
+        for some in unread.chunks(TXN_OPS_MAX) {
+            let ids: Vec<SegmentId> = some.iter().map(|(id, _)| *id).collect();
+            let read_at = Instant::now();
+            let stored = ownership.managed().summaries(&ids).await?;
+            for (&(id, tenure), stored) in some.iter().zip(stored) {
+                self.remember(id, tenure, stored, read_at);
+            }
+            if which == Topics::Others {
+                sleep(store_pause(context)).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn remember(&mut self, id: SegmentId, tenure: Tenure, stored: StoredSummary, read_at: Instant) {
+        let (cache, ownership) = (&self.context.metadata_cache, &self.context.ownership);
+        let Some(topic) = self.name_of(id.topic) else { return };
+        let mut summary = match stored {
+            StoredSummary::Unloaded(summary) => Some(summary),
+            // Only its cursors know the dead letters of earlier messages.
+            StoredSummary::Empty(summary)
+                if summary.next_offset == 0 || cache.subscriptions_of(id.topic) == Some(0) =>
+            {
+                Some(summary)
+            }
+            StoredSummary::Empty(_) | StoredSummary::Unknown => None,
+        };
+        if let Some(summary) = &mut summary {
+            summary.cursors.shrink_to_fit();
+        }
+        let segment =
+            UnloadedSegment { topic, summary, tenure, since: Instant::now(), used_at: None };
+        if let Some(known) = ownership.note_unloaded(id, segment, read_at) {
+            self.check(id, &known);
+        }
+    }
+
+    /// Has the segment loaded unless its summary is of the present settings.
+    fn check(&mut self, id: SegmentId, segment: &UnloadedSegment) {
+        let (context, namespace) = (self.context, segment.topic.namespace());
+        let (cache, unloaded) = (&context.metadata_cache, context.ownership.unloaded());
+        let (summary, revision) =
+            (segment.summary.as_ref(), cache.settings_revision(visible(id.topic)));
+        let has_changed =
+            summary.is_none_or(|it| revision.is_some_and(|now| now.0 > it.settings_revision));
+        if has_changed && cache.has_always_on(id.topic) {
+            return unloaded.schedule(id, Need::UnknownTimers, self.urgency(id.topic));
+        }
+        let hash = *self
+            .hashes
+            .entry(namespace.clone())
+            .or_insert_with(|| policies_hash(context, namespace));
+        let may_have_work = summary.is_none_or(|summary| {
+            summary.stored_bytes + summary.compacted_bytes > 0
+                && (has_changed || hash.is_some_and(|hash| hash != summary.policies_hash))
+        });
+        if may_have_work {
+            unloaded.schedule(id, Need::Maintenance, context.catalog.now_ms());
+        }
+    }
+
+    /// A time long past, and the earlier the sooner a timer matters. Applications wait for the dead letters of a queue with a short TTL.
+    fn urgency(&self, topic: TopicId) -> u64 {
+        let cache = &self.context.metadata_cache;
+        let names = cache.subscription_names(topic);
+        let queues = names.iter().filter_map(|name| Some(cache.subscription(topic, name)?.queue));
+        let routing = queues.filter(|queue| queue.expired() == ExpiredAction::DeadLetter);
+        routing.map(|queue| queue.ttl_ms.unwrap_or(ASSUMED_TTL_MS)).fold(TTL_MS_MAX, u64::min)
+    }
+
+    fn name_of(&self, id: TopicId) -> Option<TopicName> {
+        let half_log = visible(id).half_logs().iter().position(|log| *log == id);
+        self.context.metadata_cache.with_topic(visible(id), |topic| match half_log {
+            Some(index) => topic.name.half_logs()[index].clone(),
+            None => topic.name.clone(),
+        })
+    }
+}
