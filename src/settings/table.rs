@@ -130,7 +130,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "broker.unload_ms",
         Broker,
         "86400000",
-        "Idle time after which a segment (partition) is unloaded from memory, unless it has a backlog or messages under a policy; 0: never",
+        "Idle time after which a segment (partition) is unloaded although memory is free; 0: never unload, even beyond the memory limit",
     ),
     setting(
         "broker.balance",

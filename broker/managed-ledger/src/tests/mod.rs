@@ -35,6 +35,7 @@ mod time;
 mod timestamps;
 mod transactions;
 mod trim;
+mod unload;
 
 // The independent Kafka codec that the tests of geminga-records use.
 #[path = "../../../records/src/kafka/other_side.rs"]

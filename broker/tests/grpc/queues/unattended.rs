@@ -116,7 +116,7 @@ async fn a_subscription_expires_only_when_no_segment_has_a_consumer() {
 }
 
 #[tokio::test]
-async fn a_plain_subscription_stores_reads_and_loads_nothing_more_than_before() {
+async fn a_plain_subscription_stores_and_reads_nothing_more_and_has_no_timer_to_be_loaded_for() {
     let mut cluster = Cluster::start_as(|settings| settings.managed.cache_bytes = 0).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
@@ -135,7 +135,7 @@ async fn a_plain_subscription_stores_reads_and_loads_nothing_more_than_before() 
     let request = CreateSubscriptionRequest { topic, name, queue, ..Default::default() };
     client.admin().create_subscription(request).await.expect("created");
     cluster.broker.take().expect("it runs").shutdown(TIMEOUT).await;
-    cluster.start_broker(|_| {}).await;
+    cluster.start_broker(|it| it.broker.unasked_interval = Duration::from_secs(86_400)).await;
     let client = cluster.client().await;
     eventually("the filtered one is loaded", async || is_loaded(&client, FILTERED).await).await;
     assert!(!is_loaded(&client, TOPIC).await);

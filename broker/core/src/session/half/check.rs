@@ -18,7 +18,10 @@ use tokio::{
 
 use super::{decide::Open, field, shown};
 use crate::{
-    catalog::{Topic, half::CHECK, half::Logs},
+    catalog::{
+        Topic,
+        half::{CHECK, Logs},
+    },
     errors::Refusal,
     half::first_check_ms,
     messages::MESSAGES_MAX,
