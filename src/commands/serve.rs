@@ -94,6 +94,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     let mut broker = BrokerConfig {
         listeners,
         feature_level_max: roles::feature_level_max(&access).map_err(unusable)?,
+        unload_after: access.time("broker.unload_ms").map_err(unusable)?,
         http_hosts: args.http_hosts,
         links,
         ..defaults

@@ -647,7 +647,11 @@ impl Setting {
     /// Whether a role reads it.
     pub(crate) fn is_for(&self, role: Reader) -> bool {
         match self.reader {
-            _ if role == Standalone && self.key == "memory.limit_bytes" => true,
+            _ if role == Standalone
+                && matches!(self.key, "memory.limit_bytes" | "broker.unload_ms") =>
+            {
+                true
+            }
             _ if role == Standalone && self.key.starts_with("telemetry.") => true,
             reader if role == Standalone => {
                 reader != Both

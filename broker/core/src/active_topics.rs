@@ -211,7 +211,7 @@ fn segments_of(context: &Context, id: TopicId) -> Vec<SegmentId> {
     let is_subscribed = cache.subscriptions_of(id).is_some_and(|count| count > 0);
     let is_abandoned =
         !is_subscribed && cache.with_topic(id, |topic| topic.is_of_queue) == Some(true);
-    if is_abandoned { Vec::new() } else { cache.segments_of(id) }
+    if is_abandoned { Vec::new() } else { cache.segment_ids(id) }
 }
 
 fn is_missing(context: &Context, id: SegmentId) -> bool {

@@ -233,7 +233,7 @@ impl MetadataCache {
     }
 
     /// A topic's segments with those for its half messages; none while it is being deleted.
-    pub(crate) fn segments_of(&self, id: TopicId) -> Vec<SegmentId> {
+    pub(crate) fn segment_ids(&self, id: TopicId) -> Vec<SegmentId> {
         let own = |topic: &Topic| topic.segment_ids().filter(|_| !topic.deleting).collect();
         let mut segments: Vec<_> = self.with_topic(id, own).unwrap_or_default();
         if !segments.is_empty() && self.has_half_logs(id) {

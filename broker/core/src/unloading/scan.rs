@@ -103,7 +103,7 @@ impl Scan<'_> {
         let (context, mut unread) = (self.context, Vec::new());
         let ownership = &context.ownership;
         for topic in topics {
-            for id in context.metadata_cache.segments_of(topic) {
+            for id in context.metadata_cache.segment_ids(topic) {
                 consume_budget().await;
                 let bundle = id.bundle(context.catalog.bundles());
                 let tenure =
