@@ -351,6 +351,10 @@ impl Extend<(u64, u64)> for OffsetSet {
                 leaf.drain(..).for_each(|run| self.insert(run.0, run.1));
             }
         }
+        if leaf.len() > LEAF_RUNS_MAX {
+            self.put_leaf(&leaf);
+            return self.join_leaves(leaf[0].0, leaf[0].1);
+        }
         leaf.into_iter().for_each(|run| self.insert(run.0, run.1));
     }
 }
