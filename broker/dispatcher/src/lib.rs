@@ -19,6 +19,7 @@
 //!
 //! - `core`: the decisions; its module comment describes the flow of an event and the parts of the state;
 //! - `ranges`, `runs`: sets and maps of offsets, as runs;
+//! - `due_index`: the due times that the subscriptions of a segment share; the only state behind a lock;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
 //! - `affinity`: segment affinity, which decides which of very many consumers have a stream on every segment;
 //! - `bucket`: token buckets for rate limits;
@@ -27,6 +28,7 @@
 mod affinity;
 mod bucket;
 mod core;
+mod due_index;
 mod failover;
 mod key_table;
 mod looked;
@@ -41,6 +43,7 @@ pub use self::core::{
 };
 pub use affinity::Affinity;
 pub use bucket::{Bucket, Rate, Rates, Throttle};
+pub use due_index::DueIndex;
 pub use failover::active_on;
 pub use key_table::{KeyRange, hash_owner, rebalanced};
 pub use ranges::RangeSet;

@@ -3,11 +3,9 @@
 
 use super::{
     Action, Batch, Core, State,
-    parts::{READ_AHEAD_MS, TURN_MESSAGES},
+    parts::{READ_AHEAD_MS, ReadTimes, TIMER_BYTES, TURN_MESSAGES},
 };
 
-/// The estimated memory of a timer with its index entries, before or after it has fired.
-pub const TIMER_BYTES: u64 = 200;
 /// A read for a timer also loads the batches of other timers that are due soon, within this many offsets.
 const NEAR_OFFSETS: u64 = 32_768;
 
@@ -19,7 +17,7 @@ impl<B: Batch> Core<B> {
 
     /// Sets the limit on timers in memory. It is initially `parked_messages_max`, and never more.
     pub fn on_timers_max(&mut self, timers_max: u64) {
-        self.timers.set_max(timers_max.min(self.terms.limits().parked_messages_max));
+        self.timers.set_share(timers_max.min(self.terms.limits().parked_messages_max));
     }
 
     /// The timers in memory. One that has fired counts until its messages are delivered.
@@ -41,6 +39,7 @@ impl<B: Batch> Core<B> {
     /// Counts a batch with delays that was read.
     pub(super) fn note_delays(&mut self, batch: &B) {
         self.timers.note_read(batch.count());
+        self.index_delays(batch);
         let frontier = self.offsets.frontier();
         let coming = self.count_not_due(batch, &[(batch.base().max(frontier), batch.end())]);
         self.timers.note_coming(coming, (frontier, batch.end()));
@@ -49,7 +48,9 @@ impl<B: Batch> Core<B> {
     /// An estimate of the memory of timers and deferred messages.
     #[must_use]
     pub fn timer_bytes(&self) -> u64 {
-        TIMER_BYTES * self.timers_in_use() + self.offsets.deferred().bytes()
+        TIMER_BYTES * self.timers_in_use()
+            + self.offsets.deferred().bytes()
+            + self.timers.index_bytes()
     }
 
     /// Whether other tasks should run before the next read. Delayed messages use no credit, so nothing else interrupts their reads.
@@ -115,16 +116,33 @@ impl<B: Batch> Core<B> {
 
     fn defer(&mut self, (due, start, end): (u64, u64, u64)) {
         self.put(start, end, None); // forgets their keys
-        let time_ms = self.next_read_time(due);
-        self.offsets.deferred_mut().add(start, end, (time_ms, due));
+        let times = self.read_times(due);
+        self.offsets.deferred_mut().add(start, end, times);
     }
 
     /// When a deferred message is read again: one pause before it is due, so that it has a timer by then. By key it is never
     /// later than that time, from which the message holds back others.
-    fn next_read_time(&self, due: u64) -> u64 {
+    pub(super) fn read_times(&self, due: u64) -> ReadTimes {
         let pause_ms = self.terms.limits().run_pause_ms;
         let time_ms = due.saturating_sub(pause_ms).max(self.terms.now().saturating_add(pause_ms));
-        if self.terms.by_key() { time_ms.min(due) } else { time_ms }
+        let is_urgent = self.terms.by_key() && due < time_ms;
+        ReadTimes { read_ms: if is_urgent { due } else { time_ms }, due_ms: due, is_urgent }
+    }
+
+    /// Examines the next deferred messages without a read, as far as their batches are in memory.
+    pub(super) fn take_up_cached(&mut self) {
+        while self.timers.may_go_on()
+            && let Some((start, _)) = self.deferred_to_read()
+            && let Some(batch) = self.reading.timed().at(start).cloned()
+            && batch
+                .absent()
+                .iter()
+                .all(|run| self.offsets.deferred().unread(run.0, run.1).next().is_none())
+        {
+            let unread = self.offsets.deferred().unread(batch.base(), batch.end());
+            self.timers.note_examined(unread.map(|run| run.1 - run.0).sum());
+            self.take_up_delays(&batch);
+        }
     }
 
     /// Processes a batch that was read: its deferred messages that are due become ready, and it stays in memory if it is needed
@@ -135,8 +153,8 @@ impl<B: Batch> Core<B> {
             let at = (offset - batch.base()) as u32;
             let due = batch.deliver_at(at);
             if due > self.terms.now() && !self.free_timer_for(due) {
-                let time_ms = self.next_read_time(due);
-                self.offsets.deferred_mut().read_at(offset, (time_ms, due));
+                let times = self.read_times(due);
+                self.offsets.deferred_mut().read_at(offset, offset + 1, times);
                 continue;
             }
             if self.terms.by_key() {
@@ -157,7 +175,10 @@ impl<B: Batch> Core<B> {
         if !self.terms.is_shared() || self.reading.replaying() {
             return None;
         }
-        let offsets = self.deferred_to_read().or_else(|| self.timers_to_read())?;
+        let offsets = match self.deferred_to_read() {
+            Some((start, end)) => (start, self.offsets.deferred().read_end(start, end)),
+            None => self.timers_to_read()?,
+        };
         let bytes_max = self.terms.limits().read_ahead_bytes_max;
         Some(self.reading.read_for_timers(offsets, bytes_max, self.records.generation()))
     }
@@ -165,8 +186,8 @@ impl<B: Batch> Core<B> {
     fn deferred_to_read(&mut self) -> Option<(u64, u64)> {
         let capacity = self.capacity_for_deferred();
         if capacity > 0 {
-            let (start, end) = self.offsets.deferred_mut().next_read(self.terms.by_key())?;
-            return Some((start, end.min(start + capacity.min(TURN_MESSAGES))));
+            let start = self.offsets.deferred_mut().next_read(self.terms.by_key())?;
+            return Some((start, start + capacity.min(TURN_MESSAGES)));
         }
         // At the cursor's limit no other message can be settled before the first one. By key, none is delivered before it.
         let first = if self.terms.by_key() {

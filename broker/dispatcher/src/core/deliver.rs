@@ -22,6 +22,10 @@ impl<B: Batch> Core<B> {
             if self.waits_for_parent() {
                 return None;
             }
+            if !self.offsets.deferred().offsets().is_empty() {
+                self.pass_distant();
+                self.take_up_cached();
+            }
             let before = (self.offsets.frontier(), self.offsets.dropped());
             if let Some(delivery) = self.next_delivery() {
                 return Some(Action::Deliver(delivery));

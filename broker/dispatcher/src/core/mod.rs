@@ -1,4 +1,4 @@
-//! The dispatcher's decisions: events in, actions out. There is no clock, socket or lock here; the caller passes in the time.
+//! The dispatcher's decisions: events in, actions out. There is no clock or socket here; the caller passes in the time.
 //!
 //! **Event flow.** The caller reports an event through a method that only changes the state, and then calls [`Core::step`] until it
 //! returns no action. `step` examines the whole state, never the last event, so a lost wake-up cannot stall it. The caller carries
@@ -18,7 +18,8 @@
 //!   with another;
 //! - `whole_batches`, `chunks`, `without_handle`: consumers that treat a batch as one entry, and settle by offsets alone;
 //! - `joined`: the chunks of a message that other consumers get whole;
-//! - `delays`: messages with a delivery time, and the reads for them; `open_transactions`: messages whose outcome is not known;
+//! - `delays`: messages with a delivery time, and the reads for them; `distant`: those that need no read;
+//! - `open_transactions`: messages whose outcome is not known;
 //! - `rules`: the optional features, which are the `scout`, `priorities`, `expiry` and `lengths`; `drops`: the messages that they remove;
 //! - `settles`: the settles that a consumer may make; `attempts`: attempts that end otherwise, and dead letters;
 //! - `pending_acks`: accepts that wait for the outcome of a transaction (TX13, TX14); `aborts`: which attempts fail with one;
@@ -54,6 +55,7 @@ mod coming;
 mod consumers;
 mod delays;
 mod deliver;
+mod distant;
 mod drops;
 mod expiry;
 mod explain;
@@ -87,8 +89,8 @@ mod whole_batches;
 mod without_handle;
 
 pub use coming::{AttachRefused, name_for_call};
-pub use delays::TIMER_BYTES;
 pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp};
+pub use parts::TIMER_BYTES;
 pub use settings::{CoreLimits, Kind, Owner, Policy, Rules};
 pub use splits::{Blocker, Question};
 pub use types::{
@@ -214,6 +216,7 @@ impl<B: Batch> Core<B> {
         if let Some(action) = self.out.next() {
             return Some(action);
         }
+        self.choose_due_index();
         self.shed_timers();
         self.retry_records();
         self.record_decision();

@@ -1,6 +1,7 @@
 //! The core alone: against a small model of its surroundings (`model`), and by subject.
 
 mod aborts;
+mod backlogs;
 mod coming;
 mod costs;
 mod cursor;

@@ -14,7 +14,10 @@ impl<B: Batch> Core<B> {
             return;
         }
         self.come_due();
-        self.offsets.deferred_mut().on_time(now_ms);
+        self.timers.on_time();
+        while let Some(page) = self.offsets.deferred_mut().fire(now_ms) {
+            self.leave_distant_blocks(page);
+        }
         self.reading.timed_mut().on_time(now_ms, &self.offsets);
         if self.terms.stopping() {
             return;

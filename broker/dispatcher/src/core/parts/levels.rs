@@ -6,7 +6,7 @@ use geminga_proto::offset_set::OffsetSet;
 
 use crate::RangeSet;
 
-/// The scout waits at this many runs. Where levels alternate, a run takes two bytes.
+/// The scout waits at this many runs.
 const RUNS_MAX: usize = 4 << 20;
 
 /// These sets are hints: an offset in them may have any state by now. Fresh messages of level 0 are in none, since the frontier
@@ -28,6 +28,11 @@ impl Levels {
 
     pub(crate) fn is_full(&self) -> bool {
         self.of.values().map(OffsetSet::runs).sum::<usize>() >= RUNS_MAX
+    }
+
+    #[cfg(test)]
+    pub(crate) fn bytes(&self) -> u64 {
+        self.of.values().map(OffsetSet::bytes).sum()
     }
 
     /// The highest level, and its first run.

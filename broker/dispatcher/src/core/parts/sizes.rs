@@ -41,6 +41,11 @@ impl Sizes {
         self.bytes
     }
 
+    #[cfg(test)]
+    pub(crate) fn pages(&self) -> usize {
+        self.pages.len()
+    }
+
     /// Adds a message behind all others.
     pub(crate) fn add(&mut self, offset: u64, bytes: u64) {
         let doublings = (self.pages.len() / EXACT_PAGES_MAX).min(16);

@@ -1,32 +1,91 @@
 //! A subscription's limit on timers in memory, and its work on delayed messages since the last break.
 
+use crate::DueIndex;
+
+/// The estimated memory of a timer with its index entries, before or after it has fired.
+pub const TIMER_BYTES: u64 = 200;
 /// Messages of batches with delays that one read asks for, and after which the caller lets other tasks run.
 pub(crate) const TURN_MESSAGES: u64 = 8_192;
 
 #[derive(Debug)]
 pub(crate) struct Timers {
-    max: u64,
+    share: u64,
+    index: DueIndex,
+    /// The timers of the share whose memory the index has.
+    lent: u64,
     /// A batch had delayed messages, so more are likely to follow.
     are_expected: bool,
     /// Messages of such batches that were read since the last break.
     read: u64,
+    /// Messages and blocks of the index that were examined without a read, since the last break or tick of the clock.
+    examined: u64,
     /// Delayed messages that were read ahead of the frontier and are not parked yet, and an offset after all of them.
     coming: u64,
     coming_until: u64,
 }
 
 impl Timers {
-    pub(crate) fn new(max: u64) -> Self {
-        Self { max, are_expected: false, read: 0, coming: 0, coming_until: 0 }
+    pub(crate) fn new(share: u64) -> Self {
+        Self {
+            share,
+            index: DueIndex::default(),
+            lent: 0,
+            examined: 0,
+            are_expected: false,
+            read: 0,
+            coming: 0,
+            coming_until: 0,
+        }
     }
 
     /// At least one, so that deferred messages that are due can always be read.
     pub(crate) fn max(&self) -> u64 {
-        self.max.max(1)
+        self.share.saturating_sub(self.lent).max(1)
     }
 
-    pub(crate) fn set_max(&mut self, max: u64) {
-        self.max = max;
+    pub(crate) fn share(&self) -> u64 {
+        self.share
+    }
+
+    pub(crate) fn set_share(&mut self, share: u64) {
+        self.share = share;
+    }
+
+    pub(crate) fn set_index(&mut self, index: DueIndex) {
+        self.use_index(false);
+        self.index = index;
+    }
+
+    /// Lends half of the share to the index, or takes it back.
+    pub(crate) fn use_index(&mut self, is_used: bool) {
+        let lent = if is_used { self.share / 2 } else { 0 };
+        if lent != self.lent {
+            self.index.lend(self.lent * TIMER_BYTES, lent * TIMER_BYTES);
+            self.lent = lent;
+        }
+    }
+
+    /// The index, while this subscription uses it.
+    pub(crate) fn index(&self) -> Option<&DueIndex> {
+        (self.lent > 0).then_some(&self.index)
+    }
+
+    /// This subscription's part of the index's memory.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.index().map_or(0, |index| index.used_of(self.lent * TIMER_BYTES))
+    }
+
+    /// Whether more may be examined without a read. Only a read lets other tasks run.
+    pub(crate) fn may_go_on(&self) -> bool {
+        self.examined < TURN_MESSAGES
+    }
+
+    pub(crate) fn note_examined(&mut self, count: u64) {
+        self.examined += count;
+    }
+
+    pub(crate) fn on_time(&mut self) {
+        self.examined = 0;
     }
 
     pub(crate) fn are_expected(&self) -> bool {
@@ -55,10 +114,16 @@ impl Timers {
 
     /// Whether a break is due. If so, it counts as taken.
     pub(crate) fn take_break(&mut self) -> bool {
-        let is_due = self.read >= TURN_MESSAGES;
+        let is_due = self.read >= TURN_MESSAGES || !self.may_go_on();
         if is_due {
-            self.read = 0;
+            (self.read, self.examined) = (0, 0);
         }
         is_due
+    }
+}
+
+impl Drop for Timers {
+    fn drop(&mut self) {
+        self.use_index(false);
     }
 }

@@ -88,9 +88,9 @@ impl Offsets {
 
     /// The number of fresh offsets from `at` on. `at` is at or after the frontier.
     pub(crate) fn count_fresh(&self, at: u64) -> u64 {
-        let settled = self.settled.within(at, self.end).map(|run| run.1 - run.0);
+        let settled = self.settled.count(at, self.end);
         let with_state = self.states.within(at, self.end).map(|run| run.1 - run.0);
-        self.end.saturating_sub(at).saturating_sub(settled.chain(with_state).sum())
+        self.end.saturating_sub(at).saturating_sub(settled + with_state.sum::<u64>())
     }
 
     pub(crate) fn deferred(&self) -> &Deferred {

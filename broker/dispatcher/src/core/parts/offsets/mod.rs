@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use geminga_proto::offset_set::OffsetSet;
 
 use self::{deferred::Deferred, due_order::DueOrder};
-pub(crate) use self::{due_order::DUE_STEP_MS, unheld::UnheldRun};
+pub(crate) use self::{deferred::ReadTimes, due_order::DUE_STEP_MS, unheld::UnheldRun};
 use super::State;
 use crate::{Kind, RangeSet, Run, RunMap, runs::Runs};
 
@@ -178,6 +178,13 @@ impl Offsets {
 
     pub(crate) fn deferred_mut(&mut self) -> &mut Deferred {
         &mut self.deferred
+    }
+
+    /// Moves the frontier to `until`, and defers the unsettled messages on the way. None of them has a state.
+    pub(crate) fn defer_fresh(&mut self, until: u64, times: ReadTimes) {
+        self.deferred.extend(self.settled.gaps(self.frontier, until));
+        self.deferred.read_at(self.frontier, until, times);
+        self.frontier = until;
     }
 
     fn put(&mut self, start: u64, end: u64, state: Option<State>, orphaned: bool) -> Changed {
