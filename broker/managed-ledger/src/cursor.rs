@@ -167,6 +167,11 @@ impl Cursor {
         self.marks.open(0, offset.0)
     }
 
+    /// The offsets from mark-delete up to `end`.
+    pub(crate) fn offsets_below(&self, end: Offset) -> std::ops::Range<u64> {
+        self.marks.next().min(end.0)..end.0
+    }
+
     /// The number of unsettled messages; `end` is the first unconfirmed offset.
     pub(crate) fn backlog(&self, end: Offset) -> u64 {
         end.0.saturating_sub(self.marks.next()).saturating_sub(self.marks.above().len())

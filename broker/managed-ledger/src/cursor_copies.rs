@@ -42,28 +42,45 @@ impl Copies {
         cold: &ColdStorage,
         segment: SegmentId,
         epoch: Epoch,
-        state: &LogState,
+        state: LogState,
     ) -> Result<bool, ColdError> {
-        let entries = cursor_log::snapshot(0, state);
-        let crc32c = checksum(&entries);
         // A producer that is connected but silent is not a change.
         let mut unseen = state.clone();
         unseen.dedup.producers.iter_mut().for_each(|producer| producer.last_seen_ms = 0);
-        let said = checksum(&cursor_log::snapshot(0, &unseen));
+        let said = encode(unseen, drop).await;
         let number = match self.last {
             Some((_, before)) if before == said => return Ok(false),
             last => last.map_or(0, |(number, _)| number + 1),
         };
-        let copy = CursorCopy { format: FORMAT, entries, crc32c };
+        // Protobuf messages that follow each other decode as one.
+        let mut copy = CursorCopy { format: FORMAT, ..CursorCopy::default() }.encode_to_vec();
+        let append = |entry: Bytes| {
+            copy.extend(
+                CursorCopy { entries: vec![entry], ..CursorCopy::default() }.encode_to_vec(),
+            );
+        };
+        let crc32c = encode(state, append).await;
+        copy.extend(CursorCopy { crc32c, ..CursorCopy::default() }.encode_to_vec());
         let name = format!("{:016x}-{number:08x}", epoch.0);
         let object = format!("{}/{name}", folder(segment));
-        cold.put(&object, copy.encode_to_vec().into()).await?;
+        cold.put(&object, copy.into()).await?;
         self.last = Some((number, said));
         for before in names(cold, segment).await?.into_iter().filter(|found| found.rest < name) {
             cold.delete(&before.name).await?;
         }
         Ok(true)
     }
+}
+
+/// Hands over the entries of a snapshot, and lets other tasks run between them. Returns their [`checksum`].
+async fn encode(state: LogState, mut each: impl FnMut(Bytes)) -> u32 {
+    let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    for entry in cursor_log::snapshot_entries(0, state) {
+        crc.update(&entry);
+        each(entry);
+        tokio::task::yield_now().await;
+    }
+    crc.finalize() as u32
 }
 
 fn checksum(entries: &[Bytes]) -> u32 {

@@ -88,24 +88,38 @@ pub(crate) fn birth(entry: &[u8]) -> Option<Birth> {
 }
 
 /// A full snapshot as log entries: begin, every cursor, the recalls and the deduplication state (both in parts), end.
-pub(crate) fn snapshot(id: u64, state: &LogState) -> Vec<Bytes> {
-    let mut entries = Vec::new();
-    let mut records = vec![Record::Begin(SnapshotBegin { snapshot: id })];
-    let mut bytes = 0;
-    let cursors = state.cursors.iter().flat_map(|(id, cursor)| cursor.encode(*id));
+/// Each entry is encoded when it is asked for, because ack holes take several times as much space there as in memory.
+pub(crate) fn snapshot_entries(
+    id: u64,
+    state: LogState,
+) -> impl Iterator<Item = Bytes> + Send + Sync {
+    let end = Record::End(SnapshotEnd { snapshot: id, subscriptions: state.cursors.len() as u32 });
     let recalled = recalls::records(&state.recalled).map(Record::Recalled);
-    for record in cursors.chain(recalled).chain(dedup_parts(&state.dedup).map(Record::Dedup)) {
-        bytes += record.encoded_len();
-        records.push(record);
-        if bytes >= SNAPSHOT_ENTRY_BYTES {
-            entries.push(encode(std::mem::take(&mut records)));
-            bytes = 0;
+    let rest: Vec<Record> = recalled.chain(dedup_parts(&state.dedup).map(Record::Dedup)).collect();
+    let cursors = state.cursors.into_iter().flat_map(|(id, cursor)| cursor.encode(id));
+    let begin = Record::Begin(SnapshotBegin { snapshot: id });
+    let mut records = [begin].into_iter().chain(cursors).chain(rest).chain([end]);
+    std::iter::from_fn(move || {
+        let (mut entry, mut bytes) = (Vec::new(), 0);
+        while bytes < SNAPSHOT_ENTRY_BYTES
+            && let Some(record) = records.next()
+        {
+            bytes += record.encoded_len();
+            entry.push(record);
         }
-    }
-    let subscriptions = state.cursors.len() as u32;
-    records.push(Record::End(SnapshotEnd { snapshot: id, subscriptions }));
-    entries.push(encode(records));
-    entries
+        (!entry.is_empty()).then(|| encode(entry))
+    })
+}
+
+/// The snapshot, if it is one entry.
+pub(crate) fn snapshot_in_one_entry(state: LogState) -> Option<Bytes> {
+    let mut entries = snapshot_entries(0, state);
+    entries.next().filter(|_| entries.next().is_none())
+}
+
+#[cfg(test)]
+pub(crate) fn snapshot(id: u64, state: &LogState) -> Vec<Bytes> {
+    snapshot_entries(id, state.clone()).collect()
 }
 
 /// There is at least one part, which says how far the state goes. The last one has the aborts and the delayed spans.

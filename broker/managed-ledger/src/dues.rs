@@ -7,7 +7,7 @@
 //! The same inspection of a batch finds whether it is addressed to one subscription ([`Addressed`]). After its abort marker, the batches
 //! of a transaction are addressed to nobody, and not delayed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
@@ -33,6 +33,9 @@ const SPAN_BYTES: u64 = 48;
 const SPAN_MS: u64 = 60_000;
 /// Beyond so many runs of delayed offsets, the messages between them count as delayed too.
 const RUNS_MAX: usize = 16_000_000;
+
+/// A look-up in a set of offsets costs about as much as a visit of this many runs.
+const LOOKUP_RUNS: usize = 8;
 
 /// Beyond so many runs of open transactions, further batches count as backlog even after an abort.
 const UNDECIDED_MAX: usize = 100_000;
@@ -238,6 +241,61 @@ impl Dues {
         })
     }
 
+    /// The first run of these offsets that has not been inspected, from its first unsettled message on.
+    pub(crate) fn first_unseen_of(
+        &self,
+        settled: &OffsetSet,
+        offsets: Range<u64>,
+    ) -> Option<(u64, u64)> {
+        let unseen = self.unseen.within(offsets.start, offsets.end);
+        unseen.map(|(first, end, ())| (settled.next_outside(first), end)).find(|run| run.0 < run.1)
+    }
+
+    /// The unsettled runs of these offsets, for questions about the messages that are due at this time. Messages that come due in
+    /// random order leave millions of runs. If it is cheaper, those that are known not to be due are left out.
+    pub(crate) fn maybe_due<'a>(
+        &self,
+        settled: &'a OffsetSet,
+        offsets: Range<u64>,
+        now_ms: u64,
+    ) -> impl Iterator<Item = (u64, u64)> + use<'a> {
+        let later = self.later_if_fewer(settled, &offsets, now_ms).unwrap_or_default();
+        let later = later.into_iter().chain([(offsets.end, offsets.end)]);
+        let between =
+            later.scan(offsets.start, |at, run| Some((std::mem::replace(at, run.1), run.0)));
+        between.flat_map(|(first, end)| settled.gaps(first, end))
+    }
+
+    /// As [`Self::not_due`], for the unsettled messages of these offsets.
+    pub(crate) fn not_due_of(&self, settled: &OffsetSet, offsets: Range<u64>, now_ms: u64) -> u64 {
+        match self.later_if_fewer(settled, &offsets, now_ms) {
+            Some(later) => {
+                later.iter().map(|run| run.1 - run.0 - settled.count(run.0, run.1)).sum()
+            }
+            None => self.not_due(settled.gaps(offsets.start, offsets.end), now_ms),
+        }
+    }
+
+    /// The runs of these offsets that are known not to be due, if they are far fewer than the settled runs.
+    fn later_if_fewer(
+        &self,
+        settled: &OffsetSet,
+        offsets: &Range<u64>,
+        now_ms: u64,
+    ) -> Option<Vec<(u64, u64)>> {
+        if offsets.is_empty()
+            || settled.runs() <= LOOKUP_RUNS * self.delayed.runs() + self.spans.len()
+        {
+            return None;
+        }
+        let mut later = Vec::new();
+        let parts = self.parts([(offsets.start, offsets.end)].into_iter());
+        for (first, end, _) in parts.filter(|part| part.2.is_some_and(|due_ms| due_ms > now_ms)) {
+            push_joined(&mut later, (first, end));
+        }
+        Some(later)
+    }
+
     /// The number of messages in these runs that have not been inspected.
     pub(crate) fn unseen_in(&self, runs: impl Iterator<Item = (u64, u64)>) -> u64 {
         let runs = runs.take_while(|_| self.unseen.len() > 0);
@@ -271,14 +329,23 @@ impl Dues {
         })
     }
 
-    /// These runs without what is due at or after `from_ms`.
-    pub(crate) fn without_later(&self, runs: &[(u64, u64)], from_ms: u64) -> Vec<(u64, u64)> {
-        let mut left = Vec::new();
-        let parts = self.parts(runs.iter().copied());
-        for (first, end, _) in parts.filter(|part| part.2.is_none_or(|due_ms| due_ms < from_ms)) {
-            push_joined(&mut left, (first, end));
-        }
-        left
+    /// The unsettled runs of these offsets, without what is due at or after `from_ms`.
+    pub(crate) fn without_later(
+        &self,
+        settled: &OffsetSet,
+        offsets: Range<u64>,
+        from_ms: u64,
+    ) -> impl Iterator<Item = (u64, u64)> {
+        let parts = self.parts(self.maybe_due(settled, offsets, from_ms));
+        let mut parts =
+            parts.filter(move |part| part.2.is_none_or(|due_ms| due_ms < from_ms)).peekable();
+        std::iter::from_fn(move || {
+            let (first, mut end, _) = parts.next()?;
+            while let Some(part) = parts.next_if(|part| part.0 == end) {
+                end = part.1;
+            }
+            Some((first, end))
+        })
     }
 
     /// The ascending runs of `first..end` outside of which every message is due. After `runs_max` runs they are whole stored spans.
@@ -418,6 +485,17 @@ mod tests {
         assert!(dues.maybe_not_due((20, 26), 500, 1).iter().eq([(20, 21), (22, 25)]));
     }
 
+    #[test]
+    fn the_ack_holes_between_messages_that_are_not_due_are_not_visited() {
+        let (mut dues, mut acked) = (Dues::default(), OffsetSet::default());
+        for n in 0..100 {
+            dues.note(batch(n * 1_000, 0, &[400, 900].repeat(500)).expect("it has delays"));
+        }
+        acked.extend((0..50_000).map(|n| (2 * n, 2 * n + 1)));
+        assert!(dues.maybe_due(&acked, 0..100_010, 500).eq([(100_000, 100_010)]));
+        assert_eq!(dues.not_due_of(&acked, 0..100_010, 500), 50_000);
+    }
+
     proptest! {
         #[test]
         fn ages_count_from_when_messages_are_due(
@@ -425,6 +503,7 @@ mod tests {
             settled in prop::collection::vec(any::<bool>(), 60),
             now in 0u64..80,
             from in 0u64..60,
+            other_holes in 0u64..200,
         ) {
             // Batch n is published at n. A unit of time is wider than a span, so all times are exact.
             let ms = |time: u64| time * 2 * SPAN_MS;
@@ -444,7 +523,12 @@ mod tests {
             let oldest = dues.oldest_ms(runs.iter().copied(), ms(now), published);
             prop_assert_eq!(oldest, Ok(due.iter().copied().min()));
             prop_assert_eq!(dues.not_due(runs.iter().copied(), ms(now)), (open.len() - due.len()) as u64);
-            let left: Vec<u64> = dues.without_later(&runs, ms(from)).into_iter().flat_map(|(a, b)| a..b).collect();
+            let (mut acked, all) = (OffsetSet::default(), || 0..offsets.len() as u64);
+            acked.extend(all().filter(|at| settled[*at as usize]).map(|at| (at, at + 1)));
+            acked.extend((0..other_holes).map(|n| (100 + 2 * n, 101 + 2 * n)));
+            prop_assert_eq!(dues.not_due_of(&acked, all(), ms(now)), (open.len() - due.len()) as u64);
+            prop_assert_eq!(dues.oldest_ms(dues.maybe_due(&acked, all(), ms(now)), ms(now), published), oldest);
+            let left: Vec<u64> = dues.without_later(&acked, all(), ms(from)).flat_map(|(a, b)| a..b).collect();
             let expected: Vec<u64> = open.iter().copied()
                 .filter(|at| offsets[*at as usize].1.is_none_or(|due| due < ms(from))).collect();
             prop_assert_eq!(left, expected);

@@ -103,24 +103,26 @@ impl View {
         Ok(())
     }
 
-    /// Entries of the open cursor-log ledger as they can be read back (C4).
+    /// Hands over entries of the open cursor-log ledger as they can be read back (C4).
     pub(crate) async fn read_back(
         &self,
         writer: &LedgerWriter,
         range: EntryRange,
-    ) -> Result<Vec<Entry>, ReadError> {
+        each: &mut (dyn FnMut(Entry) + Send),
+    ) -> Result<(), ReadError> {
         let place = Place::on_bookies(Arc::new(writer.metadata().value), Some(range.last));
-        self.read_range(&place, range).await
+        self.visit_range(&place, range, each).await
     }
 
-    /// Entries of a closed cursor-log ledger as they can be read back.
+    /// The same for a closed cursor-log ledger.
     pub(crate) async fn read_back_closed(
         &self,
         listed: &Listed,
         range: EntryRange,
-    ) -> Result<Vec<Entry>, ReadError> {
+        each: &mut (dyn FnMut(Entry) + Send),
+    ) -> Result<(), ReadError> {
         let place = self.place_of(listed).await?;
-        self.read_range(&place, range).await
+        self.visit_range(&place, range, each).await
     }
 
     pub(super) async fn read_range(
@@ -129,14 +131,24 @@ impl View {
         range: EntryRange,
     ) -> Result<Vec<Entry>, ReadError> {
         let mut entries = Vec::new();
+        self.visit_range(place, range, &mut |entry| entries.push(entry)).await?;
+        Ok(entries)
+    }
+
+    async fn visit_range(
+        &self,
+        place: &Place,
+        range: EntryRange,
+        each: &mut (dyn FnMut(Entry) + Send),
+    ) -> Result<(), ReadError> {
         let mut next = range.first;
         while next <= range.last {
             let range = EntryRange { first: next, last: range.last };
             for entry in self.entries(place, range, SCAN_BYTES).await? {
                 next = entry.id.next();
-                entries.push(entry);
+                each(entry);
             }
         }
-        Ok(entries)
+        Ok(())
     }
 }

@@ -31,7 +31,7 @@ impl ManagedLedger {
         let end =
             if rules.passes_open_transactions { self.next_offset() } else { self.stable_offset() };
         let (list, now_ms) = (self.shared.view.list(), self.shared.now_ms());
-        let unsettled = self.unsettled_runs(id, end)?;
+        let (from, settled) = self.unsettled_from(id, end)?;
         let mut withheld = withheld(self.shared.cursors.lock().get(&id)?, now_ms);
         for row in list.data.iter().filter(|row| row.is_lost()) {
             withheld.insert(row.base_offset.0, row.end().0);
@@ -40,7 +40,9 @@ impl ManagedLedger {
         let runs = dues.undecided_runs().chain(dues.lost.iter());
         runs.for_each(|(first, end)| withheld.insert(first, end));
         let left = || {
-            let runs = unsettled.iter().flat_map(|&(first, end)| withheld.gaps(first, end));
+            let due_by_ms = if rules.honours_delays { now_ms } else { u64::MAX };
+            let unsettled = dues.maybe_due(&settled, from..end.0, due_by_ms);
+            let runs = unsettled.flat_map(|(first, end)| withheld.gaps(first, end));
             dues.addressed.without_others(id, runs)
         };
         let not_due = if rules.honours_delays { dues.not_due(left(), now_ms) } else { 0 };
@@ -48,24 +50,23 @@ impl ManagedLedger {
         Some(all.saturating_sub(not_due))
     }
 
-    /// The half-open runs below `end` that the consumers have yet to settle, ascending.
-    fn unsettled_runs(&self, id: SubscriptionId, end: Offset) -> Option<Vec<(u64, u64)>> {
+    /// The offset from which the consumers have yet to settle messages, and those that they have settled.
+    fn unsettled_from(&self, id: SubscriptionId, end: Offset) -> Option<(u64, OffsetSet)> {
         // An external consumer without an offset has no lag, but it must be started to get one.
         let has_no_offset = self.has_no_offset(id);
         let cursors = self.shared.cursors.lock();
         let cursor = cursors.get(&id)?;
         let next = cursor.mark_delete_next();
         let from = if has_no_offset { next } else { self.shared.backlog_of(id, cursor, end).0 };
-        let runs = std::iter::once((from.0, next.min(end).0)).chain(cursor.open_below(end));
-        let runs = runs.map(|(first, end)| (first.max(from.0), end));
-        Some(runs.filter(|(first, end)| first < end).collect())
+        Some((from.0, cursor.settled_above().clone()))
     }
 
     /// Finds delayed and aborted messages among the unsettled ones. A read that fails leaves its messages counted.
     async fn inspect_unsettled(&self, id: SubscriptionId) {
         for _ in 0..READS_MAX {
-            let runs = self.unsettled_runs(id, self.stable_offset()).unwrap_or_default();
-            let unseen = self.shared.dues.lock().first_unseen(&runs);
+            let stable = self.stable_offset();
+            let Some((from, settled)) = self.unsettled_from(id, stable) else { return };
+            let unseen = self.shared.dues.lock().first_unseen_of(&settled, from..stable.0);
             let Some((first, end)) = unseen else { return };
             // A cursor may be in the compacted view, below the log.
             let in_log = self.first_offset().min(Offset(end));

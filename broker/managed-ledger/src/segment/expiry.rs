@@ -117,7 +117,9 @@ impl Owner {
         {
             let unseen = {
                 let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
-                let open = cursors.get(&id).map(|cursor| cursor.open_below(end));
+                let open = cursors.get(&id).map(|cursor| {
+                    dues.maybe_due(cursor.settled_above(), cursor.offsets_below(end), 0)
+                });
                 open.and_then(|open| dues.oldest_ms(open, 0, |_| None).err())
             };
             if let Some(unseen) = unseen {
@@ -166,7 +168,9 @@ impl Owner {
         };
         dues.is_empty()
             || self.shared.cursors.lock().values().any(|cursor| {
-                match dues.oldest_ms(cursor.open_below(end), cutoff_ms, published_ms) {
+                let open =
+                    dues.maybe_due(cursor.settled_above(), cursor.offsets_below(end), cutoff_ms);
+                match dues.oldest_ms(open, cutoff_ms, published_ms) {
                     Ok(oldest) => oldest.is_some_and(|oldest| oldest < cutoff_ms),
                     Err(_) => true,
                 }
@@ -220,17 +224,19 @@ impl Owner {
         is_by_size: bool,
     ) -> u64 {
         let below = below.min(self.shared.stable_offset());
-        let open: Option<Vec<(u64, u64)>> =
-            self.shared.cursors.lock().get(&id).map(|cursor| cursor.open_below(below).collect());
-        let Some(open) = open.filter(|open| !open.is_empty()) else { return 0 };
         if self.expiry.moving.contains(&id) {
             return 0;
         }
-        let unseen = self.shared.dues.lock().first_unseen(&open);
-        let below = unseen.map_or(below.0, |(first, _)| first);
-        let known = open.iter().filter(|(first, _)| *first < below);
-        let known: Vec<(u64, u64)> = known.map(|(first, end)| (*first, below.min(*end))).collect();
-        let due = self.shared.dues.lock().without_later(&known, later_ms);
+        let (unseen, known, due) = {
+            let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
+            let Some(cursor) = cursors.get(&id) else { return 0 };
+            let settled = cursor.settled_above();
+            let unseen = dues.first_unseen_of(settled, cursor.offsets_below(below));
+            let below = unseen.map_or(below, |(first, _)| Offset(first));
+            let due = dues.without_later(settled, cursor.offsets_below(below), later_ms);
+            let due = Vec::from_iter(due.take(RUNS_MAX));
+            (unseen, Vec::from_iter(cursor.open_below(below).take(due.len() + 1)), due)
+        };
         let mut due = self.without_pending_acks(id, due);
         due.truncate(RUNS_MAX);
         let settlement = match due.last() {

@@ -304,12 +304,13 @@ impl ManagedLedger {
         let ((next, settled), now_ms) = (self.settled(subscription)?, self.shared.now_ms());
         let published_ms = |at| self.backlog(at).oldest_publish_ms;
         let dues = self.shared.dues.lock();
-        let oldest = dues.oldest_ms(settled.gaps(next.0, end), now_ms, published_ms);
+        let oldest =
+            dues.oldest_ms(dues.maybe_due(&settled, next.0..end, now_ms), now_ms, published_ms);
         let oldest_publish_ms = oldest.unwrap_or_else(|(unseen, _)| {
             let _asked_again_later = self.commands.try_send(Command::LookForDelays(subscription));
             published_ms(Offset(unseen))
         });
-        let not_due = dues.not_due(settled.gaps(next.0, end), now_ms).min(backlog.messages);
+        let not_due = dues.not_due_of(&settled, next.0..end, now_ms).min(backlog.messages);
         Some((Backlog { oldest_publish_ms, ..backlog }, not_due))
     }
 

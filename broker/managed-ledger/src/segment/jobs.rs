@@ -142,7 +142,7 @@ impl Owner {
         let says_more = !closed.is_empty() || self.replay.next() < end;
         if says_more
             && closed.len() <= LEDGERS_PER_CHANGE
-            && let [inline] = &cursor_log::snapshot(0, &self.log_state())[..]
+            && let Some(inline) = cursor_log::snapshot_in_one_entry(self.log_state())
             && inline.len() <= INLINE_SNAPSHOT_BYTES_MAX
         {
             let inline = inline.to_vec();

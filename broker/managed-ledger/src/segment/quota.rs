@@ -155,9 +155,12 @@ impl Owner {
                 continue;
             }
             // Some messages above mark-delete are settled, and some may be delayed.
-            let own =
-                || dues.addressed.without_others(*id, cursor.settled_above().gaps(mark.0, end.0));
-            let oldest = match dues.is_empty() && dues.addressed.is_empty() {
+            let own = || {
+                let open = dues.maybe_due(cursor.settled_above(), mark.0..end.0, now.now_ms);
+                dues.addressed.without_others(*id, open)
+            };
+            let is_plain = dues.is_empty() && dues.addressed.is_empty();
+            let oldest = match is_plain {
                 true => Ok(all.oldest_publish_ms),
                 false => dues.oldest_ms(own(), now.now_ms, |at| from(at).oldest_publish_ms),
             };
@@ -165,11 +168,10 @@ impl Owner {
                 unseen = Some(run);
                 None
             });
-            let messages =
-                match dues.addressed.is_empty() && end == log_end && cursor.due_start().is_none() {
-                    true => cursor.backlog(end),
-                    false => own().map(|(first, end)| end - first).sum(),
-                };
+            let messages = match is_plain && end == log_end && cursor.due_start().is_none() {
+                true => cursor.backlog(end),
+                false => own().map(|(first, end)| end - first).sum(),
+            };
             let at_most = messages - dues.not_due(own(), now.now_ms);
             let at_least = at_most.saturating_sub(dues.unseen_in(own()));
             let is_too_much = |most: u64| all.part(at_most).bytes > most;

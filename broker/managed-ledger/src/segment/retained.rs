@@ -65,9 +65,11 @@ impl ManagedLedger {
         for (id, cursor) in cursors.iter() {
             let is_group = share_groups.contains(id) || shared.is_external(*id, cursor);
             let below = if is_group { expired_for_groups } else { expired };
-            let open = Vec::from_iter(cursor.open_below(below));
-            let due = dues.without_later(&open, now_ms);
-            expired_messages += due.iter().map(|(first, end)| end - first).sum::<u64>();
+            let (settled, offsets) = (cursor.settled_above(), cursor.offsets_below(below));
+            let open = offsets.end - offsets.start - settled.count(offsets.start, offsets.end);
+            let due: u64 =
+                dues.without_later(settled, offsets, now_ms).map(|run| run.1 - run.0).sum();
+            expired_messages += due;
             let needed = cursor.mark_delete_next().max(if due == open { below } else { Offset(0) });
             slowest = slowest.into_iter().chain([(needed, *id)]).min();
         }

@@ -14,7 +14,7 @@ use geminga_proto::{
     storage::v1::{DedupSnapshot, DueStart, PendingAck, Recalled, cursor_record::Record},
 };
 
-use self::groups::Group;
+use self::groups::{Group, UnsentSnapshot};
 use super::{CursorChange, Shared, lane::Lane, publishing::Answer};
 use crate::{
     cursor::{Bounds, Cursor, CursorError, Decided, LOST_DECISIONS},
@@ -60,6 +60,8 @@ pub(super) struct Settling {
     lost: u64,
     /// A full snapshot is to be written.
     snapshot_wanted: bool,
+    /// While there is one, the lane is not empty.
+    unsent_snapshot: Option<Box<UnsentSnapshot>>,
     snapshot_bytes: u64,
     /// Bytes of changes since the last snapshot.
     delta_bytes: u64,
@@ -116,6 +118,7 @@ impl Settling {
             restate: BTreeSet::new(),
             lost,
             snapshot_wanted: false,
+            unsent_snapshot: None,
             snapshot_bytes: 0,
             delta_bytes: 0,
             trim_after: None,

@@ -121,7 +121,7 @@ impl ManagedLedger {
         let mut state = state.await.map_err(|_| TierError::Fenced)?;
         // A position in a ledger is meaningless once the bookies are gone.
         (state.dedup.ledger, state.dedup.entries) = (0, 0);
-        let written = copies.write(cold, *segment, *epoch, &state).await;
+        let written = copies.write(cold, *segment, *epoch, state).await;
         Ok(written?)
     }
 

@@ -32,11 +32,13 @@ impl Owner {
         let shared = Arc::clone(&self.shared);
         async move {
             let range = EntryRange { first: EntryId(0), last };
-            let read = shared.view.read_back(&writer, range);
+            let mut fold = Some(Fold::default());
+            let mut each = |entry: Entry| apply(&mut fold, &entry);
+            let read = shared.view.read_back(&writer, range, &mut each);
             let Some(read) = preempt.run_until_cancelled(read).await else {
                 return Done::Trimmed(Err(not_now(PREEMPTED)), None);
             };
-            if fold(&read.unwrap_or_default()).is_none_or(|fold| fold.complete() == 0) {
+            if read.is_err() || fold.is_none_or(|fold| fold.complete() == 0) {
                 return Done::Trimmed(Err(not_now("the snapshot cannot be read back")), None);
             }
             let listed = current.list.cursor_log.iter().map(|listed| listed.id);
@@ -124,18 +126,22 @@ impl Owner {
             // The state from which a load would replay must be readable before older entries are deleted (C4).
             if let Some((ledger, range)) = state_at {
                 let listed = current.list.cursor_log.iter().find(|listed| listed.id == ledger);
+                let mut fold = Some(Fold::default());
+                let mut each = |entry: Entry| apply(&mut fold, &entry);
                 let read = async {
+                    let view = &shared.view;
                     match (open_log.filter(|writer| writer.id() == ledger), listed) {
-                        (Some(writer), _) => shared.view.read_back(&writer, range).await,
-                        (None, Some(listed)) => shared.view.read_back_closed(listed, range).await,
-                        (None, None) => Ok(Vec::new()),
+                        (Some(writer), _) => view.read_back(&writer, range, &mut each).await.ok(),
+                        (None, Some(listed)) => {
+                            view.read_back_closed(listed, range, &mut each).await.ok()
+                        }
+                        (None, None) => None,
                     }
                 };
                 let Some(read) = preempt.run_until_cancelled(read).await else {
                     return trimmed(Err(not_now(PREEMPTED)));
                 };
-                let entries = read.unwrap_or_default();
-                if entries.is_empty() || fold(&entries).is_none() {
+                if read.and(fold).is_none() {
                     return trimmed(Err(not_now("the deduplication snapshot cannot be read back")));
                 }
             }
@@ -153,9 +159,7 @@ fn not_now(why: &str) -> ChangeError {
     ChangeError::NotNow(why.to_owned())
 }
 
-/// The state in these entries of the cursor log; none if one of them cannot be decoded.
-fn fold(entries: &[Entry]) -> Option<Fold> {
-    let mut fold = Fold::default();
-    let whole = entries.iter().all(|entry| fold.apply(&entry.payload.to_bytes()).is_ok());
-    whole.then_some(fold)
+/// Adds an entry of the cursor log to the state, which becomes none if the entry cannot be decoded.
+fn apply(fold: &mut Option<Fold>, entry: &Entry) {
+    fold.take_if(|fold| fold.apply(&entry.payload.to_bytes()).is_err());
 }

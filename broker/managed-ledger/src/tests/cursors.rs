@@ -435,6 +435,35 @@ async fn a_hundred_thousand_holes_in_ten_million_messages_take_less_than_a_megab
     assert!(bytes < 1_000_000, "{bytes}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_more_entries_than_are_sent_at_once_supersedes_the_log_before_it() {
+    let world = World::new().await;
+    let node = world.node();
+    let log = node.load().await;
+    let ids = || (1..=16).map(SubscriptionId);
+    let mut producer = Producer::named(&log, "p", 1).await;
+    log.create_cursor(SubscriptionId(1), Start::Earliest).await.expect("made");
+    producer.send(&log, 400_000).await.expect("stored");
+    let runs: Vec<(u64, u64)> = (0..190_000).map(|n| (2 * n + 1, 2 * n + 1)).collect();
+    for id in ids() {
+        log.create_cursor(id, Start::Earliest).await.expect("made");
+        log.settle(id, accept(&runs)).await.expect("settled");
+    }
+    node.kill();
+    let node = world.node();
+    let log = node.load().await;
+    log.settle(SubscriptionId(1), accept(&[(1, 1)])).await.expect("settled after the snapshot");
+    pass(1.0).await;
+    assert_eq!((node.metrics.snapshots.get(), world.list().await.cursor_log.len()), (1, 1));
+    assert!(node.metrics.settle_entries.get() > 6, "{}", node.metrics.settle_entries.get());
+    node.kill();
+    let log = world.node().load().await;
+    for id in ids() {
+        assert!(holes(&log, id) == runs);
+        assert!(log.settled(id).expect("there").1.bytes() < 400_000 / 4, "two bits for a message");
+    }
+}
+
 /// Prints measurements: `cargo test --release --workspace --lib -- --ignored --nocapture reload_of_a_hundred_thousand_holes`.
 #[tokio::test]
 #[ignore = "prints measurements of this machine"]

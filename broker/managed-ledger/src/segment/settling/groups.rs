@@ -1,7 +1,7 @@
 //! Group commit of cursor changes. One cursor-log entry is written at a time, and it contains the changes that were queued while
 //! the previous one was written.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering};
+use std::{collections::BTreeMap, iter::Peekable, sync::atomic::Ordering};
 
 use bytes::Bytes;
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Payload};
@@ -21,6 +21,16 @@ use crate::{
 
 /// Records that go into one entry: no more once they have so many bytes. One record alone is far below an entry's limit.
 const GROUP_BYTES: usize = 1 << 20;
+/// The entries of a snapshot that are in the lane at once.
+const SNAPSHOT_ENTRIES_AHEAD: usize = 4;
+
+/// The entries of a snapshot that are not in the lane yet.
+pub(super) struct UnsentSnapshot {
+    entries: Peekable<Box<dyn Iterator<Item = Bytes> + Send + Sync>>,
+    /// The number of entries before them.
+    queued: u64,
+    replay_from: Offset,
+}
 
 /// One entry of the cursor log: its changes, and the callers that wait for them.
 pub(in crate::segment) enum Group {
@@ -122,14 +132,22 @@ impl Settling {
         self.restate.clear();
         let state = self.log_state(dedup);
         let random = &self.shared.resources.random;
-        let entries = cursor_log::snapshot(random.u64(), &state);
-        self.snapshot_bytes = entries.iter().map(|entry| entry.len() as u64).sum();
-        let count = entries.len();
-        let end = (count as u64, Offset(state.dedup.next_offset));
-        for (n, entry) in entries.into_iter().enumerate() {
-            let last = (n + 1 == count).then_some(end);
-            self.lane.push(Group::Snapshot { entry, last });
-        }
+        let replay_from = Offset(state.dedup.next_offset);
+        let entries: Box<dyn Iterator<Item = Bytes> + Send + Sync> =
+            Box::new(cursor_log::snapshot_entries(random.u64(), state));
+        let unsent = UnsentSnapshot { entries: entries.peekable(), queued: 0, replay_from };
+        (self.unsent_snapshot, self.snapshot_bytes) = (Some(Box::new(unsent)), 0);
+        (0..SNAPSHOT_ENTRIES_AHEAD).for_each(|_| self.queue_snapshot_entry());
+    }
+
+    fn queue_snapshot_entry(&mut self) {
+        let Some(mut unsent) = self.unsent_snapshot.take() else { return };
+        let Some(entry) = unsent.entries.next() else { return };
+        unsent.queued += 1;
+        self.snapshot_bytes += entry.len() as u64;
+        let last = unsent.entries.peek().is_none().then_some((unsent.queued, unsent.replay_from));
+        self.lane.push(Group::Snapshot { entry, last });
+        self.unsent_snapshot = last.is_none().then_some(unsent);
     }
 
     /// Writes the state of reset cursors once more, in a separate entry. A single damaged entry then cannot restore a mark-delete
@@ -198,7 +216,11 @@ impl Settling {
                 applied.changes = true;
                 self.apply_changes(changes, &mut applied);
             }
-            Group::Snapshot { last: None, .. } => {}
+            // Its size is not known yet, so nothing below can be decided.
+            Group::Snapshot { last: None, .. } => {
+                self.queue_snapshot_entry();
+                return applied;
+            }
             Group::Snapshot { last: Some((count, next)), .. } => {
                 applied.replay = self.replay_mark(next, entry, count);
                 self.shared.metrics().snapshots.inc();
@@ -307,6 +329,7 @@ impl Settling {
 
     /// Requeues the groups that were not acknowledged in the closed cursor-log ledger, after the snapshot.
     pub(super) fn requeue_groups(&mut self) {
+        self.unsent_snapshot = None;
         for group in self.lane.take_pending().into_iter().rev() {
             if let Group::Changes { changes, .. } = group {
                 for waiting in changes.into_iter().rev() {
