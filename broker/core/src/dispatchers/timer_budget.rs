@@ -1,7 +1,13 @@
 //! Divides the broker's memory for timers (L6): equally among tenants, and a tenant's part equally among its dispatchers. What one
 //! does not need goes to the others. A dispatcher gets more only once others have given it back, so the sum never exceeds the budget.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use parking_lot::Mutex;
 
@@ -9,7 +15,7 @@ use parking_lot::Mutex;
 const RESERVE_PART: u64 = 8;
 
 /// The timers of all dispatchers.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TimerBudget(Arc<Mutex<Division>>);
 
 #[derive(Debug, Default)]
@@ -20,6 +26,8 @@ struct Division {
     tenants: BTreeMap<String, Demands>,
     /// The sum of each tenant's demands.
     sums: Demands,
+    /// The bytes in use by each tenant that has a share. The shares count them without the lock.
+    memory: BTreeMap<String, Arc<AtomicU64>>,
 }
 
 /// Demands above zero.
@@ -38,6 +46,8 @@ pub(crate) struct TimerShare {
     tenant: String,
     wanted: u64,
     granted: u64,
+    bytes: u64,
+    tenant_bytes: Arc<AtomicU64>,
 }
 
 impl TimerBudget {
@@ -47,11 +57,29 @@ impl TimerBudget {
 
     /// An empty share.
     pub(crate) fn share(&self, tenant: &str) -> TimerShare {
-        TimerShare { division: Arc::clone(&self.0), tenant: tenant.into(), wanted: 0, granted: 0 }
+        let tenant_bytes = Arc::clone(self.0.lock().memory.entry(tenant.into()).or_default());
+        let (division, tenant) = (Arc::clone(&self.0), tenant.into());
+        TimerShare { division, tenant, wanted: 0, granted: 0, bytes: 0, tenant_bytes }
+    }
+
+    /// The bytes that each tenant's timers use.
+    pub(crate) fn memory_by_tenant(&self) -> Vec<(String, u64)> {
+        let division = self.0.lock();
+        let all = division.memory.iter().map(|(name, bytes)| (name, bytes.load(Ordering::Relaxed)));
+        all.filter(|(_, bytes)| *bytes > 0).map(|(name, bytes)| (name.clone(), bytes)).collect()
     }
 }
 
 impl TimerShare {
+    /// Sets the bytes in use, and returns their growth.
+    pub(crate) fn set_bytes(&mut self, bytes: u64) -> i64 {
+        let growth = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        if growth != 0 {
+            self.tenant_bytes.fetch_add(growth, Ordering::Relaxed);
+        }
+        growth.cast_signed()
+    }
+
     pub(crate) fn wanted(&self) -> u64 {
         self.wanted
     }
@@ -63,7 +91,7 @@ impl TimerShare {
     /// Asks for `wanted` timers. The share becomes the fair part, as far as that is free, but shrinks no further than to `kept`.
     pub(crate) fn ask(&mut self, wanted: u64, kept: u64) {
         let mut division = self.division.lock();
-        let Division { total, granted, tenants, sums } = &mut *division;
+        let Division { total, granted, tenants, sums, .. } = &mut *division;
         let own = tenants.entry(self.tenant.clone()).or_default();
         let before = own.sum;
         own.replace(self.wanted.min(*total), wanted.min(*total));
@@ -83,6 +111,12 @@ impl Drop for TimerShare {
     fn drop(&mut self) {
         if self.wanted > 0 || self.granted > 0 {
             self.ask(0, 0);
+        }
+        self.set_bytes(0);
+        let mut division = self.division.lock();
+        // Under the lock, so that exactly one of a tenant's shares is the last.
+        if Arc::strong_count(&std::mem::take(&mut self.tenant_bytes)) == 2 {
+            division.memory.remove(&self.tenant);
         }
     }
 }
@@ -144,6 +178,18 @@ mod tests {
         first.ask(50_000, 0);
         second.ask(50_000, 0);
         assert_eq!((first.granted(), second.granted()), (7_000, 1_000));
+    }
+
+    #[test]
+    fn a_tenants_memory_is_that_of_its_shares_until_they_are_dropped() {
+        let budget = TimerBudget::new(8_000);
+        let [mut one, mut two, mut other] = ["a", "a", "b"].map(|tenant| budget.share(tenant));
+        let growth = [one.set_bytes(50), one.set_bytes(30), two.set_bytes(5), other.set_bytes(7)];
+        assert_eq!(growth, [50, -20, 5, 7]);
+        assert_eq!(budget.memory_by_tenant(), [("a".to_owned(), 35), ("b".to_owned(), 7)]);
+        drop((one, other));
+        assert_eq!(budget.memory_by_tenant(), [("a".to_owned(), 5)]);
+        assert_eq!(budget.0.lock().memory.len(), 1);
     }
 
     proptest! {

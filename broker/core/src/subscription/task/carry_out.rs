@@ -33,7 +33,7 @@ pub(super) enum AnswerTo {
 impl Dispatcher {
     pub(super) fn carry_out_all(&mut self) {
         loop {
-            while let Some(action) = self.core.step() {
+            while let Some(action) = self.next_action() {
                 self.carry_out(action);
             }
             let ledger = self.segment.ledger();
@@ -44,14 +44,17 @@ impl Dispatcher {
         }
     }
 
+    /// Any event or action may have shown the core more delayed messages, so each step begins with their timers.
+    fn next_action(&mut self) -> Option<Action<Queued>> {
+        self.limit_timers();
+        self.core.step()
+    }
+
     fn carry_out(&mut self, action: Action<Queued>) {
         match action {
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::Read { of, generation, from, bytes_max, messages_max } => {
-                // A read from the cache gives timers to deferred messages at once, and brings fresh ones that need them next.
-                self.limit_timers();
                 self.read((of, generation), from, (bytes_max, messages_max));
-                self.limit_timers();
             }
             Action::Record { id, change } => self.record(id, change),
             Action::Revoke { consumer, attempt, seeks, runs } => {

@@ -25,7 +25,6 @@ pub(super) struct Timers {
     share: TimerShare,
     ask_at: Instant,
     memory: Gauge,
-    counted_bytes: i64,
 }
 
 impl Timers {
@@ -34,7 +33,6 @@ impl Timers {
             share: shared.timers.share(segment.topic().namespace().tenant().as_str()),
             ask_at: now,
             memory: shared.metrics.timers_memory.clone(),
-            counted_bytes: 0,
         }
     }
 
@@ -45,7 +43,7 @@ impl Timers {
 
 impl Drop for Timers {
     fn drop(&mut self) {
-        self.memory.dec_by(self.counted_bytes);
+        self.memory.inc_by(self.share.set_bytes(0));
     }
 }
 
@@ -63,10 +61,9 @@ impl Dispatcher {
     }
 
     pub(super) fn count_timers(&mut self) {
-        if self.core.timers_wanted().is_some() {
-            let bytes = self.core.timer_bytes().cast_signed();
-            let before = std::mem::replace(&mut self.timers.counted_bytes, bytes);
-            self.timers.memory.inc_by(bytes - before);
+        let growth = self.timers.share.set_bytes(self.core.timer_bytes());
+        if growth != 0 {
+            self.timers.memory.inc_by(growth);
         }
     }
 
