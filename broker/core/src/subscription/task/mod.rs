@@ -213,6 +213,7 @@ impl Dispatcher {
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits(limits), owner, restored, (end, now));
         core.on_window(true);
+        core.on_due_index(segment.dispatchers().due_index.clone());
         if segment.split().is_some() {
             core.on_parent(ledger.is_barrier_open(subscription.id));
         }
@@ -426,7 +427,6 @@ impl Dispatcher {
     /// Carries out all actions of the core, and answers pulls.
     fn step(&mut self) {
         self.limit_timer_bytes();
-        self.limit_timers();
         // Before the core's first step, so that a turn that only flushes needs no second one.
         if self.flush_at.take_if(|at| *at <= self.now).is_some() {
             self.core.flush();
