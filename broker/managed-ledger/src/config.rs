@@ -43,7 +43,7 @@ pub struct ManagedLedgerConfig {
     /// The time grows for a segment that had to reopen them too often.
     pub idle_after: Duration,
     /// The limit on a cursor's acknowledged runs above mark-delete; beyond it new ones are refused (CURSOR_LIMIT). A run takes two
-    /// to four bytes in memory and in a snapshot. Below feature level 10 the limit is 200,000 at most.
+    /// to four bytes in a snapshot. Below feature level 10 the limit is 200,000 at most.
     pub holes_max: usize,
     /// The largest record of one settlement, in bytes; a larger one is refused (CURSOR_LIMIT). At most 4 MiB: it must fit into an
     /// entry together with a group of other records.
