@@ -258,6 +258,11 @@ impl Core {
             extension: Default::default(),
             config,
         });
+        let timers = shared.timers.clone();
+        metrics.memory.tenants.read_from(move || {
+            let all = timers.memory_by_tenant().into_iter();
+            all.map(|(tenant, bytes)| (tenant, vec![("timers", bytes)])).collect()
+        });
         let handle = CoreHandle { shared: Arc::clone(&shared) };
         let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
         tasks.spawn("subscription driver", driver);

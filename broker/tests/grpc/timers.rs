@@ -57,6 +57,8 @@ async fn distant_messages_of_many_subscriptions_stay_within_one_budget_also_afte
     let within = 1..BUDGET_BYTES * 5 / 4;
     pass_a_near_message(&client, &mut before).await;
     assert!(within.contains(&cluster.metric(MEMORY)), "{}", cluster.metric(MEMORY));
+    let of_tenant = r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="timers"}"#;
+    assert!(within.contains(&cluster.metric(of_tenant)), "{}", cluster.metric(of_tenant));
 
     cluster.kill().await;
     drop(before);

@@ -1,6 +1,6 @@
 //! Metrics of the broker's memory, and of who uses it.
 
-use std::{cmp::Reverse, fmt, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, fmt, sync::Arc};
 
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -34,15 +34,19 @@ geminga_runtime::metrics! {
 
 /// Gauges that are computed for each scrape, so that taking memory costs no more for them.
 #[derive(Clone, Default)]
-pub struct TenantMemory(Arc<Mutex<Option<Source>>>);
+pub struct TenantMemory(Arc<Mutex<Vec<Source>>>);
 
 impl TenantMemory {
     pub(crate) fn read_from(&self, source: impl Fn() -> Usage + Send + 'static) {
-        *self.0.lock() = Some(Box::new(source));
+        self.0.lock().push(Box::new(source));
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        self.0.lock().as_ref().map_or_else(Vec::new, |source| source())
+        let mut tenants = BTreeMap::<String, Vec<(&'static str, u64)>>::new();
+        for (name, kinds) in self.0.lock().iter().flat_map(|source| source()) {
+            tenants.entry(name).or_default().extend(kinds);
+        }
+        tenants.into_iter().collect()
     }
 }
 
