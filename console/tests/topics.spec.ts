@@ -30,12 +30,22 @@ test('topics are filtered and sorted by rate, backlog and size, and the address 
   await expect(rows(page, 'Topics').first()).toContainText('waiting');
 });
 
-test('statistics of segments that are not loaded are unknown, not 0', async ({ page, shop }) => {
+test('a segment that is not loaded has statistics', async ({ page, shop }) => {
   await page.goto(shop.page('/topics?q=unused'));
-  await expect(row(page, 'Topics', '0 of 1 loaded').getByText('unknown')).toHaveCount(5);
+  await expect(rows(page, 'Topics')).toHaveText([/0 B$/]);
+  await expect(rows(page, 'Topics')).not.toContainText(/unknown|reported/);
   await link(page, /unused/).click();
-  await expect(stat(page, 'Stored')).toContainText('unknown');
-  await expect(row(page, 'Segments', 'not loaded')).toContainText('unknown');
+  await expect(stat(page, 'Stored')).toHaveText('0 B');
+  await expect(row(page, 'Segments', 'not loaded')).toBeVisible();
+});
+
+test('statistics are unknown or a lower bound while segments are not reported', async ({ page, shop }) => {
+  const answer = await shop.get('/console/topics');
+  for (const topic of answer.topics) topic.segments_reported = topic.segments - 1;
+  await page.route('**/v1/console/topics*', (route) => route.fulfill({ json: answer }));
+  await page.goto(shop.page('/topics'));
+  await expect(row(page, 'Topics', /unused.*0 of 1 reported/).getByText('unknown')).toHaveCount(5);
+  await expect(row(page, 'Topics', '1 of 2 reported').getByText('≥')).toHaveCount(5);
 });
 
 test('a topic shows its segments with their owners, and its policies with their source', async ({ page, shop }) => {

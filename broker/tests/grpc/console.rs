@@ -3,7 +3,8 @@
 use geminga_broker::config::IssuerConfig;
 use geminga_proto::{
     admin::v1::{
-        LagOrder, ListActionsRequest, ListLagRequest, ListTopicActivityRequest, PreviewSeekRequest,
+        LagOrder, ListActionsRequest, ListLagRequest, ListMemoryUsageRequest,
+        ListMemoryUsageResponse, ListTopicActivityRequest, PreviewSeekRequest,
         SearchMessagesRequest, SubscriptionLag, TopicOrder, console_client::ConsoleClient,
     },
     reason::Reason,
@@ -47,8 +48,7 @@ async fn topics(client: &Client, order: TopicOrder, skip: u32) -> Vec<String> {
 }
 
 async fn publish_on_stream(client: &Client, segment: u32, messages: u32) {
-    let (topic, route) = (TOPIC.into(), Route::Relay.into());
-    let open = OpenPublish { topic, segment, route, stream_number: 1, ..OpenPublish::default() };
+    let open = OpenPublish { segment, ..opening() };
     client.open_producer(open).await.expect("opened").publish(messages, "x").await;
 }
 
@@ -117,6 +117,53 @@ async fn lists_and_actions_are_only_those_of_the_caller_s_grants() {
         let offered =
             console(&client).list_actions(ListActionsRequest { scope: format!("{TOPIC}:s") }).await;
         assert_eq!(offered.expect("listed").into_inner().actions.join(" "), actions, "{user}");
+    }
+}
+
+async fn memory(client: &Client) -> ListMemoryUsageResponse {
+    let listed = console(client).list_memory_usage(ListMemoryUsageRequest::default()).await;
+    listed.expect("listed").into_inner()
+}
+
+fn opening() -> OpenPublish {
+    let (topic, route) = (TOPIC.into(), Route::Relay.into());
+    OpenPublish { topic, route, stream_number: 1, ..OpenPublish::default() }
+}
+
+#[tokio::test]
+async fn any_broker_reports_a_tenant_s_memory_on_another_until_it_is_freed() {
+    let pair = Pair::start(|_| {}).await;
+    let client = subscribed(&pair.cluster, 1, SubscriptionType::Shared).await;
+    let other = Client::of(&pair.other).await;
+    let lists_streams = async || {
+        let rows = memory(&other).await.tenants.into_iter().filter(|row| row.tenant == "public");
+        rows.flat_map(|row| row.parts).any(|part| part.kind == "streams")
+    };
+    let producer = client.open_producer(opening()).await.expect("opened");
+    eventually("the stream is listed", async || lists_streams().await).await;
+    drop(producer);
+    eventually("it is no longer listed", async || !lists_streams().await).await;
+    eventually("both brokers are listed", async || memory(&other).await.brokers.len() == 2).await;
+}
+
+#[tokio::test]
+async fn a_tenant_s_memory_needs_a_grant_on_the_tenant_and_a_broker_s_on_the_cluster() {
+    let cluster = Cluster::start_with(on).await;
+    let admin = subscribed(&cluster, 1, SubscriptionType::Shared).await;
+    let _producer = admin.open_producer(opening()).await.expect("opened");
+    eventually("the admin sees all", async || {
+        let listed = memory(&admin).await;
+        listed.brokers.len() == 1 && listed.tenants.iter().any(|row| row.tenant == "public")
+    })
+    .await;
+    for (user, grant, sees) in [
+        ("all", "view public", "public"),
+        ("team", "admin public/default", ""),
+        ("writer", "publish public", ""),
+    ] {
+        let listed = memory(&cluster.showing(&cluster.user(user, &[grant]).await).await).await;
+        assert_eq!((listed.total, listed.brokers.len()), (listed.tenants.len() as u64, 0));
+        assert_eq!(listed.tenants.into_iter().map(|row| row.tenant).collect::<String>(), sees);
     }
 }
 

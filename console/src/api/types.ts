@@ -11,9 +11,9 @@ export type Me = { principal: string; groups: string[]; expires_at_ms: number; m
 export type Token = { hash: string; created_at_ms: number; expires_at_ms: number };
 export type Principal = { name: string; disabled: boolean; tokens_after_ms: number; tokens: Token[] };
 
-/** Statistics are of the loaded segments only. */
-export type Loaded = { segments: number; segments_loaded: number };
-export type TopicActivity = Loaded & {
+/** Statistics cover the reported segments. A broker without that field reports only the loaded ones. */
+export type SegmentCounts = { segments: number; segments_loaded: number; segments_reported?: number };
+export type TopicActivity = SegmentCounts & {
   name: string;
   subscriptions: number;
   published_messages_per_s: number;
@@ -25,7 +25,7 @@ export type TopicActivity = Loaded & {
 };
 export type Activities = { topics: TopicActivity[]; total: number; sum?: TopicActivity; silent_brokers: string[] };
 export type Lag = { messages: number; bytes: number; age_ms: number; delayed_messages?: number };
-export type SubscriptionLag = Loaded & {
+export type SubscriptionLag = SegmentCounts & {
   topic: string;
   name: string;
   type: string;
@@ -44,6 +44,10 @@ export type Lags = {
   course_from_ms: number;
   course_step_ms: number;
 };
+
+export type TenantMemory = { tenant: string; broker: string; bytes: number; parts: { kind: string; bytes: number }[] };
+export type BrokerMemory = { id: string; limit_bytes: number; resident_bytes?: number; charged_bytes: number };
+export type MemoryUsage = { tenants: TenantMemory[]; total: number; brokers: BrokerMemory[]; silent_brokers: string[] };
 
 export type SegmentState = {
   segment: number;

@@ -5,6 +5,7 @@ import { Access } from './access/Access';
 import { Amqp, VirtualHost } from './amqp/Amqp';
 import { ClusterPage } from './cluster/Cluster';
 import { LedgerPage, LedgersPage } from './cluster/Ledgers';
+import { Memory } from './Memory';
 import { Overview } from './Overview';
 import { NamespaceSchemas, Schemas } from './schemas/Schemas';
 import { SubscriptionPage } from './subscription/Subscription';
@@ -22,6 +23,7 @@ export const Routes = () => (
   <Switch>
     <Route path="/" component={Overview} />
     <Route path="/tenants" component={Tenants} />
+    <Route path="/memory" component={Memory} />
     <Route path="/topics" component={Topics} />
     <Route path="/subscriptions" component={Subscriptions} />
     <Route path="/topics/:tenant/:namespace/:topic/subscriptions/:name/:part?">

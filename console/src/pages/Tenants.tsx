@@ -20,8 +20,13 @@ const PAGE_SIZE = 25;
 
 const NamespacePage = createContext(scopePath);
 
+export const TABS = [
+  { label: 'Namespaces', href: '/tenants' },
+  { label: 'Memory', href: '/memory' },
+];
+
 export const Tenants = () => (
-  <Page title="Tenants">
+  <Page title="Tenants" tabs={TABS}>
     <TenantList pageOf={scopePath} />
   </Page>
 );

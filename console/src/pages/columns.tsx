@@ -3,7 +3,7 @@ import { Link } from 'wouter-preact';
 import { subscriptionPath, topicPath } from '../api/paths';
 import type { Lags, SubscriptionLag, TopicActivity } from '../api/types';
 import { bytes, count, plural, span, typeOf } from '../text/format';
-import { dueMessages } from '../text/health';
+import { dueMessages, unreported } from '../text/health';
 import { type Measure, Spark } from '../ui/LagChart';
 import { Badge, Stats, flow, known, TopicName } from '../ui/stats';
 import type { Column } from '../ui/Table';
@@ -24,9 +24,9 @@ export const TOPIC = {
     title: 'Segments',
     look: 'number least',
     cell: (t) =>
-      t.segments_loaded < t.segments ? (
+      unreported(t) ? (
         <span class="quiet">
-          {t.segments_loaded} of {t.segments} loaded
+          {t.segments - unreported(t)} of {t.segments} reported
         </span>
       ) : (
         count(t.segments)
@@ -111,7 +111,7 @@ export const ActivityStats = ({ of: t }: { of: TopicActivity }) => (
       {
         label: 'Segments',
         value: count(t.segments),
-        note: t.segments_loaded < t.segments ? `${count(t.segments - t.segments_loaded)} not loaded` : 'all loaded',
+        note: unreported(t) ? `${count(unreported(t))} not reported yet` : `${count(t.segments_loaded)} loaded`,
       },
     ]}
   />

@@ -56,7 +56,7 @@ function Frame() {
             {part('Exchanges', '/amqp')}
             {part('Schemas', '/schemas')}
             {part('Transactions', '/transactions')}
-            {part('Tenants', '/tenants')}
+            {part('Tenants', '/tenants', /^\/(tenants|memory)/.test(path))}
             {cluster.may('list') && part('Cluster', '/cluster', /^\/(cluster|ledgers)/.test(path))}
             {part('Access', '/access')}
           </nav>

@@ -15,13 +15,17 @@ test('a user with a partial view does not get "all is well"', () => {
   expect(said({ cluster: undefined })).toBe('No issues in the 1 topic that you can view.');
 });
 
-test('all is not called well while subscriptions may wait on segments that are not loaded', () => {
-  const activity = (subscriptions: number) => ({
+test('all is not called well while subscriptions may wait on segments that are not reported', () => {
+  const activity = (subscriptions: number, segments_reported?: number) => ({
     ...well.activity,
-    sum: { segments: 5, segments_loaded: 3, subscriptions } as TopicActivity,
+    sum: { segments: 5, segments_loaded: 1, segments_reported, subscriptions } as TopicActivity,
   });
-  expect(said({ activity: activity(1) })).toMatch(/2 segments are not loaded: backlog and dead letters there are unknown/);
-  expect(said({ activity: activity(0) })).toMatch(/^All is well/);
+  expect(said({ activity: activity(1, 3) })).toMatch(
+    /2 segments are not reported yet: backlog and dead letters there are unknown/,
+  );
+  expect(said({ activity: activity(1) })).toMatch(/4 segments are not reported yet/);
+  expect(said({ activity: activity(1, 5) })).toMatch(/^All is well/);
+  expect(said({ activity: activity(0, 3) })).toMatch(/^All is well/);
 });
 
 test('the worst comes first', () => {

@@ -1,6 +1,6 @@
 // Issues that need attention, worst first, and a one-sentence summary.
 import { subscriptionPath } from '../api/paths';
-import type { Activities, Bookie, Cluster, Lag, SubscriptionLag } from '../api/types';
+import type { Activities, Bookie, Cluster, Lag, SegmentCounts, SubscriptionLag } from '../api/types';
 import { count, plural, sentence, span } from './format';
 
 export type Tone = 'good' | 'warn' | 'bad';
@@ -19,6 +19,9 @@ const BEHIND_MS = 300_000;
 
 /** Consumer lag in messages: the backlog without the messages that are not due. */
 export const dueMessages = (lag?: Lag): number | undefined => lag && lag.messages - (lag.delayed_messages ?? 0);
+
+/** The segments that statistics do not cover. */
+export const unreported = (of: SegmentCounts) => Math.max(0, of.segments - (of.segments_reported ?? of.segments_loaded));
 
 export const diskUsed = (bookie: Bookie) => (bookie.disk_total_bytes ? 1 - bookie.disk_free_bytes / bookie.disk_total_bytes : 0);
 
@@ -78,10 +81,10 @@ export function verdict(all: Finding[], { cluster, activity }: Facts): Omit<Find
       ...worst,
       text: `${sentence(worst.text)}${all.length > 1 ? `, and ${plural(all.length - 1, 'more issue needs', 'more issues need')} attention` : ''}.`,
     };
-  const unloaded = activity.sum?.subscriptions ? activity.sum.segments - activity.sum.segments_loaded : 0;
-  if (unloaded)
+  const missing = activity.sum?.subscriptions ? unreported(activity.sum) : 0;
+  if (missing)
     return {
-      text: `No known issues, but ${plural(unloaded, 'segment is', 'segments are')} not loaded: backlog and dead letters there are unknown.`,
+      text: `No known issues, but ${plural(missing, 'segment is', 'segments are')} not reported yet: backlog and dead letters there are unknown.`,
       link: '/subscriptions',
     };
   const topics = plural(activity.total, 'topic');

@@ -1,31 +1,30 @@
 // Small parts that show one statistic or fact.
 import type { ComponentChildren } from 'preact';
-import type { Loaded } from '../api/types';
+import type { SegmentCounts } from '../api/types';
 import { count, rate, time } from '../text/format';
-import type { Tone } from '../text/health';
+import { type Tone, unreported } from '../text/health';
 
-export const Unknown = ({ why = 'not loaded' }: { why?: string }) => (
+export const Unknown = ({ why = 'not reported yet' }: { why?: string }) => (
   <span class="quiet" title={`Unknown: ${why}`}>
     <span aria-hidden="true">–</span>
     <span class="unseen">unknown</span>
   </span>
 );
 
-/** A statistic of the loaded segments: unknown if none is, and a lower bound if some are not. */
-export function known({ segments, segments_loaded }: Loaded, value: number | undefined, write: (n: number) => string = count) {
-  if (value === undefined || (segments > 0 && segments_loaded === 0)) return <Unknown />;
-  if (segments_loaded < segments)
+/** A statistic of the reported segments: unknown if none is, and a lower bound if some are not. */
+export function known(of: SegmentCounts, value: number | undefined, write: (n: number) => string = count) {
+  const missing = unreported(of);
+  if (value === undefined || (missing > 0 && missing === of.segments)) return <Unknown />;
+  if (missing > 0)
     return (
-      <span title={`Of ${count(segments_loaded)} loaded segments; ${count(segments - segments_loaded)} more are unknown`}>
+      <span title={`Not reported yet: ${count(missing)} of ${count(of.segments)} segments`}>
         <span class="bound">≥</span> {write(value)}
       </span>
     );
   return value === 0 ? <span class="quiet">{write(0)}</span> : write(value);
 }
 
-/** A rate needs no bound: nothing flows through a segment that is not loaded. */
-export const flow = (of: Loaded, value: number, write = (n: number) => `${rate(n)}/s`) =>
-  known(of.segments_loaded ? { ...of, segments: of.segments_loaded } : of, value, write);
+export const flow = (of: SegmentCounts, value: number, write = (n: number) => `${rate(n)}/s`) => known(of, value, write);
 
 type Stat = { label: string; value: ComponentChildren; note?: ComponentChildren };
 
@@ -92,5 +91,5 @@ export function TopicName({ name }: { name: string }) {
 
 export const Silent = ({ brokers }: { brokers: string[] }) =>
   brokers.length > 0 ? (
-    <p class="callout warn">No statistics from {brokers.join(', ')}: its segments are shown as not loaded.</p>
+    <p class="callout warn">No statistics from {brokers.join(', ')}: the values below are incomplete.</p>
   ) : null;

@@ -65,6 +65,7 @@ export const PAGES: Record<string, string> = {
   '/schemas/acme/shop?subject=orders-value': 'required',
   '/transactions': 'no open transactions',
   '/tenants': 'shop',
+  '/memory': 'Charged to tenants',
   [`/topics/${ORDERS}`]: 'standalone',
   [`/topics/${ORDERS}/messages`]: 'customer-1',
   [`/topics/${ORDERS}/messages/0/0`]: 'unit price',

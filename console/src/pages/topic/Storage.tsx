@@ -5,11 +5,12 @@ import type { Rights } from '../../session/rights';
 import { command } from '../../text/command';
 import { bytes, count, sum } from '../../text/format';
 import { CopyAs } from '../../ui/Copy';
-import { Stats, known } from '../../ui/stats';
+import { Stats, known, Unknown } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
 import { LedgerList } from '../cluster/Ledgers';
+import { useActivity } from './useActivity';
 
 const COLUMNS: Columns<SegmentTier> = [
   { title: 'Segment', cell: (s) => s.segment },
@@ -23,12 +24,8 @@ const COLUMNS: Columns<SegmentTier> = [
 
 export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
   const topic = found.name;
-  const loaded = found.segments.filter((s) => s.loaded);
-  const stored = known(
-    { segments: found.segments.length, segments_loaded: loaded.length },
-    sum(loaded, (s) => s.stored_bytes),
-    bytes,
-  );
+  const activity = useActivity(topic);
+  const stored = activity ? known(activity, activity.stored_bytes, bytes) : <Unknown />;
   const tier = usePoll<{ segments: SegmentTier[] }>(`${topicPath(topic)}/tier`);
   const commands = () => ({
     'Show the storage tiers': command('tier status', [topic]),

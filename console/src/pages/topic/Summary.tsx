@@ -2,7 +2,7 @@ import { Link, useLocation } from 'wouter-preact';
 import { post } from '../../api/call';
 import { subscriptionPath, topicPath, withQuery } from '../../api/paths';
 import { usePoll } from '../../api/poll';
-import type { Activities, SegmentPlace, SegmentState, Topic } from '../../api/types';
+import type { SegmentPlace, SegmentState, Topic } from '../../api/types';
 import type { Rights } from '../../session/rights';
 import { bytes, count } from '../../text/format';
 import { Change } from '../../ui/Change';
@@ -15,13 +15,13 @@ import { type Columns, Table } from '../../ui/Table';
 import { ActivityStats } from '../columns';
 import { saveSettings, SettingsFields } from '../subscription/SettingsFields';
 import { LagTable, useLags } from '../Subscriptions';
+import { useActivity } from './useActivity';
 
 /** Without `found` the reader may only look the topic up. */
 export function Summary({ topic, found, rights }: { topic: string; found?: Topic; rights: Rights }) {
-  const activity = usePoll<Activities>(found && withQuery('/console/topics', { contains: topic }));
   const lags = useLags({ topic, course_ms: SPANS['1h'] });
   const places = usePoll<{ segments: SegmentPlace[] }>(`${topicPath(topic)}/location`);
-  const own = activity.data?.topics.find((one) => one.name === topic);
+  const own = useActivity(found?.name);
   return (
     <>
       {own && <ActivityStats of={own} />}
@@ -63,7 +63,8 @@ function columns(topic: string, found: Topic | undefined, rights: Rights): Colum
     found && {
       title,
       look: `number ${look}`,
-      cell: ({ segment }: SegmentPlace) => (states.get(segment)?.loaded ? write(states.get(segment)!) : <Unknown />),
+      cell: ({ segment }: SegmentPlace) =>
+        states.get(segment)?.loaded ? write(states.get(segment)!) : <Unknown why="not loaded" />,
     };
   const link = (segment: number) => withQuery(`${topicPath(topic)}/messages`, { segment });
   return [
