@@ -1,5 +1,5 @@
 //! The measurements of docs/reference/performance.md that need real processes: `cargo measure NAME`. It prints them, and asserts
-//! nothing about speed.
+//! nothing about speed, except that the retries of `overload` are on time.
 
 #![allow(clippy::print_stdout, reason = "the printed measurements are its result")]
 #![allow(
@@ -11,6 +11,7 @@ mod access;
 mod backups;
 mod counts;
 mod least_squares;
+mod overload;
 mod pauses;
 mod probe;
 mod proportion;
@@ -32,18 +33,15 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Milliseconds: count, p50, p99, max.
-fn show(what: &str, mut samples: Vec<Duration>) {
+fn show(what: &str, samples: Vec<Duration>) {
+    println!("{what}: {} samples, {}", samples.len(), percentiles(samples));
+}
+
+fn percentiles(mut samples: Vec<Duration>) -> String {
     samples.sort();
     let at = |share: f64| samples[((samples.len() - 1) as f64 * share).round() as usize];
     let ms = |time: Duration| time.as_secs_f64() * 1_000.0;
-    println!(
-        "{what}: {} samples, p50 {:.0} ms, p99 {:.0} ms, max {:.0} ms",
-        samples.len(),
-        ms(at(0.5)),
-        ms(at(0.99)),
-        ms(at(1.0))
-    );
+    format!("p50 {:.0} ms, p99 {:.0} ms, max {:.0} ms", ms(at(0.5)), ms(at(0.99)), ms(at(1.0)))
 }
 
 /// CPU seconds of all server processes for a million 1 KiB messages, published as fast as they are taken.

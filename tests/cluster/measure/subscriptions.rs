@@ -114,7 +114,7 @@ fn settings(kind: SubscriptionType) -> SubscriptionSettings {
     SubscriptionSettings { r#type: kind.into(), ..SubscriptionSettings::default() }
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     u64::try_from(since.as_millis()).expect("before the year 500 million")
 }

@@ -53,8 +53,12 @@ impl Process {
         pages * rustix::param::page_size() as f64 / 1e6
     }
 
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
+    }
+
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it lives");
+        kill_process(self.pid(), signal).expect("it lives");
     }
 
     /// `kill -9`, and waits until it is gone.

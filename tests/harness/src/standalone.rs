@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each test target uses a part of the harness")]
 
+use std::path::PathBuf;
+
 use tempfile::TempDir;
 
 use super::{Process, eventually, geminga, http_get, ports};
@@ -30,22 +32,36 @@ impl Drop for Standalone {
 impl Standalone {
     /// Starts one with three bookies and these further flags, and waits until it is ready.
     pub async fn start(more: &[&str]) -> Self {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let [address, health] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
-        let data = directory.path().join("data").display().to_string();
-        let flags = ["--bookies", "3", "--log-format", "json", "--listen", &address];
-        let flags = [&flags[..], &["--health-listen", &health, "--data-dir", &data], more].concat();
-        let flags: Vec<String> = flags.into_iter().map(str::to_owned).collect();
-        let process = Self::launch(&flags, &directory);
-        let standalone = Self { process, address, health, flags, directory };
+        let standalone = Self::spawn(&[&["--bookies", "3"], more].concat());
         standalone.ready().await;
         standalone
     }
 
+    /// Starts one with these further flags, and does not wait.
+    pub fn spawn(more: &[&str]) -> Self {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let [address, health] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
+        let data = directory.path().join("data").display().to_string();
+        let flags = ["--log-format", "json", "--listen", &address];
+        let flags = [&flags[..], &["--health-listen", &health, "--data-dir", &data], more].concat();
+        let flags: Vec<String> = flags.into_iter().map(str::to_owned).collect();
+        let process = Self::launch(&flags, &directory);
+        Self { process, address, health, flags, directory }
+    }
+
     /// Starts it again after its end, and waits until it is ready.
     pub async fn start_again(&mut self) {
-        self.process = Self::launch(&self.flags, &self.directory);
+        self.spawn_again();
         self.ready().await;
+    }
+
+    pub fn spawn_again(&mut self) {
+        self.process = Self::launch(&self.flags, &self.directory);
+    }
+
+    /// Its data directory.
+    pub fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
     }
 
     fn launch(flags: &[String], directory: &TempDir) -> Process {
@@ -56,10 +72,11 @@ impl Standalone {
         Process::start("standalone", command, directory.path())
     }
 
+    pub async fn is_ready(&self) -> bool {
+        http_get(&self.health, "/readyz").await.is_some_and(|text| text == "ready\n")
+    }
+
     async fn ready(&self) {
-        eventually("the standalone is ready", async || {
-            http_get(&self.health, "/readyz").await.filter(|text| text == "ready\n")
-        })
-        .await;
+        eventually("the standalone is ready", async || self.is_ready().await.then_some(())).await;
     }
 }

@@ -1,11 +1,12 @@
-//! An AMQP client that never reconnects or retries.
+//! An AMQP client that never reconnects or retries. `cargo measure overload` also includes this file.
 
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use geminga_amqp::codec::*;
-use geminga_broker::Broker;
-use geminga_exchanges::{Properties, Table, Value};
+use geminga_broker::{
+    Broker,
+    amqp::{Properties, Table, Value, codec::*},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -27,13 +28,21 @@ pub(crate) struct Login {
     pub(crate) response: Bytes,
     pub(crate) host: &'static str,
     pub(crate) heartbeat: u16,
+    pub(crate) channel_max: u16,
     pub(crate) product: &'static str,
 }
 
 impl Login {
     pub(crate) fn plain(password: &str) -> Self {
         let response = format!("\0guest\0{password}").into();
-        Self { mechanism: "PLAIN", response, host: "/", heartbeat: 0, product: "test" }
+        Self {
+            mechanism: "PLAIN",
+            response,
+            host: "/",
+            heartbeat: 0,
+            channel_max: 9,
+            product: "test",
+        }
     }
 }
 
@@ -125,7 +134,10 @@ impl Wire {
     /// The part of the handshake before the virtual host is named.
     pub(crate) async fn log_in(broker: &Broker, login: Login) -> Answer<Self> {
         let socket = TcpStream::connect(broker.amqp_address().expect("it listens")).await;
-        let socket = socket.expect("connected");
+        Self::log_in_on(socket.expect("connected"), login).await
+    }
+
+    pub(crate) async fn log_in_on(socket: TcpStream, login: Login) -> Answer<Self> {
         socket.set_nodelay(true).expect("set");
         let mut wire =
             Self { socket, heartbeats: 0, buffer: BytesMut::new(), later: VecDeque::new() };
@@ -134,7 +146,7 @@ impl Wire {
         let capabilities =
             ["authentication_failure_close", "connection.blocked", "consumer_cancel_notify"];
         let capabilities = table(&capabilities.map(|name| (name, Value::Bool(true))));
-        let Login { mechanism, response, heartbeat, product, .. } = login;
+        let Login { mechanism, response, heartbeat, channel_max, product, .. } = login;
         let client_properties = table(&[
             ("product", Value::text(product)),
             ("capabilities", Value::Table(capabilities)),
@@ -142,7 +154,7 @@ impl Wire {
         let (mechanism, locale) = (mechanism.into(), "en_US".into());
         wire.send(0, &ConnectionStartOk { client_properties, mechanism, response, locale }).await;
         wire.next(0, &[ConnectionTune::ID]).await?;
-        wire.send(0, &ConnectionTuneOk { channel_max: 9, frame_max: FRAME_MAX as u32, heartbeat })
+        wire.send(0, &ConnectionTuneOk { channel_max, frame_max: FRAME_MAX as u32, heartbeat })
             .await;
         Ok(wire)
     }

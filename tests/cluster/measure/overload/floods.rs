@@ -1,0 +1,181 @@
+//! Loads by many misbehaving clients, over AMQP and gRPC at once. The server may slow them down or refuse them.
+
+use std::{
+    future::pending,
+    os::fd::AsFd,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::FutureExt;
+use geminga_broker::amqp::{
+    Properties,
+    codec::{BasicAck, BasicNack, ChannelOpen, Fields, Method},
+};
+use geminga_client::Record;
+use tokio::{
+    io::AsyncWriteExt,
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+
+use super::{
+    Load, QUEUE,
+    acknowledged::{Acknowledged, body},
+    amqp::{consumer, message, prefetch, to},
+    stored::fill,
+    tenant::{CHANNELS_MAX, Tenant},
+};
+
+/// Below the timeout of the AMQP client, whose publishers may get no confirm in all that time.
+const DURATION: Duration = Duration::from_secs(30);
+const LARGE_BYTES: usize = 4_000_000;
+const CONSUMERS_PER_CLIENT: usize = 100;
+
+pub(super) async fn throttled_publishers(load: &mut Load) {
+    load.tenant.declare(QUEUE, &[]).await;
+    let topic = load.tenant.topic(QUEUE);
+    load.tenant.server.cli(&format!("policy set {topic} --publish-bytes-per-s 1MiB"));
+    publish(load, load.scaled(30), 100_000, 16_000).await;
+}
+
+pub(super) async fn large_messages(load: &mut Load) {
+    load.tenant.declare(QUEUE, &[]).await;
+    publish(load, load.scaled(10), 3, LARGE_BYTES).await;
+}
+
+/// AMQP consumers stop reading their sockets, and gRPC consumers stop taking messages.
+pub(super) async fn stalled_consumers(load: &mut Load) {
+    let (count, opened) = (load.scaled(8), Arc::new(AtomicUsize::new(0)));
+    load.tenant.declare(QUEUE, &[]).await;
+    fill(load, 5 * count, |number| Record::new(body(number, LARGE_BYTES))).await;
+    for _ in 0..count {
+        let (tenant, counted) = (load.tenant.clone(), Arc::clone(&opened));
+        spawn(load, async move {
+            let mut wire = tenant.amqp().await.ok()?;
+            wire.call(2, &prefetch(4)).await.ok()?;
+            wire.call(2, &consumer(QUEUE)).await.ok()?;
+            counted.fetch_add(1, Relaxed);
+            pending().await
+        });
+        spawn(load, hold_consumers(load.tenant.clone(), QUEUE, 1, Arc::clone(&opened)));
+    }
+    sleep(DURATION).await;
+    println!("{} of {} consumers were opened", opened.load(Relaxed), 2 * count);
+}
+
+pub(super) async fn leaked_objects(load: &mut Load) {
+    let (count, [channels, consumers]) = (load.scaled(20), <[Arc<AtomicUsize>; 2]>::default());
+    for queue in [QUEUE, "empty"] {
+        load.tenant.declare(queue, &[]).await;
+    }
+    fill(load, 1_000, |number| Record::new(body(number, 100))).await;
+    for _ in 0..count {
+        let (tenant, counted) = (load.tenant.clone(), Arc::clone(&channels));
+        spawn(load, async move {
+            let mut wire = tenant.amqp().await.ok()?;
+            counted.fetch_add(2, Relaxed);
+            for channel in 3..=CHANNELS_MAX {
+                if wire.call(channel, &ChannelOpen::default()).await.is_err() {
+                    break;
+                }
+                counted.fetch_add(1, Relaxed);
+            }
+            pending().await
+        });
+        let (tenant, counted) = (load.tenant.clone(), Arc::clone(&consumers));
+        spawn(load, hold_consumers(tenant, "empty", CONSUMERS_PER_CLIENT, counted));
+    }
+    sleep(DURATION).await;
+    println!(
+        "{} of {} channels and {} of {} consumers were opened",
+        channels.load(Relaxed),
+        count * usize::from(CHANNELS_MAX),
+        consumers.load(Relaxed),
+        count * CONSUMERS_PER_CLIENT
+    );
+}
+
+/// Starts a client, which ends with none if it is refused.
+fn spawn(load: &mut Load, client: impl Future<Output = Option<()>> + Send + 'static) {
+    load.clients.spawn(client.map(drop));
+}
+
+async fn hold_consumers(
+    tenant: Tenant,
+    queue: &'static str,
+    count: usize,
+    opened: Arc<AtomicUsize>,
+) -> Option<()> {
+    let (client, mut held) = (tenant.builder().build().await.ok()?, Vec::new());
+    while held.len() < count
+        && let Ok(one) = client.consumer(tenant.topic(queue), "amqp").window(1, 0).build().await
+    {
+        held.push(one);
+        opened.fetch_add(1, Relaxed);
+    }
+    pending().await
+}
+
+/// Runs `count` publishers of each protocol, until they are done or the time is over.
+async fn publish(load: &mut Load, count: usize, messages: usize, bytes: usize) {
+    for first in 0..2 * count {
+        let numbers = (first..2 * count * messages).step_by(2 * count);
+        let (tenant, acknowledged) = (load.tenant.clone(), load.acknowledged.clone());
+        if first % 2 == 0 {
+            spawn(load, publish_by_amqp(tenant, acknowledged, numbers, bytes));
+            continue;
+        }
+        spawn(load, async move {
+            let client = tenant.builder().build().await.ok()?;
+            let producer =
+                client.producer(tenant.topic(QUEUE)).memory(6 << 20).build().await.ok()?;
+            let records = numbers.map(|number| (number, Record::new(body(number, bytes))));
+            acknowledged.publish(&producer, records).await.ok()
+        });
+    }
+    let done = async { while load.clients.join_next().await.is_some() {} };
+    let _or_they_go_on = timeout(DURATION, done).await;
+    println!("{} of {} publishers are still sending", load.clients.len(), 2 * count);
+}
+
+/// Writes without waiting for confirms.
+async fn publish_by_amqp(
+    tenant: Tenant,
+    acknowledged: Acknowledged,
+    numbers: impl Iterator<Item = usize> + Clone,
+    bytes: usize,
+) -> Option<()> {
+    let (mut wire, unsent) = (tenant.amqp().await.ok()?, numbers.clone());
+    let socket = wire.socket.as_fd().try_clone_to_owned().expect("a file descriptor");
+    let mut socket = TcpStream::from_std(socket.into()).expect("registered");
+    let write = async {
+        for number in unsent {
+            let frames = message(1, &to(QUEUE), &Properties::default(), &body(number, bytes));
+            socket.write_all(&frames).await.ok()?;
+        }
+        Some(())
+    };
+    // Confirms come in order, and one may answer several publishes.
+    let confirm = async {
+        let (mut answered, mut is_ack) = (0, false);
+        for (tag, number) in (1..).zip(numbers) {
+            if tag > answered {
+                (answered, is_ack) =
+                    match wire.next(1, &[BasicAck::ID, BasicNack::ID]).await.ok()?.method {
+                        Method::BasicAck(ack) => (ack.delivery_tag, true),
+                        Method::BasicNack(nack) => (nack.delivery_tag, false),
+                        other => unreachable!("{other:?}"),
+                    };
+            }
+            if is_ack {
+                acknowledged.insert(number);
+            }
+        }
+        Some(())
+    };
+    tokio::join!(write, confirm).1
+}
