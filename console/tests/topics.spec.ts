@@ -36,7 +36,7 @@ test('a segment that is not loaded has statistics', async ({ page, shop }) => {
   await expect(rows(page, 'Topics')).not.toContainText(/unknown|reported/);
   await link(page, /unused/).click();
   await expect(stat(page, 'Stored')).toHaveText('0 B');
-  await expect(row(page, 'Segments', 'not loaded')).toBeVisible();
+  await expect(row(page, 'Segments', 'not loaded')).toContainText('0 B');
 });
 
 test('statistics are unknown or a lower bound while segments are not reported', async ({ page, shop }) => {

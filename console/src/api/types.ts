@@ -52,6 +52,7 @@ export type MemoryUsage = { tenants: TenantMemory[]; total: number; brokers: Bro
 export type SegmentState = {
   segment: number;
   loaded: boolean;
+  summarized?: boolean;
   first_offset: number;
   next_offset: number;
   stable_offset?: number;

@@ -6,7 +6,7 @@ use geminga_proto::{
     admin::v1::{BrokerMemory, MemoryPart, TenantMemory},
     internal::v1::report_reply::Memory,
 };
-use geminga_runtime::telemetry::ProcessMetrics;
+use geminga_runtime::limits::anonymous_memory;
 
 use crate::context::Context;
 
@@ -25,7 +25,7 @@ pub(super) fn report(context: &Context) -> Memory {
     let broker = BrokerMemory {
         id: id.clone(),
         limit_bytes: context.config.limits.memory_bytes,
-        resident_bytes: ProcessMetrics::read().map(|process| process.resident_memory_bytes),
+        resident_bytes: anonymous_memory(),
         charged_bytes: tenants.iter().map(|tenant| tenant.bytes).sum(),
     };
     Memory { broker: Some(broker), tenants }

@@ -54,6 +54,8 @@ export function Summary({ topic, found, rights }: { topic: string; found?: Topic
   );
 }
 
+const hasStatistics = (state?: SegmentState) => state?.loaded || state?.summarized;
+
 const hasOpenTransaction = (found?: Topic) =>
   found?.segments.some((s) => s.loaded && (s.stable_offset ?? s.next_offset) < s.next_offset);
 
@@ -63,8 +65,7 @@ function columns(topic: string, found: Topic | undefined, rights: Rights): Colum
     found && {
       title,
       look: `number ${look}`,
-      cell: ({ segment }: SegmentPlace) =>
-        states.get(segment)?.loaded ? write(states.get(segment)!) : <Unknown why="not loaded" />,
+      cell: ({ segment }: SegmentPlace) => (hasStatistics(states.get(segment)) ? write(states.get(segment)!) : <Unknown />),
     };
   const link = (segment: number) => withQuery(`${topicPath(topic)}/messages`, { segment });
   return [
