@@ -94,6 +94,10 @@ impl Outgoing {
         self.state.lock().buffer.written()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+self.state.lock().buffer.bytes()
+}
+
     pub(crate) fn takes_replies(&self) -> bool {
         self.state.lock().reply_bytes < REPLY_BYTES_MAX
     }

@@ -5,6 +5,7 @@ mod auth;
 mod balance;
 mod kafka;
 mod listener;
+mod memory;
 mod peers;
 mod prices;
 mod pulsar;
@@ -22,6 +23,7 @@ pub use self::{
     listener::{
         AMQP, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port, without_wildcard,
     },
+    memory::{MemoryAlarm, MemoryParts},
     peers::PeerTransport,
     prices::{Prices, Work},
     pulsar::PulsarConfig,
@@ -137,8 +139,11 @@ pub struct Limits {
     pub half_messages_max: u64,
     /// Most bytes of one topic's half messages from the oldest undecided one on, and from the oldest dead letter on.
     pub half_bytes_max: u64,
-    /// The memory that these limits are shares of. It is only reported.
+    /// The memory that these limits are shares of.
     pub memory_bytes: u64,
+    pub parts: MemoryParts,
+    /// The memory of the consumer groups and members that protocols keep.
+    pub groups_bytes_max: u64,
     /// The memory of the connections, channels and streams that clients have open.
     pub objects_bytes_max: u64,
     /// Most connections at a time; more are closed at once.
@@ -337,6 +342,8 @@ impl Default for Limits {
             receive_window_bytes: 4 * MIB as u32,
             send_buffer_bytes: MIB as usize / 4,
             memory_bytes: 2048 * MIB,
+parts: MemoryParts::default(),
+groups_bytes_max: 256 * MIB,
             objects_bytes_max: 1024 * MIB,
             connections_max: 10_000,
             connections_per_address_max: None,

@@ -238,6 +238,7 @@ impl Context {
         let shared = Arc::clone(self);
         let slot = shared.stream_slot(&connection)?;
         let (sender, stream) = outbox(shared.config.limits.outbox_bytes_max);
+        sender.charge_to(connection.charge_unsent(0));
         let task = async move {
             let _slot = slot;
             let _open = shared.metrics.stream(kind);

@@ -236,6 +236,9 @@ impl From<StoreError> for Refusal {
 /// A typed refusal for a client's frame that the transport refused to read.
 #[must_use]
 pub fn unreadable(status: &Status) -> Refusal {
+    if let Some(own) = of_peer(status) {
+return own;
+}
     if status.code() == Code::OutOfRange && status.message().contains("message length too large") {
         let message = "the frame is larger than this call allows";
         let refusal = Refusal::new(Reason::MessageTooLarge, message);

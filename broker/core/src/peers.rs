@@ -1,5 +1,5 @@
-//! A bounded pool of connections to other brokers, opened on first use. Each tenant has its own, since a few stalled streams use up
-//! the flow-control window of their connection.
+//! A bounded pool of connections to other brokers, opened on first use. A publish stream that its owner does not read uses up the owner's
+//! flow-control window. So each tenant has its own connections, and separate ones for its publish streams.
 
 use std::{
     collections::BTreeMap,
@@ -54,10 +54,10 @@ const KAFKA_ANSWER_BYTES_MAX: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a retry when the owner is unreachable: it stays registered until its lease expires.
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(500);
-/// The HTTP/2 flow-control window of a connection.
-const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// That of a stream is smaller, so that a client that does not read leaves most of it to the others.
-const STREAM_WINDOW_BYTES: u32 = WINDOW_BYTES / 4;
+/// The HTTP/2 flow-control window of a stream, which limits the replies that wait here for a slow client.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// That of a connection covers the windows of all its streams, so that no number of stalled ones stops another.
+const WINDOW_BYTES: u32 = 1 << 30;
 
 pub(crate) type Channel = InterceptedService<Link, RelayKey>;
 
@@ -102,8 +102,8 @@ impl Interceptor for RelayKey {
 
 #[derive(Debug, Default)]
 struct Channels {
-    /// By address, tenant and the number of the connection.
-    open: BTreeMap<(String, String, usize), Channel>,
+    /// By address, tenant, the number of the connection, and whether it is for publish streams.
+    open: BTreeMap<(String, String, usize, bool), Channel>,
     /// The expiry time of the certificate with which the channels were opened.
     certificate: u64,
 }
@@ -120,6 +120,7 @@ pub(crate) struct Peers {
     streams: Arc<Mutex<Vec<Arc<()>>>>,
     /// The number of the connections that this handle uses.
     number: usize,
+    is_for_publish_streams: bool,
 }
 
 impl Peers {
@@ -132,6 +133,7 @@ impl Peers {
             limits: Arc::new(config.limits.clone()),
             streams: Arc::default(),
             number: 0,
+is_for_publish_streams: false,
         }
     }
 
@@ -146,6 +148,12 @@ impl Peers {
             streams.push(Arc::default());
         }
         (Self { number, ..self.clone() }, Arc::clone(&streams[number]))
+    }
+
+    /// As [`Self::for_stream`].
+    pub(crate) fn for_publish_stream(&self) -> (Self, Arc<()>) {
+        let (peers, counted) = self.for_stream();
+        (Self { is_for_publish_streams: true, ..peers }, counted)
     }
 
     /// Asks the broker at this address about a segment.
@@ -302,7 +310,7 @@ impl Peers {
     #[boxed]
     async fn channel(&self, address: &str, tenant: &Tenant) -> Result<Channel, Refusal> {
         let (key, certificate) = (
-            (address.to_owned(), tenant.name().to_owned(), self.number),
+            (address.to_owned(), tenant.name().to_owned(), self.number, self.is_for_publish_streams),
             self.links.tls.as_ref().map_or(0, |tls| tls.ends_at_s()),
         );
         {

@@ -226,6 +226,8 @@ impl Core {
         }
         let limits = config.limits.clone();
         let services = Services::new(&config, &metrics);
+        let shares = Shares::new(&limits, &metrics);
+        tasks.spawn("memory alarm", shares.clone().follow_alarm());
         let shared = Arc::new(Context {
             catalog,
             ownership,
@@ -234,7 +236,7 @@ impl Core {
             lease_status,
             metadata_cache,
             authorizer: Arc::clone(&authorizer),
-            shares: Shares::new(&limits, &metrics),
+            shares: shares.clone(),
             metrics: metrics.clone(),
             random,
             tasks: tasks.clone(),
@@ -246,7 +248,7 @@ impl Core {
             peers,
             dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),
             absences: Arc::clone(&absences),
-            large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, tasks.clone()),
+            large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, shares, tasks.clone()),
             feature_level,
             timers: crate::dispatchers::TimerBudget::new(
                 limits.timers_bytes_max / geminga_dispatcher::TIMER_BYTES,

@@ -23,7 +23,7 @@ use prost::Message;
 use tonic::{Code, Status, metadata::MetadataMap, service::Routes};
 use tower::ServiceExt;
 
-use crate::codec::{Replies, Requests};
+use crate::{charged::{PublishBody, is_publish}, codec::{Replies, Requests}};
 
 /// Probes and balancers have no credentials.
 const HEALTH: &str = "/grpc.health.v1.Health/";
@@ -129,7 +129,7 @@ impl Calls {
         let path = request.uri().path();
         // A connection that is refused for being plain text gets no public page either: the page would ask for a token.
         if path.starts_with(HEALTH) || ((self.http.is_public)(path) && !accepted.lacks_tls()) {
-            return self.route(request, false).await;
+            return self.route(request.map(tonic::body::Body::new), false).await;
         }
         let is_grpc = is_grpc(request.headers());
         let is_foreign = is_grpc
@@ -153,15 +153,19 @@ impl Calls {
             return answer.unwrap_or_else(|refusal| refused(refusal.into()));
         }
         *request.headers_mut() = headers.into_headers();
+        let mut request = match is_grpc && is_publish(request.uri().path()) {
+            true => request.map(|body| tonic::body::Body::new(PublishBody::new(body, session.clone(), false))),
+            false => request.map(tonic::body::Body::new),
+        };
         session.attach_to(request.extensions_mut());
         self.route(request, is_foreign).await
     }
 
     /// Adds a typed reason to the errors that tonic returns before a handler runs: a unary request that exceeds its frame limit, or
     /// that cannot be decoded.
-    async fn route(&self, request: Request<Incoming>, is_foreign: bool) -> Response<Answer> {
+    async fn route(&self, request: Request<tonic::body::Body>, is_foreign: bool) -> Response<Answer> {
         let Ok(response) = match is_foreign {
-            true => (self.foreign.answer)(request.map(tonic::body::Body::new)).await,
+            true => (self.foreign.answer)(request).await,
             false => self.routes.clone().oneshot(request).await,
         };
         // Only a refusal without a body carries its status in the headers; one of ours has details.
@@ -186,6 +190,7 @@ impl Calls {
             (self.limits.frame_bytes_max(), self.limits.consume_frame_bytes_max());
         let mut response = match call {
             BatchCall::PublishStream => {
+let body = PublishBody::new(body, session.clone(), true);
                 self.replies(session.publish_stream(Requests::new(body, of_producer).boxed())?)
             }
             BatchCall::Consume => {

@@ -22,7 +22,7 @@ use prost::Message;
 use tonic::{Code, Status, codegen::StdError};
 
 /// Before each message gRPC puts a flag for compression and the length.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 /// Replies that are ready are packed into one frame until it has this many bytes.
 const PACKED_BYTES: usize = 64 * 1024;
 

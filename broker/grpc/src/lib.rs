@@ -8,6 +8,7 @@
 //! knows no other protocol.
 
 mod calls;
+mod charged;
 mod codec;
 mod connection;
 mod corked;

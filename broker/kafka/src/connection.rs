@@ -3,7 +3,7 @@
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures::{
     FutureExt,
     future::{BoxFuture, ready},
@@ -116,7 +116,9 @@ async fn write(
             answer = answer => answer?,
         };
         let Some(Answer { body, held }) = answer else { continue };
-        to.write_all_buf(&mut header.answer(body)).await?;
+        let mut response = header.answer(body);
+let _unsent = accepted.charge_unsent(response.remaining());
+to.write_all_buf(&mut response).await?;
         to.flush().await?;
         drop(held);
     }

@@ -65,7 +65,7 @@ impl Kafka {
             brokers: core.brokers(KAFKA),
             metrics,
             producer_ids: core.producer_ids(KAFKA),
-            groups: groups::Groups::default(),
+            groups: groups::Groups::new(core.group_memory()),
             share_groups: share::ShareGroups::default(),
             core,
         })

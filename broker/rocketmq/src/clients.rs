@@ -11,6 +11,8 @@ use std::{
     },
 };
 
+use geminga_core::{ByteCharge, GroupMemory};
+
 use crate::names::Group;
 
 /// A message's lease is renewed for this long.
@@ -29,6 +31,9 @@ const SWEEP_MS: u64 = 10_000;
 /// Beyond these limits nothing is renewed. No principal gets more members than remain for the others.
 const MEMBERS_MAX: usize = 50_000;
 const HELD_PER_MEMBER_MAX: usize = 16_384;
+/// Estimates of the memory of a member, and of each message that it holds.
+const MEMBER_BYTES: u64 = 2_048;
+const HELD_BYTES: u64 = 256;
 /// Client ids and attempt ids are cut to this length.
 const ID_BYTES_MAX: usize = 256;
 
@@ -73,6 +78,13 @@ struct Member {
     last: Arc<Delivery>,
     /// When the last settled message was delivered, and when it was settled.
     settled_ms: (u64, u64),
+    charge: ByteCharge,
+}
+
+impl Member {
+    fn update_charge(&mut self) {
+        self.charge.resize(MEMBER_BYTES + HELD_BYTES * self.held.len() as u64);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -97,9 +109,14 @@ pub(crate) struct Clients {
     members: usize,
     members_of: BTreeMap<String, usize>,
     swept_ms: u64,
+    memory: GroupMemory,
 }
 
 impl Clients {
+pub(crate) fn new(memory: GroupMemory) -> Self {
+Self { memory, ..Self::default() }
+}
+
     /// Notes a receive. Returns the messages of an earlier answer to the same attempt, which has not reached the client. None beyond
     /// the limit on members.
     pub(crate) fn receives(
@@ -112,13 +129,14 @@ impl Clients {
         self.sweep(now_ms);
         if self.member((id, group)).is_none() {
             let own = self.members_of.entry(id.0.clone()).or_default();
-            if self.members + *own >= MEMBERS_MAX {
+let charge = self.memory.charge(group.topic.namespace().tenant());
+            if self.members + *own >= MEMBERS_MAX || !charge.may_grow(MEMBER_BYTES) {
                 return None;
             }
             *own += 1;
             self.members += 1;
             let client = self.all.entry(id.clone()).or_default();
-            client.members.insert(group.clone(), Member::default());
+            client.members.insert(group.clone(), Member { charge, ..Member::default() });
         }
         let client = self.all.get_mut(id)?;
         client.heard_ms = now_ms;
@@ -137,6 +155,7 @@ impl Clients {
         } else if now_ms.saturating_sub(last.at_ms) <= PROMPT_MS {
             last.is_confirmed.store(true, Relaxed);
         }
+member.update_charge();
         Some(lost)
     }
 
@@ -155,6 +174,7 @@ impl Clients {
             let delivery = Arc::clone(&member.last);
             member.held.insert(id.clone(), Held { delivery, renewed_ms: at_ms, awaited_ms: at_ms });
         }
+member.update_charge();
         true
     }
 
@@ -229,6 +249,7 @@ impl Clients {
         self.all.retain(|_, client| {
             client.members.retain(|_, member| {
                 member.held.retain(|_, held| since(held.renewed_ms) <= held.delivery.lease_ms);
+member.update_charge();
                 !member.held.is_empty() || since(member.received_ms) <= IDLE_MS_MAX
             });
             !client.members.is_empty() && since(client.heard_ms) <= SILENT_MS_MAX

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_core::{LocalConsume, Refusal, retrying};
+use geminga_core::{LocalConsume, Refusal, UnsentBytes, retrying};
 use geminga_exchanges::Queue;
 use geminga_proto::{
     index::Schedule,
@@ -142,7 +142,7 @@ pub(super) struct Feed {
     goal: Goal,
     pub held: Held,
     /// Each with its part of the broker's delivery budget, if it has had to wait.
-    buffer: VecDeque<(Batch, Option<Permit>)>,
+    buffer: VecDeque<(Batch, Option<Permit>, UnsentBytes)>,
     is_taking: bool,
     /// The segment's messages that no consumer held at the last take.
     pub waiting: u64,
@@ -207,7 +207,7 @@ impl Feed {
 
     /// Gives the messages that the client has not got back to the queue.
     pub(super) fn return_unseen(&mut self) {
-        let bytes: u64 = self.buffer.drain(..).map(|(batch, _)| batch.payload_bytes()).sum();
+        let bytes: u64 = self.buffer.drain(..).map(|(batch, ..)| batch.payload_bytes()).sum();
         if let Link::Open(line) = &mut self.link {
             line.freed_bytes += bytes;
         }
@@ -252,7 +252,7 @@ impl Feed {
     /// The next message for the client: its offset, its [`Batch::redeliveries`], its record and its schedule.
     pub(super) fn next(&mut self) -> Option<(u64, Option<u32>, Record, Schedule)> {
         loop {
-            let (batch, _) = self.buffer.front_mut()?;
+            let (batch, ..) = self.buffer.front_mut()?;
             let (read, redeliveries) = (batch.read(), batch.redeliveries());
             let schedule = read.as_ref().map(|read| batch.schedule(read.0)).unwrap_or_default();
             if batch.is_empty() {
@@ -347,7 +347,8 @@ impl Feed {
             let bytes = delivery.payload.len() as u64;
             let waits = !self.client.out.takes_deliveries();
             let permit = waits.then(|| self.client.host.session().hold_delivery_bytes(bytes));
-            self.buffer.push_back((Batch::new(delivery), permit.flatten()));
+let unsent = self.client.accepted.charge_unsent(delivery.payload.len());
+            self.buffer.push_back((Batch::new(delivery), permit.flatten(), unsent));
         }
     }
 

@@ -2,7 +2,8 @@
 //! without this limit every segment with a backlog would have several of them in memory.
 //!
 //! Such a read waits for a turn, which ends when the connection has written the payload. A turn also expires. A subscription holds
-//! at most half of the bytes, and one turn at a time beyond them, so it never waits for slow consumers or storage of the others.
+//! at most half of the bytes, and one turn at a time beyond them, from its tenant's share. So it never waits for slow consumers or
+//! storage of other tenants. No read of any size begins while its tenant has too much unsent.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -10,7 +11,9 @@ use bytes::Bytes;
 use geminga_proto::ids::{SubscriptionId, TopicId};
 use geminga_runtime::{budget::ByteBudget, tasks::Tasks};
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{sync::oneshot, time::{sleep, timeout}};
+
+use super::{ALARM_TICK, Pool, Shares};
 
 const TURN_MAX: Duration = Duration::from_millis(500);
 /// A larger batch is likely to exceed the share of its read.
@@ -23,8 +26,16 @@ pub(crate) fn is_large(batch_bytes: u64) -> bool {
 /// A subscription, or all readers of a topic that have none.
 type Holder = (TopicId, Option<SubscriptionId>);
 
+/// Whom a batch is read for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchReader<'a> {
+    pub tenant: &'a str,
+    pub holder: Holder,
+}
+
 #[derive(Debug)]
 pub(crate) struct LargeReads {
+    shares: Shares,
     all: ByteBudget,
     parts: Mutex<BTreeMap<Holder, Arc<Part>>>,
     tasks: Tasks,
@@ -53,25 +64,42 @@ impl AsRef<[u8]> for Attached {
 }
 
 impl LargeReads {
-    pub(crate) fn new(bytes_max: u64, tasks: Tasks) -> Self {
-        Self { all: ByteBudget::new(bytes_max), parts: Mutex::default(), tasks }
+    pub(crate) fn new(bytes_max: u64, shares: Shares, tasks: Tasks) -> Self {
+        Self { shares, all: ByteBudget::new(bytes_max), parts: Mutex::default(), tasks }
     }
 
-    /// Waits until a batch of this size may be read; a small one never waits. Cancel-safe.
-    pub(crate) async fn turn(&self, holder: Holder, batch_bytes: u64) -> Turn {
-        if !is_large(batch_bytes) {
-            return Turn(None);
+    /// Waits until a batch of this size may be read; a small one needs no turn. Cancel-safe.
+    pub(crate) async fn turn(&self, reader: BatchReader<'_>, batch_bytes: u64) -> Turn {
+        loop {
+            while self.shares.has_too_much_unsent(reader.tenant) {
+                Box::pin(sleep(ALARM_TICK)).await;
+            }
+            if !is_large(batch_bytes) {
+                return Turn(None);
+            }
+            let turn = self.next_turn(reader, batch_bytes).await;
+            if !self.shares.has_too_much_unsent(reader.tenant) {
+                return turn;
+            }
         }
-        let (all, part) = (self.all.clone(), self.part_of(holder));
+    }
+
+    async fn next_turn(&self, reader: BatchReader<'_>, batch_bytes: u64) -> Turn {
+        let (all, part) = (self.all.clone(), self.part_of(reader.holder));
+        let tenant = self.shares.of(reader.tenant);
         let (mut grant, granted) = oneshot::channel::<Arc<oneshot::Sender<()>>>();
         // A task holds the bytes, so that they come back even if the caller is not polled.
         self.tasks.spawn("large read", async move {
             let acquire = async {
                 let of_half = part.half.acquire(batch_bytes).await;
+                let overdraft = async {
+                    let permit = part.overdraft.acquire(1).await;
+                    (permit, Some(tenant.take(Pool::LargeReadBytes, batch_bytes).await))
+                };
                 let of_broker = tokio::select! {
                     biased;
-                    permit = all.acquire(of_half.bytes()) => permit,
-                    permit = part.overdraft.acquire(1) => permit,
+                    permit = all.acquire(of_half.bytes()) => (permit, None),
+                    overdraft = overdraft => overdraft,
                 };
                 (of_half, of_broker)
             };
@@ -113,14 +141,36 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::{config::Limits, metrics::Metrics};
 
     const BATCH: u64 = 300_000;
-    const ONE: Holder = (TopicId(1), Some(SubscriptionId(1)));
-    const OTHER: Holder = (TopicId(1), Some(SubscriptionId(2)));
+    const ONE: BatchReader<'static> = reader("acme", 1);
+    const OTHER: BatchReader<'static> = reader("acme", 2);
+
+    const fn reader(tenant: &str, subscription: u64) -> BatchReader<'_> {
+        BatchReader { tenant, holder: (TopicId(1), Some(SubscriptionId(subscription))) }
+    }
+
+    fn reads_of(dispatch_bytes_max: u64, tasks: Tasks) -> LargeReads {
+        let limits = Limits { dispatch_bytes_max, ..Limits::default() };
+        LargeReads::new(dispatch_bytes_max, Shares::new(&limits, &Metrics::default()), tasks)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_gains_no_turns_by_more_subscriptions_and_delays_no_other_tenant() {
+        let reads = reads_of(4 * BATCH, Tasks::new("test"));
+        let turn = |reader| timeout(TURN_MAX / 100, reads.turn(reader, BATCH));
+        let mut unread = Vec::new();
+        for subscription in 0..20 {
+            unread.extend(turn(reader("acme", subscription)).await);
+        }
+        assert_eq!(unread.len(), 5);
+        assert!(turn(reader("shop", 20)).await.is_ok());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_beyond_the_whole_budget_is_read_and_the_next_one_waits_until_it_is_written() {
-        let (reads, began) = (LargeReads::new(BATCH / 2, Tasks::new("test")), Instant::now());
+        let (reads, began) = (reads_of(BATCH / 2, Tasks::new("test")), Instant::now());
         let mut payload = Bytes::from(vec![7; BATCH as usize]);
         reads.turn(ONE, BATCH).await.attach(&mut payload);
         let unwritten = payload.slice(1..);
@@ -135,7 +185,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_subscription_that_reads_nothing_delays_no_other_and_its_turns_expire() {
-        let (reads, began) = (LargeReads::new(4 * BATCH, Tasks::new("test")), Instant::now());
+        let (reads, began) = (reads_of(4 * BATCH, Tasks::new("test")), Instant::now());
         let mut segments: FuturesUnordered<_> = (0..32).map(|_| reads.turn(ONE, BATCH)).collect();
         let mut unread = vec![segments.next().await, segments.next().await];
         assert!(timeout(TURN_MAX / 2, segments.next()).await.is_err());
@@ -151,12 +201,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn subscriptions_that_hold_all_bytes_leave_another_one_turn_at_a_time() {
-        let (reads, began) = (LargeReads::new(4 * BATCH, Tasks::new("test")), Instant::now());
+        let (reads, began) = (reads_of(4 * BATCH, Tasks::new("test")), Instant::now());
         let mut unread = Vec::new();
         for holder in [ONE, ONE, OTHER, OTHER] {
             unread.push(reads.turn(holder, BATCH).await);
         }
-        let third = (TopicId(2), None);
+        let third = reader("acme", 3);
         for _ in 0..100 {
             reads.turn(third, BATCH).await;
         }
@@ -169,7 +219,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_cancelled_wait_leaves_no_task_behind() {
         let tasks = Tasks::new("test");
-        let reads = LargeReads::new(2 * BATCH, tasks.clone());
+        let reads = reads_of(2 * BATCH, tasks.clone());
         let _unread = reads.turn(ONE, BATCH).await;
         for _ in 0..100 {
             assert!(reads.turn(ONE, BATCH).now_or_never().is_none());

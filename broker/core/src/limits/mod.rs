@@ -18,13 +18,13 @@ mod segment;
 mod shares;
 mod threads;
 
-pub(crate) use large_reads::{LargeReads, is_large};
+pub(crate) use large_reads::{BatchReader, LargeReads, is_large};
 pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use publish::PublishRate;
 pub(crate) use readers::ReaderRates;
 pub(crate) use remote_waits::RemoteWaits;
 pub use requests::{RequestBudget, RequestKind, RequestMemory};
 pub(crate) use segment::{SegmentLimits, limits_of};
-pub use shares::{Charge, OBJECTS_BYTES_MAX, Share};
-pub(crate) use shares::{Object, Pool, Shares, Tenant};
+pub use shares::{ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, Share};
+pub(crate) use shares::{ALARM_TICK, Object, Pool, Shares, Tenant};
 pub(crate) use threads::{TenantThreads, Threads};

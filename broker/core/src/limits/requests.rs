@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, OptionFuture};
 use geminga_runtime::budget::{ByteBudget, Permit};
 
-use super::{Pool, Share, Tenant};
+use super::{ByteCharge, Pool, Share, Tenant};
 use crate::config::{Limits, REQUEST_BYTES_MAX};
 
 /// A connection reads this much outside the pools, so that its small requests need not wait for other connections.
@@ -41,7 +41,13 @@ enum Source {
     Allowance { _permit: Permit },
     Pool { _share: Share },
     Reserve { _allowance: Permit, _share: Share },
-    Overdraft(Arc<Share>),
+    Overdraft(Arc<Overdraft>),
+}
+
+#[derive(Debug)]
+struct Overdraft {
+    _of_tenant: Share,
+    _of_broker: Option<(Permit, ByteCharge)>,
 }
 
 impl RequestBudget {
@@ -75,8 +81,8 @@ impl RequestBudget {
         Some(RequestMemory(Source::Pool { _share: share }))
     }
 
-    /// Waits for memory, but never behind another tenant. A caller that `has_unfinished` requests may hold the memory that it waits
-    /// for, so it accepts the overdraft too. It must then finish them with [`RequestMemory::share_overdraft`]. Cancel-safe.
+    /// Waits for memory, behind other tenants only if it is oversized. A caller that `has_unfinished` requests may hold the memory that
+    /// it waits for, so it accepts the overdraft too. It must then finish them with [`RequestMemory::share_overdraft`]. Cancel-safe.
     pub fn reserve(
         &self,
         kind: RequestKind,
@@ -88,7 +94,8 @@ impl RequestBudget {
             let pooled = OptionFuture::from(pool.map(|pool| tenant.take(pool, bytes)));
             let beyond_pool = async {
                 if has_unfinished || pool.is_none() {
-                    return Source::Overdraft(Arc::new(tenant.take(Pool::Overdraft, 1).await));
+                    let oversized = OptionFuture::from(pool.is_none().then(|| tenant.take_oversized(bytes)));
+return Source::Overdraft(Arc::new(Overdraft { _of_tenant: tenant.take(Pool::Overdraft, 1).await, _of_broker: oversized.await.flatten() }));
                 }
                 // With the whole allowance, so that a connection has one request in the reserve at a time.
                 Source::Reserve {
@@ -161,6 +168,16 @@ mod tests {
         assert!(large(&same).is_none() && large(&flood).is_none());
         drop(first);
         assert!(large(&same).is_some());
+    }
+
+    #[test]
+    fn the_oversized_requests_of_all_tenants_take_a_quarter_of_the_memory_or_pass_alone() {
+        let [one, _, other] = connections();
+        let held = one.reserve(Publish, Limits::default().memory_bytes, false).now_or_never();
+        let mut second = other.reserve(Publish, 100 << 20, false);
+        assert!(held.is_some() && (&mut second).now_or_never().is_none());
+        drop(held);
+        assert!(second.now_or_never().is_some());
     }
 
     #[test]

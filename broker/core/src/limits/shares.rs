@@ -5,6 +5,9 @@
 //!
 //! The objects that clients open are charged to one such pool, in bytes. So the tenant that holds the most is refused first.
 
+mod charges;
+mod parts;
+
 use std::{
     collections::BTreeMap,
     pin::pin,
@@ -15,11 +18,15 @@ use std::{
 };
 
 use geminga_proto::reason::Reason;
+use geminga_runtime::budget::{ByteBudget, Permit};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{sync::Notify, time::Instant};
 
-use crate::{config::Limits, errors::Refusal, metrics::Metrics};
+pub use self::charges::{ByteCharge, GroupMemory};
+pub(crate) use self::parts::ALARM_TICK;
+use self::parts::Part;
+use crate::{config::{Limits, MemoryParts}, errors::Refusal, metrics::{MemoryMetrics, Metrics}};
 
 const TIMES_FREE: u64 = 8;
 /// Concurrent administrative calls, and lookups of topics and subscriptions. Further ones wait, in one queue per tenant.
@@ -51,6 +58,14 @@ pub(crate) enum Pool {
     SpillBytes,
     /// Taken by [`Tenant::charge`].
     ObjectBytes,
+    GroupBytes,
+    /// Publishes that were read without a share: those over HTTP/2, and oversized ones. Only the alarm limits this pool and the next.
+    ReceivedBytes,
+    UnsentBytes,
+    /// The part of [`Self::PublishBytes`] that a backlog quota may hold.
+    HeldBytes,
+    /// Reads of large batches beyond the broker's budget.
+    LargeReadBytes,
     Calls,
     Changes,
     Lookups,
@@ -59,7 +74,7 @@ pub(crate) enum Pool {
 const POOLS: usize = Pool::Lookups as usize + 1;
 
 /// The pools that are buffers in memory, with their kinds in the metrics.
-const BUFFERS: [(Pool, &str); 9] = [
+const BUFFERS: [(Pool, &str); 12] = [
     (Pool::ReadingBytes, "reading"),
     (Pool::ControlBytes, "reading"),
     (Pool::ReserveBytes, "reading"),
@@ -69,6 +84,9 @@ const BUFFERS: [(Pool, &str); 9] = [
     (Pool::PublishBytes, "storing"),
     (Pool::RelayBytes, "relaying"),
     (Pool::InboxBytes, "inboxes"),
+    (Pool::GroupBytes, "groups"),
+    (Pool::ReceivedBytes, "reading"),
+    (Pool::UnsentBytes, "delivering"),
 ];
 
 /// Something that a client opens, and that takes memory until it is closed.
@@ -97,7 +115,7 @@ impl Object {
 /// The fact that marks the refusal of an object for lack of memory.
 pub const OBJECTS_BYTES_MAX: &str = "objects_bytes_max";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Shares {
     common: Arc<Common>,
     weights: BTreeMap<String, u64>,
@@ -121,7 +139,12 @@ struct Common {
     began: Instant,
     compete_until_ms: AtomicU64,
     reached: Counter,
-    refused_objects: Counter,
+    metrics: MemoryMetrics,
+    parts: MemoryParts,
+    /// By [`Part`], for each unit of weight.
+    fair_shares: [AtomicU64; Part::ALL.len()],
+    /// The overdrafts of all tenants for oversized publishes.
+    oversized: ByteBudget,
 }
 
 #[derive(Debug)]
@@ -178,7 +201,7 @@ impl Shares {
                 limits.inboxes_bytes_max,
                 limits.spill_bytes_max,
                 limits.objects_bytes_max,
-                CALLS_MAX,
+limits.groups_bytes_max,0,0,limits.broker_bytes_max / 4,limits.dispatch_bytes_max / 2,                CALLS_MAX,
                 CHANGES_MAX,
                 LOOKUPS_MAX,
             ],
@@ -189,7 +212,10 @@ impl Shares {
             began: Instant::now(),
             compete_until_ms: AtomicU64::new(0),
             reached: metrics.auth.shares_reached.clone(),
-            refused_objects: metrics.memory.refusals.clone(),
+            metrics: metrics.memory.clone(),
+parts: limits.parts.clone(),
+fair_shares: Part::ALL.map(|part| part.bytes(&limits.parts).into()),
+oversized: ByteBudget::new(limits.memory_bytes / 4),
         };
         let known = Arc::new(Mutex::new(Known::default()));
         let (memory, reported) = (&metrics.memory, Arc::clone(&known));
@@ -243,11 +269,17 @@ impl Common {
 impl Holder {
     /// A tenant that holds nothing gets the full amount. So the total may be exceeded by one amount for each tenant, and by
     /// concurrent callers.
-    fn take(&self, pool: Pool, amount: u64) -> bool {
+    fn may_take(&self, pool: Pool, amount: u64) -> bool {
         let (common, at) = (&self.common, pool as usize);
         let left = common.totals[at].saturating_sub(common.used[at].load(SeqCst) + amount);
         let held = self.held[at].load(SeqCst);
-        if held > 0 && held + amount > left.saturating_mul(TIMES_FREE * self.weight) {
+        held == 0 || (held + amount <= left.saturating_mul(TIMES_FREE * self.weight)
+            && !Part::entered_by(pool).is_some_and(|part| self.exceeds(part, 0)))
+    }
+
+    fn take(&self, pool: Pool, amount: u64) -> bool {
+        let common = &self.common;
+        if !self.may_take(pool, amount) {
             return false;
         }
         self.add(pool, amount);
@@ -287,7 +319,7 @@ impl Holder {
 
     fn refuse(&self, object: Object) -> Refusal {
         self.common.reached.inc();
-        self.common.refused_objects.inc();
+        self.common.metrics.refusals.inc();
         let reason = if object == Object::Stream { Reason::TooManyStreams } else { Reason::Busy };
         let message = format!(
             "{} has its fair share of this broker's memory for connections, channels, producers and consumers; close unused ones, or raise memory.limit_bytes",
@@ -333,7 +365,7 @@ impl Tenant {
     }
 
     pub(crate) fn name(&self) -> &str {
-        self.limited().map_or("", |holder| &holder.name)
+        self.holder.as_ref().map_or("", |holder| &holder.name)
     }
 
     pub(crate) fn is_limited(&self) -> bool {
@@ -385,6 +417,12 @@ impl Tenant {
             }
         }
         Share { of: self.clone(), pool, amount }
+    }
+
+    /// Waits for the memory of an oversized publish. Each tenant has one at most in this queue, with its [`Pool::Overdraft`].
+    pub(crate) async fn take_oversized(&self, bytes: u64) -> Option<(Permit, ByteCharge)> {
+        let permit = self.limited()?.common.oversized.acquire(bytes).await;
+        Some((permit, self.charge_bytes(Pool::ReceivedBytes, bytes)))
     }
 
     /// Whether the tenant has so many bytes in the bookies' queues that other publishing tenants would wait behind them.

@@ -4,7 +4,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
@@ -13,12 +13,12 @@ use geminga_proto::{access::Principal, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
 
-use super::{Lifetime, absences::poll_unless};
+use super::{Lifetime, absences::poll_unless, UnsentBytes, unsent::UnsentAccount};
 use crate::{
     auth::{Caller, Pass},
     config::Limits,
     errors::Refusal,
-    limits::{Charge, Object, Pool, RequestBudget, Share, Tenant},
+    limits::{ByteCharge, Charge, Object, Pool, RequestBudget, Share, Tenant},
 };
 
 /// The peer address of the broker's own internal requests.
@@ -50,6 +50,9 @@ struct Inner {
     streams_max: AtomicUsize,
     bytes: ByteBudget,
     requests: OnceLock<RequestBudget>,
+    unsent: Arc<UnsentAccount>,
+    /// The charge for its HTTP/2 window, which its backed-up streams share.
+    window: Mutex<Weak<ByteCharge>>,
 }
 
 #[derive(Debug)]
@@ -58,13 +61,15 @@ struct OfRequest {
     /// The principal's tenant, until the request names its resource.
     tenant: Mutex<Tenant>,
     stream: Mutex<Option<(Share, Charge)>>,
+    /// The latest publish, if the request has come over HTTP/2.
+    received: Mutex<Option<ByteCharge>>,
     /// Whether this represents all requests of a logged-in client, rather than one request.
     is_login: bool,
 }
 
 impl OfRequest {
     fn new(pass: Pass, tenant: Tenant, is_login: bool) -> Arc<Self> {
-        Arc::new(Self { pass, tenant: Mutex::new(tenant), stream: Mutex::new(None), is_login })
+        Arc::new(Self { pass, tenant: Mutex::new(tenant), stream: Mutex::new(None), received: Mutex::new(None), is_login })
     }
 }
 
@@ -87,6 +92,7 @@ impl Connection {
             streams_max: AtomicUsize::new(limits.streams_per_connection_max),
             bytes: ByteBudget::new(limits.connection_bytes_max),
             requests: OnceLock::new(),
+unsent: Arc::default(),window: Mutex::default(),
         };
         Self {
             inner: Arc::new(inner),
@@ -264,8 +270,55 @@ impl Connection {
         if stream.take_if(|(_, charge)| !charge.is_for(&tenant)).is_some() {
             *stream = Some(stream_of(&tenant)?);
         }
+        self.inner.unsent.count_for(&tenant);
         *self.request.tenant.lock() = tenant;
         Ok(())
+    }
+
+    pub(crate) fn unsent(&self) -> &Arc<UnsentAccount> {
+        &self.inner.unsent
+    }
+
+    /// A caller in this process is not charged, since it has no connection to close.
+    pub(crate) fn charge_unsent(&self, bytes: usize) -> UnsentBytes {
+        let mut unsent = UnsentBytes::new(self.lifetime().map(|_| Arc::clone(self.unsent())));
+        unsent.resize(bytes);
+        unsent
+    }
+
+    /// # Errors
+    /// As [`ByteCharge::check_received`]. Nothing stays charged then.
+    pub(crate) fn charge_received(&self, bytes: u64) -> Result<(), Refusal> {
+        let (bytes, mut received) = (ByteCharge::in_steps(bytes), self.request.received.lock());
+        let charge = received.get_or_insert_default();
+        if bytes != charge.bytes() {
+            charge.resize(0);
+            *charge = self.tenant().charge_bytes(Pool::ReceivedBytes, bytes);
+        }
+        if bytes == 0 {
+            return Ok(());
+        }
+        let window = self.inner.window.lock().upgrade().map_or(0, |window| window.bytes());
+        charge.check_received(window).inspect_err(|_| charge.resize(0))
+    }
+
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.request.received.lock().as_ref().map_or(0, ByteCharge::bytes)
+    }
+
+    /// Whether HTTP/2 buffers this request's publishes. Other protocols reserve memory before they read one.
+    pub(crate) fn has_window(&self) -> bool {
+        self.request.received.lock().is_some()
+    }
+
+    pub(crate) fn charge_window(&self, limits: &Limits) -> Arc<ByteCharge> {
+        let (tenant, mut window) = (self.tenant(), self.inner.window.lock());
+        window.upgrade().unwrap_or_else(|| {
+            let bytes = limits.receive_window_bytes.into();
+            let charge = Arc::new(tenant.charge_bytes(Pool::ReceivedBytes, bytes));
+            *window = Arc::downgrade(&charge);
+            charge
+        })
     }
 
     /// The connection's budget for bytes of batches in flight.

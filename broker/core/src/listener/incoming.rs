@@ -201,13 +201,27 @@ impl Incoming {
         parts.metrics.connections.inc();
         let (stream, handshake) = tls::Stream::accept(stream, parts.tls.as_ref());
         let (closed, killed) = (lifetime.closed.clone(), parts.killed.clone());
-        let killed = async move { closed.run_until_cancelled(killed.cancelled()).await };
+        let connection = Connection::new(peer, handshake, Some(lifetime), &parts.limits);
+        let (unsent, memory) = (Arc::clone(connection.unsent()), parts.limits.parts.clone());
+        let evictions = parts.metrics.memory.evictions.clone();
+        let killed = async move {
+            tokio::select! {
+                biased;
+                () = closed.cancelled() => {}
+                () = killed.cancelled() => {}
+                tenant = unsent.stalled(&memory) => {
+                    tracing::warn!(%peer, tenant = tenant.name(), "memory is short: closing a connection whose client has stopped reading; lower its prefetch");
+                    evictions.inc();
+                    closed.cancel();
+                }
+            }
+        };
         Self {
             stream,
             authorizer: Arc::clone(&parts.authorizer),
-            connection: Connection::new(peer, handshake, Some(lifetime), &parts.limits),
+            connection,
             metrics: parts.metrics.clone(),
-            killed: PollOnWake::new(killed.map(drop)).fuse(),
+            killed: PollOnWake::new(killed).fuse(),
             hello: Some((0, Box::pin(sleep(parts.limits.open_deadline)))),
             write_stall_max: parts.limits.write_stall_max,
             stalled: None,
@@ -231,6 +245,11 @@ impl Incoming {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         Ok(())
+    }
+
+    fn wrote(&mut self, bytes: usize) {
+        self.stalled = None;
+        self.connection.unsent().note_written(bytes);
     }
 
     /// Starts or checks the stall timer of a blocked write.
@@ -298,10 +317,7 @@ impl AsyncWrite for Incoming {
         this.check_killed(cx)?;
         match Pin::new(&mut this.stream).poll_write(cx, buf) {
             Poll::Pending => this.write_waits(cx),
-            ready => {
-                this.stalled = None;
-                ready
-            }
+Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes))),
         }
     }
 
@@ -314,10 +330,7 @@ impl AsyncWrite for Incoming {
         this.check_killed(cx)?;
         match Pin::new(&mut this.stream).poll_write_vectored(cx, bufs) {
             Poll::Pending => this.write_waits(cx),
-            ready => {
-                this.stalled = None;
-                ready
-            }
+Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes))),
         }
     }
 

@@ -9,6 +9,7 @@ mod life;
 mod outbox;
 mod port;
 mod unreachable;
+mod unsent;
 
 pub(crate) use absences::{Absences, Lifetime, Period};
 pub(crate) use connection::NOWHERE;
@@ -22,3 +23,4 @@ pub(crate) use outbox::Cutter;
 pub use outbox::OutboxStream;
 pub(crate) use outbox::{Outbox, outbox};
 pub(crate) use port::Port;
+pub use unsent::UnsentBytes;

@@ -18,7 +18,7 @@ use geminga_runtime::budget::Permit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Traffic, inline::Transport};
+use super::{Traffic, UnsentBytes, inline::Transport};
 use crate::errors::Refusal;
 
 /// The cost of a reply in addition to its payload.
@@ -45,6 +45,7 @@ struct Buffer<T> {
 struct State<T> {
     replies: VecDeque<Waiting<T>>,
     bytes: usize,
+    unsent: UnsentBytes,
     traffic: Traffic,
     end: Option<Result<(), Box<Refusal>>>,
     /// The transport has taken the end of the stream.
@@ -66,6 +67,11 @@ struct Waiting<T> {
 }
 
 impl<T> State<T> {
+    fn count(&mut self, added: usize, removed: usize) {
+        self.bytes = self.bytes + added - removed;
+        self.unsent.resize(self.bytes);
+    }
+
     fn tell(&self) {
         if let Some(waker) = &self.updates {
             waker.wake_by_ref();
@@ -79,6 +85,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
     let state = State {
         replies: VecDeque::new(),
         bytes: 0,
+unsent: UnsentBytes::default(),
         traffic: Traffic::default(),
         end: None,
         ended: false,
@@ -95,6 +102,16 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
 }
 
 impl<T> Outbox<T> {
+    /// From now on the buffer counts for that connection.
+    pub(crate) fn charge_to(&self, unsent: UnsentBytes) {
+        self.0.state.lock().unsent = unsent;
+    }
+
+    /// Charges bytes that wait for the same client outside the buffer.
+    pub(crate) fn charge_unsent(&self, bytes: usize) -> UnsentBytes {
+        self.0.state.lock().unsent.another(bytes)
+    }
+
     /// Puts a reply in, with the bytes of its payload.
     pub(crate) fn push(&self, reply: T, payload_bytes: usize) {
         self.push_holding(reply, payload_bytes, None);
@@ -107,7 +124,7 @@ impl<T> Outbox<T> {
             return;
         }
         let bytes = payload_bytes + REPLY_BYTES;
-        state.bytes += bytes;
+        state.count(bytes, 0);
         state.traffic.pushed += 1;
         state.replies.push_back(Waiting { reply, bytes, held });
         if let Some(waker) = state.waker.take() {
@@ -146,7 +163,7 @@ impl<T> Outbox<T> {
         let (back, kept): (VecDeque<_>, VecDeque<_>) =
             std::mem::take(&mut state.replies).into_iter().partition(|one| unwanted(&one.reply));
         state.replies = kept;
-        state.bytes -= back.iter().map(|one| one.bytes).sum::<usize>();
+        state.count(0, back.iter().map(|one| one.bytes).sum());
         if state.replies.is_empty() {
             self.0.drained.notify_waiters();
         }
@@ -245,7 +262,7 @@ impl<T> Buffer<T> {
         let mut state = self.state.lock();
         if let Some(Waiting { reply, bytes, held: _held }) = state.replies.pop_front() {
             let was_full = state.bytes >= self.bytes_max;
-            state.bytes -= bytes;
+            state.count(0, bytes);
             state.traffic.taken += 1;
             if was_full && state.bytes < self.bytes_max {
                 self.changed.notify_one();
@@ -313,6 +330,7 @@ impl<T> Buffer<T> {
             (waiting.bytes, waiting.held) = (0, None);
         }
         state.bytes = 0;
+state.unsent.resize(0);
         self.changed.notify_one();
         state.tell();
         self.drained.notify_waiters();

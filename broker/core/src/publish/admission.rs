@@ -1,6 +1,6 @@
 //! Publish admission, for every protocol: the topic's rate, then the byte budgets, then the span and the metrics of the batch.
 //!
-//! A batch that waits for the rate holds no bytes of the budgets.
+//! A batch that waits for the rate holds no bytes of the budgets. Those that wait for a backlog quota hold a quarter at most.
 
 use std::{fmt::Display, pin::pin, time::Duration};
 
@@ -26,6 +26,9 @@ use crate::{
 const BATCH_OVERHEAD_BYTES: u64 = 256;
 /// Pause before the retry where the rate is 0.
 const RATE_DELAY: Duration = Duration::from_secs(5);
+
+/// The interval at which a batch that waits outside its segment checks the backlog quota.
+const QUOTA_CHECK: Duration = Duration::from_millis(50);
 
 /// The treatment of a batch that the rate or a budget does not allow at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +56,7 @@ pub(crate) struct Admission {
 pub(crate) struct Reserved {
     of_broker: Permit,
     of_sender: Option<(Permit, Share)>,
+    of_held: Option<Share>,
     of_relayed: Option<Share>,
     messages: u32,
     payload_bytes: u64,
@@ -64,6 +68,7 @@ pub(crate) struct Reserved {
 pub(crate) struct Publishing {
     _of_sender: Option<(Permit, Share)>,
     _of_relayed: Option<Share>,
+    _of_held: Option<Share>,
     payload_bytes: u64,
     /// False for the hidden topics of half messages: a message counts as published when it is committed.
     is_counted: bool,
@@ -106,6 +111,9 @@ impl Admission {
         self.has_passed_rate =
             segment.publish_rate().try_pass(self.messages.into(), self.payload_bytes);
         let held = self.has_passed_rate.then_some(self.held_bytes)?;
+if segment.ledger().holds_publishes() {
+return None;
+}
         let of_connection = sender.bytes().try_acquire(held)?;
         let of_broker = shared.publish_bytes.try_acquire(held)?;
         let of_tenant = sender.tenant().try_take(Pool::PublishBytes, held)?;
@@ -130,6 +138,10 @@ impl Admission {
         };
         let held = self.held_bytes;
         let reserve = async {
+let of_held = match segment.ledger().holds_publishes() {
+true => Box::pin(share_while_held(shared, segment, held)).await,
+false => None,
+};
             let of_sender = match sender {
                 Some(sender) => Some((
                     sender.bytes().acquire(held).await,
@@ -137,7 +149,8 @@ impl Admission {
                 )),
                 None => None,
             };
-            self.reserved(shared.publish_bytes.acquire(held).await, of_sender, throttle)
+            let of_broker = shared.publish_bytes.acquire(held).await;
+Reserved { of_held, ..self.reserved(of_broker, of_sender, throttle) }
         };
         if overload == Overload::Wait {
             return Ok(reserve.await);
@@ -187,7 +200,7 @@ impl Admission {
     ) -> Reserved {
         let Self { messages, payload_bytes, .. } = *self;
         let of_relayed = self.of_relayed.take();
-        Reserved { of_broker, of_sender, of_relayed, messages, payload_bytes, throttle }
+        Reserved { of_broker, of_sender, of_held: None, of_relayed, messages, payload_bytes, throttle }
     }
 }
 
@@ -197,6 +210,7 @@ impl Reserved {
         let publishing = Publishing {
             _of_sender: self.of_sender,
             _of_relayed: self.of_relayed,
+_of_held: self.of_held,
             payload_bytes: self.payload_bytes,
             is_counted: segment.id().topic.owner_of_half_log().is_none(),
             began: Instant::now(),
@@ -237,6 +251,18 @@ impl Publishing {
             }
         }
     }
+}
+
+/// Waits for the tenant's share of the bytes that backlog quotas may hold, or until the segment no longer holds batches.
+async fn share_while_held(shared: &Context, segment: &Segment, bytes: u64) -> Option<Share> {
+    let tenant = shared.shares.of(segment.topic().namespace().tenant().as_str());
+    let mut share = pin!(tenant.take(Pool::HeldBytes, bytes));
+    while segment.ledger().holds_publishes() {
+        if let Ok(share) = timeout(QUOTA_CHECK, &mut share).await {
+            return Some(share);
+        }
+    }
+    None
 }
 
 /// Whether a sender that has batches in flight must wait for their answers before it sends more. That is so while its tenant is

@@ -2,6 +2,7 @@
 
 mod admission;
 mod batch;
+mod backed_up;
 mod exclusive;
 mod inflate;
 mod joins;
@@ -40,7 +41,7 @@ pub(crate) use replayed::store as store_replayed;
 pub(crate) use routed::{store as store_routed, store_own};
 pub use rules::RuleCheck;
 pub(crate) use rules::check_ahead as check_rules_ahead;
-pub(crate) use service::serve as serve_stream;
+pub(crate) use backed_up::serve as serve_stream;
 pub(crate) use unary::admitted as publish_admitted;
 
 /// Whether a stream for another broker's segment is relayed: only if the client asks for it, and never twice (O6). Otherwise the

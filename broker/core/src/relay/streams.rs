@@ -2,6 +2,7 @@
 //! higher feature level than this broker's, since it could not forward frames that it does not know.
 
 use std::{
+future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
     task::{self, Poll},
@@ -18,15 +19,16 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{sync::mpsc, time::{Instant, sleep}};
 use tonic::{Request, Status, Streaming};
 
 use super::{ask::relay_to_owner, relayed};
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading},
-    limits::{Pool, Share, Tenant},
+    limits::{ALARM_TICK, Pool, Share, Tenant},
     listener::{Connection, Outbox},
+peers::STREAM_WINDOW_BYTES,
 };
 
 /// Frames of one stream that wait on their way to the owner.
@@ -34,6 +36,8 @@ const FRAMES_MAX: usize = 16;
 
 /// Bytes of payload in a frame.
 trait Weighed {
+    const HAS_DELIVERIES: bool = false;
+
     fn payload_bytes(&self) -> u64;
 }
 
@@ -59,6 +63,8 @@ impl Weighed for ConsumeFrame {
 }
 
 impl Weighed for ConsumeReply {
+    const HAS_DELIVERIES: bool = true;
+
     fn payload_bytes(&self) -> u64 {
         match &self.reply {
             Some(consume_reply::Reply::Delivery(delivery)) => delivery.payload.len() as u64,
@@ -107,7 +113,7 @@ where
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenPublish { route: Route::Direct.into(), feature_level, ..open };
     let first = PublishFrame { frame: Some(publish_frame::Frame::Open(open)) };
-    let (peers, _counted) = shared.peers.for_stream();
+    let (peers, _counted) = shared.peers.for_publish_stream();
     let way = (peers, connection.tenant());
     let open_at = move |address: String, frames: Request<ToOwner<PublishFrame>>| {
         let (peers, tenant) = way.clone();
@@ -257,8 +263,13 @@ where
     let mut held: Option<(R, Making)> = None;
     let mut notified = false;
     let mut draining = pin!(shared.draining.started());
+    let mut unsent = outbox.charge_unsent(0);
     outbox.push(first, 0);
     loop {
+        // While the client does not read, the owner fills the stream's window.
+        let held_bytes = held.as_ref().map_or(0, |(reply, _)| reply.payload_bytes() as usize);
+        let takes_replies = held.is_none() && outbox.is_open();
+        unsent.resize(if takes_replies { 0 } else { held_bytes + STREAM_WINDOW_BYTES as usize });
         let takes_frames = sending.is_none() && to_owner.is_some();
         let event = tokio::select! {
             biased;
@@ -266,7 +277,7 @@ where
             () = outbox.changed() => Event::Woken,
             sent = waits(&mut sending) => Event::Sent(sent),
             reservation = reservation(&mut held) => Event::Reservation(reservation),
-            reply = replies.next(), if held.is_none() && outbox.is_open() => Event::Reply(reply),
+            reply = next_reply(&mut replies, &tenant), if takes_replies => Event::Reply(reply),
             frame = inbound.next(), if takes_frames => Event::Frame(frame),
         };
         match event {
@@ -301,6 +312,8 @@ where
                 shared.metrics.relayed_bytes.inc_by(bytes);
                 if bytes == 0 {
                     outbox.push(reply, 0);
+                } else if let Some(permit) = shared.relay_bytes.to_client.try_acquire(bytes) {
+outbox.push_holding(reply, bytes as usize, Some(Arc::new(permit)));
                 } else {
                     let making = make_space(outbox, shared.relay_bytes.to_client.clone(), bytes);
                     held = Some((reply, making));
@@ -320,7 +333,22 @@ where
     }
 }
 
-/// Takes the frame's bytes from the budget before it is queued; they are given back when the transport takes the frame.
+/// Takes no deliveries while the tenant has too much unsent. Cancel-safe.
+async fn next_reply<R: Weighed>(replies: &mut Streaming<R>, tenant: &Tenant) -> Option<Result<R, Status>> {
+    loop {
+        let polled = poll_fn(|context| match R::HAS_DELIVERIES && tenant.has_too_much_unsent() {
+            true => Poll::Ready(None),
+            false => replies.poll_next_unpin(context).map(Some),
+        });
+        if let Some(reply) = polled.await {
+            return reply;
+        }
+        Box::pin(sleep(ALARM_TICK)).await;
+    }
+}
+
+/// Queues a frame: within the budget, or beyond it once the transport has taken all earlier ones. Its owner may not read it for long,
+/// so no stream waits for the budget, and half of that is left to single calls.
 fn send<F: Weighed + Send + 'static>(
     line: mpsc::Sender<Queued<F>>,
     frame: F,
@@ -329,11 +357,12 @@ fn send<F: Weighed + Send + 'static>(
 ) -> Sending {
     Box::pin(async move {
         let bytes = frame.payload_bytes();
-        let permit = if bytes > 0 {
-            Some((tenant.take(Pool::RelayBytes, bytes).await, budget.acquire(bytes).await))
-        } else {
-            None
-        };
+        let fits = bytes > 0 && budget.in_use() + bytes <= budget.total() / 2;
+        let take = || tenant.try_take(Pool::RelayBytes, bytes).zip(budget.try_acquire(bytes));
+        let permit = fits.then(take).flatten();
+        if bytes > 0 && permit.is_none() && line.reserve_many(FRAMES_MAX).await.is_err() {
+            return false;
+        }
         line.send((frame, permit)).await.is_ok()
     })
 }
@@ -343,9 +372,6 @@ fn send<F: Weighed + Send + 'static>(
 fn make_space<R: Send + 'static>(outbox: &Outbox<R>, budget: ByteBudget, bytes: u64) -> Making {
     let drained = outbox.drained();
     Box::pin(async move {
-        if let Some(permit) = budget.try_acquire(bytes) {
-            return Some(permit);
-        }
         tokio::select! {
             biased;
             permit = budget.acquire(bytes) => Some(permit),

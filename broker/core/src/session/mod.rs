@@ -25,6 +25,7 @@ mod coordinator;
 mod half;
 mod local_stream;
 mod lookup;
+mod memory;
 mod offsets;
 mod publish;
 mod relay;

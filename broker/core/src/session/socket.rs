@@ -9,7 +9,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, ReadBuf};
 
 use super::Accepted;
-use crate::listener::Incoming;
+use crate::listener::{Incoming, UnsentBytes};
 
 /// A connection's byte stream, behind TLS and the listener's timeouts. Dropping it frees the connection's slot in the limits.
 ///
@@ -19,6 +19,7 @@ pub struct Socket {
     pub(crate) accepted: Accepted,
     /// A byte that was read ahead.
     peeked: Option<u8>,
+    unsent: UnsentBytes,
 }
 
 pub(crate) enum Transport {
@@ -28,7 +29,12 @@ pub(crate) enum Transport {
 
 impl Socket {
     pub(crate) fn new(transport: Transport, accepted: Accepted) -> Self {
-        Self { transport, accepted, peeked: None }
+        Self { transport, unsent: accepted.charge_unsent(0), accepted, peeked: None }
+    }
+
+    /// Charges the bytes that the protocol has yet to write, in place of those of the last call.
+    pub fn charge_unsent(&mut self, bytes: usize) {
+        self.unsent.resize(bytes);
     }
 
     /// Waits for the next byte, and leaves it to be read. None if the connection ends first. Cancel-safe.

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::reader::{as_stored, compacted_from, cut, offset_of};
-use crate::{context::Context, errors::Refusal, ownership::Segment, storage_errors};
+use crate::{subscription::read_budget, context::Context, errors::Refusal, ownership::Segment, storage_errors};
 
 /// Most messages, and payload bytes, of one peek; a single batch may exceed them.
 const PEEK_MESSAGES_MAX: u64 = 1_000;
@@ -39,6 +39,8 @@ pub(super) async fn peek_here(
     // One read covers only one location, in memory or in a ledger, so several may be needed.
     let mut bytes = PEEK_BYTES_MAX.min(context.config.limits.outbox_bytes_max);
     let (mut deliveries, mut at, mut left, mut skipped) = (Vec::new(), from, most, 0);
+    let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
+    let _turn = context.large_reads.turn(read_budget::reader_of(segment, None), batch_bytes).await;
     let skip_until = Instant::now() + PEEK_SKIP_MAX;
     while left > 0 && bytes > 0 && at < stable && (skipped == 0 || Instant::now() < skip_until) {
         let read = ledger.read_for(format, Offset(at), bytes, (left + skipped) as usize).await;

@@ -1,15 +1,23 @@
 //! Divides the broker's budget for messages on their way to clients. A client that stops reading keeps its part, so the parts shrink
 //! once half of the budget is in use: hundreds of such clients still leave something for the others.
 
+use geminga_proto::ids::SubscriptionId;
 use geminga_runtime::budget::{ByteBudget, Permit};
 
 pub(crate) use crate::limits::is_large;
+use crate::{limits::BatchReader, ownership::Segment};
 
 /// One read takes at most this part of the free bytes while they are plenty, and while they are scarce.
 const PART: u64 = 8;
 const SCARCE_PART: u64 = 32;
 /// A budget with less left is treated as used up, unless the read wants less, bytes.
 const READ_BYTES_MIN: u64 = 64 * 1024;
+
+/// Deliveries count for the tenant of their topic.
+pub(crate) fn reader_of(segment: &Segment, subscription: Option<SubscriptionId>) -> BatchReader<'_> {
+    let tenant = segment.topic().namespace().tenant().as_str();
+    BatchReader { tenant, holder: (segment.id().topic, subscription) }
+}
 
 /// Whether a stream must have sent everything before more is read for it.
 pub(crate) fn is_scarce(budget: &ByteBudget) -> bool {

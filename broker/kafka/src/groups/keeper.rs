@@ -46,7 +46,8 @@ fn tick(kafka: &Arc<Kafka>, have_brokers_changed: bool) -> bool {
     let (core, metrics) = (&kafka.core, &kafka.metrics);
     let table = &mut *kafka.groups.table.lock();
     let (now_ms, stops) = (kafka.groups.now_ms(), core.is_draining());
-    let (mut groups, mut members, mut held) = (0, 0, Held::default());
+    let (mut groups, mut members, held) = (0, 0, &mut table.held);
+held.clear();
     let fence_floor = &mut table.fence_floor;
     table.entries.retain(|key, entry| {
         if stops || (have_brokers_changed && kafka.other_coordinator((&key.0, &key.1)).is_some()) {
@@ -80,7 +81,6 @@ fn tick(kafka: &Arc<Kafka>, have_brokers_changed: bool) -> bool {
         }
         stays
     });
-    table.held = held;
     metrics.groups.set(groups);
     metrics.members.set(members);
     !table.entries.is_empty()

@@ -18,15 +18,11 @@ use tokio::{
 
 use super::{attend::Attended, budget::Budget, not_coordinator, stored::Stored};
 use crate::failure::Failure;
-use geminga_core::Topic;
+use geminga_core::{ByteCharge, GroupMemory, Topic};
 
 const PATTERNS_KEPT: usize = 256;
 /// The memory of a group in addition to its members, in bytes.
 const GROUP_BYTES: usize = 2_048;
-/// A tenant holds at most this many times the free memory, as with all fair shares (S8).
-const TIMES_FREE: usize = 8;
-/// The limit on members' metadata and assignments, for all groups together.
-const BYTES_MAX: usize = 256 << 20;
 
 /// A group's id is unique within the namespace of its clients.
 pub(super) type Key = (NamespaceName, String);
@@ -68,8 +64,8 @@ impl Table {
 /// The memory of the groups.
 #[derive(Default)]
 pub(super) struct Held {
-    of_all: usize,
-    of_tenants: BTreeMap<TenantName, usize>,
+    memory: GroupMemory,
+    of_tenants: BTreeMap<TenantName, ByteCharge>,
 }
 
 impl Held {
@@ -77,14 +73,22 @@ impl Held {
         self.change(key, 0, GROUP_BYTES + entry.bytes);
     }
 
-    fn change(&mut self, (namespace, _): &Key, before: usize, now: usize) {
-        let of_tenant = self.of_tenants.entry(namespace.tenant().clone()).or_default();
-        (*of_tenant, self.of_all) = (*of_tenant + now - before, self.of_all + now - before);
+    pub(super) fn clear(&mut self) {
+        self.of_tenants.clear();
     }
 
-    fn has_capacity(&self, (namespace, _): &Key, adds: usize) -> bool {
-        let of_tenant = self.of_tenants.get(namespace.tenant()).unwrap_or(&0);
-        of_tenant + adds <= TIMES_FREE * BYTES_MAX.saturating_sub(self.of_all + adds)
+    fn change(&mut self, key: &Key, before: usize, now: usize) {
+        let charge = self.of_tenant(key);
+        charge.resize(charge.bytes() + now as u64 - before as u64);
+    }
+
+    fn has_capacity(&mut self, key: &Key, adds: usize) -> bool {
+        self.of_tenant(key).may_grow(adds as u64)
+    }
+
+    fn of_tenant(&mut self, (namespace, _): &Key) -> &mut ByteCharge {
+        let entry = self.of_tenants.entry(namespace.tenant().clone());
+        entry.or_insert_with_key(|tenant| self.memory.charge(tenant))
     }
 }
 
@@ -121,20 +125,19 @@ impl Entry {
     }
 }
 
-impl Default for Groups {
-    fn default() -> Self {
+impl Groups {
+pub(crate) fn new(memory: GroupMemory) -> Self {
+let held = Held { memory, ..Held::default() };
         Self {
             began: Instant::now(),
-            table: Mutex::default(),
+            table: Mutex::new(Table { held, ..Table::default() }),
             budget: Mutex::default(),
             some: Notify::new(),
             incomplete: Notify::new(),
             patterns: quick_cache::sync::Cache::new(PATTERNS_KEPT),
         }
     }
-}
 
-impl Groups {
     pub(super) fn now_ms(&self) -> u64 {
         self.began.elapsed().as_millis() as u64
     }
@@ -237,20 +240,4 @@ fn full((namespace, _): &Key) -> Failure {
         namespace.tenant()
     );
     Failure::new(Code::COORDINATOR_NOT_AVAILABLE, words)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_tenant_at_its_group_limit_leaves_capacity_for_another() {
-        let groups = Groups::default();
-        let makes = |namespace: &str, n: usize| {
-            let key = (NamespaceName::parse(namespace).expect("a name"), n.to_string());
-            groups.enter(&key, |_| ()).is_ok()
-        };
-        assert!(!(0..BYTES_MAX / GROUP_BYTES).all(|n| makes("acme/prod", n)));
-        assert!(!makes("acme/test", 0) && makes("acme/prod", 0) && makes("shop/prod", 0));
-    }
 }

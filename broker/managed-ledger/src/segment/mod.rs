@@ -115,6 +115,8 @@ pub(crate) struct Shared {
     policy: watch::Sender<Option<TierPolicy>>,
     errors: Mutex<offload::StepErrors>,
     is_compacting: AtomicBool,
+    /// See [`ManagedLedger::holds_publishes`].
+    holds_publishes: AtomicBool,
     end: watch::Sender<Offset>,
     /// The last stable offset. It changes under the lock of `end`.
     stable: AtomicU64,
@@ -269,6 +271,7 @@ pub(crate) fn start(
         policy: watch::Sender::new(None),
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
+holds_publishes: AtomicBool::new(false),
         end: watch::Sender::new(end),
         stable: AtomicU64::new(stable.0),
         stable_watch: watch::Sender::new(stable),

@@ -3,12 +3,12 @@
 //!
 //! Only messages below the last stable offset count. Otherwise a large transaction would block its own batches, at every retry.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::{Arc, atomic::Ordering}};
 
 use geminga_proto::ids::{Offset, SubscriptionId};
 use tokio::time::Instant;
 
-use super::{Shared, owner::Owner, publishing::Answer};
+use super::{ManagedLedger, Shared, owner::Owner, publishing::Answer};
 use crate::{
     backlog::{self, Backlog, share},
     cursor::Cursor,
@@ -104,6 +104,14 @@ impl Quota {
     }
 }
 
+impl ManagedLedger {
+    /// Whether the backlog quota would make a new batch wait.
+    #[must_use]
+    pub fn holds_publishes(&self) -> bool {
+        self.shared.holds_publishes.load(Ordering::Relaxed)
+    }
+}
+
 impl Owner {
     /// Checks each cursor's backlog. Over the quota, the oldest messages are evicted or producers are stopped; under it, held
     /// producers continue.
@@ -121,6 +129,7 @@ impl Owner {
             }
             None => (self.quota.over, self.quota.evicting) = (slowest, false),
         }
+self.shared.holds_publishes.store(self.quota.holds(), Ordering::Relaxed);
         self.release_held();
     }
 

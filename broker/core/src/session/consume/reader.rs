@@ -201,6 +201,8 @@ impl Session {
         (topic, segment): (&Topic, u32),
         (view, isolation): (LogView, Isolation),
     ) -> Result<Routed<Reader<'_>>, Refusal> {
+        let tenant = topic.name.namespace().tenant().as_str();
+        self.connection.unsent().count_for_named(tenant, &self.shared.shares);
         let deleted_below = topic.deleted_below(segment);
         let routed = self.route(protocol, topic.segment(segment)?).await?;
         Ok(routed.map(|segment| Reader { session: self, segment, deleted_below, view, isolation }))
@@ -377,6 +379,11 @@ impl Reader<'_> {
         from: u64,
         bytes_max: usize,
     ) -> Result<(Vec<ReadBatch<F::Batch>>, Offset), ReadFailure> {
+        // A batch within `bytes_max` has its share of the budget already.
+        let batch_bytes = self.segment.ledger().uncached_batch_bytes(Offset(from));
+        let unreserved = batch_bytes.saturating_sub(bytes_max as u64);
+        let reader = read_budget::reader_of(&self.segment, None);
+        let _turn = self.session.shared.large_reads.turn(reader, unreserved).await;
         let (mut from, deadline) = (Offset(from), Instant::now() + SKIP_MAX);
         loop {
             let (batches, next) = self.read_once(format, from, bytes_max).await?;

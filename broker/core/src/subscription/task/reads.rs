@@ -56,7 +56,8 @@ impl Dispatcher {
         self.due_start = self.due_start.and_then(|_| ledger.due_start(id));
         let rules = Withholding { recalls: ledger.recalls(), start: self.due_start };
         let waits = self.core.kind().is_shared();
-        let is_scarce = read_budget::is_scarce(budget);
+        let tenant = read_budget::reader_of(&self.segment, Some(id)).tenant;
+let is_scarce = read_budget::is_scarce(budget) || self.shared.shares.has_too_much_unsent(tenant);
         // Only shared subscriptions pass open transactions. All outcomes below the stable offset are known to any later read.
         let (stable, passes) = (ledger.stable_offset(), self.core.kind() == Kind::Shared);
         let is_readable = move |stored: &StoredBatch| passes || stored.base_offset < stable;
@@ -105,7 +106,7 @@ impl Dispatcher {
             return;
         }
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
-        let (holder, marks) = ((self.segment.id().topic, Some(id)), self.marks.clone());
+        let (segment, marks) = (Arc::clone(&self.segment), self.marks.clone());
         let start = self.due_start;
         let needed = (of == ReadOf::Replay)
             .then(|| self.core.needed(from, from.saturating_add(messages_max)));
@@ -113,7 +114,8 @@ impl Dispatcher {
             if yields {
                 yield_now().await;
             }
-            let turn = shared.large_reads.turn(holder, batch_bytes).await;
+            let reader = read_budget::reader_of(&segment, Some(id));
+let turn = shared.large_reads.turn(reader, batch_bytes).await;
             let budget = &shared.dispatch_bytes;
             let mut held = read_budget::share(budget, bytes_max);
             let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;

@@ -1,0 +1,184 @@
+//! During the memory alarm, each tenant is held to its max-min fair share of three parts of the memory limit.
+//!
+//! | part | a tenant beyond its share |
+//! |---|---|
+//! | objects | opens no new ones |
+//! | publishes | has one read at a time. Those that HTTP/2 has already buffered are refused |
+//! | deliveries | gets nothing more read for it, and loses the connections that have stopped reading |
+//!
+//! A share is never zero, so an alarm that never ends stops nobody.
+
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
+
+use tokio::time::sleep;
+
+use super::{Holder, Pool, Shares, Tenant};
+use crate::config::MemoryParts;
+
+/// During the alarm, shares are computed and waiters check them at this interval.
+pub(crate) const ALARM_TICK: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    Objects,
+    Publishes,
+    Deliveries,
+}
+
+impl Part {
+    pub(super) const ALL: [Self; 3] = [Self::Objects, Self::Publishes, Self::Deliveries];
+
+    pub(super) fn bytes(self, parts: &MemoryParts) -> u64 {
+        [parts.objects_bytes, parts.publishes_bytes, parts.deliveries_bytes][self as usize]
+    }
+
+    /// The part that clients enter through this pool. Later stages are not held back, since they free memory.
+    pub(super) fn entered_by(pool: Pool) -> Option<Self> {
+        match pool {
+            Pool::ObjectBytes => Some(Self::Objects),
+            Pool::ReadingBytes | Pool::ReserveBytes => Some(Self::Publishes),
+            _ => None,
+        }
+    }
+
+    fn pools(self) -> &'static [Pool] {
+        match self {
+            Self::Objects => &[Pool::ObjectBytes, Pool::GroupBytes],
+            Self::Publishes => &[
+                Pool::ReadingBytes,
+                Pool::ReserveBytes,
+                Pool::ReceivedBytes,
+                Pool::UncommittedBytes,
+                Pool::RoutingBytes,
+                Pool::RoutedBatchBytes,
+                Pool::PublishBytes,
+                Pool::RelayBytes,
+                Pool::InboxBytes,
+            ],
+            Self::Deliveries => &[Pool::UnsentBytes],
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Demand {
+    bytes: u64,
+    weight: u64,
+}
+
+/// Pure: the bytes for each unit of weight. Tenants below that keep what they have, and the others divide the rest.
+fn fair_share(total: u64, mut demands: Vec<Demand>) -> u64 {
+    demands.sort_unstable_by_key(|demand| demand.bytes.div_ceil(demand.weight));
+    let (mut left, mut weights) = (total, demands.iter().map(|demand| demand.weight).sum::<u64>());
+    for Demand { bytes, weight } in demands {
+        if weight == weights || bytes > left / weights * weight {
+            break;
+        }
+        (left, weights) = (left - bytes, weights - weight);
+    }
+    left / weights.max(1)
+}
+
+impl Holder {
+    fn held_of(&self, part: Part) -> u64 {
+        part.pools().iter().map(|pool| self.held[*pool as usize].load(SeqCst)).sum()
+    }
+
+    /// Whether the alarm is raised, and the tenant is more than `margin` bytes beyond its share.
+    pub(super) fn exceeds(&self, part: Part, margin: u64) -> bool {
+        let share = || self.common.fair_shares[part as usize].load(SeqCst) * self.weight;
+        self.common.parts.alarm.is_raised() && self.held_of(part) > share() + margin
+    }
+}
+
+impl Shares {
+    /// Keeps the shares up to date during each alarm. Runs until it is dropped.
+    pub(crate) async fn follow_alarm(self) {
+        let (alarm, metrics) = (&self.common.parts.alarm, &self.common.metrics);
+        loop {
+            alarm.raised().await;
+            metrics.alarms.inc();
+            metrics.alarm.set(1);
+            while alarm.is_raised() {
+                let holders: Vec<_> = self.known.lock().holders.values().cloned().collect();
+                self.divide_among(&holders);
+                sleep(ALARM_TICK).await;
+            }
+            self.divide_among(&[]);
+            metrics.alarm.set(0);
+        }
+    }
+
+    fn divide_among(&self, holders: &[std::sync::Arc<Holder>]) {
+        for part in Part::ALL {
+            let demands =
+                holders.iter().map(|it| Demand { bytes: it.held_of(part), weight: it.weight });
+            let share = fair_share(part.bytes(&self.common.parts), demands.collect());
+            self.common.fair_shares[part as usize].store(share, SeqCst);
+        }
+        self.common.freed.iter().for_each(tokio::sync::Notify::notify_waiters);
+    }
+
+    /// As [`Tenant::has_too_much_unsent`]. It takes no lock without the alarm.
+    pub(crate) fn has_too_much_unsent(&self, tenant: &str) -> bool {
+        self.common.parts.alarm.is_raised() && self.of(tenant).has_too_much_unsent()
+    }
+}
+
+impl Tenant {
+    /// Whether its clients must read what they were sent before they get more.
+    pub(crate) fn has_too_much_unsent(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.exceeds(Part::Deliveries, 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{iter::from_fn, pin::pin};
+
+    use futures::poll;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{config::Limits, limits::Object, metrics::Metrics};
+
+    proptest! {
+        #[test]
+        fn shares_fit_the_part_and_none_is_below_an_equal_one(
+            total in 0_u64..10_000,
+            tenants in prop::collection::vec((0_u64..5_000, 1_u64..=16), 1..12),
+        ) {
+            let demands = tenants.iter().map(|&(bytes, weight)| Demand { bytes, weight });
+            let share = fair_share(total, demands.collect());
+            let kept: u64 = tenants.iter().map(|(bytes, weight)| (share * weight).min(*bytes)).sum();
+            prop_assert!(kept <= total);
+            prop_assert!(share >= total / tenants.iter().map(|it| it.1).sum::<u64>());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_alarm_stops_only_the_largest_tenant_and_never_its_only_publish() {
+        let mut limits = Limits::default();
+        (limits.parts.publishes_bytes, limits.parts.objects_bytes) = (1_000, 16 << 20);
+        let shares = Shares::new(&limits, &Metrics::default());
+        let mut follows = pin!(shares.clone().follow_alarm());
+        let [large, small] = ["large", "small"].map(|name| shares.of(name));
+        let channels = from_fn(|| large.charge(Object::Channel).ok());
+        let _channels: Vec<_> = channels.take(3_000).collect();
+        let _routed = large.take(Pool::RoutingBytes, 5_000).await;
+        let _read = small.take(Pool::ReadingBytes, 300).await;
+
+        limits.parts.alarm.set(true);
+        assert!(poll!(&mut follows).is_pending());
+        assert!(large.charge(Object::Channel).is_err() && small.charge(Object::Channel).is_ok());
+        let _only = large.try_take(Pool::ReadingBytes, 100).expect("one at a time");
+        let mut second = pin!(large.take(Pool::ReadingBytes, 100));
+        assert!(small.try_take(Pool::ReadingBytes, 100).is_some());
+        assert!(poll!(&mut second).is_pending());
+
+        limits.parts.alarm.set(false);
+        sleep(2 * ALARM_TICK).await;
+        assert!(poll!(follows).is_pending() && poll!(second).is_ready());
+        assert!(large.charge(Object::Channel).is_ok());
+    }
+}

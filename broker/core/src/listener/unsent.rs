@@ -1,0 +1,131 @@
+//! Charges the bytes that wait for a client to its tenant, in whichever buffer they are, and finds the clients that do not read.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::{
+    config::MemoryParts,
+    limits::{ByteCharge, Pool, Shares, Tenant},
+};
+
+/// A client that reads less than this has stalled. Heartbeats on its other streams stay below it.
+const PROGRESS_BYTES: u64 = 64 << 10;
+
+/// Some of the bytes that wait for a connection. They count until this is dropped. The default counts for nobody.
+#[derive(Debug, Default)]
+pub struct UnsentBytes {
+    account: Option<Arc<UnsentAccount>>,
+    bytes: u64,
+}
+
+/// All of a connection's. They count for the tenant of its latest request.
+#[derive(Debug, Default)]
+pub(crate) struct UnsentAccount(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    bytes: u64,
+    charge: ByteCharge,
+    /// The bytes to write before the connection counts as reading. Zero once nothing is charged.
+    owed_bytes: u64,
+}
+
+impl UnsentBytes {
+    pub(super) fn new(account: Option<Arc<UnsentAccount>>) -> Self {
+        Self { account, bytes: 0 }
+    }
+
+    /// Other bytes of the same connection.
+    #[must_use]
+    pub fn another(&self, bytes: usize) -> Self {
+        let mut other = Self::new(self.account.clone());
+        other.resize(bytes);
+        other
+    }
+
+    pub fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes as u64);
+        if let Some(account) = self.account.as_ref().filter(|_| before != self.bytes) {
+            let state = &mut *account.0.lock();
+            state.bytes = state.bytes + self.bytes - before;
+            state.charge.resize(ByteCharge::in_steps(state.bytes));
+            if state.charge.bytes() == 0 {
+                state.owed_bytes = 0;
+            }
+        }
+    }
+}
+
+impl Drop for UnsentBytes {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl UnsentAccount {
+    pub(super) fn count_for(&self, tenant: &Tenant) {
+        let charge = &mut self.0.lock().charge;
+        if !charge.is_for(tenant.name()) {
+            *charge = tenant.charge_bytes(Pool::UnsentBytes, charge.bytes());
+        }
+    }
+
+    pub(crate) fn count_for_named(&self, tenant: &str, shares: &Shares) {
+        if !self.0.lock().charge.is_for(tenant) {
+            self.count_for(&shares.of(tenant));
+        }
+    }
+
+    pub(super) fn note_written(&self, bytes: usize) {
+        let owed = &mut self.0.lock().owed_bytes;
+        *owed = owed.saturating_sub(bytes as u64);
+    }
+
+    /// Resolves when the client has stalled while its tenant has too much unsent. Returns that tenant.
+    pub(super) async fn stalled(&self, parts: &MemoryParts) -> Tenant {
+        loop {
+            parts.alarm.raised().await;
+            {
+                let state = &mut *self.0.lock();
+                state.owed_bytes = state.charge.bytes().min(PROGRESS_BYTES);
+            }
+            sleep(parts.stall_max).await;
+            let state = self.0.lock();
+            if state.owed_bytes > 0 && state.charge.tenant().has_too_much_unsent() {
+                return state.charge.tenant();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::{config::Limits, metrics::Metrics};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_has_stalled_only_during_the_alarm_beyond_its_share_and_without_progress() {
+        let limits = Limits::default();
+        let (parts, account) = (&limits.parts, Arc::<UnsentAccount>::default());
+        account.count_for_named("acme", &Shares::new(&limits, &Metrics::default()));
+        let (share, long) = (parts.deliveries_bytes as usize, 3 * parts.stall_max);
+        let mut unsent = UnsentBytes::new(Some(Arc::clone(&account))).another(2 * share);
+        let mut stalled = pin!(account.stalled(parts));
+        assert!(timeout(long, &mut stalled).await.is_err());
+        parts.alarm.set(true);
+        unsent.resize(share);
+        assert!(timeout(long, &mut stalled).await.is_err());
+        unsent.resize(2 * share);
+        for _ in 0..10 {
+            account.note_written(PROGRESS_BYTES as usize);
+            assert!(timeout(parts.stall_max / 2, &mut stalled).await.is_err());
+        }
+        assert_eq!(timeout(long, stalled).await.unwrap().name(), "acme");
+    }
+}
