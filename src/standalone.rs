@@ -171,7 +171,7 @@ impl Standalone {
         }
         let lock = take(directory).await?;
         settings.memory.log();
-        settings.memory.size_broker(&mut settings.broker);
+        settings.memory.size_standalone(&mut settings.broker);
         settings.broker.spill_dir.get_or_insert_with(|| directory.clone());
         exposure::settle(directory, &mut settings.broker, settings.is_auth_chosen)?;
         crate::roles::offer_tls(&mut settings.broker);
@@ -253,7 +253,7 @@ impl Standalone {
                 quorum: quorum(count),
                 wrapping_producer_idle: settings.broker.kafka.producer_expires,
                 generation: cluster.generation,
-                ..settings.memory.managed_ledgers()
+                ..settings.memory.standalone_ledgers()
             },
             metrics: registry.with(ManagedLedgerMetrics::register),
             cold,

@@ -111,6 +111,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         tier_url: args.tier_url,
         take_new_incarnation: args.take_new_incarnation,
     };
+    settings.memory.watch(settings.broker.limits.parts.alarm.clone());
     let has_tls = settings.broker.links.tls.is_some();
     let standalone = Standalone::start(settings).await?;
     say_ready(&standalone, has_tls, global.output)?;

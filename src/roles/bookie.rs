@@ -32,6 +32,8 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let grace = settings.time("bookie.drain_grace_ms")?;
     let mut process =
         Process::start(tls::Member::Bookie, &id, settings, "bookie.health_listen").await?;
+    // Its buffers borrow nothing, so it only returns freed memory and warns.
+    process.memory.watch(Default::default());
     let is_new = geminga_bookie::is_new(&directory(&process.settings));
     let member = if is_new { Member::NewBookie } else { Member::Bookie };
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };

@@ -43,6 +43,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let mut process =
         Process::start(tls::Member::Broker, &config.id.clone(), settings, "broker.health_listen")
             .await?;
+    process.memory.watch(config.limits.parts.alarm.clone());
     config.links = process.access.links.clone();
     access::offer_tls(&mut config);
     let member = member(&process).await;

@@ -1,16 +1,17 @@
-//! Divides a process's memory among its buffers and caches.
+//! Divides a process's memory limit into parts that add up to it.
 //!
-//! Every bound is a share of one limit. The shares do not all fill at once, and several count the same bytes: a published batch is
-//! in flight, then waits for bookies, then lies in the tail cache. The rest of the limit is for code and topics.
+//! Clients may exceed their three parts, up to the cap of each stage, until the process reaches its high watermark. The caps overlap,
+//! and several count the same bytes: a published batch is read, then in flight, then waits for bookies.
 
 use geminga_bookie::BookieConfig;
-use geminga_broker::{BrokerConfig, ManagedLedgerConfig};
+use geminga_broker::{BrokerConfig, ManagedLedgerConfig, config::MemoryAlarm};
 use geminga_ledger::{
     LedgerClientConfig,
     bookie_rpc::{remote::RemoteConfig, serve::ServeConfig},
 };
 use geminga_runtime::{limits, units::ByteSize};
 
+use super::watermark;
 use crate::settings::{Effective, SettingsError};
 
 const KEY: &str = "memory.limit_bytes";
@@ -21,6 +22,35 @@ const LIMIT_MIN: u64 = 128 * MIB;
 const STANDALONE_DEFAULT: u64 = 256 * MIB;
 /// The default for a broker or bookie outside a container.
 const ROLE_DEFAULT: u64 = 2048 * MIB;
+
+/// Parts are given in this fraction of the limit.
+const UNITS: u64 = 32;
+/// The rest of the limit is for the work that is under way when the alarm is raised.
+const WATERMARK_UNITS: u64 = 24;
+
+/// A role's parts of the limit, in [`UNITS`].
+#[derive(Clone, Copy, Debug)]
+struct Parts {
+    objects: u64,
+    publishes: u64,
+    deliveries: u64,
+    segments: u64,
+    timers: u64,
+    tail_cache: u64,
+    catch_up_cache: u64,
+}
+
+const BROKER: Parts = Parts {
+    objects: 4,
+    publishes: 4,
+    deliveries: 2,
+    segments: 8,
+    timers: 4,
+    tail_cache: 4,
+    catch_up_cache: 4,
+};
+/// Smaller, since its bookie needs a part too.
+const STANDALONE: Parts = Parts { publishes: 3, tail_cache: 2, catch_up_cache: 3, ..BROKER };
 
 /// The memory that a process plans for, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +93,15 @@ impl Memory {
         tracing::info!(limit = %ByteSize(self.0), "buffers and caches are sized for this memory");
     }
 
+    /// From now on `alarm` is raised while this process is above its high watermark.
+    pub(crate) fn watch(self, alarm: MemoryAlarm) {
+        watermark::watch(self.part(WATERMARK_UNITS), alarm);
+    }
+
+    fn part(self, units: u64) -> u64 {
+        self.0 / UNITS * units
+    }
+
     /// The limit divided by `parts`, but from `least` to `most` MiB.
     fn share(self, parts: u64, least: u64, most: u64) -> u64 {
         (self.0 / parts).clamp(least * MIB, most * MIB)
@@ -73,14 +112,27 @@ impl Memory {
     }
 
     pub(crate) fn size_broker(self, config: &mut BrokerConfig) {
+        self.size_as(BROKER, config);
+    }
+
+    pub(crate) fn size_standalone(self, config: &mut BrokerConfig) {
+        self.size_as(STANDALONE, config);
+    }
+
+    fn size_as(self, parts: Parts, config: &mut BrokerConfig) {
         let limits = &mut config.limits;
+        limits.parts.objects_bytes = self.part(parts.objects);
+        limits.parts.publishes_bytes = self.part(parts.publishes);
+        limits.parts.deliveries_bytes = self.part(parts.deliveries);
+        limits.groups_bytes_max = self.part(parts.objects);
         limits.memory_bytes = self.0;
         limits.objects_bytes_max = self.0 / 2;
         limits.broker_bytes_max = self.share(8, 24, 2048);
         limits.connection_bytes_max = self.share(16, 16, 64);
         limits.publish_window_bytes = self.share(32, 8, 32);
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
-        limits.timers_bytes_max = self.share(8, 16, 2048);
+        limits.segments_bytes_max = self.part(parts.segments);
+        limits.timers_bytes_max = self.part(parts.timers);
         limits.reading_bytes_max = self.share(8, 16, 1024);
         limits.uncommitted_bytes_max = self.share(8, 24, 2048);
         // More than reading admits, so that a held queue's publishers wait there, where each connection has an allowance.
@@ -91,10 +143,18 @@ impl Memory {
     }
 
     pub(crate) fn managed_ledgers(self) -> ManagedLedgerConfig {
+        self.ledgers_as(BROKER)
+    }
+
+    pub(crate) fn standalone_ledgers(self) -> ManagedLedgerConfig {
+        self.ledgers_as(STANDALONE)
+    }
+
+    fn ledgers_as(self, parts: Parts) -> ManagedLedgerConfig {
         ManagedLedgerConfig {
-            cache_bytes: self.share(8, 16, 4095),
+            cache_bytes: self.part(parts.tail_cache).min(4095 * MIB),
             segment_cache_bytes: self.share(16, 16, 32),
-            catch_up_cache_bytes: self.share(6, 24, 2048),
+            catch_up_cache_bytes: self.part(parts.catch_up_cache).min(2048 * MIB),
             compaction_table_bytes: self.share(16, 8, 64),
             due_times_bytes: self.share(32, 8, 256),
             offload_bytes: self.share(12, 16, 512),
@@ -158,6 +218,78 @@ mod tests {
         config
     }
 
+    const PART_NAMES: [&str; 11] = [
+        "[connections, channels, streams and groups](../operate/tenants.md#memory-of-connections-channels-and-streams) | borrows; see the alarm",
+        "publishes and inboxes | borrows; see the alarm",
+        "deliveries that clients have not read | borrows; see the alarm",
+        "loaded segments | idle ones are unloaded",
+        "timers of [delayed messages](../clients/subscriptions.md#delayed-messages) | distant ones stay in storage",
+        "cache for the end of the log | evicts",
+        "cache and read-ahead for catch-up reads | evicts",
+        "a bookie's requests | they wait, or are answered as busy",
+        "a bookie's read buffers | further ones are freed after use",
+        "a bookie's maintenance | works in steps",
+        "the rest: schemas, uploads, compaction, indexes, the program | not enforced as a whole",
+    ];
+
+    /// The budgets of a standalone, a broker and a bookie, in the order of [`PART_NAMES`], without the rest.
+    fn budgets([standalone, broker, bookie]: [Memory; 3]) -> [Vec<u64>; 3] {
+        let with_broker = |memory: Memory, parts: Parts, maintenance: u64| {
+            let mut config = BrokerConfig::new("broker", ([127, 0, 0, 1], 0).into());
+            memory.size_as(parts, &mut config);
+            let (limits, caches) = (config.limits, memory.ledgers_as(parts));
+            vec![
+                limits.parts.objects_bytes,
+                limits.parts.publishes_bytes,
+                limits.parts.deliveries_bytes,
+                limits.segments_bytes_max,
+                limits.timers_bytes_max,
+                caches.cache_bytes,
+                caches.catch_up_cache_bytes,
+                0,
+                0,
+                maintenance,
+            ]
+        };
+        let (requests, storage) = (bookie.bookie_listener("").total_bytes_max, bookie.bookie());
+        let of_bookie = [requests as u64, storage.read_buffer_bytes as u64, storage.move_bytes];
+        [
+            // Its bookie's requests and read buffers are the bytes of its publishes and its catch-up cache.
+            with_broker(standalone, STANDALONE, standalone.bookie().move_bytes),
+            with_broker(broker, BROKER, 0),
+            [&[0; 7][..], &of_bookie].concat(),
+        ]
+    }
+
+    #[test]
+    fn the_budgets_of_every_role_leave_a_sixteenth_of_any_limit_for_the_rest() {
+        for limit in [LIMIT_MIN, 200 * MIB, STANDALONE_DEFAULT, ROLE_DEFAULT, 64 << 30] {
+            for budgets in budgets([Memory(limit); 3]) {
+                assert!(
+                    budgets.iter().sum::<u64>() <= limit - limit / 16,
+                    "{budgets:?} of {limit}"
+                );
+            }
+        }
+    }
+
+    fn rows_of_parts() -> Vec<String> {
+        let limits = [STANDALONE_DEFAULT, ROLE_DEFAULT, 4096 * MIB];
+        let mut columns = budgets(limits.map(Memory));
+        for (column, limit) in columns.iter_mut().zip(limits) {
+            column.extend([limit - column.iter().sum::<u64>(), limit]);
+        }
+        let names = PART_NAMES.into_iter().chain(["**`memory.limit_bytes`** |"]);
+        let row = |(row, name): (usize, &str)| {
+            let cells = columns.each_ref().map(|column| match column[row] {
+                0 => String::new(),
+                bytes => format!("{} MiB", bytes / MIB),
+            });
+            format!("| {name} | {} |", cells.join(" | "))
+        };
+        names.enumerate().map(row).collect()
+    }
+
     /// The manual's name of each buffer, its size, and the limit for one of its users.
     fn buffers(memory: Memory) -> Vec<(&'static str, u64, String)> {
         let limits = broker(memory).limits;
@@ -169,6 +301,7 @@ mod tests {
                 limits.objects_bytes_max,
                 String::new(),
             ),
+            ("Kafka groups and RocketMQ members", limits.groups_bytes_max, String::new()),
             (
                 "publish requests that are read over REST, Kafka, Pulsar and AMQP; other requests and a reserve each take a quarter as much again",
                 limits.reading_bytes_max,
@@ -181,7 +314,7 @@ mod tests {
                 String::new(),
             ),
             (
-                "published bytes that wait to be stored",
+                "published bytes that wait to be stored; backlog quotas hold a quarter of them at most",
                 limits.broker_bytes_max,
                 per(limits.connection_bytes_max, "connection"),
             ),
@@ -190,18 +323,7 @@ mod tests {
                 ledgers.client_bytes_max as u64,
                 per(ledgers.writer_bytes_max as u64, "segment"),
             ),
-            ("bytes in flight to consumers", limits.dispatch_bytes_max, String::new()),
-            (
-                "timers of [delayed messages](../clients/subscriptions.md#delayed-messages). The most distant messages stay in storage",
-                limits.timers_bytes_max,
-                String::new(),
-            ),
-            (
-                "cache for the end of the log",
-                caches.cache_bytes,
-                per(caches.segment_cache_bytes, "segment"),
-            ),
-            ("cache and read-ahead for catch-up reads", caches.catch_up_cache_bytes, String::new()),
+            ("bytes read ahead for consumers", limits.dispatch_bytes_max, String::new()),
             (
                 "[inboxes](../clients/requests.md#inboxes) and their messages. When it is full these are refused, or [spilled](../clients/amqp.md#exclusive-queues) for AMQP",
                 limits.inboxes_bytes_max,
@@ -222,20 +344,29 @@ mod tests {
 
     #[test]
     fn the_memory_table_of_the_manual_is_generated_from_the_shares() {
-        const HEAD: &str =
-            "| buffer or cache | share | at 256 MiB | at 2 GiB |\n|---|---|---|---|\n";
+        check_table(
+            "| part | when it is full | standalone | broker | bookie |\n|---|---|---|---|---|\n",
+            &rows_of_parts(),
+        );
         let sizes = buffers(Memory(256 * MIB)).into_iter().zip(buffers(Memory(2048 * MIB)));
         let rows = sizes.map(|((name, small, small_per), (_, large, large_per))| {
             let (parts, small, large) = (2048 * MIB / large, small / MIB, large / MIB);
             format!("| {name} | 1/{parts} | {small} MiB{small_per} | {large} MiB{large_per} |")
         });
-        let rows = rows.collect::<Vec<_>>().join("\n");
+        check_table(
+            "| stage | cap | at 256 MiB | at 2 GiB |\n|---|---|---|---|\n",
+            &rows.collect::<Vec<_>>(),
+        );
+    }
+
+    fn check_table(head: &str, rows: &[String]) {
+        let rows = rows.join("\n");
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/limits.md");
         let page = std::fs::read_to_string(path).unwrap();
-        let (before, rest) = page.split_once(HEAD).expect("the page has the table");
+        let (before, rest) = page.split_once(head).expect("the page has the table");
         let (shown, after) = rest.split_once("\n\n").expect("text follows the table");
         if std::env::var_os("UPDATE_DOCS").is_some() {
-            std::fs::write(path, format!("{before}{HEAD}{rows}\n\n{after}")).unwrap();
+            std::fs::write(path, format!("{before}{head}{rows}\n\n{after}")).unwrap();
         } else {
             assert_eq!(
                 shown, rows,
@@ -268,15 +399,9 @@ mod tests {
     }
 
     #[test]
-    fn full_buffers_and_caches_leave_a_quarter_of_any_limit_free() {
+    fn the_stages_fit_each_other_and_a_batch_at_any_limit() {
         for limit in [LIMIT_MIN, STANDALONE_DEFAULT, ROLE_DEFAULT, 64 << 30] {
-            let memory = Memory(limit);
-            let (limits, caches) = (broker(memory).limits, memory.managed_ledgers());
-            let sum = limits.broker_bytes_max
-                + limits.dispatch_bytes_max
-                + caches.cache_bytes
-                + caches.catch_up_cache_bytes;
-            assert!(sum <= limit / 4 * 3, "{sum} of {limit}");
+            let limits = broker(Memory(limit)).limits;
             assert!(limits.reading_bytes_max <= limit / 8);
             assert!(limits.routing_bytes_max >= limits.reading_bytes_max / 2 * 3);
             assert!(limits.publish_window_bytes >= limits.batch_bytes_max);

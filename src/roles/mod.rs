@@ -12,6 +12,7 @@ mod memory;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod operator;
 mod protocols;
+mod watermark;
 
 use std::{net::SocketAddr, os::unix::process::CommandExt, sync::Arc, time::Duration};
 

@@ -95,8 +95,8 @@ impl Outgoing {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-self.state.lock().buffer.bytes()
-}
+        self.state.lock().buffer.bytes()
+    }
 
     pub(crate) fn takes_replies(&self) -> bool {
         self.state.lock().reply_bytes < REPLY_BYTES_MAX

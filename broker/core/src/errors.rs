@@ -237,8 +237,8 @@ impl From<StoreError> for Refusal {
 #[must_use]
 pub fn unreadable(status: &Status) -> Refusal {
     if let Some(own) = of_peer(status) {
-return own;
-}
+        return own;
+    }
     if status.code() == Code::OutOfRange && status.message().contains("message length too large") {
         let message = "the frame is larger than this call allows";
         let refusal = Refusal::new(Reason::MessageTooLarge, message);

@@ -107,7 +107,10 @@ pub use self::{
     dispatchers::offset_ranges,
     errors::{Refusal, unreadable},
     escapes::{escape, unescape},
-    limits::{ByteCharge, GroupMemory, Charge, OBJECTS_BYTES_MAX, RequestBudget, RequestKind, RequestMemory, Share},
+    limits::{
+        ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, RequestBudget, RequestKind,
+        RequestMemory, Share,
+    },
     listener::{Inbound, OutboxStream, UnsentBytes},
     metrics::Metrics,
     ownership::ExternalRead,

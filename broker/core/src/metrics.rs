@@ -4,7 +4,7 @@ mod auth;
 mod balance;
 mod half;
 mod inboxes;
-mod memory;
+pub(crate) mod memory;
 mod schemas;
 mod transactions;
 

@@ -133,7 +133,7 @@ impl Peers {
             limits: Arc::new(config.limits.clone()),
             streams: Arc::default(),
             number: 0,
-is_for_publish_streams: false,
+            is_for_publish_streams: false,
         }
     }
 
@@ -310,7 +310,12 @@ is_for_publish_streams: false,
     #[boxed]
     async fn channel(&self, address: &str, tenant: &Tenant) -> Result<Channel, Refusal> {
         let (key, certificate) = (
-            (address.to_owned(), tenant.name().to_owned(), self.number, self.is_for_publish_streams),
+            (
+                address.to_owned(),
+                tenant.name().to_owned(),
+                self.number,
+                self.is_for_publish_streams,
+            ),
             self.links.tls.as_ref().map_or(0, |tls| tls.ends_at_s()),
         );
         {

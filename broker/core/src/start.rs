@@ -248,7 +248,11 @@ impl Core {
             peers,
             dispatch_bytes: ByteBudget::new(limits.dispatch_bytes_max),
             absences: Arc::clone(&absences),
-            large_reads: crate::limits::LargeReads::new(limits.dispatch_bytes_max, shares, tasks.clone()),
+            large_reads: crate::limits::LargeReads::new(
+                limits.dispatch_bytes_max,
+                shares,
+                tasks.clone(),
+            ),
             feature_level,
             timers: crate::dispatchers::TimerBudget::new(
                 limits.timers_bytes_max / geminga_dispatcher::TIMER_BYTES,

@@ -23,7 +23,10 @@ use prost::Message;
 use tonic::{Code, Status, metadata::MetadataMap, service::Routes};
 use tower::ServiceExt;
 
-use crate::{charged::{PublishBody, is_publish}, codec::{Replies, Requests}};
+use crate::{
+    charged::{PublishBody, is_publish},
+    codec::{Replies, Requests},
+};
 
 /// Probes and balancers have no credentials.
 const HEALTH: &str = "/grpc.health.v1.Health/";
@@ -154,7 +157,8 @@ impl Calls {
         }
         *request.headers_mut() = headers.into_headers();
         let mut request = match is_grpc && is_publish(request.uri().path()) {
-            true => request.map(|body| tonic::body::Body::new(PublishBody::new(body, session.clone(), false))),
+            true => request
+                .map(|body| tonic::body::Body::new(PublishBody::new(body, session.clone(), false))),
             false => request.map(tonic::body::Body::new),
         };
         session.attach_to(request.extensions_mut());
@@ -163,7 +167,11 @@ impl Calls {
 
     /// Adds a typed reason to the errors that tonic returns before a handler runs: a unary request that exceeds its frame limit, or
     /// that cannot be decoded.
-    async fn route(&self, request: Request<tonic::body::Body>, is_foreign: bool) -> Response<Answer> {
+    async fn route(
+        &self,
+        request: Request<tonic::body::Body>,
+        is_foreign: bool,
+    ) -> Response<Answer> {
         let Ok(response) = match is_foreign {
             true => (self.foreign.answer)(request).await,
             false => self.routes.clone().oneshot(request).await,
@@ -190,7 +198,7 @@ impl Calls {
             (self.limits.frame_bytes_max(), self.limits.consume_frame_bytes_max());
         let mut response = match call {
             BatchCall::PublishStream => {
-let body = PublishBody::new(body, session.clone(), true);
+                let body = PublishBody::new(body, session.clone(), true);
                 self.replies(session.publish_stream(Requests::new(body, of_producer).boxed())?)
             }
             BatchCall::Consume => {

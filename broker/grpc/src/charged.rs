@@ -73,7 +73,9 @@ impl Body for PublishBody {
         let Self { body, session, is_stream, lengths } = self.get_mut();
         let polled = Pin::new(body).poll_frame(context).map_err(StdError::from);
         match &polled {
-            Poll::Ready(Some(Ok(frame))) => lengths.pass(frame.data_ref().map_or(&[], |it| &it[..])),
+            Poll::Ready(Some(Ok(frame))) => {
+                lengths.pass(frame.data_ref().map_or(&[], |it| &it[..]))
+            }
             _ if *is_stream && lengths.missing == 0 => lengths.length = 0,
             _ => return polled,
         }

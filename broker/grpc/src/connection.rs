@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     calls::{BatchCall, Calls},
-charged::ChargedAnswer,
+    charged::ChargedAnswer,
     corked::Corked,
     group::{Group, GroupHandle},
     timer::AlarmTimer,
@@ -77,9 +77,9 @@ fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group
         let call = BatchCall::of(&request);
         is_stream.store(call.is_some_and(BatchCall::is_stream), Ordering::Relaxed);
         let unsent = accepted.charge_unsent(0);
-let charged = |answer| ChargedAnswer { answer, unsent };
-let response = Arc::clone(&calls).answer(accepted.clone(), call, request);
-response.map(|response| Ok::<_, Infallible>(response.map(charged))).boxed()
+        let charged = |answer| ChargedAnswer { answer, unsent };
+        let response = Arc::clone(&calls).answer(accepted.clone(), call, request);
+        response.map(|response| Ok::<_, Infallible>(response.map(charged))).boxed()
     });
     let http = builder.serve_connection(TokioIo::new(socket.clone()), service).into_owned();
     let (mut http, mut closing) =

@@ -117,8 +117,8 @@ async fn write(
         };
         let Some(Answer { body, held }) = answer else { continue };
         let mut response = header.answer(body);
-let _unsent = accepted.charge_unsent(response.remaining());
-to.write_all_buf(&mut response).await?;
+        let _unsent = accepted.charge_unsent(response.remaining());
+        to.write_all_buf(&mut response).await?;
         to.flush().await?;
         drop(held);
     }

@@ -113,9 +113,9 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-pub(crate) fn new(memory: GroupMemory) -> Self {
-Self { memory, ..Self::default() }
-}
+    pub(crate) fn new(memory: GroupMemory) -> Self {
+        Self { memory, ..Self::default() }
+    }
 
     /// Notes a receive. Returns the messages of an earlier answer to the same attempt, which has not reached the client. None beyond
     /// the limit on members.
@@ -129,7 +129,7 @@ Self { memory, ..Self::default() }
         self.sweep(now_ms);
         if self.member((id, group)).is_none() {
             let own = self.members_of.entry(id.0.clone()).or_default();
-let charge = self.memory.charge(group.topic.namespace().tenant());
+            let charge = self.memory.charge(group.topic.namespace().tenant());
             if self.members + *own >= MEMBERS_MAX || !charge.may_grow(MEMBER_BYTES) {
                 return None;
             }
@@ -155,7 +155,7 @@ let charge = self.memory.charge(group.topic.namespace().tenant());
         } else if now_ms.saturating_sub(last.at_ms) <= PROMPT_MS {
             last.is_confirmed.store(true, Relaxed);
         }
-member.update_charge();
+        member.update_charge();
         Some(lost)
     }
 
@@ -174,7 +174,7 @@ member.update_charge();
             let delivery = Arc::clone(&member.last);
             member.held.insert(id.clone(), Held { delivery, renewed_ms: at_ms, awaited_ms: at_ms });
         }
-member.update_charge();
+        member.update_charge();
         true
     }
 
@@ -249,7 +249,7 @@ member.update_charge();
         self.all.retain(|_, client| {
             client.members.retain(|_, member| {
                 member.held.retain(|_, held| since(held.renewed_ms) <= held.delivery.lease_ms);
-member.update_charge();
+                member.update_charge();
                 !member.held.is_empty() || since(member.received_ms) <= IDLE_MS_MAX
             });
             !client.members.is_empty() && since(client.heard_ms) <= SILENT_MS_MAX

@@ -19,6 +19,7 @@ use tonic::{
 
 use crate::{
     caller::{Caller, Shared},
+    clients::Clients,
     failure::Failure,
     heartbeats,
     metrics::RocketMqMetrics,
@@ -55,7 +56,7 @@ pub fn service(core: &CoreHandle, metrics: RocketMqMetrics) -> (Calls, Stop) {
     let shared = Shared {
         core: core.clone(),
         metrics,
-        clients: Default::default(),
+        clients: Clients::new(core.group_memory()).into(),
         checkers: Default::default(),
         unordered: Default::default(),
         stopping: stopping.clone(),

@@ -8,12 +8,12 @@ use geminga_proto::{
     CLUSTER_HEADER, CLUSTER_HEADER_SINCE,
     admin::v1::{
         CreateSubscriptionRequest, DeleteSubscriptionRequest, DeleteTopicRequest,
-        DescribeSubscriptionRequest, DescribeTopicRequest, ListBrokersRequest,
+        DescribeSubscriptionRequest, DescribeTopicRequest, ListBrokersRequest, SetPoliciesRequest,
     },
     reason::Reason,
     v1::{
-        AcceptUpTo, ConsumeFrame, OpenConsume, OpenPublish, PublishFrame, PublishRequest, Route,
-        Settle, SettleRequest, SubscriptionStart, WatchReply, WatchRequest, consume_frame,
+        AcceptUpTo, ConsumeFrame, OpenConsume, OpenPublish, Policies, PublishFrame, PublishRequest,
+        Route, Settle, SettleRequest, SubscriptionStart, WatchReply, WatchRequest, consume_frame,
         consume_reply, publish_frame, settle::Verb,
     },
 };
@@ -165,6 +165,45 @@ async fn relayed_bytes_are_bounded_and_who_does_not_read_stops_nobody() {
         assert!(pair.cluster.broker().held().relay_bytes <= RELAY_BYTES);
     }
     producer.publish(1, vec![1; 60_000]).await; // the other direction is not stopped either
+}
+
+#[tokio::test]
+async fn stalled_relayed_consumers_and_a_throttled_relayed_producer_stall_no_other_stream() {
+    let pair = Pair::start(|config| config.lease_ttl = TIMEOUT).await;
+    let (cluster, client) = (&pair.cluster, pair.cluster.client().await);
+    client.topic(TOPIC, 16).await;
+    let segment = pair.segment_of_other(TOPIC).await;
+    let publisher = Client::of(cluster.broker()).await;
+    let mut producer =
+        publisher.open_producer(publish_on(segment, Route::Relay)).await.expect("relayed");
+    for _ in 0..60 {
+        producer.publish(1, vec![1; 100_000]).await;
+    }
+    let open = |subscription| OpenConsume { subscription, ..consume_on(segment, Route::Relay) };
+    let (lazy, mut stalled) = (Client::of(cluster.broker()).await, Vec::new());
+    for number in 0..8 {
+        stalled.push(lazy.open_consumer(open(format!("lazy{number}"))).await.expect("relayed"));
+    }
+    for consumer in &stalled {
+        consumer.credit(1 << 40, 1 << 40).await;
+    }
+    eventually("their outboxes are full", async || cluster.broker().held().relay_bytes > 8 << 20)
+        .await;
+
+    let policies = Some(Policies { publish_messages_per_s: Some(0), ..Policies::default() });
+    let request = SetPoliciesRequest { scope: TOPIC.into(), policies, unset: Vec::new() };
+    client.admin().set_policies(request).await.expect("set");
+    let relayed = || cluster.metric("geminga_broker_relayed_bytes_total");
+    let before = relayed();
+    for _ in 0..8 {
+        let batch = producer.next_batch(1, vec![1; 1 << 20]);
+        producer.raw.send(publish_frame::Frame::Batch(batch)).await;
+    }
+    eventually("the owner's window is full", async || relayed() >= before + (8 << 20)).await;
+
+    let mut consumer = client.open_consumer(open("eager".into())).await.expect("relayed");
+    consumer.credit(60, 1 << 40).await;
+    assert_eq!(consumer.deliveries(60).await, Vec::from_iter(0..60));
 }
 
 #[tokio::test]

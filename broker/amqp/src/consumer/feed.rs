@@ -347,7 +347,7 @@ impl Feed {
             let bytes = delivery.payload.len() as u64;
             let waits = !self.client.out.takes_deliveries();
             let permit = waits.then(|| self.client.host.session().hold_delivery_bytes(bytes));
-let unsent = self.client.accepted.charge_unsent(delivery.payload.len());
+            let unsent = self.client.accepted.charge_unsent(delivery.payload.len());
             self.buffer.push_back((Batch::new(delivery), permit.flatten(), unsent));
         }
     }

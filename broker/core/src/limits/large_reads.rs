@@ -11,7 +11,10 @@ use bytes::Bytes;
 use geminga_proto::ids::{SubscriptionId, TopicId};
 use geminga_runtime::{budget::ByteBudget, tasks::Tasks};
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, time::{sleep, timeout}};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
 
 use super::{ALARM_TICK, Pool, Shares};
 

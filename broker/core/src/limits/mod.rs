@@ -25,6 +25,6 @@ pub(crate) use readers::ReaderRates;
 pub(crate) use remote_waits::RemoteWaits;
 pub use requests::{RequestBudget, RequestKind, RequestMemory};
 pub(crate) use segment::{SegmentLimits, limits_of};
-pub use shares::{ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, Share};
 pub(crate) use shares::{ALARM_TICK, Object, Pool, Shares, Tenant};
+pub use shares::{ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, Share};
 pub(crate) use threads::{TenantThreads, Threads};

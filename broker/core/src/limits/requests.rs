@@ -94,8 +94,12 @@ impl RequestBudget {
             let pooled = OptionFuture::from(pool.map(|pool| tenant.take(pool, bytes)));
             let beyond_pool = async {
                 if has_unfinished || pool.is_none() {
-                    let oversized = OptionFuture::from(pool.is_none().then(|| tenant.take_oversized(bytes)));
-return Source::Overdraft(Arc::new(Overdraft { _of_tenant: tenant.take(Pool::Overdraft, 1).await, _of_broker: oversized.await.flatten() }));
+                    let oversized =
+                        OptionFuture::from(pool.is_none().then(|| tenant.take_oversized(bytes)));
+                    return Source::Overdraft(Arc::new(Overdraft {
+                        _of_tenant: tenant.take(Pool::Overdraft, 1).await,
+                        _of_broker: oversized.await.flatten(),
+                    }));
                 }
                 // With the whole allowance, so that a connection has one request in the reserve at a time.
                 Source::Reserve {

@@ -26,7 +26,11 @@ use tokio::{sync::Notify, time::Instant};
 pub use self::charges::{ByteCharge, GroupMemory};
 pub(crate) use self::parts::ALARM_TICK;
 use self::parts::Part;
-use crate::{config::{Limits, MemoryParts}, errors::Refusal, metrics::{MemoryMetrics, Metrics}};
+use crate::{
+    config::{Limits, MemoryParts},
+    errors::Refusal,
+    metrics::{Metrics, memory::MemoryMetrics},
+};
 
 const TIMES_FREE: u64 = 8;
 /// Concurrent administrative calls, and lookups of topics and subscriptions. Further ones wait, in one queue per tenant.
@@ -201,7 +205,12 @@ impl Shares {
                 limits.inboxes_bytes_max,
                 limits.spill_bytes_max,
                 limits.objects_bytes_max,
-limits.groups_bytes_max,0,0,limits.broker_bytes_max / 4,limits.dispatch_bytes_max / 2,                CALLS_MAX,
+                limits.groups_bytes_max,
+                0,
+                0,
+                limits.broker_bytes_max / 4,
+                limits.dispatch_bytes_max / 2,
+                CALLS_MAX,
                 CHANGES_MAX,
                 LOOKUPS_MAX,
             ],
@@ -213,9 +222,9 @@ limits.groups_bytes_max,0,0,limits.broker_bytes_max / 4,limits.dispatch_bytes_ma
             compete_until_ms: AtomicU64::new(0),
             reached: metrics.auth.shares_reached.clone(),
             metrics: metrics.memory.clone(),
-parts: limits.parts.clone(),
-fair_shares: Part::ALL.map(|part| part.bytes(&limits.parts).into()),
-oversized: ByteBudget::new(limits.memory_bytes / 4),
+            parts: limits.parts.clone(),
+            fair_shares: Part::ALL.map(|part| part.bytes(&limits.parts).into()),
+            oversized: ByteBudget::new(limits.memory_bytes / 4),
         };
         let known = Arc::new(Mutex::new(Known::default()));
         let (memory, reported) = (&metrics.memory, Arc::clone(&known));
@@ -273,8 +282,9 @@ impl Holder {
         let (common, at) = (&self.common, pool as usize);
         let left = common.totals[at].saturating_sub(common.used[at].load(SeqCst) + amount);
         let held = self.held[at].load(SeqCst);
-        held == 0 || (held + amount <= left.saturating_mul(TIMES_FREE * self.weight)
-            && !Part::entered_by(pool).is_some_and(|part| self.exceeds(part, 0)))
+        held == 0
+            || (held + amount <= left.saturating_mul(TIMES_FREE * self.weight)
+                && !Part::entered_by(pool).is_some_and(|part| self.exceeds(part, 0)))
     }
 
     fn take(&self, pool: Pool, amount: u64) -> bool {

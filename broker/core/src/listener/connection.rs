@@ -13,7 +13,7 @@ use geminga_proto::{access::Principal, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
 
-use super::{Lifetime, absences::poll_unless, UnsentBytes, unsent::UnsentAccount};
+use super::{Lifetime, UnsentBytes, absences::poll_unless, unsent::UnsentAccount};
 use crate::{
     auth::{Caller, Pass},
     config::Limits,
@@ -69,7 +69,13 @@ struct OfRequest {
 
 impl OfRequest {
     fn new(pass: Pass, tenant: Tenant, is_login: bool) -> Arc<Self> {
-        Arc::new(Self { pass, tenant: Mutex::new(tenant), stream: Mutex::new(None), received: Mutex::new(None), is_login })
+        Arc::new(Self {
+            pass,
+            tenant: Mutex::new(tenant),
+            stream: Mutex::new(None),
+            received: Mutex::new(None),
+            is_login,
+        })
     }
 }
 
@@ -92,7 +98,8 @@ impl Connection {
             streams_max: AtomicUsize::new(limits.streams_per_connection_max),
             bytes: ByteBudget::new(limits.connection_bytes_max),
             requests: OnceLock::new(),
-unsent: Arc::default(),window: Mutex::default(),
+            unsent: Arc::default(),
+            window: Mutex::default(),
         };
         Self {
             inner: Arc::new(inner),

@@ -317,7 +317,7 @@ impl AsyncWrite for Incoming {
         this.check_killed(cx)?;
         match Pin::new(&mut this.stream).poll_write(cx, buf) {
             Poll::Pending => this.write_waits(cx),
-Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes))),
+            Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes))),
         }
     }
 
@@ -330,7 +330,7 @@ Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes)))
         this.check_killed(cx)?;
         match Pin::new(&mut this.stream).poll_write_vectored(cx, bufs) {
             Poll::Pending => this.write_waits(cx),
-Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes))),
+            Poll::Ready(written) => Poll::Ready(written.inspect(|bytes| this.wrote(*bytes))),
         }
     }
 

@@ -85,7 +85,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
     let state = State {
         replies: VecDeque::new(),
         bytes: 0,
-unsent: UnsentBytes::default(),
+        unsent: UnsentBytes::default(),
         traffic: Traffic::default(),
         end: None,
         ended: false,
@@ -330,7 +330,7 @@ impl<T> Buffer<T> {
             (waiting.bytes, waiting.held) = (0, None);
         }
         state.bytes = 0;
-state.unsent.resize(0);
+        state.unsent.resize(0);
         self.changed.notify_one();
         state.tell();
         self.drained.notify_waiters();

@@ -111,9 +111,9 @@ impl Admission {
         self.has_passed_rate =
             segment.publish_rate().try_pass(self.messages.into(), self.payload_bytes);
         let held = self.has_passed_rate.then_some(self.held_bytes)?;
-if segment.ledger().holds_publishes() {
-return None;
-}
+        if segment.ledger().holds_publishes() {
+            return None;
+        }
         let of_connection = sender.bytes().try_acquire(held)?;
         let of_broker = shared.publish_bytes.try_acquire(held)?;
         let of_tenant = sender.tenant().try_take(Pool::PublishBytes, held)?;
@@ -138,10 +138,10 @@ return None;
         };
         let held = self.held_bytes;
         let reserve = async {
-let of_held = match segment.ledger().holds_publishes() {
-true => Box::pin(share_while_held(shared, segment, held)).await,
-false => None,
-};
+            let of_held = match segment.ledger().holds_publishes() {
+                true => Box::pin(share_while_held(shared, segment, held)).await,
+                false => None,
+            };
             let of_sender = match sender {
                 Some(sender) => Some((
                     sender.bytes().acquire(held).await,
@@ -150,7 +150,7 @@ false => None,
                 None => None,
             };
             let of_broker = shared.publish_bytes.acquire(held).await;
-Reserved { of_held, ..self.reserved(of_broker, of_sender, throttle) }
+            Reserved { of_held, ..self.reserved(of_broker, of_sender, throttle) }
         };
         if overload == Overload::Wait {
             return Ok(reserve.await);
@@ -200,7 +200,15 @@ Reserved { of_held, ..self.reserved(of_broker, of_sender, throttle) }
     ) -> Reserved {
         let Self { messages, payload_bytes, .. } = *self;
         let of_relayed = self.of_relayed.take();
-        Reserved { of_broker, of_sender, of_held: None, of_relayed, messages, payload_bytes, throttle }
+        Reserved {
+            of_broker,
+            of_sender,
+            of_held: None,
+            of_relayed,
+            messages,
+            payload_bytes,
+            throttle,
+        }
     }
 }
 
@@ -210,7 +218,7 @@ impl Reserved {
         let publishing = Publishing {
             _of_sender: self.of_sender,
             _of_relayed: self.of_relayed,
-_of_held: self.of_held,
+            _of_held: self.of_held,
             payload_bytes: self.payload_bytes,
             is_counted: segment.id().topic.owner_of_half_log().is_none(),
             began: Instant::now(),

@@ -1,8 +1,8 @@
 //! The publish path, from a client's batch to its receipt: validate, reserve bytes, append in order, answer in order.
 
 mod admission;
-mod batch;
 mod backed_up;
+mod batch;
 mod exclusive;
 mod inflate;
 mod joins;
@@ -33,6 +33,7 @@ use crate::{
 
 pub(crate) use admission::{Admission, Overload};
 pub(crate) use admission::{Appending, not_stored_in_time, stops_pipelining};
+pub(crate) use backed_up::serve as serve_stream;
 pub use inflate::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
 pub(crate) use key_rule::Writer;
 pub(crate) use key_search::step as search_keys;
@@ -41,7 +42,6 @@ pub(crate) use replayed::store as store_replayed;
 pub(crate) use routed::{store as store_routed, store_own};
 pub use rules::RuleCheck;
 pub(crate) use rules::check_ahead as check_rules_ahead;
-pub(crate) use backed_up::serve as serve_stream;
 pub(crate) use unary::admitted as publish_admitted;
 
 /// Whether a stream for another broker's segment is relayed: only if the client asks for it, and never twice (O6). Otherwise the

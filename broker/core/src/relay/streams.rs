@@ -2,7 +2,7 @@
 //! higher feature level than this broker's, since it could not forward frames that it does not know.
 
 use std::{
-future::poll_fn,
+    future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
     task::{self, Poll},
@@ -19,7 +19,10 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::{sync::mpsc, time::{Instant, sleep}};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 use tonic::{Request, Status, Streaming};
 
 use super::{ask::relay_to_owner, relayed};
@@ -28,7 +31,7 @@ use crate::{
     errors::{Refusal, loading},
     limits::{ALARM_TICK, Pool, Share, Tenant},
     listener::{Connection, Outbox},
-peers::STREAM_WINDOW_BYTES,
+    peers::STREAM_WINDOW_BYTES,
 };
 
 /// Frames of one stream that wait on their way to the owner.
@@ -313,7 +316,7 @@ where
                 if bytes == 0 {
                     outbox.push(reply, 0);
                 } else if let Some(permit) = shared.relay_bytes.to_client.try_acquire(bytes) {
-outbox.push_holding(reply, bytes as usize, Some(Arc::new(permit)));
+                    outbox.push_holding(reply, bytes as usize, Some(Arc::new(permit)));
                 } else {
                     let making = make_space(outbox, shared.relay_bytes.to_client.clone(), bytes);
                     held = Some((reply, making));
@@ -334,7 +337,10 @@ outbox.push_holding(reply, bytes as usize, Some(Arc::new(permit)));
 }
 
 /// Takes no deliveries while the tenant has too much unsent. Cancel-safe.
-async fn next_reply<R: Weighed>(replies: &mut Streaming<R>, tenant: &Tenant) -> Option<Result<R, Status>> {
+async fn next_reply<R: Weighed>(
+    replies: &mut Streaming<R>,
+    tenant: &Tenant,
+) -> Option<Result<R, Status>> {
     loop {
         let polled = poll_fn(|context| match R::HAS_DELIVERIES && tenant.has_too_much_unsent() {
             true => Poll::Ready(None),

@@ -12,7 +12,10 @@ use tokio::{
 };
 
 use super::reader::{as_stored, compacted_from, cut, offset_of};
-use crate::{subscription::read_budget, context::Context, errors::Refusal, ownership::Segment, storage_errors};
+use crate::{
+    context::Context, errors::Refusal, ownership::Segment, storage_errors,
+    subscription::read_budget,
+};
 
 /// Most messages, and payload bytes, of one peek; a single batch may exceed them.
 const PEEK_MESSAGES_MAX: u64 = 1_000;

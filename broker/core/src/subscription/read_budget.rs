@@ -14,7 +14,10 @@ const SCARCE_PART: u64 = 32;
 const READ_BYTES_MIN: u64 = 64 * 1024;
 
 /// Deliveries count for the tenant of their topic.
-pub(crate) fn reader_of(segment: &Segment, subscription: Option<SubscriptionId>) -> BatchReader<'_> {
+pub(crate) fn reader_of(
+    segment: &Segment,
+    subscription: Option<SubscriptionId>,
+) -> BatchReader<'_> {
     let tenant = segment.topic().namespace().tenant().as_str();
     BatchReader { tenant, holder: (segment.id().topic, subscription) }
 }

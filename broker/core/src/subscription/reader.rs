@@ -360,7 +360,7 @@ impl Reader {
         }
         let batch_bytes = self.segment.ledger().uncached_batch_bytes(Offset(self.next));
         let reader = read_budget::reader_of(&self.segment, None);
-let turn = self.shared.large_reads.turn(reader, batch_bytes).await;
+        let turn = self.shared.large_reads.turn(reader, batch_bytes).await;
         let mut held = read_budget::share(&self.shared.dispatch_bytes, bytes);
         let bytes = held.as_ref().map_or(1, Permit::bytes);
         let CompactedRead { batches, next } = match self.batches(bytes, messages).await {

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use geminga_kafka_protocol::Code;
 use tokio::time::sleep;
 
-use super::{attend, stored, table::Held};
+use super::{attend, stored};
 use crate::Kafka;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -47,7 +47,7 @@ fn tick(kafka: &Arc<Kafka>, have_brokers_changed: bool) -> bool {
     let table = &mut *kafka.groups.table.lock();
     let (now_ms, stops) = (kafka.groups.now_ms(), core.is_draining());
     let (mut groups, mut members, held) = (0, 0, &mut table.held);
-held.clear();
+    held.clear();
     let fence_floor = &mut table.fence_floor;
     table.entries.retain(|key, entry| {
         if stops || (have_brokers_changed && kafka.other_coordinator((&key.0, &key.1)).is_some()) {

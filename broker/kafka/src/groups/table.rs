@@ -126,8 +126,8 @@ impl Entry {
 }
 
 impl Groups {
-pub(crate) fn new(memory: GroupMemory) -> Self {
-let held = Held { memory, ..Held::default() };
+    pub(crate) fn new(memory: GroupMemory) -> Self {
+        let held = Held { memory, ..Held::default() };
         Self {
             began: Instant::now(),
             table: Mutex::new(Table { held, ..Table::default() }),

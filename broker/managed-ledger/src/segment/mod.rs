@@ -271,7 +271,7 @@ pub(crate) fn start(
         policy: watch::Sender::new(None),
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
-holds_publishes: AtomicBool::new(false),
+        holds_publishes: AtomicBool::new(false),
         end: watch::Sender::new(end),
         stable: AtomicU64::new(stable.0),
         stable_watch: watch::Sender::new(stable),

@@ -3,7 +3,10 @@
 //!
 //! Only messages below the last stable offset count. Otherwise a large transaction would block its own batches, at every retry.
 
-use std::{collections::VecDeque, sync::{Arc, atomic::Ordering}};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+};
 
 use geminga_proto::ids::{Offset, SubscriptionId};
 use tokio::time::Instant;
@@ -129,7 +132,7 @@ impl Owner {
             }
             None => (self.quota.over, self.quota.evicting) = (slowest, false),
         }
-self.shared.holds_publishes.store(self.quota.holds(), Ordering::Relaxed);
+        self.shared.holds_publishes.store(self.quota.holds(), Ordering::Relaxed);
         self.release_held();
     }
 

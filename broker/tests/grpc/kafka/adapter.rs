@@ -260,6 +260,13 @@ impl Application for Kafka {
         check(self.ask(end).await?.error_code)
     }
 
+    async fn stall(&mut self, _: &Cluster, on: &Subscription) -> Result<(), Refused> {
+        for offset in 0..3 {
+            self.wire.send(&fetch(on.topic, &[(0, offset)], 10_000)).await;
+        }
+        Ok(())
+    }
+
     async fn subscribe(&mut self, _: &Cluster, to: &Subscription) -> Result<(), Refused> {
         self.assign_new_partitions(to).await?;
         // A consumer fetches at once.

@@ -51,6 +51,11 @@ pub(crate) trait Application: Adapter {
     /// Attaches to a durable subscription. A new one starts at the earliest message.
     async fn subscribe(&mut self, cluster: &Cluster, to: &Subscription) -> Result<(), Refused>;
 
+    /// Asks for the first three messages, and reads no answer.
+    async fn stall(&mut self, cluster: &Cluster, on: &Subscription) -> Result<(), Refused> {
+        self.subscribe(cluster, on).await
+    }
+
     /// The messages that have arrived, if any.
     async fn receive(&mut self, from: &Subscription) -> Result<Vec<Seen>, Refused>;
 

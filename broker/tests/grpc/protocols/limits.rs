@@ -10,10 +10,10 @@ use super::{grpc::Grpc, *};
 use crate::harness::{eventually, reason};
 
 /// The topic of a second tenant.
-const QUIET: Segment = Segment { topic: "quiet/a/t", number: 0 };
+pub(super) const QUIET: Segment = Segment { topic: "quiet/a/t", number: 0 };
 
 /// Creates the second tenant, and returns the token of one of its users.
-async fn quiet_tenant(cluster: &Cluster) -> String {
+pub(super) async fn quiet_tenant(cluster: &Cluster) -> String {
     let (admin, name) = (cluster.admin().await, geminga_client::topic_name(QUIET.topic));
     let name = name.expect("a name");
     admin.create_tenant(name.namespace().tenant()).await.expect("created");
@@ -22,7 +22,7 @@ async fn quiet_tenant(cluster: &Cluster) -> String {
     cluster.user("quiet/app", &["publish quiet"]).await
 }
 
-async fn set_publish_rate(cluster: &Cluster, publish_messages_per_s: Option<u64>) {
+pub(super) async fn set_publish_rate(cluster: &Cluster, publish_messages_per_s: Option<u64>) {
     let request = SetPoliciesRequest {
         scope: TOPIC.into(),
         policies: Some(Policies { publish_messages_per_s, ..Policies::default() }),

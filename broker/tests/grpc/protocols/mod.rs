@@ -1,4 +1,4 @@
-//! The behaviour that every protocol must have: grants, limits, drain, absences, relay and tracing, and the same messages and retention
+//! The behaviour that every protocol must have: grants, limits, overload, drain, absences, relay and tracing, and the same messages and retention
 //! as every other protocol on a topic.
 //!
 //! A protocol joins with one type that implements [`Adapter`] and [`Application`], and one line in `protocols!` below. The tests
@@ -14,6 +14,7 @@ mod limits;
 mod matrix;
 mod model;
 mod oracle;
+mod overload;
 mod relay;
 mod rest;
 mod retention;
@@ -56,6 +57,10 @@ macro_rules! suite {
             limits::a_publish_rate_slows_a_producer_down_and_loses_nothing,
             limits::a_publish_rate_of_zero_stores_nothing_until_it_is_removed,
             limits::an_oversized_message_is_refused_and_the_connection_goes_on,
+            overload::many_throttled_publishers_are_held_back_while_others_go_on,
+            overload::messages_larger_than_their_parts_pass_during_the_alarm,
+            overload::stalled_consumers_are_charged_and_are_closed_during_the_alarm,
+            overload::publishers_at_a_backlog_quota_leave_the_budget_to_other_topics,
             drain::a_stopping_owner_finishes_an_accepted_publish_and_sends_its_client_on,
             drain::a_stopping_broker_finishes_a_publish_that_it_relays,
             absence::a_request_that_waited_while_its_broker_was_paused_changes_nothing,

@@ -133,6 +133,14 @@ impl Application for Rest {
         self.post(&format!("/v1/transactions/{txn}/{end}"), json!({})).await.map(drop)
     }
 
+    async fn stall(&mut self, _: &Cluster, on: &Subscription) -> Result<(), Refused> {
+        let path = messages(Segment { topic: on.topic, number: 0 });
+        for offset in 0..3 {
+            self.request("GET", &format!("{path}&offset={offset}"), "").await?;
+        }
+        Ok(())
+    }
+
     async fn subscribe(&mut self, _: &Cluster, to: &Subscription) -> Result<(), Refused> {
         let settings = json!({"type": "SUBSCRIPTION_TYPE_SHARED"});
         let body =

@@ -30,7 +30,7 @@ pub(crate) struct RocketMq {
     address: String,
     sends: mpsc::Sender<pb::Message>,
     receipts: mpsc::Receiver<Result<u64, Refused>>,
-    _tasks: Tasks,
+    tasks: Tasks,
 }
 
 fn check(status: pb::Status) -> Result<(), Refused> {
@@ -63,7 +63,7 @@ impl Adapter for RocketMq {
                 let _or_dropped = answered.send(offset).await;
             }
         });
-        Ok(Self { client, address: broker.address().to_string(), sends, receipts, _tasks: tasks })
+        Ok(Self { client, address: broker.address().to_string(), sends, receipts, tasks })
     }
 
     async fn create_topic(&mut self, topic: &str) -> Result<(), Refused> {
@@ -132,6 +132,16 @@ impl Application for RocketMq {
             resolution: resolution.into(),
         };
         check(self.client.call::<pb::Answer>("EndTransaction", end).await.status.expect("a status"))
+    }
+
+    async fn stall(&mut self, cluster: &Cluster, on: &Subscription) -> Result<(), Refused> {
+        on.create_shared(cluster).await?;
+        let unread = self.client.unread(simple(on.topic, &on.name)).await?;
+        self.tasks.spawn("stalled consumer", async move {
+            let _unread = unread;
+            std::future::pending::<()>().await;
+        });
+        Ok(())
     }
 
     async fn subscribe(&mut self, cluster: &Cluster, to: &Subscription) -> Result<(), Refused> {

@@ -103,6 +103,16 @@ impl Mq {
         Ok(frames)
     }
 
+    /// The answer to a receive, of which nothing is read yet.
+    pub(super) async fn unread(
+        &self,
+        request: pb::ReceiveRequest,
+    ) -> Result<tonic::Streaming<pb::ReceiveResponse>, Status> {
+        let (mut grpc, codec) = (self.ready().await?, ProstCodec::default());
+        let answer = grpc.server_streaming(self.signed(request), path("ReceiveMessage"), codec);
+        Ok(answer.await?.into_inner())
+    }
+
     pub(super) async fn call<A: Message + Default + 'static>(
         &self,
         call: &str,

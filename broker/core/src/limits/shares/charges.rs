@@ -78,7 +78,8 @@ impl ByteCharge {
     pub(crate) fn check_received(&self, other_bytes: u64) -> Result<(), Refusal> {
         let Some((holder, pool)) = &self.account else { return Ok(()) };
         let own = self.bytes + other_bytes;
-        if !holder.exceeds(Part::Publishes, own) || holder.held[*pool as usize].load(SeqCst) <= own {
+        if !holder.exceeds(Part::Publishes, own) || holder.held[*pool as usize].load(SeqCst) <= own
+        {
             return Ok(());
         }
         holder.common.metrics.refused_publishes.inc();

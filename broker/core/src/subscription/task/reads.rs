@@ -57,7 +57,8 @@ impl Dispatcher {
         let rules = Withholding { recalls: ledger.recalls(), start: self.due_start };
         let waits = self.core.kind().is_shared();
         let tenant = read_budget::reader_of(&self.segment, Some(id)).tenant;
-let is_scarce = read_budget::is_scarce(budget) || self.shared.shares.has_too_much_unsent(tenant);
+        let is_scarce =
+            read_budget::is_scarce(budget) || self.shared.shares.has_too_much_unsent(tenant);
         // Only shared subscriptions pass open transactions. All outcomes below the stable offset are known to any later read.
         let (stable, passes) = (ledger.stable_offset(), self.core.kind() == Kind::Shared);
         let is_readable = move |stored: &StoredBatch| passes || stored.base_offset < stable;
@@ -115,7 +116,7 @@ let is_scarce = read_budget::is_scarce(budget) || self.shared.shares.has_too_muc
                 yield_now().await;
             }
             let reader = read_budget::reader_of(&segment, Some(id));
-let turn = shared.large_reads.turn(reader, batch_bytes).await;
+            let turn = shared.large_reads.turn(reader, batch_bytes).await;
             let budget = &shared.dispatch_bytes;
             let mut held = read_budget::share(budget, bytes_max);
             let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;

@@ -1,0 +1,153 @@
+//! Overload by one tenant: throttled and held publishers, stalled consumers and large messages. The tests raise the memory alarm by
+//! hand and never lower it, so they also show that it blocks nobody for ever.
+
+use futures::future::join_all;
+use geminga_broker::config::{MemoryAlarm, MemoryParts};
+use geminga_proto::v1::BacklogAction;
+
+use super::{
+    grpc::Grpc,
+    limits::{QUIET, quiet_tenant, set_publish_rate},
+    *,
+};
+use crate::harness::eventually;
+
+const PART_BYTES: u64 = 200_000;
+
+fn small_parts(config: &mut BrokerConfig, alarm: &MemoryAlarm) {
+    config.limits.parts = MemoryParts {
+        alarm: alarm.clone(),
+        publishes_bytes: PART_BYTES,
+        deliveries_bytes: PART_BYTES,
+        stall_max: Duration::from_millis(300),
+        ..MemoryParts::default()
+    };
+}
+
+fn unsent_bytes(cluster: &Cluster) -> u64 {
+    metric(cluster, r#"tenant_memory_bytes{tenant="public",kind="delivering""#)
+}
+
+/// Publishes as a client does, which connects again after a refusal.
+async fn publish_until_stored<A: Adapter>(broker: &Broker, token: &str, value: &str) {
+    let attempt = async || {
+        let mut client = connected::<A>(broker, token).await;
+        client.send(FIRST, Message::of(value)).await?;
+        client.stored().await
+    };
+    while let Err(refused) = Box::pin(attempt()).await {
+        assert!(matches!(refused, Refused::Retriable | Refused::Closed), "{refused:?}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+pub(super) async fn many_throttled_publishers_are_held_back_while_others_go_on<A: Adapter>() {
+    let alarm = MemoryAlarm::default();
+    let cluster = one_broker::<A>(|config| small_parts(config, &alarm)).await;
+    let (flood, quiet) =
+        (cluster.user("public/flood", &["publish public"]).await, quiet_tenant(&cluster).await);
+    let (broker, value) = (cluster.broker(), "x".repeat(100_000));
+    set_publish_rate(&cluster, Some(1)).await;
+    alarm.set(true);
+    let flood = join_all((0..12).map(|_| publish_until_stored::<A>(broker, &flood, &value)));
+    let others = async {
+        eventually("the flood is held back", async || {
+            metric(&cluster, "shares_reached_total") > 0
+                || metric(&cluster, "memory_refused_publishes_total") > 0
+        })
+        .await;
+        assert_eq!(connected::<A>(broker, &quiet).await.publish(QUIET, &value).await, Ok(0));
+        set_publish_rate(&cluster, None).await;
+    };
+    let both = futures::future::join(flood, Box::pin(others));
+    timeout(2 * TIMEOUT, both).await.expect("all are stored");
+    assert_eq!(metric(&cluster, "publish_messages_total"), 13);
+}
+
+pub(super) async fn messages_larger_than_their_parts_pass_during_the_alarm<A: Adapter>() {
+    let alarm = MemoryAlarm::default();
+    let cluster = one_broker::<A>(|config| {
+        small_parts(config, &alarm);
+        config.limits.parts.stall_max = TIMEOUT;
+    })
+    .await;
+    let (broker, value) = (cluster.broker(), "x".repeat(3 * PART_BYTES as usize));
+    alarm.set(true);
+    let all = join_all((0..3).map(|_| publish_until_stored::<A>(broker, ADMIN_TOKEN, &value)));
+    timeout(TIMEOUT, all).await.expect("all are stored");
+    assert!(admin::<A>(broker).await.read(FIRST, 2).await == Ok(value));
+    assert_eq!(metric(&cluster, "memory_evictions_total"), 0);
+}
+
+pub(super) async fn stalled_consumers_are_charged_and_are_closed_during_the_alarm<
+    A: Application,
+>() {
+    let alarm = MemoryAlarm::default();
+    let cluster = one_broker::<A>(|config| small_parts(config, &alarm)).await;
+    let (broker, quiet) = (cluster.broker(), quiet_tenant(&cluster).await);
+    let mut quiet = connect_and_publish::<A>(broker, Some(&quiet), QUIET).await.expect("stored");
+    // More than the sockets buffer.
+    let (mut producer, value) = (admin::<Grpc>(broker).await, "x".repeat(3 << 20));
+    for value in [&value, &value, &value, "last"] {
+        producer.publish(FIRST, value).await.expect("stored");
+    }
+    let mut stalled = Vec::new();
+    for number in 0..3 {
+        let name = format!("stalled{number}");
+        let to = Subscription { topic: TOPIC, name, is_typed: false };
+        let mut client = admin::<A>(broker).await;
+        Box::pin(client.stall(&cluster, &to)).await.expect("subscribed");
+        stalled.push(client);
+    }
+    eventually("they are charged", async || unsent_bytes(&cluster) > 2 * PART_BYTES).await;
+    assert_eq!(metric(&cluster, "memory_evictions_total"), 0);
+
+    alarm.set(true);
+    assert_eq!(admin::<A>(broker).await.read(QUIET, 0).await, Ok("x".to_owned()));
+    eventually("they are closed", async || {
+        metric(&cluster, "memory_evictions_total") > 0 && unsent_bytes(&cluster) <= PART_BYTES
+    })
+    .await;
+    assert_eq!(producer.read(FIRST, 3).await, Ok("last".to_owned()));
+    assert_eq!(quiet.publish(QUIET, "x").await, Ok(1));
+}
+
+pub(super) async fn publishers_at_a_backlog_quota_leave_the_budget_to_other_topics<A: Adapter>() {
+    const BUDGET: u64 = 100_000;
+    let cluster = Cluster::start_as(|settings| {
+        // The quota holds a batch for this long.
+        settings.managed.create_timeout = 3 * TIMEOUT;
+        settings.broker.limits.broker_bytes_max = BUDGET;
+        A::configure(&mut settings.broker);
+    })
+    .await;
+    let (admin, broker, value) = (cluster.client().await, cluster.broker(), "x".repeat(20_000));
+    let healthy = Segment { topic: "public/default/healthy", number: 0 };
+    admin.topic(TOPIC, 1).await;
+    admin.topic(healthy.topic, 1).await;
+    let idle = Subscription { topic: TOPIC, name: "idle".into(), is_typed: false };
+    idle.create_shared(&cluster).await.expect("created");
+    let mut held = Vec::new();
+    for _ in 0..8 {
+        held.push(connect_and_publish::<A>(broker, None, FIRST).await.expect("stored"));
+    }
+    let backlog_action = Some(BacklogAction::Hold.into());
+    let quota = Policies { backlog_quota_bytes: Some(1), backlog_action, ..Policies::default() };
+    set_policies(&cluster, TOPIC, quota, &[]).await;
+    let mut probe = Grpc::connect(broker, None).await.expect("connected");
+    until("the quota is in force", async || {
+        probe.send(FIRST, Message::of("x")).await.expect("sent");
+        (cluster.metric("geminga_managed_ledger_publish_held_total") > 0).then_some(())
+    })
+    .await;
+    for client in &mut held {
+        client.send(FIRST, Message::of(&value)).await.expect("sent");
+    }
+    // A queue has one batch in flight.
+    let waiters = if A::ROUTES_TO_QUEUES { 0 } else { 7 };
+    eventually("the rest waits", async || metric(&cluster, "shares_reached_total") >= waiters)
+        .await;
+    let mut other = A::connect(broker, None).await.expect("connected");
+    other.send(healthy, Message::of(&value)).await.expect("sent");
+    assert_eq!(other.stored().await, Ok(()));
+}
