@@ -134,10 +134,12 @@ pub(super) async fn publishers_at_a_backlog_quota_leave_the_budget_to_other_topi
     let backlog_action = Some(BacklogAction::Hold.into());
     let quota = Policies { backlog_quota_bytes: Some(1), backlog_action, ..Policies::default() };
     set_policies(&cluster, TOPIC, quota, &[]).await;
+    let batches = cluster.managed_metrics.publish_held.clone();
+    cluster.registry.with(|registry| registry.register("held_batches", "", batches));
     let mut probe = Grpc::connect(broker, None).await.expect("connected");
     until("the quota is in force", async || {
         probe.send(FIRST, Message::of("x")).await.expect("sent");
-        (cluster.metric("geminga_managed_ledger_publish_held_total") > 0).then_some(())
+        (cluster.metric("held_batches_total") > 0).then_some(())
     })
     .await;
     for client in &mut held {
