@@ -108,8 +108,11 @@ pub use self::{
     dispatchers::offset_ranges,
     errors::{Refusal, unreadable},
     escapes::{escape, unescape},
-    limits::{Charge, OBJECTS_BYTES_MAX, RequestBudget, RequestKind, RequestMemory, Share},
-    listener::{Inbound, OutboxStream},
+    limits::{
+        ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, RequestBudget, RequestKind,
+        RequestMemory, Share,
+    },
+    listener::{Inbound, OutboxStream, UnsentBytes},
     metrics::Metrics,
     ownership::ExternalRead,
     relay::Steps,

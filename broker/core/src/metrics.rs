@@ -5,7 +5,7 @@ mod backlog;
 mod balance;
 mod half;
 mod inboxes;
-mod memory;
+pub(crate) mod memory;
 mod schemas;
 mod transactions;
 
