@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{
     Code, Failure, Format, Global, args, confirm::confirm, consume::Printer, half, listing, output,
-    record::Shown, split, tier,
+    policy, record::Shown, split, tier,
 };
 
 const TENANT: [&str; 3] = ["name", "namespaces", "created_at"];
@@ -159,7 +159,7 @@ pub(crate) async fn tenant(command: TenantCommand, global: &Global) -> Result<()
         }
         TenantCommand::Describe { name } => {
             let found = admin.tenant(&TenantName::parse(&name)?).await?;
-            output::page(global.output, &TENANT, &tenant_row(&found))?;
+            describe_tenant(&found, global.output)?;
         }
         TenantCommand::Delete { name } => {
             admin.delete_tenant(&TenantName::parse(&name)?).await?;
@@ -305,6 +305,24 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
             admin.delete_topic(&name).await?;
             output::note(&format!("deleted topic {name}"));
         }
+    }
+    Ok(())
+}
+
+fn describe_tenant(tenant: &Tenant, format: Format) -> Result<(), Failure> {
+    let is_table = matches!(format, Format::Table);
+    let totals = tenant.totals.iter().map(|total| {
+        let [used, limit] = [total.used, total.limit].map(|value| match is_table {
+            true => Value::from(policy::amount(&total.policy, value)),
+            false => Value::from(value),
+        });
+        json!({ "policy": total.policy, "used": used, "limit": limit })
+    });
+    let (mut row, totals) = (tenant_row(tenant), Vec::from_iter(totals));
+    row["totals"] = totals.clone().into();
+    output::page(format, &TENANT, &row)?;
+    if is_table {
+        output::section("", &["policy", "used", "limit"], &totals)?;
     }
     Ok(())
 }

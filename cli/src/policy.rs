@@ -129,6 +129,24 @@ fn help(name: &str) -> &'static str {
         "topics_max" => "Maximum topics per namespace",
         "transaction_timeout_ms_max" => "Longest timeout that a transaction may ask for",
         "transactions_max" => "Maximum open transactions per tenant",
+        "tenant_stored_bytes_max" => {
+            "Maximum bytes that a tenant's topics store together; publishes are refused above it"
+        }
+        "tenant_segments_max" => "Maximum segments of a tenant's topics together",
+        "tenant_namespaces_max" => "Maximum namespaces of a tenant",
+        "tenant_connections_max" => "Maximum client connections of a tenant",
+        "tenant_publish_messages_per_s" => {
+            "Publish rate limit of a whole tenant, in messages per second"
+        }
+        "tenant_publish_bytes_per_s" => {
+            "Publish rate limit of a whole tenant, in payload bytes per second"
+        }
+        "tenant_deliver_messages_per_s" => {
+            "Delivery rate limit of a whole tenant, in messages per second"
+        }
+        "tenant_deliver_bytes_per_s" => {
+            "Delivery rate limit of a whole tenant, in payload bytes per second"
+        }
         "compact_after_bytes" => {
             "A segment is compacted when this much has been published since its last compaction"
         }
@@ -182,6 +200,14 @@ fn shown(unit: Unit, value: u64) -> String {
         Unit::Word(words) => {
             words.iter().find(|(_, number)| *number == value).unwrap_or(&words[0]).0.to_owned()
         }
+    }
+}
+
+/// A value of this policy for people. A size is rounded.
+pub(crate) fn amount(policy: &str, value: u64) -> String {
+    match FIELDS.iter().find(|field| field.name == policy).map(unit) {
+        Some(Unit::Size) => output::size(value),
+        _ => value.to_string(),
     }
 }
 

@@ -106,11 +106,17 @@ async fn the_documentation_page_of_metrics_is_what_the_roles_serve() {
     let producer = client.producer("held").build().await.expect("a producer");
     let open = client.transaction().begin().await.expect("begun");
     open.send(&producer, Message::new("x")).await.expect("queued");
+    let total =
+        geminga_proto::v1::Policies { tenant_segments_max: Some(100), ..Default::default() };
+    client.admin().set_policies("public", total, Vec::new()).await.expect("set");
     let broker = eventually("the backlog and the transaction are reported", async || {
         let page = cluster.metrics("broker-0").await?;
         let has = |name: &str| page.contains(&format!("\ngeminga_broker_{name}{{"));
-        (has("subscription_backlog_age_seconds") && has("segment_open_transactions"))
-            .then_some(page)
+        (has("subscription_backlog_age_seconds")
+            && has("segment_open_transactions")
+            && has("tenant_limit")
+            && has("tenant_usage"))
+        .then_some(page)
     })
     .await;
     let bookie = cluster.metrics("bookie-0").await.expect("served");

@@ -12,6 +12,7 @@ use geminga_proto::{
     access::{Action, Scope},
     ids::{SegmentId, TopicId},
     internal::v1::{SegmentReply, segment_request::Verb},
+    names::TenantName,
     reason::Reason,
     v1::{GoAway, OwnerHint},
 };
@@ -26,7 +27,7 @@ use tonic::Status;
 
 use crate::{
     auth::{Authorized, Authorizer, Pass},
-    catalog::{Catalog, MetadataCache},
+    catalog::{Catalog, MetadataCache, totals},
     config::{BrokerConfig, Mode},
     dispatchers::TimerBudget,
     errors::Refusal,
@@ -118,10 +119,30 @@ impl Context {
         // A request that needs no grant does not mark its connection as admitted.
         let Some(about) = self.authorizer.admit(connection.pass(), request)? else { return Ok(()) };
         let pass = connection.pass();
+        if let Some(tenant) =
+            about.tenant().filter(|_| pass.moves_messages() && !request.is_change())
+        {
+            self.count_connection(connection, tenant)?;
+        }
         // An admin must get in to end a shortage of memory, and another broker's connection serves all tenants.
         connection.count_sparing(self.tenant(pass, Some(&about)), || {
             pass.is_relayed
                 || self.authorizer.scopes(&pass.caller, Action::Operate).contains(&Scope::Cluster)
+        })
+    }
+
+    /// Counts a connection in a tenant's total, until it is closed.
+    ///
+    /// # Errors
+    /// TENANT_LIMIT.
+    pub(crate) fn count_connection(
+        &self,
+        connection: &Connection,
+        tenant: &TenantName,
+    ) -> Result<(), Refusal> {
+        connection.count_in_total(tenant, || {
+            let Some(set) = self.services.policies.of_tenant(tenant) else { return Ok(None) };
+            self.services.totals.connect(tenant, set.limit(totals::CONNECTIONS)).map(Some)
         })
     }
 

@@ -47,6 +47,7 @@ const ORDER: &[&str] = &[
     "half",
     "console",
     "balancer",
+    "usage",
     "admin",
     "discovery",
     "tier",

@@ -97,6 +97,7 @@ mod subscription;
 mod tier;
 mod transactions;
 mod unloading;
+mod usage;
 
 pub use self::{
     auth::{basic_credentials, kafka_acl},

@@ -14,11 +14,14 @@ use geminga_proto::{
     v1::{Partitioner, PublishRequest, QueueSettings, SubscriptionSettings, SubscriptionType},
 };
 use geminga_runtime::boxed;
-use tokio::time::timeout;
+use tokio::{sync::OwnedMutexGuard, time::timeout};
 
 use crate::{
     auth::Pass,
-    catalog::{Beginning, Leftover, Limit, NewTopic, State, Subscription, Topic, queue_settings},
+    catalog::{
+        self, Beginning, Leftover, Limit, NewTopic, State, Subscription, Topic, queue_settings,
+        totals,
+    },
     config::Mode,
     context::SharedContext,
     errors::Refusal,
@@ -34,7 +37,7 @@ const TRIES_MAX: u32 = 16;
 /// Creates a topic if its namespace is below the topic limit.
 ///
 /// # Errors
-/// INVALID_NAME for the name of a partition of a topic with Pulsar's partitioner; TOO_MANY_TOPICS; as [`create_topic_unlimited`].
+/// INVALID_NAME for the name of a partition of a topic with Pulsar's partitioner; TOO_MANY_TOPICS; TENANT_LIMIT; as [`create_topic_unlimited`].
 #[boxed]
 pub(crate) async fn create_topic(
     context: &SharedContext,
@@ -54,8 +57,64 @@ pub(crate) async fn create_topic(
             return Err(Refusal::new(Reason::InvalidName, message));
         }
         check_topic_limit(context, name.namespace()).await?;
+        let growth = Growth::To(new.segments.max(1));
+        return within_total(context, name, growth, create_topic_unlimited(context, name, new))
+            .await;
     }
     create_topic_unlimited(context, name, new).await
+}
+
+/// A change of a topic's number of segments.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Growth {
+    To(u32),
+    ByOne,
+}
+
+/// Runs a change that adds segments to a topic, if its tenant may have them. Exact, except for concurrent changes through
+/// different brokers.
+///
+/// # Errors
+/// TENANT_LIMIT; BUSY while the broker starts; that of `change`.
+pub(crate) async fn within_total<T>(
+    context: &SharedContext,
+    name: &TopicName,
+    growth: Growth,
+    change: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let turn = admit_segments(context, name, growth).await?;
+    let changed = change.await?;
+    if turn.is_some() {
+        // The next change counts in the cache.
+        let scope = catalog::Scope::Topic(name.clone());
+        context.services.policies.catch_up(&context.catalog, &context.metadata_cache, &scope).await;
+    }
+    Ok(changed)
+}
+
+/// Returns the tenant's turn to add segments, if it has a limit.
+#[boxed]
+async fn admit_segments(
+    context: &SharedContext,
+    name: &TopicName,
+    growth: Growth,
+) -> Result<Option<OwnedMutexGuard<()>>, Refusal> {
+    let set = context.services.policies.get(&context.catalog, Some(name.namespace())).await?;
+    let Some(limit) = set.limit(totals::SEGMENTS) else { return Ok(None) };
+    let (tenant, cache) = (name.namespace().tenant(), &context.metadata_cache);
+    let turn = context.services.totals.growing(tenant).lock_owned().await;
+    let starting = || Refusal::new(Reason::Busy, "the broker is still starting");
+    let used = cache.segments_of(tenant).ok_or_else(starting)?;
+    let existing = cache.topic_named(name).map_or(0, |topic| topic.segments.len() as u64);
+    let added = match growth {
+        Growth::To(segments) => u64::from(segments).saturating_sub(existing),
+        Growth::ByOne => 1,
+    };
+    if added > 0 && used + added > limit.most {
+        let state = format!("tenant {tenant} has {used} segments, this would add {added}");
+        return Err(totals::reached(limit, totals::SEGMENTS, &state, "delete unused topics"));
+    }
+    Ok(Some(turn))
 }
 
 /// Refuses partitions that would hide other topics from Pulsar clients.
@@ -176,7 +235,8 @@ pub(crate) async fn grow_topic(
         }
         Ok(())
     };
-    let grown = context.catalog.change_topic(topic, grow).await?;
+    let change = Box::pin(context.catalog.change_topic(topic, grow));
+    let grown = within_total(context, &topic.name, Growth::To(segments), change).await?;
     tracing::info!(topic = %grown.name, segments, epoch = grown.layout_epoch, "topic has the requested number of segments");
     Ok(grown)
 }

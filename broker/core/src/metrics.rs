@@ -7,12 +7,14 @@ mod half;
 mod inboxes;
 pub(crate) mod memory;
 mod schemas;
+mod totals;
 mod transactions;
 
 pub(crate) use auth::AuthMetrics;
 use backlog::BacklogGauge;
 pub(crate) use backlog::BacklogTable;
 use std::sync::atomic::AtomicU64;
+pub(crate) use totals::TotalOf;
 
 use geminga_runtime::metrics::Counted;
 use prometheus_client::{
@@ -155,6 +157,7 @@ geminga_runtime::metrics! {
         pub inboxes: inboxes::InboxMetrics;
         pub balance: balance::BalanceMetrics;
         pub memory: memory::MemoryMetrics;
+        pub totals: totals::TotalMetrics;
     }
     init = Self::start_at_zero;
 }

@@ -267,6 +267,10 @@ impl Segments for SegmentsService {
         let shared = &self.0;
         let connection = Connection::of(&request, &shared.config.limits);
         shared.admit(&connection, request.get_ref()).map_err(|refusal| shared.refused(refusal))?;
+        if request.get_ref().usage {
+            let usage = Some(shared.services.totals.report.lock().clone());
+            return Ok(Response::new(ReportReply { usage, ..ReportReply::default() }));
+        }
         let of_load = shared.services.balancer.report(shared, request.get_ref()).await;
         match of_load.map_err(|refusal| shared.refused(refusal))? {
             Some(reply) => Ok(Response::new(reply)),

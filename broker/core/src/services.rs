@@ -4,13 +4,14 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    balancer, catalog, config::BrokerConfig, console, metrics::Metrics, schemas, session,
+    balancer, catalog, config::BrokerConfig, console, limits, metrics::Metrics, schemas, session,
     subscription, transactions,
 };
 
 pub(crate) struct Services {
     pub coordinators: transactions::Hosting,
     pub policies: catalog::PolicyCache,
+    pub totals: limits::Totals,
     pub registries: schemas::Registries,
     pub inboxes: subscription::inboxes::Inboxes,
     pub give_backs: subscription::GiveBacks,
@@ -27,6 +28,7 @@ impl Services {
         Self {
             coordinators: transactions::Hosting::default(),
             policies: catalog::PolicyCache::new(),
+            totals: limits::Totals::default(),
             registries: schemas::Registries::new(config.limits.schemas_bytes_max),
             inboxes: subscription::inboxes::Inboxes::new(config, metrics.inboxes.spilled.clone()),
             give_backs: subscription::GiveBacks::default(),

@@ -207,6 +207,7 @@ impl Core {
             setter,
             lease_status: lease_status.clone(),
             peers: peers.clone(),
+            rates: Default::default(),
             absences: Arc::clone(&absences),
             store: store.clone(),
             catalog: catalog.clone(),
@@ -279,6 +280,7 @@ impl Core {
         tasks.spawn("idle subscriptions", subscription::expire_idle(Arc::clone(&shared)));
         tasks.spawn("always-on dispatchers", subscription::keep_running(Arc::clone(&shared)));
         tasks.spawn("tracker", shared.services.tracker.clone().keep(Arc::clone(&shared)));
+        tasks.spawn("usage exchange", crate::usage::run(Arc::clone(&shared)));
         let balancer = shared.services.balancer.clone();
         tasks.spawn("load balancer", balancer.keep(Arc::clone(&shared)));
         let resolver = transactions::participant::resolve_after_loads(Arc::clone(&shared));

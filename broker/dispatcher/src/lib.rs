@@ -22,11 +22,9 @@
 //! - `due_index`: the due times that the subscriptions of a segment share; the only state behind a lock;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
 //! - `affinity`: segment affinity, which decides which of very many consumers have a stream on every segment;
-//! - `bucket`: token buckets for rate limits;
 //! - `looked`: counts the cost of an event, for tests.
 
 mod affinity;
-mod bucket;
 mod core;
 mod due_index;
 mod failover;
@@ -42,7 +40,6 @@ pub use self::core::{
     SettleRefused, Suspect, TIMER_BYTES, Tally, Verb, name_for_call,
 };
 pub use affinity::Affinity;
-pub use bucket::{Bucket, Rate, Rates, Throttle};
 pub use due_index::DueIndex;
 pub use failover::active_on;
 pub use key_table::{KeyRange, hash_owner, rebalanced};

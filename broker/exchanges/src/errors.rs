@@ -19,9 +19,13 @@ pub fn reply(refusal: &Refusal) -> (u16, String) {
             (403, "ACCESS_REFUSED")
         }
         (_, Reason::Internal) => (541, "INTERNAL_ERROR"),
-        (_, Reason::TooManyTopics | Reason::TooManySubscriptions | Reason::TooManyConsumers) => {
-            (406, "PRECONDITION_FAILED")
-        }
+        (
+            _,
+            Reason::TooManyTopics
+            | Reason::TenantLimit
+            | Reason::TooManySubscriptions
+            | Reason::TooManyConsumers,
+        ) => (406, "PRECONDITION_FAILED"),
         (_, reason) => match reason.code() {
             tonic::Code::NotFound => (404, "NOT_FOUND"),
             tonic::Code::ResourceExhausted => (506, "RESOURCE_ERROR"),

@@ -122,9 +122,10 @@ impl From<Refusal> for Failure {
             }
             Reason::ReadDamaged => Code::CORRUPT_MESSAGE,
             Reason::ConsumerExists => Code::UNKNOWN_MEMBER_ID,
-            Reason::TooManyTopics | Reason::TooManySubscriptions | Reason::ProducerFenced => {
-                Code::POLICY_VIOLATION
-            }
+            Reason::TooManyTopics
+            | Reason::TenantLimit
+            | Reason::TooManySubscriptions
+            | Reason::ProducerFenced => Code::POLICY_VIOLATION,
             // Deleted at this moment: the next try finds it gone.
             Reason::SubscriptionNotFound | Reason::AlreadyExists => Code::NOT_ENOUGH_REPLICAS,
             Reason::TxnFenced => Code::INVALID_PRODUCER_EPOCH,

@@ -42,7 +42,7 @@ fn code_of(reason: Reason) -> ServerError {
         Reason::ConsumerExists | Reason::TooManyConsumers => ServerError::ConsumerBusy,
         Reason::ProducerExists | Reason::TooManyProducers => ServerError::ProducerBusy,
         Reason::ProducerFenced => ServerError::ProducerFenced,
-        Reason::BacklogQuota | Reason::SubscriptionFull => {
+        Reason::BacklogQuota | Reason::StorageQuota | Reason::SubscriptionFull => {
             ServerError::ProducerBlockedQuotaExceededException
         }
         Reason::IncompatibleSchema | Reason::InvalidSchema => ServerError::IncompatibleSchema,
@@ -52,9 +52,10 @@ fn code_of(reason: Reason) -> ServerError {
         Reason::TxnUnknown => ServerError::TransactionNotFound,
         Reason::TxnConflict => ServerError::TransactionConflict,
         // A retry helps only after somebody has acted, and clients would hide the cause behind a timeout.
-        Reason::TooManyTopics | Reason::TooManySubscriptions | Reason::TooManyTransactions => {
-            ServerError::NotAllowedError
-        }
+        Reason::TooManyTopics
+        | Reason::TenantLimit
+        | Reason::TooManySubscriptions
+        | Reason::TooManyTransactions => ServerError::NotAllowedError,
         reason if reason.retry() == Retry::Never => ServerError::NotAllowedError,
         _ => ServerError::ServiceNotReady,
     }

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-async fn set(client: &Client, scope: &str, policies: Policies, unset: &[&str]) {
+pub(crate) async fn set(client: &Client, scope: &str, policies: Policies, unset: &[&str]) {
     let unset = unset.iter().map(|name| (*name).into()).collect();
     let request = SetPoliciesRequest { scope: scope.into(), policies: Some(policies), unset };
     client.admin().set_policies(request).await.expect("set");

@@ -51,6 +51,7 @@ mod tier;
 mod tier_janitor;
 mod timers;
 mod topics;
+mod totals;
 mod transactions;
 mod types;
 mod unique_names;

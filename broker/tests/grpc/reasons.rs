@@ -73,7 +73,7 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::SubscriptionFull | Reason::InvalidFilter => crate::queues::force(wanted).boxed(),
         Reason::RateLimited => rate_limited().boxed(),
         Reason::TooManyTopics => too_many_topics().boxed(),
-        Reason::TenantLimit | Reason::StorageQuota => too_many_topics().boxed(),
+        Reason::TenantLimit | Reason::StorageQuota => crate::totals::force(wanted).boxed(),
         Reason::TooManySubscriptions => too_many_subscriptions().boxed(),
         Reason::NewerVersion => newer_version().boxed(),
         Reason::StreamSilent => stream_silent().boxed(),

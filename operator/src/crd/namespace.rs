@@ -43,6 +43,7 @@ pub struct TopicNamespaceSpec {
     /// Namespace-level policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("!has(self.transactionsMax)").message("transactionsMax is a policy of tenants"))]
+    #[x_kube(validation = Rule::new(super::policies::has_no_totals()).message("totals are policies of tenants"))]
     pub policies: Option<PolicySpec>,
     /// The effect on the server of deleting this object. A namespace that is not empty is never deleted.
     #[serde(default)]

@@ -123,6 +123,38 @@ pub struct PolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub transactions_max: Option<i64>,
+    /// Maximum bytes that a tenant's topics store together; publishes are refused above it. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
+    pub tenant_stored_bytes_max: Option<i64>,
+    /// Maximum segments of a tenant's topics together. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
+    pub tenant_segments_max: Option<i64>,
+    /// Maximum namespaces of a tenant. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
+    pub tenant_namespaces_max: Option<i64>,
+    /// Maximum client connections of a tenant. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
+    pub tenant_connections_max: Option<i64>,
+    /// Publish rate limit of a whole tenant, in messages per second. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
+    pub tenant_publish_messages_per_s: Option<i64>,
+    /// Publish rate limit of a whole tenant, in payload bytes per second. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
+    pub tenant_publish_bytes_per_s: Option<i64>,
+    /// Delivery rate limit of a whole tenant, in messages per second. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
+    pub tenant_deliver_messages_per_s: Option<i64>,
+    /// Delivery rate limit of a whole tenant, in payload bytes per second. Cannot be set on a namespace or a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_152_921_504_606_846_976_i64))]
+    pub tenant_deliver_bytes_per_s: Option<i64>,
     /// Whether a Pulsar producer's messages are dropped if they repeat a sequence id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deduplication: Option<bool>,
@@ -156,6 +188,23 @@ fn number(value: &Value) -> Option<u64> {
         Some("EvictOldest") => Some(3),
         _ => value.as_u64().or(value.as_bool().map(u64::from)),
     }
+}
+
+/// The validation rule of the levels below a tenant.
+pub(super) fn has_no_totals() -> String {
+    let totals = geminga_proto::policies::totals();
+    Vec::from_iter(totals.map(|field| format!("!has(self.{})", camel_case(field.name))))
+        .join(" && ")
+}
+
+fn camel_case(name: &str) -> String {
+    let mut words = name.split('_');
+    let mut camel = words.next().unwrap_or_default().to_owned();
+    for word in words {
+        camel.extend(word.chars().next().map(|c| c.to_ascii_uppercase()));
+        camel.push_str(word.get(1..).unwrap_or_default());
+    }
+    camel
 }
 
 fn snake_case(name: &str) -> String {
@@ -193,16 +242,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    fn camel_case(name: &str) -> String {
-        let mut words = name.split('_');
-        let mut camel = words.next().unwrap_or_default().to_owned();
-        for word in words {
-            camel.extend(word.chars().next().map(|c| c.to_ascii_uppercase()));
-            camel.push_str(word.get(1..).unwrap_or_default());
-        }
-        camel
-    }
 
     /// The highest value of a policy that is no number in a spec.
     fn highest_word(field: &Field) -> Option<Value> {

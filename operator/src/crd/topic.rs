@@ -65,6 +65,7 @@ pub struct TopicSpec {
     #[x_kube(validation = Rule::new("!has(self.topicsMax)").message("topicsMax is a policy of namespaces, not of a topic"))]
     #[x_kube(validation = Rule::new("!has(self.transactionTimeoutMsMax)").message("transactionTimeoutMsMax is a policy of namespaces, not of a topic"))]
     #[x_kube(validation = Rule::new("!has(self.transactionsMax)").message("transactionsMax is a policy of tenants"))]
+    #[x_kube(validation = Rule::new(super::policies::has_no_totals()).message("totals are policies of tenants"))]
     pub policies: Option<PolicySpec>,
     /// The effect on the server of deleting this object. Retain keeps the topic with its messages and subscriptions.
     #[serde(default)]

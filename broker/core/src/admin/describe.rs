@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use geminga_dispatcher::Rate;
 use geminga_managed_ledger::{BacklogAction, StoredSummary, TierPolicy};
 use geminga_metadata::TXN_OPS_MAX;
 use geminga_proto::{
@@ -152,13 +151,16 @@ pub(crate) fn tier(segment: &Segment) -> SegmentTier {
 
 /// The policies that apply to a segment, if any.
 fn in_force(policy: Option<&TierPolicy>, limits: &SegmentLimits) -> Option<Policies> {
-    let per_s = |rate: Option<Rate>| rate.map(|rate| rate.per_s);
     let most = |limit: Option<Limit>| limit.map(|limit| limit.most);
     let in_force = Policies {
-        publish_messages_per_s: per_s(limits.publish.messages),
-        publish_bytes_per_s: per_s(limits.publish.bytes),
-        deliver_messages_per_s: per_s(limits.deliver.messages),
-        deliver_bytes_per_s: per_s(limits.deliver.bytes),
+        publish_messages_per_s: limits.publish.messages,
+        publish_bytes_per_s: limits.publish.bytes,
+        deliver_messages_per_s: limits.deliver.messages,
+        deliver_bytes_per_s: limits.deliver.bytes,
+        tenant_publish_messages_per_s: limits.tenant_publish.messages,
+        tenant_publish_bytes_per_s: limits.tenant_publish.bytes,
+        tenant_deliver_messages_per_s: limits.tenant_deliver.messages,
+        tenant_deliver_bytes_per_s: limits.tenant_deliver.bytes,
         producers_max: most(limits.producers_max),
         consumers_max: most(limits.consumers_max),
         ..policy.map(of_tier).unwrap_or_default()

@@ -3,7 +3,7 @@
 use geminga_proto::admin::v1::{GetPoliciesRequest, PoliciesResponse, SetPoliciesRequest};
 
 use crate::{
-    catalog::{Effective, PolicyChange, Scope},
+    catalog::{Effective, PolicyChange, Scope, totals},
     context::Context,
     errors::Refusal,
     feature_level::Feature,
@@ -35,6 +35,11 @@ pub(crate) async fn set(
     if set.retention_expires_groups.or(set.delete_acknowledged).is_some() {
         let message = "this policy can be set once every broker and bookie is upgraded";
         let level = geminga_proto::RETENTION_RULE_SINCE;
+        context.feature_level.check(level, message, context.catalog.store()).await?;
+    }
+    if totals::set_in(&set).next().is_some() {
+        let message = "a tenant's totals can be set once every broker and bookie is upgraded";
+        let level = geminga_proto::TENANT_TOTALS_SINCE;
         context.feature_level.check(level, message, context.catalog.store()).await?;
     }
     context.catalog.change_policies(&scope, &change).await?;

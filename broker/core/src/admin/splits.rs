@@ -18,7 +18,7 @@ use crate::{
     context::SharedContext,
     errors::Refusal,
     feature_level::Feature,
-    lifecycle,
+    lifecycle::{self, Growth},
     ownership::{Segment, UnorderedClients},
     relay, storage_errors,
 };
@@ -44,7 +44,8 @@ pub(crate) async fn split_segment(
         return Ok(SplitSegmentResponse { topic, child, unordered: Vec::new() });
     }
     let at = split_point(context, &topic, parent, at)?;
-    let unordered = ask(context, &topic, parent, SplitAt { at, dry_run, unordered }).await?;
+    let split = Box::pin(ask(context, &topic, parent, SplitAt { at, dry_run, unordered }));
+    let unordered = lifecycle::within_total(context, &topic.name, Growth::ByOne, split).await?;
     let topic = match dry_run {
         true => topic.with_split(at, Offset(0)),
         false => stored(context, topic.id).await?,
@@ -62,7 +63,7 @@ pub(crate) async fn split_segment(
 /// As [`split_segment`] and [`lifecycle::grow_topic`].
 pub(crate) async fn grow_topic(
     context: &SharedContext,
-    mut topic: Topic,
+    topic: Topic,
     segments: u32,
     unordered: bool,
 ) -> Result<Topic, Refusal> {
@@ -71,6 +72,17 @@ pub(crate) async fn grow_topic(
     }
     lifecycle::check_segments(context, segments)?;
     context.require(Feature::Splits).await?;
+    let name = topic.name.clone();
+    let splits = Box::pin(split_until(context, topic, segments, unordered));
+    lifecycle::within_total(context, &name, Growth::To(segments), splits).await
+}
+
+async fn split_until(
+    context: &SharedContext,
+    mut topic: Topic,
+    segments: u32,
+    unordered: bool,
+) -> Result<Topic, Refusal> {
     // Every parent is asked first, so that a refusal leaves the topic as it is.
     for (parent, at) in first_splits(topic.clone(), segments)? {
         let clients =

@@ -88,6 +88,11 @@ impl Pass {
         Self { caller, problem, needs: Mutex::default(), observed: self.observed.clone(), ..*self }
     }
 
+    /// Whether the request was admitted to publish or to consume.
+    pub(crate) fn moves_messages(&self) -> bool {
+        matches!(self.needs.lock().first(), Some((Action::Publish | Action::Consume, _)))
+    }
+
     /// The same caller, for a request in which each missing permission is observed once.
     pub(crate) fn observing_once(&self) -> Self {
         Self { observed: Some(Observed::default()), ..self.fork() }

@@ -360,8 +360,10 @@ impl Authorized for SetPoliciesRequest {
             ("transaction_timeout_ms_max", set.transaction_timeout_ms_max),
             ("transactions_max", set.transactions_max),
         ];
+        let totals = geminga_proto::policies::totals().map(|field| (field.name, (field.get)(&set)));
         let is_limit = limits
-            .iter()
+            .into_iter()
+            .chain(totals)
             .any(|(name, value)| value.is_some() || self.unset.iter().any(|unset| unset == name));
         Ok(is_limit
             .then(cluster)

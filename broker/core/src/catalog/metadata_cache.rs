@@ -15,7 +15,7 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     ids::{SegmentId, TopicId},
-    names::{NamespaceName, SubscriptionName, TopicName},
+    names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     storage::v1::{SubscriptionValue, TopicValue},
     v1::SubscriptionType,
 };
@@ -62,6 +62,8 @@ struct Cached {
     topics: BTreeMap<TopicId, Arc<Topic>>,
     names: BTreeMap<Arc<TopicName>, TopicId>,
     namespaces: BTreeMap<NamespaceName, Population>,
+    /// The segments of each tenant's topics, without those that are being deleted.
+    segments: BTreeMap<TenantName, u64>,
     /// The topic of the transaction coordinators exists. It is not among the others.
     has_coordinators: bool,
     /// The logs of schema registries, which are not among the others either, and for each whether it is being deleted.
@@ -343,6 +345,13 @@ impl MetadataCache {
         Some(store_watch.namespaces.get(namespace).map_or(0, |population| population.topics))
     }
 
+    /// The number of a tenant's cached segments; none until the cache is loaded.
+    pub(crate) fn segments_of(&self, tenant: &TenantName) -> Option<u64> {
+        let store_watch = self.store_watch.lock();
+        store_watch.topics_seen?;
+        Some(store_watch.segments.get(tenant).copied().unwrap_or(0))
+    }
+
     /// Rises with every change of a namespace's topics.
     pub(crate) fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
         self.store_watch.lock().namespaces.get(namespace).map_or(0, |population| population.version)
@@ -487,6 +496,7 @@ impl Cached {
             self.topics_changed += 1;
             self.topics.clear();
             self.names.clear();
+            self.segments.clear();
             self.schema_logs.clear();
             self.schema_log_of.clear();
             self.half_logs.clear();
@@ -545,7 +555,20 @@ impl Cached {
         }
     }
 
+    fn uncount_segments(&mut self, id: TopicId) {
+        if let Some(topic) = self.topics.get(&id).filter(|topic| !topic.deleting)
+            && let Some(count) = self.segments.get_mut(topic.name.namespace().tenant())
+        {
+            *count -= topic.segments.len() as u64;
+        }
+    }
+
     fn put_topic(&mut self, topic: Topic) {
+        self.uncount_segments(topic.id);
+        if !topic.deleting {
+            let tenant = topic.name.namespace().tenant().clone();
+            *self.segments.entry(tenant).or_default() += topic.segments.len() as u64;
+        }
         let population = self.namespaces.entry(topic.name.namespace().clone()).or_default();
         population.version += 1;
         if self.names.insert(Arc::new(topic.name.clone()), topic.id).is_none() {
@@ -586,6 +609,7 @@ impl Cached {
                 news.topics.insert(id);
                 self.forget_schema_log(id);
                 self.half_logs.remove(&id);
+                self.uncount_segments(id);
                 if let Some(topic) = self.topics.remove(&id)
                     && self.names.get(&topic.name) == Some(&id)
                 {

@@ -25,6 +25,7 @@ mod splits;
 mod subscriptions;
 mod tenants;
 mod topics;
+pub(crate) mod totals;
 
 use std::{sync::Arc, time::Duration};
 

@@ -23,6 +23,7 @@ use super::{
     contended, put_if_unchanged,
     retention::{default_level, from_stored, has_retention, has_storage_policy, to_stored},
     topics::topic_not_found,
+    totals,
 };
 use crate::errors::Refusal;
 
@@ -230,6 +231,10 @@ impl PolicyChange {
             Scope::Topic(_) | Scope::Namespace(_) if set.transactions_max.is_some() => {
                 ("transactions_max", "a tenant or the cluster")
             }
+            Scope::Topic(_) | Scope::Namespace(_) => match totals::set_in(set).next() {
+                Some((name, _)) => (name, "a tenant or the cluster"),
+                None => return Ok(()),
+            },
             _ => return Ok(()),
         };
         Err(Refusal::request(format!("{name} can be set only for {levels}")))
@@ -473,7 +478,7 @@ impl Catalog {
 
     /// As [`Self::configured_policies_in`], for any scope.
     #[boxed]
-    pub(super) async fn configured_policies_at(
+    pub(crate) async fn configured_policies_at(
         &self,
         scope: &Scope,
     ) -> Result<ConfiguredPolicies, Refusal> {

@@ -8,7 +8,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    names::{NamespaceName, TopicName},
+    names::{NamespaceName, TenantName, TopicName},
     storage::v1::{KafkaAcl, NamespaceValue, TenantValue},
     v1::Policies,
 };
@@ -98,6 +98,29 @@ impl PolicyCache {
         let levels = [("namespace", namespace), ("tenant", tenant), ("cluster", cluster)];
         let (policies, sources) = laid_over(unset, &levels);
         Some(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
+    }
+
+    /// The merged policies of a tenant, as last seen.
+    pub(crate) fn of_tenant(&self, name: &TenantName) -> Option<ConfiguredPolicies> {
+        let own = |key: Key| self.levels.lock().get(&key)?.policies;
+        let levels =
+            [("tenant", own(keys::tenant(name))?), ("cluster", own(keys::cluster_policies())?)];
+        let (policies, sources) = laid_over(Policies::default(), &levels);
+        Some(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
+    }
+
+    /// All tenants as last seen, each with the number of its namespaces.
+    pub(crate) fn tenants(&self) -> BTreeMap<TenantName, usize> {
+        let mut tenants = BTreeMap::new();
+        for key in self.levels.lock().keys() {
+            let (tenant, namespaces) = match keys::parse(key) {
+                Some(ParsedKey::Tenant(name)) => (name, 0),
+                Some(ParsedKey::Namespace(name)) => (name.tenant().clone(), 1),
+                _ => continue,
+            };
+            *tenants.entry(tenant).or_default() += namespaces;
+        }
+        tenants
     }
 
     /// Reads the store only if the namespace is not cached.

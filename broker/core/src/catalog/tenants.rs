@@ -13,8 +13,8 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use super::{
-    Catalog, Listing, PageRequest, Record, TENANTS, TOPICS, TRIES_MAX, contended, put,
-    records::FORMAT,
+    Catalog, Listing, PageRequest, Record, Scope, TENANTS, TOPICS, TRIES_MAX, contended, put,
+    records::FORMAT, totals,
 };
 use crate::errors::Refusal;
 
@@ -117,7 +117,7 @@ impl Catalog {
     /// off, or what an existing one has.
     ///
     /// # Errors
-    /// TENANT_NOT_FOUND, ALREADY_EXISTS with another policy.
+    /// TENANT_NOT_FOUND, ALREADY_EXISTS with another policy, TENANT_LIMIT.
     #[boxed]
     pub(crate) async fn create_namespace(
         &self,
@@ -136,7 +136,8 @@ impl Catalog {
                 }
                 return Ok(Namespace::of(name, &value));
             }
-            self.tenant(name.tenant()).await?;
+            let tenant = name.tenant();
+            let set = self.configured_policies_at(&Scope::Tenant(tenant.clone())).await?;
             let value = NamespaceValue {
                 format: FORMAT,
                 created_at_ms: self.clock.now().0,
@@ -144,6 +145,19 @@ impl Catalog {
                 ..Default::default()
             };
             let (_, txn) = self.next_id(TENANTS).await?;
+            // Counted after the counter was read, so a concurrent creation fails the transaction.
+            if let Some(limit) = set.limit(totals::NAMESPACES) {
+                let used = self.namespace_count(tenant).await?;
+                if used as u64 >= limit.most && self.get::<NamespaceValue>(&key).await?.is_none() {
+                    let state = format!("tenant {tenant} has {used} namespaces");
+                    return Err(totals::reached(
+                        limit,
+                        totals::NAMESPACES,
+                        &state,
+                        "delete unused ones",
+                    ));
+                }
+            }
             let txn = txn
                 .when(Compare::Absent(key.clone()))
                 .when(Compare::Present(keys::tenant(name.tenant())))

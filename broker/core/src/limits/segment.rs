@@ -1,7 +1,7 @@
 //! The limits of one segment.
 
+use super::Rates;
 use crate::catalog::{ConfiguredPolicies, Limit};
-use geminga_dispatcher::{Rate, Rates};
 use geminga_proto::v1::SchemaValidation;
 
 /// The limits that a topic's policies set on a segment. The default limits nothing.
@@ -10,6 +10,10 @@ pub(crate) struct SegmentLimits {
     pub publish: Rates,
     /// For each subscription, and each reader.
     pub deliver: Rates,
+    /// The topic's segments, which share those two.
+    pub segments: u32,
+    pub tenant_publish: Rates,
+    pub tenant_deliver: Rates,
     pub producers_max: Option<Limit>,
     /// For each subscription.
     pub consumers_max: Option<Limit>,
@@ -17,19 +21,20 @@ pub(crate) struct SegmentLimits {
     pub schema_validation: SchemaValidation,
 }
 
-/// One segment's share of its topic's limits.
 pub(crate) fn limits_of(set: &ConfiguredPolicies) -> SegmentLimits {
-    let share = |per_s: Option<u64>| Some(Rate { per_s: per_s?, parts: set.segments.max(1) });
-    let policies = &set.policies;
+    let (policies, rates) = (&set.policies, |messages, bytes| Rates { messages, bytes });
     SegmentLimits {
-        publish: Rates {
-            messages: share(policies.publish_messages_per_s),
-            bytes: share(policies.publish_bytes_per_s),
-        },
-        deliver: Rates {
-            messages: share(policies.deliver_messages_per_s),
-            bytes: share(policies.deliver_bytes_per_s),
-        },
+        segments: set.segments,
+        publish: rates(policies.publish_messages_per_s, policies.publish_bytes_per_s),
+        deliver: rates(policies.deliver_messages_per_s, policies.deliver_bytes_per_s),
+        tenant_publish: rates(
+            policies.tenant_publish_messages_per_s,
+            policies.tenant_publish_bytes_per_s,
+        ),
+        tenant_deliver: rates(
+            policies.tenant_deliver_messages_per_s,
+            policies.tenant_deliver_bytes_per_s,
+        ),
         producers_max: set.limit("producers_max"),
         consumers_max: set.limit("consumers_max"),
         deduplicates: policies.deduplication == Some(1),
@@ -58,8 +63,8 @@ mod tests {
             segments: 4,
             ..ConfiguredPolicies::default()
         });
-        assert_eq!(limits.publish.messages, Some(Rate { per_s: 100, parts: 4 }));
-        assert_eq!(limits.deliver.bytes, Some(Rate { per_s: 7, parts: 4 }));
+        assert_eq!(limits.publish.messages, Some(100));
+        assert_eq!((limits.deliver.bytes, limits.segments), (Some(7), 4));
         assert_eq!((limits.publish.bytes, limits.deliver.messages), (None, None));
         assert_eq!(limits.producers_max, Some(Limit { most: 3, level: "tenant" }));
         assert_eq!(limits_of(&ConfiguredPolicies::default()), SegmentLimits::default());

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use geminga_proto::{access::Principal, reason::Reason};
+use geminga_proto::{access::Principal, names::TenantName, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
 
@@ -18,7 +18,7 @@ use crate::{
     auth::{Caller, Pass},
     config::Limits,
     errors::Refusal,
-    limits::{ByteCharge, Charge, Object, Pool, RequestBudget, Share, Tenant},
+    limits::{ByteCharge, Charge, Object, Pool, RequestBudget, Share, Tenant, TenantConnection},
 };
 
 /// The peer address of the broker's own internal requests.
@@ -42,6 +42,8 @@ struct Inner {
     is_of_broker: AtomicBool,
     /// The connection's share, charged to the tenant of the first admitted request.
     share: OnceLock<(Share, Option<Charge>)>,
+    /// The tenants in whose totals it counts.
+    counted: Mutex<Vec<(TenantName, TenantConnection)>>,
     /// Whether a request on it got past the auth layer.
     has_entered: AtomicBool,
     /// Its protocol deletes acknowledged messages by default.
@@ -92,6 +94,7 @@ impl Connection {
             lifetime,
             is_of_broker: AtomicBool::new(false),
             share: OnceLock::new(),
+            counted: Mutex::default(),
             has_entered: AtomicBool::new(false),
             expects_no_history: AtomicBool::new(false),
             streams: AtomicUsize::new(0),
@@ -326,6 +329,25 @@ impl Connection {
             *window = Arc::downgrade(&charge);
             charge
         })
+    }
+
+    /// Calls `count` for a client's own connection, unless it counts in this tenant's total already.
+    pub(crate) fn count_in_total(
+        &self,
+        tenant: &TenantName,
+        count: impl FnOnce() -> Result<Option<TenantConnection>, Refusal>,
+    ) -> Result<(), Refusal> {
+        if self.lifetime().is_none()
+            || self.is_relayed()
+            || self.pass().caller.principal.is_broker()
+        {
+            return Ok(());
+        }
+        let mut counted = self.inner.counted.lock();
+        if counted.iter().all(|(name, _)| name != tenant) {
+            counted.extend(count()?.map(|connection| (tenant.clone(), connection)));
+        }
+        Ok(())
     }
 
     /// The connection's budget for bytes of batches in flight.

@@ -72,6 +72,7 @@ use crate::{
     config::BrokerConfig,
     errors::{Refusal, loading, not_owner, provisional},
     followers::Following,
+    limits::RateLimits,
     listener::Absences,
     metrics::{BacklogTable, BlockedBy, Metrics},
     peers::Peers,
@@ -119,6 +120,7 @@ pub(crate) struct Ownership {
 #[derive(Debug)]
 pub(crate) struct OwnershipParts {
     pub config: BrokerConfig,
+    pub rates: RateLimits,
     /// The instance uuid of this run of the broker.
     pub instance: [u8; 16],
     /// `host:port` for clients.
@@ -132,7 +134,7 @@ pub(crate) struct OwnershipParts {
     pub catalog: Catalog,
     pub managed: ManagedLedgers,
     /// Gives a segment its policies. The flag is [`PolicyVersion::keeps_all`].
-    pub apply_policies: fn(&Segment, Option<&ConfiguredPolicies>, bool),
+    pub apply_policies: fn(&Segment, &RateLimits, Option<&ConfiguredPolicies>, bool),
     pub lease: LeaseKeeper,
     /// Tells the ledger client whether the claims are confirmed (O3); none with an embedded store, which never fails alone.
     pub updates: Option<LeaseStatusSetter>,
@@ -434,6 +436,11 @@ impl Ownership {
         &self.inner.parts.managed
     }
 
+    /// The rate limits that the loaded segments share.
+    pub(crate) fn rates(&self) -> &RateLimits {
+        &self.inner.parts.rates
+    }
+
     /// Whether this broker is the preferred owner of the segment, as far as it knows. A hint.
     pub(crate) fn is_placed_here(&self, id: SegmentId) -> bool {
         self.is_bundle_placed_here(self.bundle(id))
@@ -689,6 +696,7 @@ impl Ownership {
         let cluster = parts.catalog.cluster();
         (parts.apply_policies)(
             &segment,
+            &parts.rates,
             policies.as_ref(),
             cluster.generation != cluster.confirmed,
         );

@@ -31,7 +31,7 @@ use crate::{
     catalog::{Subscription, queue_settings},
     dispatchers::Dispatchers,
     errors::Refusal,
-    limits::{ProducerSlot, Producers, PublishRate, ReaderRates, SegmentLimits},
+    limits::{ProducerSlot, Producers, RateLimits, SegmentLimits, SegmentRates},
 };
 
 /// A loaded segment. It serves until it is fenced or ended; streams on it end then.
@@ -53,8 +53,7 @@ pub(crate) struct Segment {
     temporary: Mutex<BTreeSet<SubscriptionId>>,
     anonymous: Anonymous,
     limits: watch::Sender<SegmentLimits>,
-    publish_rate: PublishRate,
-    reader_rates: ReaderRates,
+    rates: SegmentRates,
     producers: Producers,
     exclusive_turn: tokio::sync::Mutex<()>,
     coverage_turn: tokio::sync::Mutex<()>,
@@ -148,8 +147,7 @@ impl Segment {
             temporary: Mutex::default(),
             anonymous: Anonymous::default(),
             limits: watch::Sender::default(),
-            publish_rate: PublishRate::default(),
-            reader_rates: ReaderRates::default(),
+            rates: SegmentRates::default(),
             producers: Producers::default(),
             exclusive_turn: tokio::sync::Mutex::default(),
             coverage_turn: tokio::sync::Mutex::default(),
@@ -226,8 +224,8 @@ impl Segment {
     }
 
     /// Sets what policies limit here. Producers and consumers beyond a lowered count stay.
-    pub(crate) fn set_limits(&self, limits: SegmentLimits) {
-        self.publish_rate.set(limits.publish);
+    pub(crate) fn set_limits(&self, all: &RateLimits, limits: SegmentLimits) {
+        self.rates.set(all, self.id, self.topic.namespace().tenant(), &limits);
         self.limits.send_if_modified(|now| {
             let changed = *now != limits;
             *now = limits;
@@ -240,14 +238,9 @@ impl Segment {
         self.limits.borrow().schema_validation
     }
 
-    /// The rate that producers wait for.
-    pub(crate) fn publish_rate(&self) -> &PublishRate {
-        &self.publish_rate
-    }
-
-    /// The delivery rate of each reader without a stream.
-    pub(crate) fn reader_rates(&self) -> &ReaderRates {
-        &self.reader_rates
+    /// The rates that producers and consumers wait for.
+    pub(crate) fn rates(&self) -> &SegmentRates {
+        &self.rates
     }
 
     pub(crate) fn keys(&self) -> &KeyState {

@@ -23,10 +23,9 @@ impl Callers {
     fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Kafka => ("Kafka producers", "they choose partitions themselves"),
-            Self::Amqp => (
-                "AMQP publishers",
-                "their messages without a key never use the new segment, and get a smaller share of the topic's rate limit",
-            ),
+            Self::Amqp => {
+                ("AMQP publishers", "their messages without a key never use the new segment")
+            }
             Self::Pinned => (
                 "callers of Send, Publish or REST",
                 "with a producer name, a segment or several keys in one batch, their keys do not follow the split",

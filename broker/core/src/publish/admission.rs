@@ -1,4 +1,4 @@
-//! Publish admission, for every protocol: the topic's rate, then the byte budgets, then the span and the metrics of the batch.
+//! Publish admission, for every protocol: the tenant's stored bytes, the rates, the byte budgets, then the span and the metrics of the batch.
 //!
 //! A batch that waits for the rate holds no bytes of the budgets. Those that wait for a backlog quota hold a quarter at most.
 
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     context::Context,
     errors::Refusal,
-    limits::{Pool, Share, Tenant},
+    limits::{Pool, Share, SharedRate, Tenant},
     listener::Connection,
     metrics::Metrics,
     ownership::Segment,
@@ -47,7 +47,9 @@ pub(crate) struct Admission {
     messages: u32,
     payload_bytes: u64,
     held_bytes: u64,
-    has_passed_rate: bool,
+    /// How many of the segment's rates it has passed.
+    rates_passed: usize,
+    is_of_dead_letters: bool,
     of_relayed: Option<Share>,
 }
 
@@ -86,7 +88,14 @@ impl Admission {
     /// The index counts against the budgets, since it may be far larger than the payload (S7).
     pub(crate) fn new(messages: u32, payload_bytes: u64, index_bytes: u64) -> Self {
         let held_bytes = payload_bytes + index_bytes + BATCH_OVERHEAD_BYTES;
-        Self { messages, payload_bytes, held_bytes, has_passed_rate: false, of_relayed: None }
+        Self {
+            messages,
+            payload_bytes,
+            held_bytes,
+            rates_passed: 0,
+            is_of_dead_letters: false,
+            of_relayed: None,
+        }
     }
 
     /// For a batch whose request holds its connection's and its tenant's bytes on the broker that read it. A relayed batch counts for
@@ -95,6 +104,11 @@ impl Admission {
         let share = || sender.tenant().try_take(Pool::PublishBytes, payload_bytes);
         let of_relayed = sender.is_relayed().then(share).flatten();
         Self { of_relayed, ..Self::new(messages, payload_bytes, 0) }
+    }
+
+    /// Dead letters are stored also at the tenant's limit of stored bytes, so that their queue can be drained.
+    pub(super) fn of_dead_letters(self) -> Self {
+        Self { is_of_dead_letters: true, ..self }
     }
 
     pub(super) fn held_bytes(&self) -> u64 {
@@ -108,9 +122,14 @@ impl Admission {
         segment: &Segment,
         sender: &Connection,
     ) -> Option<Reserved> {
-        self.has_passed_rate =
-            segment.publish_rate().try_pass(self.messages.into(), self.payload_bytes);
-        let held = self.has_passed_rate.then_some(self.held_bytes)?;
+        check_storage(shared, segment).ok()?;
+        for rate in segment.rates().publish() {
+            if rate.is_some_and(|rate| !rate.try_pass(self.messages.into(), self.payload_bytes)) {
+                return None;
+            }
+            self.rates_passed += 1;
+        }
+        let held = self.held_bytes;
         if segment.ledger().holds_publishes() {
             return None;
         }
@@ -121,10 +140,10 @@ impl Admission {
     }
 
     /// Takes the bytes from the budgets of `sender`, of its tenant and of the broker. Without a `sender` only the broker's counts:
-    /// the request holds the other two already, or is the broker's own. No rate limits an internal sender.
+    /// the request holds the other two already, or is the broker's own. No policy limits an internal sender.
     ///
     /// # Errors
-    /// RATE_LIMITED or BUSY. Nothing was stored.
+    /// STORAGE_QUOTA, RATE_LIMITED or BUSY. Nothing was stored.
     pub(crate) async fn admit(
         mut self,
         shared: &Context,
@@ -132,9 +151,9 @@ impl Admission {
         sender: Option<&Connection>,
         overload: Overload,
     ) -> Result<Reserved, Refusal> {
-        let throttle = match self.has_passed_rate || sender.is_some_and(Connection::is_internal) {
+        let throttle = match sender.is_some_and(Connection::is_internal) {
             true => Duration::ZERO,
-            false => self.pass_rate(shared, segment, overload).await?,
+            false => self.pass_policies(shared, segment, overload).await?,
         };
         let held = self.held_bytes;
         let reserve = async {
@@ -161,13 +180,40 @@ impl Admission {
         })
     }
 
-    async fn pass_rate(
+    async fn pass_policies(
         &self,
         shared: &Context,
         segment: &Segment,
         overload: Overload,
     ) -> Result<Duration, Refusal> {
-        let (rate, limits) = (segment.publish_rate(), &shared.config.limits);
+        if !self.is_of_dead_letters {
+            check_storage(shared, segment)?;
+        }
+        let (rates, mut longest) = (segment.rates().publish(), Duration::ZERO);
+        for (at, level) in ["topic", "tenant"].into_iter().enumerate().skip(self.rates_passed) {
+            let Some(rate) = &rates[at] else { continue };
+            match self.pass_rate(shared, rate, overload).await {
+                Ok(pause) => longest = longest.max(pause),
+                Err(wait) => {
+                    for passed in rates[..at].iter().flatten() {
+                        passed.give_back((self.messages.into(), self.payload_bytes));
+                    }
+                    return Err(rate_limited(level, wait));
+                }
+            }
+        }
+        Ok(longest)
+    }
+
+    /// # Errors
+    /// The time to wait; none means until the rate is changed.
+    async fn pass_rate(
+        &self,
+        shared: &Context,
+        rate: &SharedRate,
+        overload: Overload,
+    ) -> Result<Duration, Option<Duration>> {
+        let limits = &shared.config.limits;
         let needs = (u64::from(self.messages), self.payload_bytes);
         let limit = match overload {
             Overload::Throttle => {
@@ -176,7 +222,7 @@ impl Admission {
                 }
                 // Without this pause the producer would retry at once.
                 sleep(limits.busy_after).await;
-                return rate.charge(needs, &shared.metrics).map_err(rate_limited);
+                return rate.charge(needs, &shared.metrics);
             }
             Overload::Refuse => limits.busy_after,
             Overload::Wait => limits.unary_deadline,
@@ -186,7 +232,7 @@ impl Admission {
             // At a rate of 0 even a stream is refused: its producer would never learn why it waits.
             let wait = rate.wait();
             if overload == Overload::Refuse || wait.is_none() {
-                return Err(rate_limited(wait));
+                return Err(wait);
             }
         }
         Ok(Duration::ZERO)
@@ -280,15 +326,23 @@ pub(crate) fn stops_pipelining(shared: &Context, tenant: &Tenant) -> bool {
     shared.publish_bytes.in_use() > budget - budget / 4 || tenant.is_ahead()
 }
 
+/// # Errors
+/// STORAGE_QUOTA.
+pub(super) fn check_storage(shared: &Context, segment: &Segment) -> Result<(), Refusal> {
+    shared.services.totals.check_storage(segment.topic().namespace().tenant())
+}
+
 pub(crate) fn not_stored_in_time() -> Refusal {
     Refusal::new(Reason::DeadlineExceeded, "the batch was not stored in time; it may still be")
 }
 
 /// Refuses a batch that the rate holds back for this long; none: until the rate is changed.
-fn rate_limited(wait: Option<Duration>) -> Refusal {
+fn rate_limited(level: &str, wait: Option<Duration>) -> Refusal {
     let message = match wait {
-        Some(_) => "the topic's publish rate is used up; nothing of the batch was stored",
-        None => "the topic's publish rate is 0: nothing is stored until it is changed",
+        Some(_) => {
+            format!("the {level}'s publish rate is used up; nothing of the batch was stored")
+        }
+        None => format!("the {level}'s publish rate is 0: nothing is stored until it is changed"),
     };
     Refusal::new(Reason::RateLimited, message).after(wait.unwrap_or(RATE_DELAY))
 }

@@ -58,7 +58,8 @@ async fn admit_dead_letters(
     if schemas::validates(segment) {
         schemas::validate_if_registered(shared, segment, batch.clone()).await?;
     }
-    batch::admission(batch).admit(shared, segment, None, Overload::Refuse).await.map(drop)
+    let admission = batch::admission(batch).of_dead_letters();
+    admission.admit(shared, segment, None, Overload::Refuse).await.map(drop)
 }
 
 /// Stores a batch that a broker has built for a hidden topic. A repeated one is stored again.

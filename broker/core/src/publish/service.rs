@@ -141,6 +141,9 @@ async fn open_stream<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin>(
             open.access = Access::ExclusiveAfterOthers;
         }
         open.checks_quota = !resumes;
+        if open.checks_quota {
+            super::admission::check_storage(shared, &segment)?;
+        }
     }
     // The count of producers is checked before anything is granted or fenced for this one.
     let mut slot = segment.producer_slot(match &open.identity {

@@ -142,7 +142,7 @@ impl Accepted {
     /// tenant if the client has a grant there, and otherwise for the client's own.
     ///
     /// # Errors
-    /// As [`Self::authenticate`]; BUSY beyond the tenant's share of connections.
+    /// As [`Self::authenticate`]; BUSY beyond the tenant's share of connections; TENANT_LIMIT beyond its total.
     pub async fn log_in(
         &self,
         credentials: Credentials<'_>,
@@ -158,6 +158,9 @@ impl Accepted {
         let tenant =
             shared.tenant(&pass, belongs.then(|| Scope::Namespace(namespace.clone())).as_ref());
         let connection = self.connection.logged_in(pass, tenant.clone());
+        if belongs {
+            shared.count_connection(&connection, namespace.tenant()).inspect_err(count)?;
+        }
         connection.count_for(tenant).inspect_err(count)?;
         Ok(Session { shared: Arc::clone(shared), connection })
     }

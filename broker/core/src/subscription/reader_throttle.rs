@@ -1,8 +1,7 @@
 //! The delivery rate, the heartbeats and the maximum age of a reader's stream.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use geminga_dispatcher::Throttle;
 use geminga_proto::v1::{ConsumeReply, Ping, consume_reply::Reply};
 use geminga_runtime::watch;
 use tokio::time::{Instant, sleep};
@@ -10,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     context::SharedContext,
     errors::Refusal,
-    limits::SegmentLimits,
+    limits::{DeliveryThrottle, RECHECK_MS, SegmentLimits},
     listener::{Due, Hearing, Life, Outbox, silent},
     metrics::Metrics,
     ownership::Segment,
@@ -19,9 +18,9 @@ use crate::{
 /// The throttle of one reader.
 pub(super) struct ReaderThrottle {
     life: Life,
-    throttle: Throttle,
+    throttle: DeliveryThrottle,
     limits: watch::Receiver<SegmentLimits>,
-    began: Instant,
+    segment: Arc<Segment>,
     /// The start of the uncounted part of a delivery's wait for the rate.
     holds_since: Option<Instant>,
     /// Whether the next delivery had to wait.
@@ -31,12 +30,12 @@ pub(super) struct ReaderThrottle {
 }
 
 impl ReaderThrottle {
-    pub(super) fn new(segment: &Segment, life: Life) -> Self {
+    pub(super) fn new(segment: &Arc<Segment>, life: Life) -> Self {
         let mut reader_throttle = Self {
             life,
-            throttle: Throttle::default(),
+            throttle: DeliveryThrottle::default(),
             limits: segment.limits(),
-            began: Instant::now(),
+            segment: Arc::clone(segment),
             holds_since: None,
             waited: false,
             over: false,
@@ -46,12 +45,8 @@ impl ReaderThrottle {
     }
 
     fn take_limits(&mut self) {
-        let rates = self.limits.borrow_and_update().deliver;
-        self.throttle.set(rates, self.now_ms());
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        self.limits.borrow_and_update();
+        self.throttle = self.segment.rates().delivery(None);
     }
 
     /// Records that a frame arrived.
@@ -61,7 +56,7 @@ impl ReaderThrottle {
 
     /// Whether the rate allows a delivery. `wanted`: there is one that waits.
     pub(super) fn passes(&mut self, wanted: bool, metrics: &Metrics) -> bool {
-        let passes = self.throttle.wait_ms(self.now_ms()) == Some(0);
+        let passes = self.throttle.wait_ms() == Some(0);
         let now = Instant::now();
         if let Some(since) = self.holds_since.take() {
             metrics.dispatch_throttled.inc_by((now - since).as_secs_f64());
@@ -76,15 +71,15 @@ impl ReaderThrottle {
         if std::mem::take(&mut self.waited) {
             metrics.dispatch_throttled_bytes.inc_by(bytes);
         }
-        self.throttle.take(messages, bytes, self.now_ms());
+        self.throttle.take(messages, bytes);
     }
 
     /// Resolves when the rate allows a delivery, or was changed, or a heartbeat or the stream's age is due. Cancel-safe.
     pub(super) async fn changed(&mut self) {
-        let wait = self.throttle.wait_ms(self.now_ms());
+        let wait = self.throttle.wait_ms();
         let rate = async {
-            match wait.filter(|wait| *wait > 0) {
-                Some(wait) => sleep(Duration::from_millis(wait)).await,
+            match wait {
+                Some(wait) => sleep(Duration::from_millis(wait.min(RECHECK_MS))).await,
                 None => std::future::pending().await,
             }
         };

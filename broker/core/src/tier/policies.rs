@@ -26,7 +26,7 @@ use crate::{
     },
     context::SharedContext,
     errors::Refusal,
-    limits::limits_of,
+    limits::{RateLimits, limits_of},
     ownership::{PolicyVersion, Segment},
     restore,
     store_watch::pause_after_pass,
@@ -119,7 +119,12 @@ impl Keeper {
                 Ok(policies) => {
                     for (segments, set) in topics.iter().zip(policies) {
                         for (segment, hint) in segments {
-                            tell(segment, set.as_ref(), self.is_unconfirmed);
+                            tell(
+                                segment,
+                                self.shared.ownership.rates(),
+                                set.as_ref(),
+                                self.is_unconfirmed,
+                            );
                             self.reported.insert((segment.id(), segment.epoch()), *hint);
                         }
                     }
@@ -164,9 +169,14 @@ impl Keeper {
 
 /// Sends a segment its policy. Only an explicitly set policy may trim or offload anything; without one the segment has none. Limits
 /// stay unchanged if nothing could be read.
-pub(crate) fn tell(segment: &Segment, set: Option<&ConfiguredPolicies>, keeps_all: bool) {
+pub(crate) fn tell(
+    segment: &Segment,
+    rates: &RateLimits,
+    set: Option<&ConfiguredPolicies>,
+    keeps_all: bool,
+) {
     if let Some(set) = set {
-        segment.set_limits(limits_of(set));
+        segment.set_limits(rates, limits_of(set));
     }
     let policy = set.and_then(|set| {
         let policy = policy_of(set, segment.id().segment)?;

@@ -1,7 +1,6 @@
 //! Handles changes outside the core: the subscription's settings, the log's end and the cursor.
 
 use super::{Batch, Core, Policy, State};
-use crate::Rates;
 
 impl<B: Batch> Core<B> {
     /// Sets the end of the log: everything below this offset is confirmed. The end never decreases.
@@ -54,9 +53,9 @@ impl<B: Batch> Core<B> {
         self.records.set_runs_max(runs);
     }
 
-    /// These rates apply from now on.
-    pub fn on_rates(&mut self, rates: Rates) {
-        self.rate.set(rates);
+    /// The rate limit allows the next delivery after this time; none: never. Call it after each delivery, and when the time changes.
+    pub fn on_rate_wait(&mut self, wait_ms: Option<u64>) {
+        self.rate.set(wait_ms);
     }
 
     /// Sets the current time of the clock that rate limits use.

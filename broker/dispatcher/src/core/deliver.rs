@@ -282,7 +282,7 @@ impl<B: Batch> Core<B> {
         self.change_consumer(consumer, |known| known.use_credit(messages, bytes));
         self.size_window(consumer);
         self.members.was_served(consumer);
-        let waited = self.rate.charge(messages, bytes);
+        let waited = self.rate.on_delivery();
         self.out.count(|tally| {
             tally.throttled_bytes += if waited { bytes } else { 0 };
             tally.redelivered += if attempt > 1 { messages } else { 0 };

@@ -102,7 +102,6 @@ impl<B: Batch> Core<B> {
             && self.out.is_empty()
             && !self.members.in_grace(self.terms.now())
             && !self.members.suspects.are_kept(self.terms.now())
-            && self.rate.owes_nothing()
     }
 
     /// Whether work in flight may make more messages deliverable without further input.

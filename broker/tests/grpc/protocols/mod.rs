@@ -20,6 +20,7 @@ mod rest;
 mod retention;
 mod rules;
 mod spans;
+mod totals;
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
@@ -68,6 +69,7 @@ macro_rules! suite {
             relay::every_broker_serves_every_segment,
             relay::the_owner_checks_the_grants_of_the_caller,
             spans::a_sampled_publish_has_one_span_and_is_counted_once_also_when_relayed,
+            totals::a_tenant_at_its_totals_is_refused_and_still_reads,
         }
     };
     ($name:ident, $adapter:ty: $($area:ident::$test:ident,)*) => {

@@ -104,7 +104,8 @@ impl Session {
         self.call(request, |s, r| async move {
             let tenant = s.catalog.tenant(&TenantName::parse(&r.name)?).await?;
             let namespaces = s.catalog.namespace_count(&tenant.name).await?;
-            Ok(describe::tenant(&tenant, Some(namespaces)))
+            let totals = crate::usage::describe(&s, &tenant.name, namespaces).await?;
+            Ok(pb::Tenant { totals, ..describe::tenant(&tenant, Some(namespaces)) })
         })
     }
 

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use geminga_dispatcher::Rates;
 pub use geminga_managed_ledger::TimestampSought;
 use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
 use geminga_metadata::keys;
@@ -506,22 +505,18 @@ impl Reader<'_> {
         metrics.dispatch_messages.inc_by(messages);
         metrics.dispatch_bytes.inc_by(bytes);
         let client = self.session.connection.pass().address;
-        self.segment.reader_rates().take((client, self.rates()), messages, bytes);
+        self.segment.rates().with_reader(client, |throttle| throttle.take(messages, bytes));
     }
 
     /// The time until the delivery rate lets the client have its next batch.
     #[must_use]
     pub fn pause(&self) -> Duration {
-        self.segment.reader_rates().wait((self.session.connection.pass().address, self.rates()))
+        self.segment.rates().reader_wait(self.session.connection.pass().address)
     }
 
     #[must_use]
     pub fn has_rate(&self) -> bool {
-        self.rates() != Rates::default()
-    }
-
-    fn rates(&self) -> Rates {
-        self.segment.limits().borrow().deliver
+        self.segment.rates().limits_delivery()
     }
 
     /// Resolves when there may be a message at `next` that the rate allows. Cancel-safe.

@@ -100,6 +100,8 @@ impl Dispatcher {
         let stored = &delivery.batch.stored;
         let header = &stored.header;
         let bytes = stored.payload.len();
+        self.throttle.take(delivery.messages, bytes as u64);
+        self.core.on_rate_wait(self.throttle.wait_ms());
         self.shared.metrics.dispatch_messages.inc_by(delivery.messages);
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);

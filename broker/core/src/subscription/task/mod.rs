@@ -67,7 +67,7 @@ use crate::{
     context::{SharedContext, shutting_down},
     dispatchers::{Answer, Command, Seen, SettingsRead, deleted, policy, rules},
     errors::Refusal,
-    limits::SegmentLimits,
+    limits::{DeliveryThrottle, RECHECK_MS},
     ownership::Segment,
     storage_errors,
 };
@@ -140,6 +140,7 @@ pub(super) struct Dispatcher {
     deleted: CancellationToken,
     settings_updates: watch::Receiver<SettingsRead>,
     consumers_max: Limit,
+    throttle: DeliveryThrottle,
     /// The start of the clock for delivery rates and segment affinity.
     began: Instant,
     /// The start of this turn, on both clocks. A turn reads them once.
@@ -237,6 +238,7 @@ impl Dispatcher {
             deleted: token,
             settings_updates,
             consumers_max: Limit::of_server(limits.consumers_max),
+            throttle: DeliveryThrottle::default(),
             began,
             now: began,
             now_ms: now,
@@ -363,6 +365,7 @@ impl Dispatcher {
         }
         self.core.on_time(now_ms);
         self.core.on_rate_time(passed_ms);
+        self.core.on_rate_wait(self.throttle.wait_ms());
     }
 
     /// Policies may settle messages without the dispatcher, so the cursor is checked from time to time.
@@ -416,12 +419,13 @@ impl Dispatcher {
     }
 
     fn take_limits(&mut self) {
-        let SegmentLimits { deliver, consumers_max, .. } = *self.segment.limits().borrow();
+        let consumers_max = self.segment.limits().borrow().consumers_max;
         let of_server = Limit::of_server(self.shared.config.limits.consumers_max);
         self.consumers_max = consumers_max.unwrap_or(of_server);
         let most = usize::try_from(self.consumers_max.most).unwrap_or(usize::MAX);
         self.core.on_consumers_max(most);
-        self.core.on_rates(deliver);
+        self.throttle = self.segment.rates().delivery(Some(self.id));
+        self.core.on_rate_wait(self.throttle.wait_ms());
     }
 
     /// Carries out all actions of the core, and answers pulls.
@@ -528,7 +532,8 @@ impl Dispatcher {
     /// The time of the next turn, unless an event comes first.
     fn next_time(&self) -> Instant {
         let time_ms = self.core.next_time().map(|at| at.saturating_sub(self.now_ms));
-        let wait_ms = time_ms.into_iter().chain(self.core.next_rate_ms()).min();
+        let rate_ms = self.core.next_rate_ms().map(|wait| wait.min(RECHECK_MS));
+        let wait_ms = time_ms.into_iter().chain(rate_ms).min();
         let mut next = self.now + wait_ms.map_or(SLEEP_MAX, Duration::from_millis).min(SLEEP_MAX);
         let mut at_latest = |at: Option<Instant>| next = at.map_or(next, |at| at.min(next));
         at_latest(self.pulls.values().map(|pull| pull.next(self.now)).min());

@@ -1,13 +1,11 @@
 //! The delivery rate limit that a policy sets.
 
-use crate::{Rates, Throttle};
-
-/// The rate limit, and the deliveries that waited for it. Deliveries take tokens from a bucket, and none is considered while the
-/// bucket is in debt. It uses milliseconds of a monotonic clock instead of the core's time, so that setting the wall clock delays
-/// no delivery.
+/// The wait for the rate limit, during which no delivery is considered. It uses milliseconds of a monotonic clock instead of the
+/// core's time, so that setting the wall clock delays no delivery.
 #[derive(Debug, Default)]
 pub(crate) struct Throttled {
-    throttle: Throttle,
+    /// `u64::MAX`: until further notice.
+    until_ms: u64,
     now_ms: u64,
     /// Set while a deliverable message waits for the rate limit: the time up to which that wait was counted.
     holds_since: Option<u64>,
@@ -16,8 +14,8 @@ pub(crate) struct Throttled {
 }
 
 impl Throttled {
-    pub(crate) fn set(&mut self, rates: Rates) {
-        self.throttle.set(rates, self.now_ms);
+    pub(crate) fn set(&mut self, wait_ms: Option<u64>) {
+        self.until_ms = self.now_ms.saturating_add(wait_ms.unwrap_or(u64::MAX));
     }
 
     /// Returns how long a message has waited since the wait was last counted.
@@ -31,7 +29,7 @@ impl Throttled {
 
     /// Milliseconds until the rate limit allows a delivery; none: never.
     pub(crate) fn wait_ms(&self) -> Option<u64> {
-        self.throttle.wait_ms(self.now_ms)
+        (self.until_ms < u64::MAX).then(|| self.until_ms.saturating_sub(self.now_ms))
     }
 
     /// As [`Self::wait_ms`], if something waits for it.
@@ -51,14 +49,8 @@ impl Throttled {
         self.holds_since = waits.then(|| self.holds_since.unwrap_or(self.now_ms));
     }
 
-    /// Charges a delivery to the rate limit. Returns whether it had waited.
-    pub(crate) fn charge(&mut self, messages: u64, bytes: u64) -> bool {
-        self.throttle.take(messages, bytes, self.now_ms);
+    /// Returns whether this delivery had waited.
+    pub(crate) fn on_delivery(&mut self) -> bool {
         std::mem::take(&mut self.waited)
-    }
-
-    /// Whether nothing is owed.
-    pub(crate) fn owes_nothing(&self) -> bool {
-        self.throttle.is_fresh(self.now_ms)
     }
 }

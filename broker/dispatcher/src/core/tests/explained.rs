@@ -1,18 +1,20 @@
 //! Why a message is not delivered.
 
 use super::*;
-use crate::{Rate, Rates};
 
 #[test]
 fn what_is_read_ahead_and_waits_for_its_time_is_explained_by_it() {
     let (mut core, _) = with_one(4);
     core.on_credit(1, 1_000, 1_000_000);
-    core.on_rates(Rates { messages: Some(Rate { per_s: 1, parts: 1 }), bytes: None });
     let Some(Action::Read { of, generation, .. }) = core.step() else { panic!("reads") };
     let delays = vec![0, 0, 700, 0];
     core.on_read(of, generation, vec![Stored { base: 0, count: 4, bytes: 1, delays }]);
     core.set_credit(1, 1, 100);
-    while core.step().is_some() {}
+    while let Some(action) = core.step() {
+        if matches!(action, Action::Deliver(_)) {
+            core.on_rate_wait(Some(1));
+        }
+    }
     let held: Vec<_> =
         core.explain().held.iter().map(|held| (held.by, held.messages, held.until_ms)).collect();
     assert!(held.contains(&(HeldBy::Delay, 1, 700)), "{held:?}");

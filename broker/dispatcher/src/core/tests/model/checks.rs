@@ -14,7 +14,8 @@ impl Model {
         let of_one = self.given.replace(delivery.batch.base) == Some(delivery.batch.base);
         let passes = self.rate.wait_ms(self.now) == Some(0);
         prop_assert!(passes || (of_one && self.policy.kind == Kind::KeyShared), "past the rate");
-        self.rate.take(delivery.messages, delivery.batch.bytes, self.now);
+        self.rate.take(delivery.messages, self.now);
+        self.core.on_rate_wait(self.rate.wait_ms(self.now));
         peer.used += delivery.messages;
         prop_assert!(peer.used <= peer.granted + beyond, "never beyond the messages granted");
         let offsets: Vec<u64> = delivery.runs.iter().flat_map(|run| run.0..run.1).collect();

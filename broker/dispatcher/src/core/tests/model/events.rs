@@ -1,7 +1,6 @@
 //! The possible events, and how they are reported to the core.
 
 use super::*;
-use crate::{Rate, Rates};
 
 #[derive(Clone, Debug)]
 pub(super) enum Event {
@@ -252,10 +251,8 @@ impl Model {
                 self.stopped.insert(id);
             }
             Event::Rate(per_s) => {
-                let messages = per_s.map(|per_s| Rate { per_s, parts: 2 });
-                let rates = Rates { messages, bytes: None };
-                self.rate.set(rates, self.now);
-                self.core.on_rates(rates);
+                self.rate = Throttle { per_s, until: 0 };
+                self.core.on_rate_wait(self.rate.wait_ms(self.now));
             }
         }
         self.drain()

@@ -21,7 +21,24 @@ use super::{
     log::{Log, ReadBatch, bytes_of, priority_of, txn_id},
     *,
 };
-use crate::{KeyRange, Throttle};
+use crate::KeyRange;
+
+/// A rate of messages, without bursts.
+#[derive(Debug, Default)]
+struct Throttle {
+    per_s: Option<u64>,
+    until: u64,
+}
+
+impl Throttle {
+    fn wait_ms(&self, now: u64) -> Option<u64> {
+        (self.per_s != Some(0)).then(|| self.until.saturating_sub(now))
+    }
+
+    fn take(&mut self, messages: u64, now: u64) {
+        self.until = now + self.per_s.map_or(0, |per_s| messages * 1_000 / per_s.max(1));
+    }
+}
 
 /// Half of the shared and key-shared subscriptions have only two timers, and defer other delayed messages.
 fn limits(policy: Policy) -> CoreLimits {

@@ -1,4 +1,4 @@
-//! The publish rate of a segment: batches pass in the order in which they came, however many producers there are.
+//! A token bucket that many segments share: batches pass in the order in which they came, however many clients there are.
 
 use std::time::Duration;
 
@@ -9,31 +9,72 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::{
+    bucket::{Rates, Throttle},
+    division,
+};
 use crate::metrics::Metrics;
-use geminga_dispatcher::{Rates, Throttle};
 
 /// The longest pause that a producer is asked for. After it, a changed rate is in force for that producer too.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
 /// Beyond this debt no batch is stored on credit. Otherwise a client could evade the rate by reconnecting for each batch.
 const DEBT_MAX: Duration = Duration::from_secs(120);
 
-/// The publish rate of one segment.
+/// This broker's share of a rate limit. Amounts are pairs of messages and bytes.
 #[derive(Debug)]
-pub(crate) struct PublishRate {
-    throttle: Mutex<Throttle>,
-    /// Messages and bytes that were stored on credit while a batch waited. They are charged behind that batch, so it cannot starve.
-    deferred: Mutex<(u64, u64)>,
+pub(crate) struct SharedRate {
+    state: Mutex<State>,
     /// Held by the batch that is next.
     turn: Turn<()>,
     changed: watch::Sender<()>,
     since: Instant,
 }
 
-impl Default for PublishRate {
+#[derive(Debug, Default)]
+struct State {
+    throttle: Throttle,
+    /// The place behind all that was taken so far.
+    end: Place,
+    /// The end and the time at the last sample.
+    sampled: (Place, u64),
+    ran_empty: bool,
+}
+
+/// A place in a bucket's queue. Its holder waits only for the debt before it, so later batches cannot starve it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Place(u64, u64);
+
+/// The use of a bucket between two samples.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    /// Messages and bytes.
+    pub per_s: [f64; 2],
+    pub demand: f64,
+    pub is_full: bool,
+}
+
+impl State {
+    fn take(&mut self, amount: (u64, u64), now_ms: u64) {
+        self.throttle.take(amount, now_ms);
+        self.end = Place(self.end.0.wrapping_add(amount.0), self.end.1.wrapping_add(amount.1));
+        self.ran_empty |= self.wait(self.end, now_ms) != Some(Duration::ZERO);
+    }
+
+    fn taken_since(&self, place: Place) -> (u64, u64) {
+        (self.end.0.wrapping_sub(place.0), self.end.1.wrapping_sub(place.1))
+    }
+
+    fn wait(&self, place: Place, now_ms: u64) -> Option<Duration> {
+        let mut before = self.throttle;
+        before.give_back(self.taken_since(place), now_ms);
+        before.wait_ms(now_ms).map(Duration::from_millis)
+    }
+}
+
+impl Default for SharedRate {
     fn default() -> Self {
         Self {
-            throttle: Mutex::default(),
-            deferred: Mutex::default(),
+            state: Mutex::default(),
             turn: Turn::default(),
             changed: watch::Sender::new(()),
             since: Instant::now(),
@@ -41,34 +82,62 @@ impl Default for PublishRate {
     }
 }
 
-impl PublishRate {
+impl SharedRate {
     fn now_ms(&self) -> u64 {
         u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Sets the rates. They also apply to batches that are already waiting.
-    pub(crate) fn set(&self, rates: Rates) {
-        let now = self.now_ms();
-        if self.throttle.lock().set(rates, now) {
-            *self.deferred.lock() = (0, 0);
-            self.changed.send_replace(());
-        }
+    pub(super) fn set(&self, rates: Rates) {
+        self.state.lock().throttle.set(rates, self.now_ms());
+        self.changed.send_replace(());
+    }
+
+    pub(super) fn set_share(&self, share: f64) {
+        self.state.lock().throttle.set_share(share, self.now_ms());
+        self.changed.send_replace(());
+    }
+
+    pub(super) fn sample(&self) -> Sample {
+        let (mut state, now) = (self.state.lock(), self.now_ms());
+        let (place, then) = state.sampled;
+        let ((messages, bytes), throttle) = (state.taken_since(place), state.throttle);
+        let per_s = [messages, bytes].map(|used| used as f64 * 1e3 / (now - then).max(1) as f64);
+        let demand = division::demand(throttle.fraction(per_s), throttle.share(), state.ran_empty);
+        state.sampled = (state.end, now);
+        state.ran_empty = throttle.wait_ms(now).is_some_and(|wait| wait > 0);
+        Sample { per_s, demand, is_full: throttle.is_full(now) }
+    }
+
+    pub(super) fn end(&self) -> Place {
+        self.state.lock().end
+    }
+
+    /// Charges a batch without waiting, and returns the place behind it.
+    pub(super) fn take(&self, amount: (u64, u64)) -> Place {
+        let mut state = self.state.lock();
+        state.take(amount, self.now_ms());
+        state.end
+    }
+
+    /// Undoes the charge for a batch that another limit has refused.
+    pub(crate) fn give_back(&self, amount: (u64, u64)) {
+        self.state.lock().throttle.give_back(amount, self.now_ms());
+    }
+
+    /// The time until the debt before this place is paid; none means until the rate is changed.
+    pub(super) fn wait_at(&self, place: Place) -> Option<Duration> {
+        self.state.lock().wait(place, self.now_ms())
     }
 
     /// Takes what a batch needs, if the rate lets it pass and no other batch waits.
     pub(crate) fn try_pass(&self, messages: u64, bytes: u64) -> bool {
-        if !self.throttle.lock().limits() {
-            return true; // the batches that still wait are about to pass
+        let (mut state, now) = (self.state.lock(), self.now_ms());
+        let passes = self.turn.try_lock().is_ok() && state.throttle.wait_ms(now) == Some(0);
+        if passes {
+            state.take((messages, bytes), now);
         }
-        let Ok(_turn) = self.turn.try_lock() else { return false };
-        self.charge_deferred();
-        self.take(messages, bytes).is_ok()
-    }
-
-    /// Called with the `turn` lock held, before its holder begins to wait.
-    fn charge_deferred(&self) {
-        let (messages, bytes) = std::mem::take(&mut *self.deferred.lock());
-        self.throttle.lock().take(messages, bytes, self.now_ms());
+        passes
     }
 
     /// Charges a batch without waiting, as Kafka's quotas do. Returns how long its producer must pause.
@@ -80,45 +149,17 @@ impl PublishRate {
         (messages, bytes): (u64, u64),
         metrics: &Metrics,
     ) -> Result<Duration, Option<Duration>> {
-        if !self.throttle.lock().limits() {
-            return Ok(Duration::ZERO);
-        }
-        let (now, mut deferred) = (self.now_ms(), self.deferred.lock());
-        let mut all = *self.throttle.lock();
-        all.take(deferred.0, deferred.1, now);
-        let debt = all.wait_ms(now).map(Duration::from_millis);
+        let debt = self.wait();
         if debt.is_none_or(|debt| debt > DEBT_MAX) {
             return Err(debt.map(|_| THROTTLE_MAX));
         }
-        all.take(messages, bytes, now);
-        *deferred = (deferred.0 + messages, deferred.1 + bytes);
-        drop(deferred);
-        if let Ok(_turn) = self.turn.try_lock() {
-            self.charge_deferred();
-        }
-        let pause = all.wait_ms(now).map_or(THROTTLE_MAX, Duration::from_millis).min(THROTTLE_MAX);
+        let pause =
+            self.wait_at(self.take((messages, bytes))).unwrap_or(THROTTLE_MAX).min(THROTTLE_MAX);
         if !pause.is_zero() {
             metrics.publish_throttled.inc_by(pause.as_secs_f64());
             metrics.publish_throttled_bytes.inc_by(bytes);
         }
         Ok(pause)
-    }
-
-    /// # Errors
-    /// The time to wait; none means until the rate is changed.
-    fn take(&self, messages: u64, bytes: u64) -> Result<(), Option<Duration>> {
-        let mut throttle = self.throttle.lock();
-        if !throttle.limits() {
-            return Ok(());
-        }
-        let now = self.now_ms();
-        match throttle.wait_ms(now) {
-            Some(0) => {
-                throttle.take(messages, bytes, now);
-                Ok(())
-            }
-            wait => Err(wait.map(Duration::from_millis)),
-        }
     }
 
     /// Waits until the batch is next and the rate allows it, then charges it. Cancel-safe: a cancelled call charges nothing.
@@ -128,14 +169,14 @@ impl PublishRate {
         }
         let _count = Waited { began: Instant::now(), bytes, metrics };
         let _turn = self.turn.lock().await;
-        self.charge_deferred();
-        let mut changed = self.changed.subscribe();
+        let (place, mut changed) = (self.end(), self.changed.subscribe());
         loop {
             changed.borrow_and_update();
-            let wait = match self.take(messages, bytes) {
-                Ok(()) => return,
-                Err(wait) => wait,
-            };
+            let wait = self.wait_at(place);
+            if wait == Some(Duration::ZERO) {
+                self.take((messages, bytes));
+                return;
+            }
             let over = async {
                 match wait {
                     Some(wait) => sleep(wait).await,
@@ -152,8 +193,7 @@ impl PublishRate {
 
     /// The time that a batch arriving now would wait if it were the only one; none means until the rate is changed.
     pub(crate) fn wait(&self) -> Option<Duration> {
-        let now = self.now_ms();
-        self.throttle.lock().wait_ms(now).map(Duration::from_millis)
+        self.wait_at(self.end())
     }
 }
 
@@ -183,17 +223,15 @@ mod tests {
 
     use futures::poll;
 
-    use geminga_dispatcher::Rate;
-
     use super::*;
 
     fn messages(per_s: u64) -> Rates {
-        Rates { messages: Some(Rate { per_s, parts: 1 }), bytes: None }
+        Rates { messages: Some(per_s), bytes: None }
     }
 
     #[tokio::test(start_paused = true)]
     async fn batches_pass_in_the_order_they_came_and_no_faster_than_the_rate() {
-        let (rate, metrics) = (PublishRate::default(), Metrics::default());
+        let (rate, metrics) = (SharedRate::default(), Metrics::default());
         rate.set(messages(10));
         let began = Instant::now();
         rate.pass((30, 0), &metrics).await;
@@ -212,7 +250,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn batches_on_credit_pay_by_a_pause_and_cannot_starve_a_waiting_batch() {
-        let (rate, metrics) = (PublishRate::default(), Metrics::default());
+        let (rate, metrics) = (SharedRate::default(), Metrics::default());
         let pause_s = |count| rate.charge((count, 0), &metrics).map(|pause| pause.as_secs());
         assert_eq!(pause_s(1_000), Ok(0), "there is no rate");
         rate.set(messages(10));
@@ -231,7 +269,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_changed_rate_is_in_force_for_those_who_wait_and_who_gives_up_takes_nothing() {
-        let (rate, metrics) = (Arc::new(PublishRate::default()), Metrics::default());
+        let (rate, metrics) = (Arc::new(SharedRate::default()), Metrics::default());
         rate.set(messages(0));
         assert_eq!(rate.wait(), None);
         let mut gives_up = Box::pin(rate.pass((1_000, 0), &metrics));

@@ -1,0 +1,213 @@
+//! Exchanges the use of rate limits and of tenants' totals with the other brokers, so that these hold for the whole cluster. A broker
+//! asks only while such a limit applies, and needs no leader or metadata store for it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use geminga_proto::{
+    admin::v1::TenantTotal,
+    ids::TopicId,
+    internal::v1::{ReportRequest, Usage, usage::Total},
+    names::TenantName,
+    v1::Policies,
+};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    catalog::{ConfiguredPolicies, Scope, Topic, totals},
+    context::{Context, SharedContext},
+    errors::Refusal,
+    limits::Brokers,
+    metrics::TotalOf,
+    store_watch::pause_after_sample,
+};
+
+/// Rounds in each `sample_interval`.
+const ROUNDS: u32 = 5;
+/// Each broker asks all others, so the pause grows with their number.
+const BROKERS_PER_PAUSE: usize = 20;
+/// A broker that takes longer counts as silent.
+const REPORT_DEADLINE: Duration = Duration::from_secs(2);
+
+/// The totals that are set for a tenant, each with its use.
+///
+/// # Errors
+/// TENANT_NOT_FOUND.
+pub(crate) async fn describe(
+    context: &Context,
+    tenant: &TenantName,
+    namespaces: usize,
+) -> Result<Vec<TenantTotal>, Refusal> {
+    let set = context.catalog.configured_policies_at(&Scope::Tenant(tenant.clone())).await?;
+    Ok(totals_of(context, tenant, &set.policies, namespaces))
+}
+
+fn totals_of(
+    context: &Context,
+    tenant: &TenantName,
+    set: &Policies,
+    namespaces: usize,
+) -> Vec<TenantTotal> {
+    let known = &context.services.totals;
+    let total = |(policy, limit): (&str, u64)| {
+        let used = match policy {
+            totals::NAMESPACES => namespaces as u64,
+            totals::SEGMENTS => context.metadata_cache.segments_of(tenant).unwrap_or(0),
+            totals::CONNECTIONS => known.reported(tenant, policy) + known.local_connections(tenant),
+            _ => known.reported(tenant, policy),
+        };
+        TenantTotal { policy: policy.to_owned(), limit, used }
+    };
+    totals::set_in(set).map(total).collect()
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn run(context: SharedContext) {
+    let mut exchange = Exchange::default();
+    loop {
+        let brokers = exchange.round(&context).await;
+        let pause =
+            context.config.sample_interval / ROUNDS * (1 + brokers / BROKERS_PER_PAUSE) as u32;
+        sleep(pause_after_sample(pause, context.ownership.rates().count())).await;
+    }
+}
+
+#[derive(Default)]
+struct Exchange {
+    /// The tenants with a total, as of this version of the policy cache.
+    tenants: Vec<LimitedTenant>,
+    version: u64,
+    /// The bytes of this broker's segments, and when they were counted.
+    stored: BTreeMap<TenantName, u64>,
+    stored_at: Option<Instant>,
+    /// The last totals of each other broker. A silent one keeps them while it is registered.
+    others: BTreeMap<String, Vec<Total>>,
+    series: BTreeSet<TotalOf>,
+}
+
+struct LimitedTenant {
+    name: TenantName,
+    set: ConfiguredPolicies,
+    namespaces: usize,
+}
+
+impl Exchange {
+    /// Returns the number of brokers.
+    async fn round(&mut self, context: &Context) -> usize {
+        let (known, peers) = (&context.services.totals, peers(context));
+        let mut brokers = Brokers { all: peers.len() + 1, silent: 0 };
+        let (demands, mut usage) = context.ownership.rates().sample(brokers.all).await;
+        self.read_policies(context);
+        self.count_stored(context).await;
+        usage.totals.extend(
+            self.totals(totals::STORED_BYTES, |it| self.stored.get(it).copied().unwrap_or(0)),
+        );
+        let own = usage.totals.clone();
+        usage.totals.extend(self.totals(totals::CONNECTIONS, |it| known.local_connections(it)));
+        usage.totals.retain(|total| total.used > 0);
+        *known.report.lock() = usage;
+
+        let asks = !demands.is_empty() || !self.tenants.is_empty();
+        self.others.retain(|id, _| asks && peers.contains_key(id));
+        if asks {
+            let asked: Vec<_> = peers.values().map(|address| ask(context, address)).collect();
+            let mut remote = Vec::new();
+            for (report, id) in join_all(asked).await.into_iter().zip(peers.keys()) {
+                let Some(report) = report else {
+                    tracing::debug!(broker = %id, "broker did not report its usage; it keeps an even share of each rate limit");
+                    brokers.silent += 1;
+                    continue;
+                };
+                remote.extend(report.demands);
+                self.others.insert(id.clone(), report.totals);
+            }
+            demands.divide(remote, brokers).await;
+        }
+        self.apply(context, &own);
+        brokers.all
+    }
+
+    fn read_policies(&mut self, context: &Context) {
+        let policies = &context.services.policies;
+        let version = *policies.version.borrow();
+        if std::mem::replace(&mut self.version, version) == version {
+            return;
+        }
+        let limited = policies.tenants().into_iter().filter_map(|(name, namespaces)| {
+            let set = policies.of_tenant(&name)?;
+            totals::set_in(&set.policies).next()?;
+            Some(LimitedTenant { name, set, namespaces })
+        });
+        self.tenants = limited.collect();
+    }
+
+    /// This visits every segment, so it is done less often than a round.
+    async fn count_stored(&mut self, context: &Context) {
+        if self.stored_at.is_some_and(|at| at.elapsed() < context.ownership.sample_pause())
+            || self.tenants.iter().all(|it| it.set.policies.tenant_stored_bytes_max.is_none())
+        {
+            return;
+        }
+        self.stored.clear();
+        let report = context.services.tracker.report(context, &ReportRequest::default()).await;
+        for segment in report.segments {
+            consume_budget().await;
+            let id = TopicId(segment.topic);
+            let tenant_of = |topic: &Topic| topic.name.namespace().tenant().clone();
+            if let Some(tenant) =
+                context.metadata_cache.with_topic(id.owner_of_half_log().unwrap_or(id), tenant_of)
+            {
+                *self.stored.entry(tenant).or_default() += segment.stored_bytes;
+            }
+        }
+        self.stored_at = Some(Instant::now());
+    }
+
+    /// This broker's part of a total, for each tenant that has the policy.
+    fn totals(&self, policy: &str, used: impl Fn(&TenantName) -> u64) -> Vec<Total> {
+        let limited = self.tenants.iter().filter(|it| it.set.limit(policy).is_some());
+        limited
+            .map(|it| Total {
+                tenant: it.name.to_string(),
+                policy: policy.to_owned(),
+                used: used(&it.name),
+            })
+            .collect()
+    }
+
+    fn apply(&mut self, context: &Context, own: &[Total]) {
+        let (known, tenants) = (&context.services.totals, || self.tenants.iter());
+        known.forget_unused();
+        known.set_reported(self.others.values().flatten().chain(own));
+        known.limit_storage(
+            tenants().filter_map(|it| Some((&it.name, it.set.limit(totals::STORED_BYTES)?))),
+        );
+        context.metrics.totals.set(
+            &mut self.series,
+            tenants().map(|it| {
+                (&it.name, totals_of(context, &it.name, &it.set.policies, it.namespaces))
+            }),
+        );
+    }
+}
+
+/// The addresses of the other brokers, by id.
+fn peers(context: &Context) -> BTreeMap<String, String> {
+    context.ownership.members().with(|view| {
+        let others = view.brokers.iter().filter(|(id, _)| **id != context.config.id);
+        others.map(|(id, member)| (id.clone(), member.address.clone())).collect()
+    })
+}
+
+async fn ask(context: &Context, address: &str) -> Option<Usage> {
+    // An older broker then answers with no clients, instead of the statistics of all its segments.
+    let request =
+        ReportRequest { usage: true, clients_of: Some(u64::MAX), ..ReportRequest::default() };
+    timeout(REPORT_DEADLINE, context.peers.report(address, request)).await.ok()?.ok()?.usage
+}

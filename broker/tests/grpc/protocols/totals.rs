@@ -1,0 +1,36 @@
+//! A tenant's totals.
+
+use super::*;
+use crate::harness::eventually;
+
+pub(super) async fn a_tenant_at_its_totals_is_refused_and_still_reads<A: Adapter>() {
+    let cluster =
+        one_broker::<A>(|config| config.sample_interval = Duration::from_millis(50)).await;
+    let (broker, user) = (cluster.broker(), cluster.user("public/app", &["manage public"]).await);
+    let connect = async || connect_and_publish::<A>(broker, Some(&user), FIRST).await;
+    let refusals =
+        |reason: &str| metric(&cluster, &format!(r#"refused_total{{reason="{reason}"}}"#));
+    let set = async |policies| set_policies(&cluster, "public", policies, &[]).await;
+    let mut first = connect().await.expect("stored");
+
+    set(Policies { tenant_connections_max: Some(1), ..Policies::default() }).await;
+    assert!(connect().await.is_err());
+    assert_eq!(refusals("TENANT_LIMIT"), 1);
+    first.send(FIRST, Message::of("x")).await.expect("sent");
+    assert_eq!(first.stored().await, Ok(()));
+
+    let policies = Policies { tenant_segments_max: Some(1), ..Policies::default() };
+    set_policies(&cluster, "public", policies, &["tenant_connections_max"]).await;
+    let refused = first.create_topic("public/default/new").await.expect_err("one too many");
+    assert!(refused == Refused::Unsupported || refusals("TENANT_LIMIT") > 1, "{refused:?}");
+
+    set(Policies { tenant_stored_bytes_max: Some(1), ..Policies::default() }).await;
+    let stored = r#"tenant_usage{tenant="public",policy="tenant_stored_bytes_max"}"#;
+    eventually("the bytes are counted", async || metric(&cluster, stored) > 0).await;
+    assert!(connect().await.is_err());
+    assert_eq!(metric(&cluster, "publish_messages_total"), 2);
+    assert_eq!(connected::<A>(broker, &user).await.read(FIRST, 0).await, Ok("x".to_owned()));
+
+    set_policies(&cluster, "public", Policies::default(), &["tenant_stored_bytes_max"]).await;
+    until("it publishes again", async || connect().await.ok()).await;
+}
