@@ -266,10 +266,12 @@ impl Core {
             extension: Default::default(),
             config,
         });
-        let timers = shared.timers.clone();
+        let (timers, segments) = (shared.timers.clone(), shared.ownership.memory().clone());
         metrics.memory.tenants.read_from(move || {
-            let all = timers.memory_by_tenant().into_iter();
-            all.map(|(tenant, bytes)| (tenant, vec![("timers", bytes)])).collect()
+            let timers =
+                timers.memory_by_tenant().into_iter().map(|it| (it.0, vec![("timers", it.1)]));
+            let segments = segments.by_tenant().into_iter();
+            timers.chain(segments.map(|it| (it.0.to_string(), vec![("segments", it.1)]))).collect()
         });
         let handle = CoreHandle { shared: Arc::clone(&shared) };
         let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
