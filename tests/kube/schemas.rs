@@ -58,6 +58,8 @@ async fn the_rules_of_the_schemas_hold_in_the_api_server() {
     refused(&kubernetes, "Topic", &topic, of_namespaces, "policy of namespaces").await;
     let of_tenants = json!({"policies": {"transactionsMax": 5}});
     refused(&kubernetes, "Topic", &topic, of_tenants, "policy of tenants").await;
+    let total = json!({"policies": {"tenantSegmentsMax": 5}});
+    refused(&kubernetes, "Topic", &topic, total, "policies of tenants").await;
     let backoff = json!({"backoffMs": 9, "backoffMaxMs": 8});
     refused(&kubernetes, "Subscription", &subscription, backoff, "backoffMaxMs").await;
     let unshared = json!({"priorityMax": 5});

@@ -108,7 +108,7 @@ async fn totals_are_refused_below_a_tenant_and_during_an_upgrade() {
     for (level, scope, why) in
         [(17, "public/default", "a tenant or the cluster"), (16, "public", "upgraded")]
     {
-        let cluster = Cluster::start_with(|config| config.feature_level_max = Some(level)).await;
+        let cluster = Cluster::start_with(|config| config.feature_level_max = level).await;
         let request = SetPoliciesRequest { scope: scope.into(), policies, unset: Vec::new() };
         let status =
             cluster.client().await.admin().set_policies(request).await.expect_err("refused");

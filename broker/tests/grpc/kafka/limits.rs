@@ -21,9 +21,7 @@ async fn a_batch_over_the_rate_is_stored_and_its_connection_pauses_also_behind_a
     let pair = Pair::start(front).await;
     Wire::to(pair.cluster.broker()).await.create("t", 16, &[]).await;
     let index = pair.segment_of_other(TOPIC).await.cast_signed();
-    // 100 a second for each partition.
-    set(&pair.cluster, Policies { publish_messages_per_s: Some(1_600), ..Policies::default() })
-        .await;
+    set(&pair.cluster, Policies { publish_messages_per_s: Some(100), ..Policies::default() }).await;
     for broker in [&pair.other, pair.cluster.broker()] {
         let mut wire = Wire::to(broker).await;
         let (sent, pause) = timeout(TIMEOUT, async {
