@@ -676,12 +676,7 @@ pub(crate) async fn drive_stalled_subscriptions(context: SharedContext) {
     loop {
         tokio::time::sleep(stall / 4).await;
         for (topic, name) in context.metadata_cache.stalled(stall) {
-            // No client may ever come back to a queue that has expired.
-            let first = SegmentId { topic, segment: 0 };
-            let is_own_queue = context.ownership.is_placed_here(first)
-                && context.metadata_cache.with_topic(topic, |topic| topic.is_of_queue)
-                    == Some(true);
-            if context.ownership.loaded(first).is_none() && !is_own_queue {
+            if !context.ownership.is_ours(SegmentId { topic, segment: 0 }) {
                 continue;
             }
             let driven = timeout(

@@ -331,11 +331,12 @@ impl Dispatchers {
         self.entries.lock().len()
     }
 
-    /// The state of all that run, if each rests at this end of the log and no external consumer reads it.
+    pub(crate) fn has_external_consumer(&self) -> bool {
+        self.external_consumers.lock().values().any(|one| Instant::now() < one.valid_until)
+    }
+
+    /// The state of all that run, if each rests at this end of the log.
     pub(crate) fn resting(&self, end: u64) -> Option<BTreeMap<SubscriptionId, Rest>> {
-        if self.external_consumers.lock().values().any(|one| Instant::now() < one.valid_until) {
-            return None;
-        }
         let rest = |(id, entry): (&SubscriptionId, &Entry)| {
             let rest = entry.seen.lock().rest?;
             let is_current = (rest.end, rest.revision) == (end, entry.settings.borrow().0);

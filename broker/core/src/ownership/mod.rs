@@ -98,7 +98,9 @@ pub(crate) use memory::{CHARGE_BYTES, MemoryCharge, SegmentMemory};
 pub(crate) use pins::{Pin, Pins};
 pub(crate) use placement::{Member, View};
 pub(crate) use segment::{PolicyVersion, Segment};
-pub(crate) use unloaded::{Need, TIMER_LEAD_MS, Tenure, UnloadedSegment, UnloadedSegments};
+pub(crate) use unloaded::{
+    DueLoad, Need, TIMER_LEAD_MS, Tenure, UnloadedSegment, UnloadedSegments,
+};
 pub(crate) use unordered::{Callers, UnorderedClients, UnorderedStream};
 
 /// Time for writing the exact lease tables of a segment that ends cleanly (L4); without them messages are delivered again.
@@ -619,6 +621,7 @@ impl Ownership {
             }
             Err(refusal) if refusal.reason == Reason::NotOwner => {}
             Err(refusal) => {
+                self.inner.unloaded.note_failed_load(id);
                 metrics
                     .segment_load_failures
                     .inc_by(u64::from(refusal.reason != Reason::TopicNotFound));
@@ -681,14 +684,8 @@ impl Ownership {
         if crate::catalog::compaction_policy(&topic.kafka).expired_with_log {
             ledger.delete_below(ledger.first_offset_at_upgrade());
         }
-        let epoch = ledger.summary_at_load().map(|summary| summary.epoch);
-        let unloaded = self
-            .inner
-            .unloaded
-            .get(id)
-            .filter(|it| it.summary.as_ref().map(|it| it.epoch) == epoch);
-        let unloaded_for = unloaded.map_or(Duration::ZERO, |it| it.since.elapsed());
-        let segment = Arc::new(Segment::new(id, topic.name.clone(), ledger, unloaded_for, memory));
+        let segment =
+            Arc::new(Segment::new(id, topic.name.clone(), ledger, &self.inner.unloaded, memory));
         let policies = policies?.pop().flatten();
         // Missing cursors are created before the segment is served, and before a policy trims it (C6).
         cursors::restore(&parts.catalog, &segment).await?;

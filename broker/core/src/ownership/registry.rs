@@ -172,7 +172,10 @@ impl Registry {
         let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
             return None;
         };
-        if segment.has_streams() {
+        if segment.has_streams()
+            || segment.ledger().is_followed()
+            || segment.dispatchers().has_external_consumer()
+        {
             *used_at = Instant::now();
             return None;
         }

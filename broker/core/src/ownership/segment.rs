@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use super::{
     anonymous::Anonymous, fetch_starts::FetchStarts, key_state::KeyState, memory::MemoryCharge,
-    participation::Participation, unordered::UnorderedClients,
+    participation::Participation, unloaded::UnloadedSegments, unordered::UnorderedClients,
 };
 use crate::{
     catalog::{Subscription, queue_settings},
@@ -123,10 +123,17 @@ impl Segment {
         id: SegmentId,
         topic: TopicName,
         ledger: ManagedLedger,
-        unloaded_for: Duration,
+        unloaded: &UnloadedSegments,
         memory: Option<MemoryCharge>,
     ) -> Self {
-        let summary = ledger.summary_at_load();
+        // The summary of this broker's own unload may not be stored.
+        let known = unloaded.get(id);
+        let remembered = known.as_ref().and_then(|it| it.summary.as_ref());
+        let remembered = remembered.filter(|summary| summary.epoch + 1 == ledger.epoch().0);
+        let unloaded_for =
+            remembered.and(known.as_ref()).map_or(Duration::ZERO, |it| unloaded.unused_for(it));
+        let is_own = known.as_ref().is_some_and(|it| it.used_at.is_some());
+        let summary = ledger.summary_at_load().or(remembered.filter(|_| is_own));
         let idle = summary.into_iter().flat_map(|summary| &summary.cursors).filter_map(|cursor| {
             Some((
                 SubscriptionId(cursor.subscription),
@@ -153,7 +160,7 @@ impl Segment {
             coverage_turn: tokio::sync::Mutex::default(),
             fetch_starts: FetchStarts::default(),
             keys: KeyState::default(),
-            unordered: UnorderedClients::default(),
+            unordered: known.as_ref().map(|it| it.unordered.clone()).unwrap_or_default(),
             split_begun: AtomicU64::new(0),
             participation: Participation::default(),
             ended: watch::Sender::new(None),

@@ -1,6 +1,6 @@
 //! Unloads a segment on request, or because it is idle. Its claim stays, and the next request loads it as after a move.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use geminga_proto::{
     ids::{Bundle, SegmentId},
@@ -15,7 +15,7 @@ use super::{
     Ownership, Segment, SegmentMemory, Tenure, UnloadedSegment, UnloadedSegments, loading,
     moves::CLOSE_MAX, registry::Turn,
 };
-use crate::errors::Refusal;
+use crate::errors::{Refusal, not_owner};
 
 impl Ownership {
     /// Finishes what was accepted, closes the ledgers and ends the streams. Cancel-safe: the work goes on.
@@ -93,7 +93,12 @@ impl Ownership {
         inner.parts.metrics.segments.dec();
         let _or_recovered_later = timeout(CLOSE_MAX, close).await;
         segment.end(loading(id));
-        if inner.registry.end_unload(id) {
+        if segment.has_producer_call.load(Ordering::Relaxed) {
+            self.note_producer(id.topic.owner_of_half_log().unwrap_or(id.topic));
+        }
+        if let Some(to) = self.leaving(id) {
+            inner.registry.loaded_with(id, Err(not_owner(id, &to)));
+        } else if inner.registry.end_unload(id) {
             inner.parts.tasks.spawn("segment load", self.clone().load(id));
         }
         true
@@ -120,7 +125,7 @@ impl Ownership {
                 _ if self.inner.registry.has_removed_since(read_at) => return,
                 Some(known) if known.since > read_at => return,
                 Some(known) if known.summary == read.summary => {
-                    (read.since, read.used_at) = (known.since, known.used_at)
+                    read = UnloadedSegment { tenure: read.tenure, ..Arc::unwrap_or_clone(known) };
                 }
                 _ => {}
             }

@@ -1,15 +1,22 @@
 //! This broker's segments that are not loaded: their summaries, and the times at which they must be loaded (O11).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
+    time::Duration,
 };
 
 use geminga_metadata::Revision;
-use geminga_proto::{ids::SegmentId, names::TopicName, storage::v1::SegmentSummary};
+use geminga_proto::{
+    ids::SegmentId,
+    names::{TenantName, TopicName},
+    storage::v1::SegmentSummary,
+};
 use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use super::UnorderedClients;
 
 /// A segment is loaded this long before its timer, so that its dispatchers run by then.
 pub(crate) const TIMER_LEAD_MS: u64 = 1_000;
@@ -42,10 +49,38 @@ pub(crate) struct UnloadedSegment {
     /// None if only a load can tell.
     pub summary: Option<SegmentSummary>,
     pub tenure: Tenure,
-    /// It has been unloaded at least since then, while clients could reach this broker.
+    /// No request for it has come since then.
     pub since: Instant,
     /// The last request, if this broker has unloaded it.
     pub used_at: Option<Instant>,
+    /// Its recent publishers, which a split must know.
+    pub unordered: UnorderedClients,
+}
+
+impl UnloadedSegment {
+    /// Without a last request.
+    pub(crate) fn new(topic: TopicName, summary: Option<SegmentSummary>, tenure: Tenure) -> Self {
+        Self {
+            topic,
+            summary,
+            tenure,
+            since: Instant::now(),
+            used_at: None,
+            unordered: UnorderedClients::default(),
+        }
+    }
+
+    fn tenant(&self) -> &TenantName {
+        self.topic.namespace().tenant()
+    }
+}
+
+/// A load whose time has come.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct DueLoad {
+    pub id: SegmentId,
+    pub tenant: TenantName,
+    pub need: Need,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +94,9 @@ pub(crate) struct UnloadedSegments {
 struct Table {
     /// With the time for each of [`NEEDS`].
     segments: BTreeMap<SegmentId, (Arc<UnloadedSegment>, [Option<u64>; 3])>,
-    loads: [BTreeSet<(u64, SegmentId)>; 3],
+    loads: BTreeMap<(Need, TenantName), BTreeSet<(u64, SegmentId)>>,
+    /// The last time at which nothing could be loaded.
+    outage_at: Option<Instant>,
 }
 
 impl UnloadedSegments {
@@ -82,12 +119,13 @@ impl UnloadedSegments {
     /// Has a known segment loaded at this time, unless that is to happen earlier.
     pub(crate) fn schedule(&self, id: SegmentId, need: Need, at_ms: u64) {
         let mut table = self.table.lock();
-        let Table { segments, loads } = &mut *table;
-        let Some((_, times)) = segments.get_mut(&id) else { return };
-        let (time, loads) = (&mut times[need as usize], &mut loads[need as usize]);
+        let Table { segments, loads, .. } = &mut *table;
+        let Some((segment, times)) = segments.get_mut(&id) else { return };
+        let time = &mut times[need as usize];
         if time.is_some_and(|earlier_ms| earlier_ms <= at_ms) {
             return;
         }
+        let loads = loads.entry((need, segment.tenant().clone())).or_default();
         if let Some(later_ms) = time.replace(at_ms) {
             loads.remove(&(later_ms, id));
         }
@@ -97,26 +135,43 @@ impl UnloadedSegments {
         }
     }
 
-    /// Takes the first load that is due, in the order of these needs.
+    /// Takes the most urgent load that is due and allowed.
     ///
     /// # Errors
-    /// The time of the next one, if there is any.
+    /// The time of the next allowed one, if there is any.
     pub(crate) fn take_due(
         &self,
-        needs: &[Need],
         now_ms: u64,
-    ) -> Result<(SegmentId, Need), Option<u64>> {
+        is_allowed: impl Fn(Need, &TenantName) -> bool,
+    ) -> Result<DueLoad, Option<u64>> {
         let mut table = self.table.lock();
-        let firsts =
-            || needs.iter().filter_map(|need| Some((*table.loads[*need as usize].first()?, *need)));
-        let Some(((_, id), need)) = firsts().find(|((at_ms, _), _)| *at_ms <= now_ms) else {
-            return Err(firsts().map(|((at_ms, _), _)| at_ms).min());
+        let allowed = || table.loads.iter().filter(|((need, tenant), _)| is_allowed(*need, tenant));
+        let firsts = || {
+            allowed().filter_map(|((need, tenant), loads)| Some((*need, *loads.first()?, tenant)))
         };
-        table.loads[need as usize].pop_first();
-        if let Some((_, times)) = table.segments.get_mut(&id) {
-            times[need as usize] = None;
+        let Some((need, (_, id), tenant)) =
+            firsts().filter(|(_, (at_ms, _), _)| *at_ms <= now_ms).min()
+        else {
+            return Err(firsts().map(|(_, (at_ms, _), _)| at_ms).min());
+        };
+        let tenant = tenant.clone();
+        table.unschedule(id, need);
+        Ok(DueLoad { id, tenant, need })
+    }
+
+    /// The time for which clients could have asked for it, and did not.
+    pub(crate) fn unused_for(&self, segment: &UnloadedSegment) -> Duration {
+        self.table.lock().outage_at.map_or(segment.since, |at| at.max(segment.since)).elapsed()
+    }
+
+    pub(crate) fn note_outage(&self) {
+        self.table.lock().outage_at = Some(Instant::now());
+    }
+
+    pub(super) fn note_failed_load(&self, id: SegmentId) {
+        if let Some((segment, _)) = self.table.lock().segments.get_mut(&id) {
+            Arc::make_mut(segment).since = Instant::now();
         }
-        Ok((id, need))
     }
 
     pub(crate) fn scheduled(&self) -> watch::Receiver<()> {
@@ -147,10 +202,18 @@ impl UnloadedSegments {
 
 impl Table {
     fn remove(&mut self, id: SegmentId) {
-        let Some((_, times)) = self.segments.remove(&id) else { return };
-        for need in NEEDS {
-            if let Some(at_ms) = times[need as usize] {
-                self.loads[need as usize].remove(&(at_ms, id));
+        NEEDS.into_iter().for_each(|need| self.unschedule(id, need));
+        self.segments.remove(&id);
+    }
+
+    fn unschedule(&mut self, id: SegmentId, need: Need) {
+        if let Some((segment, times)) = self.segments.get_mut(&id)
+            && let Some(at_ms) = times[need as usize].take()
+            && let Entry::Occupied(mut loads) = self.loads.entry((need, segment.tenant().clone()))
+        {
+            loads.get_mut().remove(&(at_ms, id));
+            if loads.get().is_empty() {
+                loads.remove();
             }
         }
     }
@@ -159,38 +222,50 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use geminga_proto::ids::TopicId;
+    use tokio::time::advance;
 
     use super::*;
 
+    fn insert(
+        table: &UnloadedSegments,
+        topic: &str,
+        timer_ms: Option<u64>,
+        maintenance_ms: Option<u64>,
+    ) -> SegmentId {
+        let id = SegmentId { topic: TopicId(table.count() as u64), segment: 0 };
+        let summary = SegmentSummary { timer_ms, maintenance_ms, ..SegmentSummary::default() };
+        let topic = TopicName::parse(topic).expect("a name");
+        table.insert(id, UnloadedSegment::new(topic, Some(summary), Tenure::Claimed(Revision(1))));
+        id
+    }
+
     #[test]
-    fn a_due_timer_comes_before_all_other_loads_and_a_loaded_segment_has_none() {
+    fn a_due_timer_comes_first_also_behind_those_of_a_tenant_that_must_wait() {
         let table = UnloadedSegments::default();
-        let [old, unknown, retry, loaded] =
-            [0, 1, 2, 3].map(|segment| SegmentId { topic: TopicId(1), segment });
-        for (id, timer_ms, maintenance_ms) in [
-            (old, None, Some(5)),
-            (unknown, None, None),
-            (retry, Some(9_000), None),
-            (loaded, Some(1), Some(1)),
-        ] {
-            let segment = UnloadedSegment {
-                topic: TopicName::parse("a/b/c").expect("a name"),
-                summary: Some(SegmentSummary {
-                    timer_ms,
-                    maintenance_ms,
-                    ..SegmentSummary::default()
-                }),
-                tenure: Tenure::Claimed(Revision(1)),
-                since: Instant::now(),
-                used_at: None,
-            };
-            table.insert(id, segment);
-        }
-        table.remove(loaded);
+        insert(&table, "waiting/n/t", Some(1), None);
+        let old = insert(&table, "a/n/old", None, Some(5));
+        let unknown = insert(&table, "a/n/unknown", None, None);
+        let retry = insert(&table, "b/n/retry", Some(9_000), None);
+        table.remove(insert(&table, "a/n/loaded", Some(1), Some(1)));
         table.schedule(unknown, Need::UnknownTimers, 7);
         table.schedule(old, Need::Maintenance, u64::MAX);
-        assert_eq!(table.take_due(&NEEDS, 4), Err(Some(5)));
-        let due = std::iter::from_fn(|| table.take_due(&NEEDS, 9_000 - TIMER_LEAD_MS).ok());
-        assert_eq!(due.map(|(id, _)| id).collect::<Vec<_>>(), [retry, unknown, old]);
+        let take = |now_ms| table.take_due(now_ms, |_, tenant| tenant.as_str() != "waiting");
+        assert_eq!(take(4), Err(Some(5)));
+        let due = std::iter::from_fn(|| take(9_000 - TIMER_LEAD_MS).ok());
+        assert_eq!(due.map(|load| load.id).collect::<Vec<_>>(), [retry, unknown, old]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_in_which_it_could_not_be_loaded_is_no_idle_time() {
+        const MINUTE: Duration = Duration::from_secs(60);
+        let table = UnloadedSegments::default();
+        let id = insert(&table, "a/n/t", None, None);
+        let unused_for = || table.unused_for(&table.get(id).expect("known"));
+        advance(MINUTE).await;
+        table.note_outage();
+        advance(MINUTE).await;
+        assert_eq!(unused_for(), MINUTE);
+        table.note_failed_load(id);
+        assert_eq!(unused_for(), Duration::ZERO);
     }
 }

@@ -117,6 +117,15 @@ pub(super) fn exact_leases(leases: Vec<Lease>, kind: Kind) -> Option<Settlement>
     is_needed.then(|| Settlement::Leases(leases.into_iter().map(lease_record).collect()))
 }
 
+/// Clears leases and keys in the cursor log: a later dispatcher would wait for the consumers that are named there.
+pub(crate) async fn forget_consumers(ledger: &ManagedLedger, id: SubscriptionId) {
+    let Some(known) = ledger.redelivery(id) else { return };
+    let leases = (!known.leases.is_empty()).then(|| Settlement::Leases(Vec::new()));
+    let keys = (!known.keys.is_empty()).then(|| Settlement::Keys(Vec::new()));
+    futures::future::join_all(leases.into_iter().chain(keys).map(|none| ledger.settle(id, none)))
+        .await;
+}
+
 /// Logs leases without waiting for the record (L2).
 pub(super) fn log_leases(ledger: &ManagedLedger, id: SubscriptionId, leases: Vec<Lease>) {
     ledger.log_leases(id, leases.into_iter().map(lease_record).collect());

@@ -13,12 +13,14 @@ use super::{policies_hash, visible};
 use crate::{
     context::Context,
     errors::loading,
-    ownership::{Segment, TIMER_LEAD_MS, Tenure, UnloadedSegment},
-    subscription::has_later_settings,
+    ownership::{Segment, TIMER_LEAD_MS, UnloadedSegment},
+    subscription::{durable::forget_consumers, has_later_settings},
 };
 
 /// A segment whose timer is nearer stays loaded.
 const TIMER_MS_MIN: u64 = 3 * TIMER_LEAD_MS;
+/// The idle time of a subscription is stored this often before it expires, since another owner continues from the stored one.
+const IDLE_TIME_STEPS: u64 = 4;
 /// The longest wait for each step before the close.
 const PREPARE_MAX: Duration = Duration::from_secs(2);
 /// Until a restore is confirmed a segment lacks its real policy, so it is loaded again after this time.
@@ -32,40 +34,55 @@ pub(super) async fn unload(context: &Context, id: SegmentId, used_at: Instant) -
         return false;
     };
     // The first summary also has the log look for the delays that the second needs.
-    if summary_if_idle(context, &segment).is_none() || !prepare(context, &segment).await {
-        return false;
-    }
-    let tenure = ownership.tenure(id.bundle(context.catalog.bundles()));
-    let (Some(tenure), Some(summary)) = (tenure, summary_if_idle(context, &segment)) else {
-        return false;
-    };
-    ownership
-        .unload_idle(&segment, used_at, close(context, &segment, summary, tenure, used_at))
-        .await
-}
-
-async fn prepare(context: &Context, segment: &Segment) -> bool {
-    let ledger = segment.ledger();
     if !context.lease_status.confirmed()
-        || timeout(PREPARE_MAX, ledger.prepare_unload()).await != Ok(true)
+        || summary_if_idle(context, &segment).is_none()
+        || timeout(PREPARE_MAX, segment.ledger().prepare_unload()).await != Ok(true)
     {
         return false;
     }
-    // Backups copy the cursors of loaded segments only. An outage of cold storage must not keep the memory full.
-    if context.config.backups.is_some() && ledger.tier_status().bytes_objects > 0 {
-        let copy = async {
-            context.ownership.managed().check_tier().await?;
-            ledger.copy_cursors().await
-        };
-        if !matches!(timeout(PREPARE_MAX, copy).await, Ok(Ok(_))) {
-            context.metrics.backup_failures.inc();
-            tracing::warn!(topic = %segment.topic(), "failed to copy cursors to cold storage");
-        }
-    }
-    true
+    let copy_again_in = copy_cursors(context, &segment).await.err();
+    let tenure = ownership.tenure(id.bundle(context.catalog.bundles()));
+    let (Some(tenure), Some(mut summary)) = (tenure, summary_if_idle(context, &segment)) else {
+        return false;
+    };
+    maintain_within(context, &mut summary, copy_again_in);
+    let unloaded = UnloadedSegment {
+        used_at: Some(used_at),
+        unordered: segment.unordered_clients().clone(),
+        ..UnloadedSegment::new(segment.topic().clone(), None, tenure)
+    };
+    ownership.unload_idle(&segment, used_at, close(context, &segment, summary, unloaded)).await
 }
 
-/// The summary without its time for maintenance; none if the segment has work soon, or lacks its latest settings.
+/// Backups copy the cursors of loaded segments only.
+///
+/// # Errors
+/// The time until the next attempt. An outage of cold storage must not keep the memory full.
+async fn copy_cursors(context: &Context, segment: &Segment) -> Result<(), Duration> {
+    let (ledger, backups) = (segment.ledger(), context.config.backups.as_ref());
+    let Some(backups) = backups.filter(|_| ledger.tier_status().bytes_objects > 0) else {
+        return Ok(());
+    };
+    let copy = async {
+        context.ownership.managed().check_tier().await?;
+        ledger.copy_cursors().await
+    };
+    if matches!(timeout(PREPARE_MAX, copy).await, Ok(Ok(_))) {
+        return Ok(());
+    }
+    context.metrics.backup_failures.inc();
+    tracing::warn!(topic = %segment.topic(), "failed to copy cursors to cold storage");
+    Err(backups.interval)
+}
+
+/// Has the segment loaded again after this time at the latest, or after `unasked_interval` if that is longer.
+fn maintain_within(context: &Context, summary: &mut SegmentSummary, time: Option<Duration>) {
+    let time_ms = time.map(|time| time.max(context.config.unasked_interval).as_millis() as u64);
+    let at_ms = time_ms.map(|ms| context.catalog.now_ms().saturating_add(ms));
+    summary.maintenance_ms = summary.maintenance_ms.into_iter().chain(at_ms).min();
+}
+
+/// The summary without the work of its policy; none if the segment has work soon, or lacks its latest settings.
 fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummary> {
     let (ledger, dispatchers) = (segment.ledger(), segment.dispatchers());
     let (cache, topic) = (&context.metadata_cache, visible(segment.id().topic));
@@ -83,7 +100,6 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
     let resting = dispatchers.resting(log.next_offset)?;
     let mut timers: Vec<u64> = resting.values().filter_map(|rest| rest.until_ms).collect();
     let mut cursors = segment.backlogs();
-    cursors.shrink_to_fit();
     for cursor in &mut cursors {
         let id = SubscriptionId(cursor.subscription);
         let (known, rest) = (segment.known_subscription(id)?, resting.get(&id));
@@ -108,7 +124,7 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
     let timer_ms = timers.into_iter().min();
     let undelivered_from =
         if segment.has_had_consumers() { log.next_offset } else { segment.undelivered_from() };
-    let summary = SegmentSummary {
+    let mut summary = SegmentSummary {
         cursors,
         timer_ms,
         settings_revision,
@@ -116,44 +132,44 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
         undelivered_from,
         ..log
     };
+    let expires_ms = resting.values().map(|rest| rest.expires_ms).filter(|ms| *ms > 0).min();
+    maintain_within(
+        context,
+        &mut summary,
+        expires_ms.map(|ms| Duration::from_millis(ms / IDLE_TIME_STEPS)),
+    );
+    maintain_within(
+        context,
+        &mut summary,
+        segment.policy_version().keeps_all.then_some(UNCONFIRMED_PAUSE),
+    );
     timer_ms.is_none_or(|at_ms| at_ms >= now_ms + TIMER_MS_MIN).then_some(summary)
 }
 
 async fn close(
     context: &Context,
     segment: &Segment,
-    summary: SegmentSummary,
-    tenure: Tenure,
-    used_at: Instant,
+    mut summary: SegmentSummary,
+    unloaded: UnloadedSegment,
 ) {
-    let (id, ledger, since) = (segment.id(), segment.ledger(), Instant::now());
-    let after = |time: Duration| {
-        context.catalog.now_ms() + time.max(context.config.unasked_interval).as_millis() as u64
-    };
+    let (id, ledger) = (segment.id(), segment.ledger());
     let remember = |summary: Option<SegmentSummary>| {
-        let (topic, used_at) = (segment.topic().clone(), Some(used_at));
-        context
-            .ownership
-            .unloaded()
-            .insert(id, UnloadedSegment { topic, summary, tenure, since, used_at });
+        context.ownership.unloaded().insert(id, UnloadedSegment { summary, ..unloaded.clone() });
     };
     // This one is reported meanwhile, and stays if the close takes too long.
-    remember(Some(SegmentSummary {
-        maintenance_ms: Some(after(Duration::ZERO)),
-        ..summary.clone()
-    }));
-    let has_leases = |id| ledger.redelivery(id).is_some_and(|view| !view.leases.is_empty());
-    if ledger.subscriptions().into_iter().any(has_leases) {
-        segment.dispatchers().stop().await;
-    }
+    let mut provisional = summary.clone();
+    maintain_within(context, &mut provisional, Some(Duration::ZERO));
+    remember(Some(provisional));
     segment.end(loading(id));
+    for cursor in summary.cursors.iter().filter(|cursor| cursor.waiting_messages.is_some()) {
+        forget_consumers(ledger, SubscriptionId(cursor.subscription)).await;
+    }
     let closed = ledger.unload().await.filter(|_| ledger.next_offset().0 == summary.next_offset);
     let Some(closed) = closed else { return remember(None) };
-    let unconfirmed = segment.policy_version().keeps_all.then_some(UNCONFIRMED_PAUSE);
-    let maintenance_ms = closed.maintenance_in.into_iter().chain(unconfirmed).min().map(after);
-    let summary = SegmentSummary { maintenance_ms, ..summary };
+    maintain_within(context, &mut summary, closed.maintenance_in);
     remember(Some(summary.clone()));
-    tracing::debug!(topic = %id.topic, segment = id.segment, timer_ms = summary.timer_ms, maintenance_ms, "segment unloaded");
+    let SegmentSummary { timer_ms, maintenance_ms, .. } = summary;
+    tracing::debug!(topic = %id.topic, segment = id.segment, timer_ms, maintenance_ms, "segment unloaded");
     if let Err(error) = ledger.store_summary(closed, summary).await {
         tracing::debug!(%error, "failed to store a segment's summary; its next owner will load it");
     }

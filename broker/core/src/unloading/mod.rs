@@ -23,13 +23,7 @@ use geminga_proto::{
 };
 use geminga_runtime::tasks::Tasks;
 
-use crate::{
-    context::{Context, SharedContext},
-    ownership::Need,
-};
-
-/// Loads for timers at a time. Those that clients wait for must not queue behind many.
-const TIMER_LOADS_MAX: usize = 8;
+use crate::context::{Context, SharedContext};
 
 /// Starts all; they end with `tasks`.
 pub(crate) fn start(shared: &SharedContext, tasks: &Tasks) {
@@ -39,10 +33,7 @@ pub(crate) fn start(shared: &SharedContext, tasks: &Tasks) {
     for topics in [scan::Topics::WithTimers, scan::Topics::Others] {
         tasks.spawn("segment scan", scan::run(shared.clone(), topics));
     }
-    for _ in 0..TIMER_LOADS_MAX {
-        tasks.spawn("timer loads", wake::run(shared.clone(), &[Need::Timer, Need::UnknownTimers]));
-    }
-    tasks.spawn("maintenance loads", wake::run(shared.clone(), &[Need::Maintenance]));
+    tasks.spawn("due segments", wake::run(shared.clone()));
 }
 
 /// A cursor of an unloaded segment as it is now, unless a load would change it.
@@ -57,7 +48,9 @@ pub(crate) fn current_cursor(
         && context.metadata_cache.settings_revision(visible(id.topic))?.0
             <= summary.settings_revision;
     let cursor = summary.cursors.iter().find(|cursor| is_current && is_it(cursor))?.clone();
-    let idle_ms = cursor.idle_ms.map(|ms| ms + segment.since.elapsed().as_millis() as u64);
+    let idle_ms = cursor
+        .idle_ms
+        .map(|ms| ms + context.ownership.unloaded().unused_for(&segment).as_millis() as u64);
     Some(Cursor { idle_ms, ..cursor })
 }
 

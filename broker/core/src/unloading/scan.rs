@@ -62,8 +62,12 @@ pub(super) async fn run(shared: SharedContext, which: Topics) {
     let (mut scanned, mut count) = (None, 0);
     loop {
         sleep(pause_after_sample(interval, count)).await;
+        if !shared.lease_status.confirmed() {
+            ownership.unloaded().note_outage();
+            continue;
+        }
         let versions = Some((sources.each_ref().map(|it| *it.borrow()), ownership.departures()));
-        if versions == scanned || !cache.is_loaded() || !shared.lease_status.confirmed() {
+        if versions == scanned || !cache.is_loaded() {
             continue;
         }
         let mut scan = Scan { context: &shared, tenures: BTreeMap::new(), hashes: BTreeMap::new() };
@@ -146,8 +150,7 @@ impl Scan<'_> {
         if let Some(summary) = &mut summary {
             summary.cursors.shrink_to_fit();
         }
-        let segment =
-            UnloadedSegment { topic, summary, tenure, since: Instant::now(), used_at: None };
+        let segment = UnloadedSegment::new(topic, summary, tenure);
         if let Some(known) = ownership.note_unloaded(id, segment, read_at) {
             self.check(id, &known);
         }

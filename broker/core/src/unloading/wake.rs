@@ -1,46 +1,83 @@
-//! Loads unloaded segments when their time has come.
+//! Loads unloaded segments when their time has come. A tenant's loads may wait for memory, so each tenant has turns of its own.
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use futures::{StreamExt, future::OptionFuture, stream::FuturesUnordered};
+use geminga_proto::names::TenantName;
+use geminga_runtime::boxed;
+use tokio::{task::coop::consume_budget, time::sleep};
 
 use super::scan::store_pause;
-use crate::{context::SharedContext, ownership::Need};
+use crate::{
+    context::{Context, SharedContext},
+    ownership::{DueLoad, Need},
+};
 
+/// A tenant's loads for timers at a time. It has one more for maintenance.
+const TENANT_LOADS_MAX: usize = 8;
+/// The same for all tenants. The loads that clients wait for must not queue behind many.
+const LOADS_MAX: usize = 20;
+const MAINTENANCE_LOADS_MAX: usize = 4;
 /// Longest sleep before a load, so that a change of the wall clock is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed load for a timer.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Loads one segment at a time, until it is dropped.
-pub(super) async fn run(shared: SharedContext, needs: &'static [Need]) {
-    let (ownership, unloaded) = (&shared.ownership, shared.ownership.unloaded());
-    let (mut scheduled, mut ready) = (unloaded.scheduled(), ownership.ready());
-    while ready.wait_for(|is_ready| *is_ready).await.is_ok() {
-        shared.lease_status.until_confirmed().await;
+/// Runs until it is dropped.
+pub(super) async fn run(shared: SharedContext) {
+    let unloaded = shared.ownership.unloaded();
+    let (mut scheduled, mut loads) = (unloaded.scheduled(), FuturesUnordered::new());
+    let mut running = Vec::<(Need, TenantName)>::new();
+    loop {
+        consume_budget().await;
         scheduled.mark_unchanged();
         let now_ms = shared.catalog.now_ms();
-        let (id, need) = match unloaded.take_due(needs, now_ms) {
-            Ok(due) => due,
-            Err(Some(at_ms)) => {
-                let wait = Duration::from_millis(at_ms - now_ms).min(SLEEP_MAX);
-                let _or_due = timeout(wait, scheduled.changed()).await;
+        let wait = match unloaded.take_due(now_ms, |need, tenant| has_turn(&running, need, tenant))
+        {
+            Ok(due) => {
+                running.push((due.need, due.tenant.clone()));
+                loads.push(load(&shared, due));
                 continue;
             }
-            Err(None) => {
-                let _never_closed = scheduled.changed().await;
-                continue;
+            Err(next_ms) => {
+                next_ms.map(|at_ms| Duration::from_millis(at_ms - now_ms).min(SLEEP_MAX))
             }
         };
-        // A failed load logs its own error. The scan forgets a segment that has moved or was deleted.
-        if !ownership.is_ours(id) || Box::pin(ownership.segment(id)).await.is_err() {
-            let pause =
-                if need == Need::Maintenance { shared.config.unasked_interval } else { RETRY };
-            unloaded.schedule(id, need, shared.catalog.now_ms() + pause.as_millis() as u64);
+        tokio::select! {
+            biased;
+            Some(done) = loads.next() => {
+                running.swap_remove(running.iter().position(|one| *one == done).expect("it was added"));
+            }
+            _ = scheduled.changed() => {}
+            Some(()) = OptionFuture::from(wait.map(sleep)) => {}
         }
-        if need == Need::Maintenance {
-            sleep(store_pause(&shared)).await;
-        }
-        tokio::task::coop::consume_budget().await;
     }
+}
+
+fn has_turn(running: &[(Need, TenantName)], need: Need, tenant: &TenantName) -> bool {
+    let is_maintenance = need == Need::Maintenance;
+    let (all_max, own_max) =
+        if is_maintenance { (MAINTENANCE_LOADS_MAX, 1) } else { (LOADS_MAX, TENANT_LOADS_MAX) };
+    let alike = || running.iter().filter(|one| (one.0 == Need::Maintenance) == is_maintenance);
+    alike().count() < all_max && alike().filter(|one| one.1 == *tenant).count() < own_max
+}
+
+#[boxed]
+async fn load(context: &Context, due: DueLoad) -> (Need, TenantName) {
+    let (DueLoad { id, tenant, need }, ownership) = (due, &context.ownership);
+    let _is_ready = ownership.ready().wait_for(|is_ready| *is_ready).await.is_ok();
+    context.lease_status.until_confirmed().await;
+    // A failed load logs its own error. The scan forgets a segment that has moved or was deleted.
+    if !ownership.is_ours(id) || ownership.segment(id).await.is_err() {
+        let pause = if need == Need::Maintenance { context.config.unasked_interval } else { RETRY };
+        ownership.unloaded().schedule(
+            id,
+            need,
+            context.catalog.now_ms() + pause.as_millis() as u64,
+        );
+    }
+    if need == Need::Maintenance {
+        sleep(store_pause(context)).await;
+    }
+    (need, tenant)
 }

@@ -42,6 +42,12 @@ impl Shared {
 }
 
 impl ManagedLedger {
+    /// Whether [`Self::follow`] was called lately.
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        self.shared.is_followed()
+    }
+
     /// Notes that a reader without a cursor follows the tail, so new batches stay in memory for a while.
     pub fn follow(&self) {
         *self.shared.followed_until.lock() = Some(Instant::now() + FOLLOWED_FOR);

@@ -33,13 +33,11 @@ pub(super) struct Unloading {
 }
 
 impl ManagedLedger {
-    /// Does the work that is due. False if some of it takes long, or if a reader follows the log. Cancel-safe.
+    /// Does the work that is due. False if some of it takes long. Cancel-safe.
     #[boxed]
     pub async fn prepare_unload(&self) -> bool {
         let (answer, prepared) = oneshot::channel();
-        !self.shared.is_followed()
-            && self.commands.send(Command::PrepareUnload(answer)).await.is_ok()
-            && prepared.await.is_ok()
+        self.commands.send(Command::PrepareUnload(answer)).await.is_ok() && prepared.await.is_ok()
     }
 
     /// As [`Self::close`]. None if the segment was fenced.

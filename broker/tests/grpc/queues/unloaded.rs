@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use geminga_proto::{
-    admin::v1::{DescribeTopicRequest, DrainBrokerRequest, SegmentState},
-    v1::{BacklogAction, ExpiredAction, Policies},
+    SUMMARIES_SINCE,
+    admin::v1::{DescribeTopicRequest, DrainBrokerRequest, SegmentState, SplitSegmentRequest},
+    v1::{BacklogAction, ExpiredAction, Policies, PublishRequest},
 };
 use geminga_runtime::clock::{Clock, SystemClock};
 
@@ -12,6 +13,7 @@ use super::{unattended::is_loaded, *};
 use crate::{
     console::lag,
     harness::{Settings, eventually, refused},
+    newer::set_level,
     tier::set,
     types::records,
 };
@@ -135,17 +137,41 @@ async fn the_quota_binds_the_first_batch_after_a_load() {
 
 #[tokio::test]
 async fn the_time_in_which_a_subscription_is_unloaded_counts_towards_its_expiry() {
-    let cluster = Cluster::start_as(eager).await;
-    let client = cluster.client().await;
-    client.topic(TOPIC, 2).await;
-    create(&client, QueueSettings { expires_ms: SOON_MS, ..QueueSettings::default() })
-        .await
-        .expect("created");
+    let check = async |level: u32| {
+        let mut cluster = Cluster::start().await;
+        cluster.kill().await;
+        set_level(&cluster, level).await;
+        cluster
+            .start_broker(|settings| {
+                eager(settings);
+                settings.broker.feature_level_max = level;
+            })
+            .await;
+        let client = cluster.client().await;
+        client.topic(TOPIC, 2).await;
+        create(&client, QueueSettings { expires_ms: SOON_MS, ..QueueSettings::default() })
+            .await
+            .expect("created");
+        eventually("it expires", async || {
+            cluster.metric("geminga_broker_subscriptions_expired_total") == 1
+        })
+        .await;
+    };
+    // At the lower level no summary is stored.
+    tokio::join!(check(SUMMARIES_SINCE), check(SUMMARIES_SINCE - 1));
+}
+
+#[tokio::test]
+async fn a_split_knows_the_publishers_from_before_an_unload() {
+    let (_cluster, client) = unloaded_with(QueueSettings::default(), Policies::default()).await;
+    let batch = Some(types::keyed(&[1, u32::MAX]));
+    let request =
+        PublishRequest { topic: TOPIC.into(), segment: Some(0), batch, ..Default::default() };
+    client.publisher().publish(request).await.expect("published");
     unloaded(&client).await;
-    eventually("it expires", async || {
-        cluster.metric("geminga_broker_subscriptions_expired_total") == 1
-    })
-    .await;
+    let split = SplitSegmentRequest { name: TOPIC.into(), dry_run: true, ..Default::default() };
+    let answer = client.admin().split_segment(split).await.expect("answered").into_inner();
+    assert_eq!(answer.unordered.len(), 1);
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ use std::{
     time::Duration,
 };
 
-use geminga_managed_ledger::{ManagedLedger, SettleError, Settlement};
+use geminga_managed_ledger::{ManagedLedger, SettleError};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     internal::v1::Waiting,
@@ -570,16 +570,9 @@ impl Dispatcher {
             && self.stopping.is_none()
     }
 
-    /// Clears leases and keys in the cursor log: a later dispatcher would wait for the consumers that are named there.
     async fn forget_consumers(&mut self) {
-        let ledger = self.segment.ledger();
-        let Some(known) = durable::restored(ledger, self.id) else { return };
-        let leases = (!known.leases.is_empty()).then(|| Settlement::Leases(Vec::new()));
-        let keys = (!known.keys.is_empty()).then(|| Settlement::Keys(Vec::new()));
-        for none in leases.into_iter().chain(keys) {
-            let written = ledger.settle(self.id, none);
-            let _at_worst_they_are_waited_for = timeout(STOP_MAX, written).await;
-        }
+        let written = durable::forget_consumers(self.segment.ledger(), self.id);
+        let _at_worst_they_are_waited_for = timeout(STOP_MAX, written).await;
     }
 
     /// As [`Self::stop`], and waits until it is done.
