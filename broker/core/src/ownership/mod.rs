@@ -105,6 +105,8 @@ pub(crate) use unordered::{Callers, UnorderedClients, UnorderedStream};
 
 /// Time for writing the exact lease tables of a segment that ends cleanly (L4); without them messages are delivered again.
 const LEASES_MAX: Duration = Duration::from_secs(3);
+/// The longest time that a load waits for its backlog to be compared with the quota.
+const INSPECTION_MAX: Duration = Duration::from_secs(2);
 /// Attempts for one claim; each failure means that another broker wrote the key.
 const TRIES_MAX: u32 = 8;
 /// A claim that is about to end is checked again after this time, even if the cache reports no change.
@@ -697,6 +699,14 @@ impl Ownership {
             policies.as_ref(),
             cluster.generation != cluster.confirmed,
         );
+        // A quota counts only inspected messages. Without this wait, a rare publisher would find none at each load.
+        let has_quota = segment
+            .ledger()
+            .policy()
+            .is_some_and(|it| it.backlog_quota_bytes.or(it.backlog_quota_ms).is_some());
+        if has_quota && segment.ledger().summary_at_load().is_some() {
+            let _or_later = timeout(INSPECTION_MAX, segment.ledger().do_due_work()).await;
+        }
         Ok(segment)
     }
 

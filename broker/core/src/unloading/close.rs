@@ -36,7 +36,7 @@ pub(super) async fn unload(context: &Context, id: SegmentId, used_at: Instant) -
     // The first summary also has the log look for the delays that the second needs.
     if !context.lease_status.confirmed()
         || summary_if_idle(context, &segment).is_none()
-        || timeout(PREPARE_MAX, segment.ledger().prepare_unload()).await != Ok(true)
+        || timeout(PREPARE_MAX, segment.ledger().do_due_work()).await != Ok(true)
     {
         return false;
     }

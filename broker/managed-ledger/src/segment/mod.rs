@@ -215,7 +215,7 @@ enum Command {
     SetOrigin(Box<Origin>),
     Split(Box<split::Split>),
     Close(oneshot::Sender<()>),
-    PrepareUnload(oneshot::Sender<()>),
+    DoDueWork(oneshot::Sender<()>),
     Unload(oneshot::Sender<ClosedSegment>),
 }
 

@@ -312,7 +312,7 @@ impl Owner {
             Command::SetOrigin(origin) => self.set_origin(*origin),
             Command::Split(split) => self.begin_split(split),
             Command::Close(answer) => self.begin_close(Some(answer)),
-            Command::PrepareUnload(answer) => {
+            Command::DoDueWork(answer) => {
                 self.unloading.prepared = Some(answer);
                 self.check_ages_and_sizes();
             }
@@ -460,7 +460,7 @@ impl Owner {
                 | Command::Split(_)
                 | Command::Leases(..)
                 | Command::State(_)
-                | Command::PrepareUnload(_)
+                | Command::DoDueWork(_)
                 | Command::Unload(_)
                 | Command::LookForDelays(_)
                 | Command::EndTransaction(_)

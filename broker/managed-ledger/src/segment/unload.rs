@@ -35,9 +35,9 @@ pub(super) struct Unloading {
 impl ManagedLedger {
     /// Does the work that is due. False if some of it takes long. Cancel-safe.
     #[boxed]
-    pub async fn prepare_unload(&self) -> bool {
+    pub async fn do_due_work(&self) -> bool {
         let (answer, prepared) = oneshot::channel();
-        self.commands.send(Command::PrepareUnload(answer)).await.is_ok() && prepared.await.is_ok()
+        self.commands.send(Command::DoDueWork(answer)).await.is_ok() && prepared.await.is_ok()
     }
 
     /// As [`Self::close`]. None if the segment was fenced.

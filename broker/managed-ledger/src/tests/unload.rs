@@ -21,7 +21,7 @@ async fn closed(
     }
     Producer::named(&log, "p", 1).await.store(&log, 3).await;
     log.set_policy(policy);
-    assert!(log.prepare_unload().await);
+    assert!(log.do_due_work().await);
     let closed = log.unload().await.expect("closed");
     (log, closed)
 }

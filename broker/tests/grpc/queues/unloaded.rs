@@ -51,7 +51,9 @@ async fn unloaded_with(queue: QueueSettings, policies: Policies) -> (Cluster, Cl
     let cluster = Cluster::start_as(eager).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
-    set(&client, "public", policies, &[]).await;
+    if policies != Policies::default() {
+        set(&client, "public", policies, &[]).await;
+    }
     create(&client, queue).await.expect("created");
     client.producer(TOPIC).await.publish(3, records(&["a", "b", "c"])).await;
     unloaded(&client).await;
