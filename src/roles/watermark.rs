@@ -40,12 +40,14 @@ fn run(watermark: u64, alarm: &MemoryAlarm) {
         // It fails while the process is out of file descriptors.
         resident = anonymous_memory().unwrap_or(resident);
         let now = Instant::now();
-        if resident > watermark && now >= release_at {
+        // The alarm ends a little lower, so that it does not flap.
+        let threshold = if alarm.is_raised() { watermark - watermark / 24 } else { watermark };
+        if resident > threshold && now >= release_at {
             release_free_memory();
             release_at = now + (now.elapsed() * RELEASE_PAUSE_TIMES).max(RELEASE_PAUSE_MIN);
             resident = anonymous_memory().unwrap_or(resident);
         }
-        alarm.set(resident > watermark);
+        alarm.set(resident > threshold);
         if resident > watermark && now >= warn_at {
             warn_at = now + WARN_EVERY;
             tracing::warn!(watermark = %ByteSize(watermark), resident_bytes = resident, "memory is above its high watermark; if this lasts, raise memory.limit_bytes");

@@ -230,6 +230,8 @@ impl Core {
         let services = Services::new(&config, &metrics);
         let shares = Shares::new(&limits, &metrics);
         tasks.spawn("memory alarm", shares.clone().follow_alarm());
+        let segment_memory = ownership.memory().clone();
+        tasks.spawn("segment memory", segment_memory.follow_alarm(limits.parts.alarm.clone()));
         let shared = Arc::new(Context {
             catalog,
             ownership,

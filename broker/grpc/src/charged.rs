@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use geminga_core::{Session, UnsentBytes};
+use geminga_core::{ByteCharge, Session, UnsentBytes};
 use geminga_runtime::pieces::Pieces;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tonic::{Status, codegen::StdError};
@@ -80,7 +80,8 @@ impl Body for PublishBody {
             _ => return polled,
         }
         // The decoder refuses a longer one.
-        let bytes = lengths.length.min(session.config().limits.frame_bytes_max());
+        let bytes = lengths.length.min(session.config().limits.frame_bytes_max()) as u64;
+        let bytes = if *is_stream { ByteCharge::in_steps(bytes) } else { bytes };
         match session.charge_received(bytes) {
             Ok(()) => polled,
             Err(refusal) => Poll::Ready(Some(Err(Box::new(Status::from(refusal))))),

@@ -3,11 +3,13 @@
 //!
 //! Such a read waits for a turn, which ends when the connection has written the payload. A turn also expires. A subscription holds
 //! at most half of the bytes, and one turn at a time beyond them, from its tenant's share. So it never waits for slow consumers or
-//! storage of other tenants. No read of any size begins while its tenant has too much unsent.
+//! storage of other tenants. A tenant that has too much unsent gets one turn at a time: clients that read go on, and
+//! those that do not gain memory slowly enough to be closed first.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::select;
 use geminga_proto::ids::{SubscriptionId, TopicId};
 use geminga_runtime::{budget::ByteBudget, tasks::Tasks};
 use parking_lot::Mutex;
@@ -16,9 +18,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{ALARM_TICK, Pool, Shares};
+use super::{Pool, Shares, Tenant};
 
 const TURN_MAX: Duration = Duration::from_millis(500);
+/// The interval at which a single turn checks whether its batch is written.
+const WRITTEN_CHECK: Duration = Duration::from_millis(10);
 /// A larger batch is likely to exceed the share of its read.
 const SMALL_BATCH_BYTES_MAX: u64 = 128 << 10;
 
@@ -73,18 +77,46 @@ impl LargeReads {
 
     /// Waits until a batch of this size may be read; a small one needs no turn. Cancel-safe.
     pub(crate) async fn turn(&self, reader: BatchReader<'_>, batch_bytes: u64) -> Turn {
-        loop {
-            while self.shares.has_too_much_unsent(reader.tenant) {
-                Box::pin(sleep(ALARM_TICK)).await;
-            }
-            if !is_large(batch_bytes) {
-                return Turn(None);
-            }
+        if !is_large(batch_bytes) {
+            return Turn(None);
+        }
+        if !self.shares.has_too_much_unsent(reader.tenant) {
             let turn = self.next_turn(reader, batch_bytes).await;
             if !self.shares.has_too_much_unsent(reader.tenant) {
                 return turn;
             }
         }
+        self.single_turn(self.shares.of(reader.tenant), batch_bytes).await
+    }
+
+    async fn single_turn(&self, tenant: Tenant, batch_bytes: u64) -> Turn {
+        let (mut grant, granted) = oneshot::channel::<Arc<oneshot::Sender<()>>>();
+        self.tasks.spawn("large read", async move {
+            let _held = tokio::select! {
+                biased;
+                () = grant.closed() => return,
+                held = tenant.take(Pool::SingleRead, 1) => held,
+            };
+            let ((turn, ended), before) = (oneshot::channel(), tenant.unsent_bytes());
+            drop(grant.send(Arc::new(turn)));
+            // A protocol that converts the payload drops it before its client has read anything.
+            let written = async {
+                let _is_dropped = ended.await;
+                sleep(WRITTEN_CHECK).await;
+                while tenant.unsent_bytes() > before + batch_bytes / 2 {
+                    sleep(WRITTEN_CHECK).await;
+                }
+            };
+            let written = pin!(written);
+            let relieved = pin!(async {
+                sleep(WRITTEN_CHECK).await;
+                while tenant.has_too_much_unsent() {
+                    sleep(WRITTEN_CHECK).await;
+                }
+            });
+            let _is_in_time = timeout(TURN_MAX, select(written, relieved)).await.is_ok();
+        });
+        Turn(granted.await.ok())
     }
 
     async fn next_turn(&self, reader: BatchReader<'_>, batch_bytes: u64) -> Turn {
@@ -157,6 +189,24 @@ mod tests {
     fn reads_of(dispatch_bytes_max: u64, tasks: Tasks) -> LargeReads {
         let limits = Limits { dispatch_bytes_max, ..Limits::default() };
         LargeReads::new(dispatch_bytes_max, Shares::new(&limits, &Metrics::default()), tasks)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn beside_slow_consumers_a_tenant_reads_on_but_unread_batches_take_a_whole_turn() {
+        let limits = Limits::default();
+        let shares = Shares::new(&limits, &Metrics::default());
+        let mut slow = shares.of("acme").charge_bytes(Pool::UnsentBytes, 1 << 30);
+        let (reads, began) =
+            (LargeReads::new(100 * BATCH, shares, Tasks::new("test")), Instant::now());
+        limits.parts.alarm.set(true);
+        assert!(reads.turn(ONE, 1_000).now_or_never().is_some());
+        for _ in 0..10 {
+            reads.turn(ONE, BATCH).await;
+        }
+        assert!(began.elapsed() < TURN_MAX);
+        slow.resize(slow.bytes() + BATCH);
+        reads.turn(OTHER, BATCH).await;
+        assert!(began.elapsed() >= TURN_MAX);
     }
 
     #[tokio::test(start_paused = true)]

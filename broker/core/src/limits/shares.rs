@@ -70,6 +70,8 @@ pub(crate) enum Pool {
     HeldBytes,
     /// Reads of large batches beyond the broker's budget.
     LargeReadBytes,
+    /// The permit for such a read while the tenant has too much unsent. Its total is 0.
+    SingleRead,
     Calls,
     Changes,
     Lookups,
@@ -160,6 +162,8 @@ struct Holder {
     held: [AtomicU64; POOLS],
     /// Its bytes of [`Pool::ObjectBytes`], by [`Object`].
     objects: [AtomicU64; Object::ALL.len()],
+    /// Those bytes when the latest alarm began.
+    objects_at_alarm: AtomicU64,
     queues: [tokio::sync::Mutex<()>; POOLS],
 }
 
@@ -210,6 +214,7 @@ impl Shares {
                 0,
                 limits.broker_bytes_max / 4,
                 limits.dispatch_bytes_max / 2,
+                0,
                 CALLS_MAX,
                 CHANGES_MAX,
                 LOOKUPS_MAX,
@@ -262,6 +267,7 @@ impl Shares {
             weight,
             held: Default::default(),
             objects: Default::default(),
+            objects_at_alarm: AtomicU64::new(0),
             queues: Default::default(),
         });
         known.holders.insert(name.to_owned(), Arc::clone(&holder));
@@ -284,7 +290,7 @@ impl Holder {
         let held = self.held[at].load(SeqCst);
         held == 0
             || (held + amount <= left.saturating_mul(TIMES_FREE * self.weight)
-                && !Part::entered_by(pool).is_some_and(|part| self.exceeds(part, 0)))
+                && !self.is_held_back(pool))
     }
 
     fn take(&self, pool: Pool, amount: u64) -> bool {

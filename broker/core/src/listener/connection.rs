@@ -206,6 +206,7 @@ impl Connection {
             && let Some(name) = name()
         {
             lifetime.depend_on(&name);
+            self.inner.unsent.note_broker();
             self.inner.is_of_broker.store(true, Ordering::Release);
         }
     }
@@ -281,6 +282,11 @@ impl Connection {
             *stream = Some(stream_of(&tenant)?);
         }
         self.inner.unsent.count_for(&tenant);
+        if let Some(charge) = self.request.received.lock().as_mut()
+            && !charge.is_for(tenant.name())
+        {
+            *charge = tenant.charge_bytes(Pool::ReceivedBytes, charge.bytes());
+        }
         *self.request.tenant.lock() = tenant;
         Ok(())
     }
@@ -299,7 +305,7 @@ impl Connection {
     /// # Errors
     /// As [`ByteCharge::check_received`]. Nothing stays charged then.
     pub(crate) fn charge_received(&self, bytes: u64) -> Result<(), Refusal> {
-        let (bytes, mut received) = (ByteCharge::in_steps(bytes), self.request.received.lock());
+        let mut received = self.request.received.lock();
         let charge = received.get_or_insert_default();
         if bytes != charge.bytes() {
             charge.resize(0);
@@ -309,7 +315,7 @@ impl Connection {
             return Ok(());
         }
         let window = self.inner.window.lock().upgrade().map_or(0, |window| window.bytes());
-        charge.check_received(window).inspect_err(|_| charge.resize(0))
+        charge.check_arriving(window).inspect_err(|_| charge.resize(0))
     }
 
     pub(crate) fn received_bytes(&self) -> u64 {

@@ -112,6 +112,15 @@ impl<T> Outbox<T> {
         self.0.state.lock().unsent.another(bytes)
     }
 
+    /// Whether bytes wait for the client in any buffer of its connection.
+    pub(crate) fn is_client_behind(&self) -> bool {
+        self.0.state.lock().unsent.is_client_behind()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.state.lock().replies.is_empty()
+    }
+
     /// Puts a reply in, with the bytes of its payload.
     pub(crate) fn push(&self, reply: T, payload_bytes: usize) {
         self.push_holding(reply, payload_bytes, None);

@@ -10,7 +10,7 @@ use crate::{
     limits::{ByteCharge, Pool, Shares, Tenant},
 };
 
-/// A client that reads less than this has stalled. Heartbeats on its other streams stay below it.
+/// A client that reads less than this, or less than a sixteenth of what waits, has stalled. Its other streams may go on.
 const PROGRESS_BYTES: u64 = 64 << 10;
 
 /// Some of the bytes that wait for a connection. They count until this is dropped. The default counts for nobody.
@@ -20,7 +20,7 @@ pub struct UnsentBytes {
     bytes: u64,
 }
 
-/// All of a connection's. They count for the tenant of its latest request.
+/// All of a connection's. They count for the tenant of its latest request before they began to wait.
 #[derive(Debug, Default)]
 pub(crate) struct UnsentAccount(Mutex<State>);
 
@@ -30,6 +30,8 @@ struct State {
     charge: ByteCharge,
     /// The bytes to write before the connection counts as reading. Zero once nothing is charged.
     owed_bytes: u64,
+    /// It carries the streams of many clients, so it is neither held back nor closed for some of them.
+    is_of_broker: bool,
 }
 
 impl UnsentBytes {
@@ -43,6 +45,12 @@ impl UnsentBytes {
         let mut other = Self::new(self.account.clone());
         other.resize(bytes);
         other
+    }
+
+    /// Whether the connection's client has yet to read a chargeable amount.
+    pub(super) fn is_client_behind(&self) -> bool {
+        let state = self.account.as_ref().map(|account| account.0.lock());
+        state.is_some_and(|state| !state.is_of_broker && state.charge.bytes() > 0)
     }
 
     pub fn resize(&mut self, bytes: usize) {
@@ -67,8 +75,8 @@ impl Drop for UnsentBytes {
 impl UnsentAccount {
     pub(super) fn count_for(&self, tenant: &Tenant) {
         let charge = &mut self.0.lock().charge;
-        if !charge.is_for(tenant.name()) {
-            *charge = tenant.charge_bytes(Pool::UnsentBytes, charge.bytes());
+        if charge.bytes() == 0 && !charge.is_for(tenant.name()) {
+            *charge = tenant.charge_bytes(Pool::UnsentBytes, 0);
         }
     }
 
@@ -76,6 +84,10 @@ impl UnsentAccount {
         if !self.0.lock().charge.is_for(tenant) {
             self.count_for(&shares.of(tenant));
         }
+    }
+
+    pub(super) fn note_broker(&self) {
+        self.0.lock().is_of_broker = true;
     }
 
     pub(super) fn note_written(&self, bytes: usize) {
@@ -89,7 +101,8 @@ impl UnsentAccount {
             parts.alarm.raised().await;
             {
                 let state = &mut *self.0.lock();
-                state.owed_bytes = state.charge.bytes().min(PROGRESS_BYTES);
+                let bytes = if state.is_of_broker { 0 } else { state.charge.bytes() };
+                state.owed_bytes = bytes.min(PROGRESS_BYTES).max(bytes / 16);
             }
             sleep(parts.stall_max).await;
             let state = self.0.lock();
@@ -123,7 +136,7 @@ mod tests {
         assert!(timeout(long, &mut stalled).await.is_err());
         unsent.resize(2 * share);
         for _ in 0..10 {
-            account.note_written(PROGRESS_BYTES as usize);
+            account.note_written(share / 8);
             assert!(timeout(parts.stall_max / 2, &mut stalled).await.is_err());
         }
         assert_eq!(timeout(long, stalled).await.unwrap().name(), "acme");

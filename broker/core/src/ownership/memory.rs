@@ -5,9 +5,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_proto::names::TenantName;
 use geminga_runtime::watch;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 
 use super::turns::{LOADS_MAX, in_turn};
+use crate::config::MemoryAlarm;
 
 /// The resident memory of an idle segment, and of an idle dispatcher.
 pub(crate) const CHARGE_BYTES: u64 = 32 << 10;
@@ -68,6 +72,19 @@ impl Usage {
 impl SegmentMemory {
     pub(super) fn new(bytes_max: u64) -> Self {
         Self(watch::Sender::new(Usage { bytes: 0, bytes_max, tenants: BTreeMap::new() }))
+    }
+
+    /// Halves this memory during each alarm, so that idle segments cannot keep the alarm raised. Runs until it is dropped.
+    pub(crate) async fn follow_alarm(self, alarm: MemoryAlarm) {
+        let bytes_max = self.0.borrow().bytes_max;
+        loop {
+            alarm.raised().await;
+            self.0.send_modify(|usage| usage.bytes_max = bytes_max / 2);
+            while alarm.is_raised() {
+                sleep(WAIT_MAX).await;
+            }
+            self.0.send_modify(|usage| usage.bytes_max = bytes_max);
+        }
     }
 
     /// Runs a load in the tenant's turn, once there is memory for it.
@@ -149,6 +166,18 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_alarm_starts_unloading_at_half_of_the_memory() {
+        let (memory, alarm) = (SegmentMemory::new(2 * CHARGE_BYTES), MemoryAlarm::default());
+        let _held = memory.charge(&TenantName::parse("acme").expect("a name"));
+        let mut follows = Box::pin(memory.clone().follow_alarm(alarm.clone()));
+        for is_raised in [false, true, false] {
+            alarm.set(is_raised);
+            assert!(timeout(2 * WAIT_MAX, &mut follows).await.is_err());
+            assert_eq!(timeout(WAIT_MAX, memory.high()).await.is_ok(), is_raised);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_the_large_tenant_waits_for_memory_and_only_if_some_can_be_freed() {

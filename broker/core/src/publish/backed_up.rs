@@ -10,12 +10,13 @@ use std::{
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::Poll,
+    time::Duration,
 };
 
 use futures::{FutureExt, StreamExt, stream};
 use geminga_proto::v1::{PublishFrame, PublishReply, publish_frame::Frame};
 use geminga_runtime::waits::PollOnWake;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::service;
 use crate::{
@@ -24,6 +25,9 @@ use crate::{
     limits::ALARM_TICK,
     listener::{Connection, Inbound, Outbox},
 };
+
+/// A stream of small batches is charged only after it has not caught up for this long.
+const GRACE: Duration = Duration::from_secs(1);
 
 /// Runs a stream until it has ended.
 pub(crate) async fn serve(
@@ -48,11 +52,16 @@ pub(crate) async fn serve(
             sleep(ALARM_TICK).await;
         }
     });
-    let mut window = None;
+    let (mut window, mut since) = (None, None::<Instant>);
     poll_fn(|context| {
         let polled = served.poll_unpin(context);
         let waits = polled.is_pending() && is_backed_up.load(Relaxed) && connection.has_window();
-        if waits && wakes.poll_unpin(context).is_pending() && limits.parts.alarm.is_raised() {
+        since = waits.then(|| since.unwrap_or_else(Instant::now));
+        if let Some(since) = since
+            && wakes.poll_unpin(context).is_pending()
+            && limits.parts.alarm.is_raised()
+            && (connection.received_bytes() > 0 || since.elapsed() >= GRACE)
+        {
             let window = window.get_or_insert_with(|| connection.charge_window(limits));
             window.check_received(connection.received_bytes())?;
         } else {

@@ -2,7 +2,6 @@
 //! higher feature level than this broker's, since it could not forward frames that it does not know.
 
 use std::{
-    future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
     task::{self, Poll},
@@ -19,17 +18,14 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
-};
+use tokio::{sync::mpsc, time::Instant};
 use tonic::{Request, Status, Streaming};
 
 use super::{ask::relay_to_owner, relayed};
 use crate::{
     context::SharedContext,
     errors::{Refusal, loading},
-    limits::{ALARM_TICK, Pool, Share, Tenant},
+    limits::{Pool, Share, Tenant},
     listener::{Connection, Outbox},
     peers::STREAM_WINDOW_BYTES,
 };
@@ -39,8 +35,6 @@ const FRAMES_MAX: usize = 16;
 
 /// Bytes of payload in a frame.
 trait Weighed {
-    const HAS_DELIVERIES: bool = false;
-
     fn payload_bytes(&self) -> u64;
 }
 
@@ -66,8 +60,6 @@ impl Weighed for ConsumeFrame {
 }
 
 impl Weighed for ConsumeReply {
-    const HAS_DELIVERIES: bool = true;
-
     fn payload_bytes(&self) -> u64 {
         match &self.reply {
             Some(consume_reply::Reply::Delivery(delivery)) => delivery.payload.len() as u64,
@@ -271,7 +263,8 @@ where
     loop {
         // While the client does not read, the owner fills the stream's window.
         let held_bytes = held.as_ref().map_or(0, |(reply, _)| reply.payload_bytes() as usize);
-        let takes_replies = held.is_none() && outbox.is_open();
+        let must_drain = tenant.has_too_much_unsent() && !outbox.is_empty();
+        let takes_replies = held.is_none() && outbox.is_open() && !must_drain;
         unsent.resize(if takes_replies { 0 } else { held_bytes + STREAM_WINDOW_BYTES as usize });
         let takes_frames = sending.is_none() && to_owner.is_some();
         let event = tokio::select! {
@@ -280,7 +273,8 @@ where
             () = outbox.changed() => Event::Woken,
             sent = waits(&mut sending) => Event::Sent(sent),
             reservation = reservation(&mut held) => Event::Reservation(reservation),
-            reply = next_reply(&mut replies, &tenant), if takes_replies => Event::Reply(reply),
+            () = outbox.drained(), if must_drain => Event::Woken,
+            reply = replies.next(), if takes_replies => Event::Reply(reply),
             frame = inbound.next(), if takes_frames => Event::Frame(frame),
         };
         match event {
@@ -333,23 +327,6 @@ where
         if outbox.is_gone() {
             return Ok(());
         }
-    }
-}
-
-/// Takes no deliveries while the tenant has too much unsent. Cancel-safe.
-async fn next_reply<R: Weighed>(
-    replies: &mut Streaming<R>,
-    tenant: &Tenant,
-) -> Option<Result<R, Status>> {
-    loop {
-        let polled = poll_fn(|context| match R::HAS_DELIVERIES && tenant.has_too_much_unsent() {
-            true => Poll::Ready(None),
-            false => replies.poll_next_unpin(context).map(Some),
-        });
-        if let Some(reply) = polled.await {
-            return reply;
-        }
-        Box::pin(sleep(ALARM_TICK)).await;
     }
 }
 

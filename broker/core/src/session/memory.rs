@@ -16,8 +16,8 @@ impl Session {
     ///
     /// # Errors
     /// BUSY during the memory alarm, beyond the tenant's share.
-    pub fn charge_received(&self, bytes: usize) -> Result<(), Refusal> {
-        self.connection.charge_received(bytes as u64)
+    pub fn charge_received(&self, bytes: u64) -> Result<(), Refusal> {
+        self.connection.charge_received(bytes)
     }
 }
 

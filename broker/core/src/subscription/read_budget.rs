@@ -11,7 +11,7 @@ use crate::{limits::BatchReader, ownership::Segment};
 const PART: u64 = 8;
 const SCARCE_PART: u64 = 32;
 /// A budget with less left is treated as used up, unless the read wants less, bytes.
-const READ_BYTES_MIN: u64 = 64 * 1024;
+pub(crate) const READ_BYTES_MIN: u64 = 64 * 1024;
 
 /// Deliveries count for the tenant of their topic.
 pub(crate) fn reader_of(

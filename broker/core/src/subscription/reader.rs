@@ -355,11 +355,16 @@ impl Reader {
         let messages = (self.granted.0 - self.used.0).saturating_add(2 * self.skipped);
         let messages = messages.min(usize::MAX as u64);
         let bytes = (self.granted.1 - self.used.1).min(READ_BYTES);
+        let reader = read_budget::reader_of(&self.segment, None);
+        let has_too_much = self.shared.shares.has_too_much_unsent(reader.tenant);
+        if has_too_much && outbox.is_client_behind() {
+            return Ok(true);
+        }
+        let bytes = if has_too_much { bytes.min(read_budget::READ_BYTES_MIN) } else { bytes };
         if read_budget::is_scarce(&self.shared.dispatch_bytes) {
             outbox.drained().await;
         }
         let batch_bytes = self.segment.ledger().uncached_batch_bytes(Offset(self.next));
-        let reader = read_budget::reader_of(&self.segment, None);
         let turn = self.shared.large_reads.turn(reader, batch_bytes).await;
         let mut held = read_budget::share(&self.shared.dispatch_bytes, bytes);
         let bytes = held.as_ref().map_or(1, Permit::bytes);

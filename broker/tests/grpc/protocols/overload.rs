@@ -15,11 +15,13 @@ use crate::harness::eventually;
 const PART_BYTES: u64 = 200_000;
 
 fn small_parts(config: &mut BrokerConfig, alarm: &MemoryAlarm) {
+    // No test fills it, but its reserve is a quarter of it.
+    config.limits.reading_bytes_max = 8 * PART_BYTES;
     config.limits.parts = MemoryParts {
         alarm: alarm.clone(),
         publishes_bytes: PART_BYTES,
         deliveries_bytes: PART_BYTES,
-        stall_max: Duration::from_millis(300),
+        stall_max: Duration::from_millis(500),
         ..MemoryParts::default()
     };
 }
@@ -104,11 +106,11 @@ pub(super) async fn stalled_consumers_are_charged_and_are_closed_during_the_alar
 
     alarm.set(true);
     assert_eq!(admin::<A>(broker).await.read(QUIET, 0).await, Ok("x".to_owned()));
+    assert_eq!(producer.read(FIRST, 3).await, Ok("last".to_owned()));
     eventually("they are closed", async || {
         metric(&cluster, "memory_evictions_total") > 0 && unsent_bytes(&cluster) <= PART_BYTES
     })
     .await;
-    assert_eq!(producer.read(FIRST, 3).await, Ok("last".to_owned()));
     assert_eq!(quiet.publish(QUIET, "x").await, Ok(1));
 }
 
@@ -146,9 +148,13 @@ pub(super) async fn publishers_at_a_backlog_quota_leave_the_budget_to_other_topi
         client.send(FIRST, Message::of(&value)).await.expect("sent");
     }
     // A queue has one batch in flight.
-    let waiters = if A::ROUTES_TO_QUEUES { 0 } else { 7 };
-    eventually("the rest waits", async || metric(&cluster, "shares_reached_total") >= waiters)
-        .await;
+    eventually("they wait", async || match A::ROUTES_TO_QUEUES {
+        true => {
+            broker.held().publish_bytes > 20_000 || metric(&cluster, "shares_reached_total") > 0
+        }
+        false => metric(&cluster, "shares_reached_total") >= 7,
+    })
+    .await;
     let mut other = A::connect(broker, None).await.expect("connected");
     other.send(healthy, Message::of(&value)).await.expect("sent");
     assert_eq!(other.stored().await, Ok(()));

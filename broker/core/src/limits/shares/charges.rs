@@ -58,7 +58,8 @@ impl ByteCharge {
         self.account.as_ref().is_none_or(|(holder, pool)| holder.may_take(*pool, bytes))
     }
 
-    pub(crate) fn in_steps(bytes: u64) -> u64 {
+    #[must_use]
+    pub fn in_steps(bytes: u64) -> u64 {
         bytes - bytes % STEP_BYTES
     }
 
@@ -68,6 +69,12 @@ impl ByteCharge {
 
     pub(crate) fn is_for(&self, tenant: &str) -> bool {
         self.account.as_ref().is_some_and(|(holder, _)| holder.name == tenant)
+    }
+
+    /// As [`Self::check_received`], for a publish that may not have to wait. It may use a reserve that waiting streams cannot fill.
+    pub(crate) fn check_arriving(&self, other_bytes: u64) -> Result<(), Refusal> {
+        let totals = self.account.as_ref().map(|(holder, _)| &holder.common.totals);
+        self.check_received(other_bytes + totals.map_or(0, |it| it[Pool::ReserveBytes as usize]))
     }
 
     /// Checks that received publishes may stay in memory. Their sender has `other_bytes` in another charge. A tenant's only sender

@@ -2,9 +2,9 @@
 //!
 //! | part | a tenant beyond its share |
 //! |---|---|
-//! | objects | opens no new ones |
+//! | objects | may only replace those that it has |
 //! | publishes | has one read at a time. Those that HTTP/2 has already buffered are refused |
-//! | deliveries | gets nothing more read for it, and loses the connections that have stopped reading |
+//! | deliveries | gets small reads, for connections that have caught up. Those that have stopped reading are closed |
 //!
 //! A share is never zero, so an alarm that never ends stops nobody.
 
@@ -30,15 +30,6 @@ impl Part {
 
     pub(super) fn bytes(self, parts: &MemoryParts) -> u64 {
         [parts.objects_bytes, parts.publishes_bytes, parts.deliveries_bytes][self as usize]
-    }
-
-    /// The part that clients enter through this pool. Later stages are not held back, since they free memory.
-    pub(super) fn entered_by(pool: Pool) -> Option<Self> {
-        match pool {
-            Pool::ObjectBytes => Some(Self::Objects),
-            Pool::ReadingBytes | Pool::ReserveBytes => Some(Self::Publishes),
-            _ => None,
-        }
     }
 
     fn pools(self) -> &'static [Pool] {
@@ -84,6 +75,20 @@ impl Holder {
         part.pools().iter().map(|pool| self.held[*pool as usize].load(SeqCst)).sum()
     }
 
+    /// Only the pools that clients enter through are held back. Later stages free memory.
+    pub(super) fn is_held_back(&self, pool: Pool) -> bool {
+        match pool {
+            Pool::ReadingBytes => self.exceeds(Part::Publishes, 0),
+            Pool::ObjectBytes => {
+                // A new stream may open before the one that it replaces has ended.
+                let before = self.objects_at_alarm.load(SeqCst);
+                self.exceeds(Part::Objects, 0)
+                    && self.held[pool as usize].load(SeqCst) >= before + before / 32
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the alarm is raised, and the tenant is more than `margin` bytes beyond its share.
     pub(super) fn exceeds(&self, part: Part, margin: u64) -> bool {
         let share = || self.common.fair_shares[part as usize].load(SeqCst) * self.weight;
@@ -97,6 +102,10 @@ impl Shares {
         let (alarm, metrics) = (&self.common.parts.alarm, &self.common.metrics);
         loop {
             alarm.raised().await;
+            for holder in self.known.lock().holders.values() {
+                let objects = holder.held[Pool::ObjectBytes as usize].load(SeqCst);
+                holder.objects_at_alarm.store(objects, SeqCst);
+            }
             metrics.alarms.inc();
             metrics.alarm.set(1);
             while alarm.is_raised() {
@@ -126,6 +135,10 @@ impl Shares {
 }
 
 impl Tenant {
+    pub(crate) fn unsent_bytes(&self) -> u64 {
+        self.holder.as_ref().map_or(0, |holder| holder.held_of(Part::Deliveries))
+    }
+
     /// Whether its clients must read what they were sent before they get more.
     pub(crate) fn has_too_much_unsent(&self) -> bool {
         self.holder.as_ref().is_some_and(|holder| holder.exceeds(Part::Deliveries, 0))
@@ -164,12 +177,14 @@ mod tests {
         let mut follows = pin!(shares.clone().follow_alarm());
         let [large, small] = ["large", "small"].map(|name| shares.of(name));
         let channels = from_fn(|| large.charge(Object::Channel).ok());
-        let _channels: Vec<_> = channels.take(3_000).collect();
+        let _channels: Vec<_> = channels.take(3_200).collect();
         let _routed = large.take(Pool::RoutingBytes, 5_000).await;
         let _read = small.take(Pool::ReadingBytes, 300).await;
 
         limits.parts.alarm.set(true);
         assert!(poll!(&mut follows).is_pending());
+        let replacements: Vec<_> = from_fn(|| large.charge(Object::Channel).ok()).collect();
+        assert_eq!(replacements.len(), 100);
         assert!(large.charge(Object::Channel).is_err() && small.charge(Object::Channel).is_ok());
         let _only = large.try_take(Pool::ReadingBytes, 100).expect("one at a time");
         let mut second = pin!(large.take(Pool::ReadingBytes, 100));

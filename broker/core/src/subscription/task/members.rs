@@ -62,6 +62,10 @@ impl Member {
         Box::pin(self.outbox.drained())
     }
 
+    pub(super) fn is_client_behind(&self) -> bool {
+        self.outbox.is_client_behind()
+    }
+
     /// The next frame, or the end of the frames, if either has come. A consumer is paused while it has too many settles in flight,
     /// or has sent as many frames without reading its replies. So it blocks only itself, and its replies take bounded memory.
     pub(super) fn poll_frame(

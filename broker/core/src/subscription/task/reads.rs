@@ -8,7 +8,10 @@ use futures::{FutureExt, StreamExt, future::select_all, stream};
 use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
 use geminga_proto::{ids::Offset, reason::Reason, v1::PayloadFormat};
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::{task::yield_now, time::timeout};
+use tokio::{
+    task::yield_now,
+    time::{sleep, timeout},
+};
 
 use super::{
     super::{read_budget, view},
@@ -18,6 +21,7 @@ use super::{
 };
 use crate::{
     errors::Refusal,
+    limits::ALARM_TICK,
     publish::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere},
     storage_errors,
 };
@@ -57,8 +61,8 @@ impl Dispatcher {
         let rules = Withholding { recalls: ledger.recalls(), start: self.due_start };
         let waits = self.core.kind().is_shared();
         let tenant = read_budget::reader_of(&self.segment, Some(id)).tenant;
-        let is_scarce =
-            read_budget::is_scarce(budget) || self.shared.shares.has_too_much_unsent(tenant);
+        let has_too_much = self.shared.shares.has_too_much_unsent(tenant);
+        let is_scarce = has_too_much || read_budget::is_scarce(budget);
         // Only shared subscriptions pass open transactions. All outcomes below the stable offset are known to any later read.
         let (stable, passes) = (ledger.stable_offset(), self.core.kind() == Kind::Shared);
         let is_readable = move |stored: &StoredBatch| passes || stored.base_offset < stable;
@@ -106,6 +110,17 @@ impl Dispatcher {
             self.reads.push(Box::pin(drained.map(move |_| ReadDone { of, generation, outcome })));
             return;
         }
+        if has_too_much && is_for_consumers && self.are_clients_behind() {
+            let outcome = Outcome::Postponed(from, (bytes_max, messages_max));
+            self.reads.push(Box::pin(sleep(ALARM_TICK).map(move |()| ReadDone {
+                of,
+                generation,
+                outcome,
+            })));
+            return;
+        }
+        let bytes_max =
+            if has_too_much { bytes_max.min(read_budget::READ_BYTES_MIN) } else { bytes_max };
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
         let (segment, marks) = (Arc::clone(&self.segment), self.marks.clone());
         let start = self.due_start;
@@ -172,6 +187,13 @@ impl Dispatcher {
         self.pulls.is_empty()
             && !self.members.is_empty()
             && self.members.streams().all(|member| member.drained().now_or_never().is_none())
+    }
+
+    /// As [`Self::is_backed_up`], for all buffers of those connections.
+    fn are_clients_behind(&self) -> bool {
+        self.pulls.is_empty()
+            && !self.members.is_empty()
+            && self.members.streams().all(|member| member.is_client_behind())
     }
 
     pub(super) fn read_done(&mut self, done: ReadDone) -> Result<(), Refusal> {
