@@ -21,6 +21,8 @@ use tokio::{
 use super::{Pool, Shares, Tenant};
 
 const TURN_MAX: Duration = Duration::from_millis(500);
+/// The turns of a tenant that borrows count this many times. Reads that are under way when the alarm is raised end above the watermark.
+const BORROWER_TIMES: u64 = 4;
 /// The interval at which a single turn checks whether its batch is written.
 const WRITTEN_CHECK: Duration = Duration::from_millis(10);
 /// A larger batch is likely to exceed the share of its read.
@@ -122,6 +124,8 @@ impl LargeReads {
     async fn next_turn(&self, reader: BatchReader<'_>, batch_bytes: u64) -> Turn {
         let (all, part) = (self.all.clone(), self.part_of(reader.holder));
         let tenant = self.shares.of(reader.tenant);
+        let batch_bytes =
+            batch_bytes * if tenant.borrows_for_unsent() { BORROWER_TIMES } else { 1 };
         let (mut grant, granted) = oneshot::channel::<Arc<oneshot::Sender<()>>>();
         // A task holds the bytes, so that they come back even if the caller is not polled.
         self.tasks.spawn("large read", async move {

@@ -135,6 +135,13 @@ impl Shares {
 }
 
 impl Tenant {
+    /// Whether it has borrowed as much again as the part for deliveries.
+    pub(crate) fn borrows_for_unsent(&self) -> bool {
+        self.holder
+            .as_ref()
+            .is_some_and(|it| self.unsent_bytes() > 2 * it.common.parts.deliveries_bytes)
+    }
+
     pub(crate) fn unsent_bytes(&self) -> u64 {
         self.holder.as_ref().map_or(0, |holder| holder.held_of(Part::Deliveries))
     }
