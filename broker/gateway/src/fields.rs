@@ -39,7 +39,12 @@ pub(crate) async fn bounded(State(bytes_max): State<usize>, call: Request, next:
     let (parts, body) = call.into_parts();
     let body = match timeout(BODY_DEADLINE, to_bytes(body, PREFIX_BYTES + bytes_max)).await {
         Ok(Ok(body)) => body,
-        Ok(Err(_)) => {
+        Ok(Err(error)) => {
+            // The broker's own refusal of the body, during the memory alarm.
+            let status = Status::from_error(error.into());
+            if status.get_details_error_info().is_some() {
+                return status.into_http();
+            }
             let words = format!("the call has more than {bytes_max} bytes, or was cut off");
             return refused(Reason::MessageTooLarge, words);
         }

@@ -15,7 +15,8 @@ use tonic::{Status, codegen::StdError};
 use crate::{calls::Answer, codec::PREFIX_BYTES};
 
 /// The gRPC methods whose requests carry messages.
-const PUBLISHES: [&str; 5] = ["PublishStream", "Publish", "Send", "Prepare", "SendMessage"];
+const PUBLISHES: [&str; 6] =
+    ["PublishStream", "Publish", "Send", "Request", "Prepare", "SendMessage"];
 
 pub(crate) fn is_publish(path: &str) -> bool {
     path.rsplit_once('/').is_some_and(|(_, method)| PUBLISHES.contains(&method))

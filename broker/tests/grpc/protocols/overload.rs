@@ -66,6 +66,23 @@ pub(super) async fn many_throttled_publishers_are_held_back_while_others_go_on<A
     assert_eq!(metric(&cluster, "publish_messages_total"), 13);
 }
 
+#[tokio::test]
+async fn a_send_that_is_refused_for_memory_may_be_repeated() {
+    let alarm = MemoryAlarm::default();
+    let cluster = one_broker::<Grpc>(|config| small_parts(config, &alarm)).await;
+    set_publish_rate(&cluster, Some(0)).await;
+    alarm.set(true);
+    let sent = Sent::of("x".repeat(400_000));
+    let send = async || admin::<Grpc>(cluster.broker()).await.write(TOPIC, &sent).await;
+    until("one is refused for memory", async || {
+        for outcome in join_all((0..6).map(|_| send())).await {
+            assert!(matches!(outcome, Ok(()) | Err(Refused::Retriable)), "{outcome:?}");
+        }
+        (metric(&cluster, "memory_refused_publishes_total") > 0).then_some(())
+    })
+    .await;
+}
+
 pub(super) async fn messages_larger_than_their_parts_pass_during_the_alarm<A: Adapter>() {
     let alarm = MemoryAlarm::default();
     let cluster = one_broker::<A>(|config| {
