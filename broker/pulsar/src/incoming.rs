@@ -44,7 +44,7 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Held {
     of_connection: Option<Permit>,
     /// None for a small command without a message, so that pings and acks never wait for other connections.
-    _of_tenant: Option<RequestMemory>,
+    pub(crate) of_tenant: Option<RequestMemory>,
 }
 
 impl Held {
@@ -157,10 +157,7 @@ impl Incoming {
         {
             let of_tenant = requests.and_then(|requests| requests.try_reserve(kind, bytes));
             if of_tenant.is_some() || requests.is_none() {
-                return Poll::Ready(Held {
-                    of_connection: Some(of_connection),
-                    _of_tenant: of_tenant,
-                });
+                return Poll::Ready(Held { of_connection: Some(of_connection), of_tenant });
             }
         }
         let reserving = self.reserving.get_or_insert_with(|| {
@@ -168,7 +165,7 @@ impl Incoming {
             let budget = self.budget.clone();
             Box::pin(async move {
                 let of_connection = Some(budget.acquire(own_bytes).await);
-                Held { of_connection, _of_tenant: OptionFuture::from(of_tenant).await }
+                Held { of_connection, of_tenant: OptionFuture::from(of_tenant).await }
             })
         });
         let Poll::Ready(held) = reserving.poll_unpin(context) else {

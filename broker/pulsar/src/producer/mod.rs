@@ -202,7 +202,7 @@ impl Producer {
     ) -> Option<Ending> {
         let Some(mut next) = first else { return Some(Ending::Disconnected) };
         loop {
-            let (send, entry, held) = match next {
+            let (send, entry, mut held) = match next {
                 (Command::Close(request_id), _) => return Some(Ending::Closed(request_id)),
                 (Command::Unblock, _) => return self.drop_untaken().then_some(Ending::Reconnect),
                 (Command::Send(send, entry), held) => (send, entry, held),
@@ -220,7 +220,9 @@ impl Producer {
                     Err(refusal) => return Some(Ending::Failed(send, refusal.into())),
                 };
             }
+            let memory = held.of_tenant.take();
             self.sends.push(send, accepted, held);
+            self.sends.keep_with_last(memory);
             next = inbox.try_recv().ok()?;
         }
     }

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use geminga_core::RequestMemory;
 use geminga_proto::v1::{Batch, PublishCredit, PublishOpened};
 use geminga_records::pulsar::Accepted;
 
@@ -15,6 +16,7 @@ struct Pending<H> {
     /// None for a duplicate, which only waits for its turn to be answered.
     batch: Option<Batch>,
     held: Option<H>,
+    memory: Option<RequestMemory>,
 }
 
 /// `H` is the share of the memory that a send holds until the core takes it.
@@ -70,7 +72,12 @@ impl<H> Sends<H> {
         let mut sequence_id = send.sequence_id.max(send.highest_sequence_id());
         sequence_id = sequence_id.max(highest_sequence_id.cast_signed());
         if self.deduplicates && sequence_id <= self.last_sequence_id {
-            return self.queue.push_back(Pending { send, batch: None, held: Some(held) });
+            return self.queue.push_back(Pending {
+                send,
+                batch: None,
+                held: Some(held),
+                memory: None,
+            });
         }
         // The chunks of a message share its sequence id.
         if self.deduplicates && chunk.is_none_or(|chunk| chunk.is_last()) {
@@ -80,7 +87,14 @@ impl<H> Sends<H> {
         batch.prev_sequence = self.numbered;
         self.numbered += 1;
         (batch.lo_sequence, batch.hi_sequence) = (self.numbered, self.numbered);
-        self.queue.push_back(Pending { send, batch: Some(batch), held: Some(held) });
+        self.queue.push_back(Pending { send, batch: Some(batch), held: Some(held), memory: None });
+    }
+
+    /// The latest send keeps this memory until it is answered, since its batch may wait for a rate after the stream has taken it.
+    pub(super) fn keep_with_last(&mut self, memory: Option<RequestMemory>) {
+        if let Some(last) = self.queue.back_mut() {
+            last.memory = memory;
+        }
     }
 
     /// The next batch for the stream, if its credit allows one.
