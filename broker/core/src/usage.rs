@@ -155,15 +155,25 @@ impl Exchange {
             return;
         }
         self.stored.clear();
-        let report = context.services.tracker.report(context, &ReportRequest::default()).await;
-        for segment in report.segments {
-            consume_budget().await;
-            let id = TopicId(segment.topic);
+        let (served, unloaded) = (context.ownership.served(), context.ownership.unloaded().all());
+        let mut loaded = BTreeSet::new();
+        let mut add = |id: TopicId, bytes: u64| {
             let tenant_of = |topic: &Topic| topic.name.namespace().tenant().clone();
             if let Some(tenant) =
                 context.metadata_cache.with_topic(id.owner_of_half_log().unwrap_or(id), tenant_of)
             {
-                *self.stored.entry(tenant).or_default() += segment.stored_bytes;
+                *self.stored.entry(tenant).or_default() += bytes;
+            }
+        };
+        for segment in served {
+            consume_budget().await;
+            loaded.insert(segment.id());
+            add(segment.id().topic, segment.ledger().stats().stored_bytes);
+        }
+        for (id, segment) in unloaded {
+            consume_budget().await;
+            if let Some(summary) = segment.summary.as_ref().filter(|_| !loaded.contains(&id)) {
+                add(id.topic, summary.stored_bytes);
             }
         }
         self.stored_at = Some(Instant::now());

@@ -260,9 +260,7 @@ async fn store_all(
                 count_gone(shared, rest);
                 break;
             }
-            (Verdict::QueueFull, _) | (_, Reason::BacklogQuota | Reason::StorageQuota) => {
-                rest.len()
-            }
+            (Verdict::QueueFull, _) | (_, Reason::BacklogQuota) => rest.len(),
             (Verdict::MessageRejected, _) => 1,
             (_, Reason::LayoutChanged) if to.layout_epoch != 0 => return rest.to_vec(),
             _ if keeps_trying(&refusal, rest[0].since.elapsed()) => {
@@ -295,7 +293,8 @@ async fn store_all(
 
 /// A publisher without confirms cannot tell which message to send again. So in an outage it is blocked, however long that lasts.
 fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
-    let passes = matches!(refusal.reason, Reason::RateLimited | Reason::InboxFull);
+    let passes =
+        matches!(refusal.reason, Reason::RateLimited | Reason::InboxFull | Reason::StorageQuota);
     refusal.is_transient() || passes || waited < GIVE_UP_AFTER
 }
 

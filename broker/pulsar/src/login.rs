@@ -188,7 +188,7 @@ async fn log_in(
             return Err(accepted.failed(why.to_owned()));
         }
     };
-    accepted.log_in(credentials, &NamespaceName::parse(DEFAULT_NAMESPACE)?).await
+    accepted.log_in_unbound(credentials, &NamespaceName::parse(DEFAULT_NAMESPACE)?).await
 }
 
 impl Login {

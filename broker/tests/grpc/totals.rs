@@ -89,6 +89,12 @@ async fn until_refused(client: &Client, segment: u32) -> Status {
     publish(client, TOPIC, segment, 1).await.expect_err("still")
 }
 
+/// The delay that the rate asks of the segment's next batch.
+async fn wait_s(client: &Client, segment: u32) -> u64 {
+    let status = publish(client, TOPIC, segment, 1).await.expect_err("in debt");
+    status.get_details_retry_info().and_then(|it| it.retry_delay).expect("a delay").as_secs()
+}
+
 pub(crate) async fn force(wanted: Reason) -> Status {
     let policies = Policies {
         tenant_segments_max: Some(1),
@@ -108,7 +114,10 @@ async fn totals_are_refused_below_a_tenant_and_during_an_upgrade() {
     for (level, scope, why) in
         [(17, "public/default", "a tenant or the cluster"), (16, "public", "upgraded")]
     {
-        let cluster = Cluster::start_with(|config| config.feature_level_max = level).await;
+        let mut cluster = Cluster::start().await;
+        cluster.kill().await;
+        crate::newer::set_level(&cluster, level).await;
+        cluster.start_broker(|settings| settings.broker.feature_level_max = level).await;
         let request = SetPoliciesRequest { scope: scope.into(), policies, unset: Vec::new() };
         let status =
             cluster.client().await.admin().set_policies(request).await.expect_err("refused");
@@ -217,14 +226,13 @@ async fn connections_add_up_across_brokers_without_those_that_relay_or_administe
 }
 
 #[tokio::test]
-async fn a_hot_segment_gets_the_whole_rate_of_its_topic_and_no_more() {
+async fn a_hot_segment_gets_the_whole_rate_of_its_topic_until_another_needs_half() {
     let (_cluster, client) =
         one_broker(Policies { publish_messages_per_s: Some(10), ..Policies::default() }, 32).await;
-    for messages in [3, 3, 3, 1_000] {
-        publish(&client, TOPIC, 0, messages).await.expect("within one second's worth");
-    }
-    assert_eq!(refused(publish(&client, TOPIC, 1, 1).await), Reason::RateLimited);
-    publish(&client, OTHER, 0, 1).await.expect("each topic has its own rate");
+    publish(&client, TOPIC, 0, 10_000).await.expect("a large batch passes");
+    assert!((900..1_000).contains(&wait_s(&client, 0).await));
+    publish(&client, TOPIC, 1, 10_000).await.expect("it does not wait for the hot one");
+    assert!((1_900..2_000).contains(&wait_s(&client, 0).await));
 }
 
 #[tokio::test]
@@ -234,17 +242,12 @@ async fn a_rate_goes_to_the_broker_that_needs_it_and_is_halved_when_both_do() {
     for policies in [of_topic, of_tenant] {
         let (_pair, client, segments) = two_brokers(policies).await;
         // The time to pay for 1,000 messages shows the first broker's share.
-        let wait_s = async || {
-            let status = publish(&client, TOPIC, segments[0], 1).await.expect_err("in debt");
-            status
-                .get_details_retry_info()
-                .and_then(|it| it.retry_delay)
-                .expect("a delay")
-                .as_secs()
-        };
         for (segment, expected) in segments.into_iter().zip([900..1_100, 1_700..2_000]) {
             publish(&client, TOPIC, segment, 1_000).await.expect("a large batch passes");
-            eventually("the share follows", async || expected.contains(&wait_s().await)).await;
+            eventually("the share follows", async || {
+                expected.contains(&wait_s(&client, segments[0]).await)
+            })
+            .await;
         }
     }
 }
@@ -257,15 +260,19 @@ async fn all_topics_of_a_tenant_share_its_rates() {
         ..Policies::default()
     };
     let (_cluster, client) = one_broker(policies, 1).await;
-    publish(&client, TOPIC, 0, 1).await.expect("stored");
     publish(&client, OTHER, 0, 1_000).await.expect("stored");
+    let mut producer = client.producer(TOPIC).await;
+    producer.publish(1, vec![7; 1_000]).await;
+    producer.publish(1_000, vec![7; 1_000]).await;
+    assert!((900..1_000).contains(&wait_s(&client, 0).await));
     let status = publish(&client, TOPIC, 0, 1).await.expect_err("in debt");
     assert!(status.message().contains("the tenant's publish rate"), "{status}");
     another_tenant_publishes(&client).await;
 
     client.consumer(OTHER, "s").await.delivery().await;
     let mut waits = consumer(&client, "one", &settings(SubscriptionType::Shared)).await;
-    eventually("it waits", async || held(&explain(&client).await, HeldBy::RateLimit) == 1).await;
+    delivery(&mut waits).await;
+    eventually("it waits", async || held(&explain(&client).await, HeldBy::RateLimit) > 0).await;
     set(&client, "public", Policies::default(), &["tenant_deliver_bytes_per_s"]).await;
     delivery(&mut waits).await;
 }

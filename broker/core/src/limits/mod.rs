@@ -21,7 +21,7 @@ mod totals;
 pub(crate) use large_reads::{BatchReader, LargeReads, is_large};
 pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use rates::{
-    Brokers, DeliveryThrottle, RECHECK_MS, RateLimits, Rates, SegmentRates, SharedRate,
+    Brokers, DeliveryThrottle, PublishRate, RECHECK_MS, RateLimits, Rates, SegmentRates,
 };
 pub(crate) use remote_waits::RemoteWaits;
 pub use requests::{RequestBudget, RequestKind, RequestMemory};

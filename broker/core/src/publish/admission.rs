@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     context::Context,
     errors::Refusal,
-    limits::{Pool, Share, SharedRate, Tenant},
+    limits::{Pool, PublishRate, Share, Tenant},
     listener::Connection,
     metrics::Metrics,
     ownership::Segment,
@@ -210,7 +210,7 @@ impl Admission {
     async fn pass_rate(
         &self,
         shared: &Context,
-        rate: &SharedRate,
+        rate: &PublishRate,
         overload: Overload,
     ) -> Result<Duration, Option<Duration>> {
         let limits = &shared.config.limits;

@@ -142,8 +142,32 @@ impl Accepted {
     /// tenant if the client has a grant there, and otherwise for the client's own.
     ///
     /// # Errors
-    /// As [`Self::authenticate`]; BUSY beyond the tenant's share of connections; TENANT_LIMIT beyond its total.
+    /// As [`Self::log_in_unbound`]; TENANT_LIMIT beyond the tenant's total of connections, except for a cluster admin.
     pub async fn log_in(
+        &self,
+        credentials: Credentials<'_>,
+        namespace: &NamespaceName,
+    ) -> Result<Session, Refusal> {
+        let session = Box::pin(self.log_in_unbound(credentials, namespace)).await?;
+        let is_admin = self.shared.authorizer.mode() == crate::config::Mode::On
+            && session.may(Action::Operate, &Scope::Cluster);
+        if !is_admin && self.belongs(session.connection.pass(), namespace) {
+            session
+                .counted(self.shared.count_connection(&session.connection, namespace.tenant()))?;
+        }
+        Ok(session)
+    }
+
+    fn belongs(&self, pass: &Pass, namespace: &NamespaceName) -> bool {
+        let granted = self.shared.authorizer.scopes(&pass.caller, Action::Lookup);
+        granted.iter().any(|scope| scope.tenant().is_none_or(|tenant| tenant == namespace.tenant()))
+    }
+
+    /// As [`Self::log_in`], where `namespace` is only a default. The connection counts in the totals of the tenants that it uses.
+    ///
+    /// # Errors
+    /// As [`Self::authenticate`]; BUSY beyond the tenant's share of connections.
+    pub async fn log_in_unbound(
         &self,
         credentials: Credentials<'_>,
         namespace: &NamespaceName,
@@ -151,16 +175,10 @@ impl Accepted {
         let (shared, count) =
             (&self.shared, |refusal: &Refusal| self.shared.count_refusal(refusal));
         let pass = self.identify(credentials).await.inspect_err(count)?;
-        let granted = shared.authorizer.scopes(&pass.caller, Action::Lookup);
-        let belongs = granted
-            .iter()
-            .any(|scope| scope.tenant().is_none_or(|tenant| tenant == namespace.tenant()));
+        let belongs = self.belongs(&pass, namespace);
         let tenant =
             shared.tenant(&pass, belongs.then(|| Scope::Namespace(namespace.clone())).as_ref());
         let connection = self.connection.logged_in(pass, tenant.clone());
-        if belongs {
-            shared.count_connection(&connection, namespace.tenant()).inspect_err(count)?;
-        }
         connection.count_for(tenant).inspect_err(count)?;
         Ok(Session { shared: Arc::clone(shared), connection })
     }

@@ -27,10 +27,33 @@ pub(super) async fn a_tenant_at_its_totals_is_refused_and_still_reads<A: Adapter
     set(Policies { tenant_stored_bytes_max: Some(1), ..Policies::default() }).await;
     let stored = r#"tenant_usage{tenant="public",policy="tenant_stored_bytes_max"}"#;
     eventually("the bytes are counted", async || metric(&cluster, stored) > 0).await;
-    assert!(connect().await.is_err());
+    let mut waits = connected::<A>(broker, &user).await;
+    if A::ROUTES_TO_QUEUES {
+        waits.send(FIRST, Message::of("x")).await.expect("sent");
+    } else {
+        assert!(connect().await.is_err());
+    }
     assert_eq!(metric(&cluster, "publish_messages_total"), 2);
     assert_eq!(connected::<A>(broker, &user).await.read(FIRST, 0).await, Ok("x".to_owned()));
 
     set_policies(&cluster, "public", Policies::default(), &["tenant_stored_bytes_max"]).await;
+    if A::ROUTES_TO_QUEUES {
+        assert_eq!(waits.stored().await, Ok(()));
+    }
     until("it publishes again", async || connect().await.ok()).await;
+}
+
+#[tokio::test]
+async fn a_full_default_tenant_locks_out_no_pulsar_login_and_no_cluster_admin() {
+    use crate::{kafka::adapter::Kafka, pulsar::adapter::Pulsar};
+    let cluster = one_broker::<Pulsar>(Kafka::configure).await;
+    let user = cluster.user("app", &["publish public"]).await;
+    let policies = Policies { tenant_connections_max: Some(0), ..Policies::default() };
+    set_policies(&cluster, "public", policies, &[]).await;
+    connected::<Pulsar>(cluster.broker(), &user).await;
+    admin::<Kafka>(cluster.broker())
+        .await
+        .create_topic("public/default/new")
+        .await
+        .expect("created");
 }

@@ -1,8 +1,11 @@
-//! The delivery rates of a dispatcher or a reader. After each delivery it goes to the end of its buckets' queues, so all take turns.
+//! The delivery rates of a dispatcher or a reader. After each delivery it goes behind its account's debts, so readers take turns.
 
 use std::{sync::Arc, time::Duration};
 
-use super::shared::{Place, SharedRate};
+use super::{
+    SharedRate,
+    bucket::{Account, Place},
+};
 
 /// A wait is computed again after this time, since the bucket's share may have grown.
 pub(crate) const RECHECK_MS: u64 = 1_000;
@@ -12,8 +15,8 @@ pub(crate) const RECHECK_MS: u64 = 1_000;
 pub(crate) struct DeliveryThrottle(Vec<(Arc<SharedRate>, Place)>);
 
 impl DeliveryThrottle {
-    pub(super) fn new(buckets: impl Iterator<Item = Arc<SharedRate>>) -> Self {
-        Self(buckets.map(|bucket| (Arc::clone(&bucket), bucket.end())).collect())
+    pub(super) fn new(account: Account, buckets: impl Iterator<Item = Arc<SharedRate>>) -> Self {
+        Self(buckets.map(|bucket| (Arc::clone(&bucket), bucket.end(account))).collect())
     }
 
     /// Milliseconds until the next delivery; none: until a rate is changed.
@@ -25,7 +28,7 @@ impl DeliveryThrottle {
 
     pub(crate) fn take(&mut self, messages: u64, bytes: u64) {
         for (bucket, place) in &mut self.0 {
-            *place = bucket.take((messages, bytes));
+            *place = bucket.take(place.0, (messages, bytes));
         }
     }
 }
@@ -36,11 +39,13 @@ mod tests {
     use crate::limits::Rates;
 
     #[tokio::test(start_paused = true)]
-    async fn consumers_of_one_bucket_take_turns_and_keep_its_rate_together() {
+    async fn readers_of_one_segment_take_turns_and_keep_its_rate_together() {
         let bucket = Arc::new(SharedRate::default());
         bucket.set(Rates { messages: Some(30), bytes: None });
-        bucket.take((30, 0));
-        let mut all = [0; 3].map(|got| (DeliveryThrottle::new([bucket.clone()].into_iter()), got));
+        bucket.take(Account::default(), (30, 0));
+        let mut all = [0; 3].map(|got| {
+            (DeliveryThrottle::new(Account::default(), [bucket.clone()].into_iter()), got)
+        });
         for _ in 0..1_000 {
             tokio::time::advance(Duration::from_millis(10)).await;
             for (throttle, got) in &mut all {
@@ -50,6 +55,6 @@ mod tests {
                 }
             }
         }
-        assert!(all.iter().all(|(_, got)| (100..=101).contains(got)), "{all:?}");
+        assert!(all.iter().all(|(_, got)| (99..=102).contains(got)), "{all:?}");
     }
 }

@@ -3,13 +3,14 @@
 //! All local segments under a limit take from one token bucket, so a hot one gets what the others leave. Each bucket fills at a share
 //! of its limit, which follows the demand that the brokers report to each other.
 //!
-//! - `bucket`: the token bucket; `shared`: one bucket for many batches; `delivery`: a consumer's place in its queue;
+//! - `bucket`: the token bucket; `shared`: one with a clock; `publish`, `delivery`: how producers and consumers wait for it;
 //! - `division`: divides a limit by demand; `registry`: this broker's limits and their buckets; `of_segment`: those of one segment.
 
 mod bucket;
 mod delivery;
 mod division;
 mod of_segment;
+mod publish;
 mod registry;
 mod shared;
 
@@ -17,5 +18,6 @@ pub(crate) use bucket::Rates;
 pub(crate) use delivery::{DeliveryThrottle, RECHECK_MS};
 pub(crate) use division::Brokers;
 pub(crate) use of_segment::SegmentRates;
+pub(crate) use publish::PublishRate;
 pub(crate) use registry::RateLimits;
-pub(crate) use shared::SharedRate;
+use shared::SharedRate;

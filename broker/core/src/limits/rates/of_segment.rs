@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    DeliveryThrottle, RECHECK_MS, RateLimits, SharedRate,
+    DeliveryThrottle, PublishRate, RECHECK_MS, RateLimits,
+    bucket::Account,
     registry::{LimitId, RateLimit, User},
 };
 use crate::limits::SegmentLimits;
@@ -24,8 +25,8 @@ pub(crate) struct SegmentRates(Mutex<State>);
 /// Each pair is the topic's limit, then the tenant's.
 #[derive(Debug, Default)]
 struct State {
-    segment: u32,
-    publish: [Option<Arc<SharedRate>>; 2],
+    account: Account,
+    publish: [Option<Arc<PublishRate>>; 2],
     deliver: [Option<Arc<RateLimit>>; 2],
     /// Readers without a stream, with their last calls. The address is the client's, also through a relaying broker.
     readers: BTreeMap<SocketAddr, (DeliveryThrottle, Instant)>,
@@ -37,10 +38,15 @@ impl State {
         let [topic, tenant] = &self.deliver;
         let of_topic = topic.iter().map(|limit| {
             limit.bucket(
-                subscription.map_or_else(|| limit.new_reader(self.segment), User::Subscription),
+                subscription
+                    .map_or_else(|| limit.new_reader(self.account.segment), User::Subscription),
             )
         });
-        DeliveryThrottle::new(of_topic.chain(tenant.iter().map(|limit| limit.bucket(User::All))))
+        let account = Account { subscription: subscription.map(|id| id.0), ..self.account };
+        DeliveryThrottle::new(
+            account,
+            of_topic.chain(tenant.iter().map(|limit| limit.bucket(User::All))),
+        )
     }
 
     fn limits_delivery(&self) -> [bool; 2] {
@@ -63,9 +69,16 @@ impl SegmentRates {
         };
         let mut state = self.0.lock();
         let before = state.limits_delivery();
-        state.segment = id.segment;
-        state.publish = pair(false, limits.publish, limits.tenant_publish)
-            .map(|limit| Some(limit?.bucket(User::All)));
+        let account = Account { topic: id.topic.0, segment: id.segment, subscription: None };
+        state.account = account;
+        for (rate, limit) in
+            state.publish.iter_mut().zip(pair(false, limits.publish, limits.tenant_publish))
+        {
+            // One that stays keeps its queue.
+            if rate.is_some() != limit.is_some() {
+                *rate = limit.map(|it| Arc::new(PublishRate::new(it.bucket(User::All), account)));
+            }
+        }
         state.deliver = pair(true, limits.deliver, limits.tenant_deliver);
         if state.limits_delivery() != before {
             state.readers.clear();
@@ -73,7 +86,7 @@ impl SegmentRates {
     }
 
     /// The buckets that producers wait for: the topic's, then the tenant's.
-    pub(crate) fn publish(&self) -> [Option<Arc<SharedRate>>; 2] {
+    pub(crate) fn publish(&self) -> [Option<Arc<PublishRate>>; 2] {
         self.0.lock().publish.clone()
     }
 

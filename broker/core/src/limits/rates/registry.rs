@@ -92,7 +92,8 @@ impl RateLimit {
         let LimitState { rates, segments, buckets } = &mut *self.state.lock();
         let new = || {
             let bucket = SharedRate::default();
-            bucket.set_share(1.0 / user.parts(*segments, self.brokers.load(Relaxed)) as f64);
+            let parts = user.parts(*segments, self.brokers.load(Relaxed));
+            bucket.set_share(1.0 / parts as f64, parts);
             bucket.set(*rates);
             Arc::new(bucket)
         };
@@ -135,7 +136,7 @@ impl RateLimits {
                     totals.extend(totals_of(&id, sample.per_s));
                 }
                 match user.parts(*segments, brokers) {
-                    1 => bucket.set_share(1.0),
+                    1 => bucket.set_share(1.0, 1),
                     parts => demands.add(&id, *user, parts, bucket, sample.demand),
                 }
                 stays
@@ -214,7 +215,7 @@ impl Demands {
             all.extend(local.values().map(|(demand, _)| *demand));
             let share_for = divide(all, parts, brokers);
             for (demand, buckets) in local.into_values() {
-                buckets.iter().for_each(|bucket| bucket.set_share(share_for(demand)));
+                buckets.iter().for_each(|bucket| bucket.set_share(share_for(demand), parts));
             }
         }
     }
@@ -227,6 +228,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::limits::rates::{PublishRate, bucket::Account};
 
     fn limit(on: &RateLimits) -> Arc<RateLimit> {
         on.set(LimitId::default(), Rates { messages: Some(1_000), bytes: None }, 8)
@@ -246,8 +248,9 @@ mod tests {
             for _ in 0..100 {
                 advance(Duration::from_millis(10)).await;
                 for (at, bucket) in buckets.iter().enumerate() {
+                    let rate = PublishRate::new(Arc::clone(bucket), Account::default());
                     passed[at] +=
-                        (0..offered[at] / 100).filter(|_| bucket.try_pass(1, 0)).count() as u64;
+                        (0..offered[at] / 100).filter(|_| rate.try_pass(1, 0)).count() as u64;
                 }
             }
             for (at, broker) in brokers.iter().enumerate() {
@@ -281,7 +284,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_unused_limit_is_forgotten_but_only_once_its_debt_is_paid() {
         let broker = RateLimits::default();
-        limit(&broker).bucket(User::All).take((3_000, 0));
+        limit(&broker).bucket(User::All).take(Account::default(), (3_000, 0));
         for left in [1, 0] {
             advance(Duration::from_secs(2)).await;
             broker.sample(1).await;
