@@ -6,7 +6,10 @@ import { expect, link, logIn, row, rows, test } from './support/test';
 async function consume(server: Server, tenant: string, segments: number) {
   const topic = await server.topic(`${tenant}/a/t`, segments);
   const token = await server.user(`${tenant}/app`, `consume ${topic}`);
-  server.sandbox.spawn([`GEMINGA_SERVER=${server.url}`, `GEMINGA_TOKEN=${token}`, 'geminga', 'consume', topic, '-s', 's'], 'env');
+  server.sandbox.spawn(
+    [`GEMINGA_SERVER=${server.url}`, `GEMINGA_TOKEN=${token}`, 'geminga', 'consume', topic, '-s', 's', '--from=earliest'],
+    'env',
+  );
 }
 
 test('memory is listed by tenant and kind, the largest first, within the caller’s grants', async ({

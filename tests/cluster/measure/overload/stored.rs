@@ -5,8 +5,8 @@ use std::{future::pending, time::Duration};
 use futures::{StreamExt, future::join_all};
 use geminga_broker::amqp::{Value, codec::QueueDeclare};
 use geminga_client::{
-    Client, Consumer, Message, Record, SubscriptionName, SubscriptionSettings, SubscriptionType,
-    topic_name,
+    Client, Consumer, Message, Record, Start, SubscriptionName, SubscriptionSettings,
+    SubscriptionType, topic_name,
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tokio::time::timeout;
@@ -99,7 +99,9 @@ pub(super) async fn delayed_messages(load: &mut Load) {
 async fn subscribe(client: &Client, topic: &str, number: usize) -> Consumer {
     let shared =
         SubscriptionSettings { r#type: SubscriptionType::Shared.into(), ..Default::default() };
-    client.consumer(topic, format!("s{number}")).settings(shared).build().await.expect("opened")
+    let builder =
+        client.consumer(topic, format!("s{number}")).start(Start::Earliest).settings(shared);
+    builder.build().await.expect("opened")
 }
 
 /// Publishes a message behind all others, which is due soon.
