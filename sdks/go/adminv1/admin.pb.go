@@ -24,10 +24,12 @@ const (
 
 // `namespaces` is left out of lists.
 type Tenant struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	CreatedAtMs   uint64                 `protobuf:"varint,2,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
-	Namespaces    *uint32                `protobuf:"varint,3,opt,name=namespaces,proto3,oneof" json:"namespaces,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	CreatedAtMs uint64                 `protobuf:"varint,2,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
+	Namespaces  *uint32                `protobuf:"varint,3,opt,name=namespaces,proto3,oneof" json:"namespaces,omitempty"`
+	// Only from DescribeTenant: the totals that a policy limits.
+	Totals        []*TenantTotal `protobuf:"bytes,4,rep,name=totals,proto3" json:"totals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -83,6 +85,74 @@ func (x *Tenant) GetNamespaces() uint32 {
 	return 0
 }
 
+func (x *Tenant) GetTotals() []*TenantTotal {
+	if x != nil {
+		return x.Totals
+	}
+	return nil
+}
+
+// `policy` names a field of Policies. `used` is for the whole cluster, as the brokers last reported it.
+type TenantTotal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        string                 `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	Limit         uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Used          uint64                 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantTotal) Reset() {
+	*x = TenantTotal{}
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantTotal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantTotal) ProtoMessage() {}
+
+func (x *TenantTotal) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantTotal.ProtoReflect.Descriptor instead.
+func (*TenantTotal) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *TenantTotal) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
+}
+
+func (x *TenantTotal) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *TenantTotal) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
 type CreateTenantRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -92,7 +162,7 @@ type CreateTenantRequest struct {
 
 func (x *CreateTenantRequest) Reset() {
 	*x = CreateTenantRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[1]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -104,7 +174,7 @@ func (x *CreateTenantRequest) String() string {
 func (*CreateTenantRequest) ProtoMessage() {}
 
 func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[1]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -117,7 +187,7 @@ func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantRequest.ProtoReflect.Descriptor instead.
 func (*CreateTenantRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CreateTenantRequest) GetName() string {
@@ -137,7 +207,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[2]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -149,7 +219,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[2]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -162,7 +232,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListTenantsRequest) GetPageSize() uint32 {
@@ -189,7 +259,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[3]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -201,7 +271,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[3]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -214,7 +284,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListTenantsResponse) GetTenants() []*Tenant {
@@ -240,7 +310,7 @@ type DescribeTenantRequest struct {
 
 func (x *DescribeTenantRequest) Reset() {
 	*x = DescribeTenantRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[4]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +322,7 @@ func (x *DescribeTenantRequest) String() string {
 func (*DescribeTenantRequest) ProtoMessage() {}
 
 func (x *DescribeTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[4]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +335,7 @@ func (x *DescribeTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTenantRequest.ProtoReflect.Descriptor instead.
 func (*DescribeTenantRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DescribeTenantRequest) GetName() string {
@@ -284,7 +354,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[5]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -296,7 +366,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[5]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -309,7 +379,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeleteTenantRequest) GetName() string {
@@ -327,7 +397,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[6]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +409,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[6]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +422,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 // name = tenant/namespace; `topics` is left out of lists.
@@ -368,7 +438,7 @@ type Namespace struct {
 
 func (x *Namespace) Reset() {
 	*x = Namespace{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[7]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +450,7 @@ func (x *Namespace) String() string {
 func (*Namespace) ProtoMessage() {}
 
 func (x *Namespace) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[7]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +463,7 @@ func (x *Namespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Namespace.ProtoReflect.Descriptor instead.
 func (*Namespace) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Namespace) GetName() string {
@@ -434,7 +504,7 @@ type CreateNamespaceRequest struct {
 
 func (x *CreateNamespaceRequest) Reset() {
 	*x = CreateNamespaceRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[8]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -446,7 +516,7 @@ func (x *CreateNamespaceRequest) String() string {
 func (*CreateNamespaceRequest) ProtoMessage() {}
 
 func (x *CreateNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[8]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -459,7 +529,7 @@ func (x *CreateNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateNamespaceRequest) GetName() string {
@@ -487,7 +557,7 @@ type ListNamespacesRequest struct {
 
 func (x *ListNamespacesRequest) Reset() {
 	*x = ListNamespacesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[9]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -499,7 +569,7 @@ func (x *ListNamespacesRequest) String() string {
 func (*ListNamespacesRequest) ProtoMessage() {}
 
 func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[9]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -512,7 +582,7 @@ func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*ListNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListNamespacesRequest) GetTenant() string {
@@ -546,7 +616,7 @@ type ListNamespacesResponse struct {
 
 func (x *ListNamespacesResponse) Reset() {
 	*x = ListNamespacesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -558,7 +628,7 @@ func (x *ListNamespacesResponse) String() string {
 func (*ListNamespacesResponse) ProtoMessage() {}
 
 func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -571,7 +641,7 @@ func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*ListNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListNamespacesResponse) GetNamespaces() []*Namespace {
@@ -597,7 +667,7 @@ type DescribeNamespaceRequest struct {
 
 func (x *DescribeNamespaceRequest) Reset() {
 	*x = DescribeNamespaceRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +679,7 @@ func (x *DescribeNamespaceRequest) String() string {
 func (*DescribeNamespaceRequest) ProtoMessage() {}
 
 func (x *DescribeNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +692,7 @@ func (x *DescribeNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*DescribeNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DescribeNamespaceRequest) GetName() string {
@@ -641,7 +711,7 @@ type DeleteNamespaceRequest struct {
 
 func (x *DeleteNamespaceRequest) Reset() {
 	*x = DeleteNamespaceRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -653,7 +723,7 @@ func (x *DeleteNamespaceRequest) String() string {
 func (*DeleteNamespaceRequest) ProtoMessage() {}
 
 func (x *DeleteNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -666,7 +736,7 @@ func (x *DeleteNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteNamespaceRequest) GetName() string {
@@ -684,7 +754,7 @@ type DeleteNamespaceResponse struct {
 
 func (x *DeleteNamespaceResponse) Reset() {
 	*x = DeleteNamespaceResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +766,7 @@ func (x *DeleteNamespaceResponse) String() string {
 func (*DeleteNamespaceResponse) ProtoMessage() {}
 
 func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +779,7 @@ func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 type Topic struct {
@@ -729,7 +799,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +811,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +824,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Topic) GetName() string {
@@ -814,14 +884,16 @@ type SegmentState struct {
 	CompactedMessages uint64 `protobuf:"varint,9,opt,name=compacted_messages,json=compactedMessages,proto3" json:"compacted_messages,omitempty"`
 	CompactedBytes    uint64 `protobuf:"varint,10,opt,name=compacted_bytes,json=compactedBytes,proto3" json:"compacted_bytes,omitempty"`
 	// The first offset of the oldest open transaction, else `next_offset`. Since feature level 12.
-	StableOffset  *uint64 `protobuf:"varint,11,opt,name=stable_offset,json=stableOffset,proto3,oneof" json:"stable_offset,omitempty"`
+	StableOffset *uint64 `protobuf:"varint,11,opt,name=stable_offset,json=stableOffset,proto3,oneof" json:"stable_offset,omitempty"`
+	// The segment is not loaded, and the other fields are from its stored summary. With neither, they are unknown.
+	Summarized    bool `protobuf:"varint,12,opt,name=summarized,proto3" json:"summarized,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SegmentState) Reset() {
 	*x = SegmentState{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +905,7 @@ func (x *SegmentState) String() string {
 func (*SegmentState) ProtoMessage() {}
 
 func (x *SegmentState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +918,7 @@ func (x *SegmentState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentState.ProtoReflect.Descriptor instead.
 func (*SegmentState) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SegmentState) GetSegment() uint32 {
@@ -926,6 +998,13 @@ func (x *SegmentState) GetStableOffset() uint64 {
 	return 0
 }
 
+func (x *SegmentState) GetSummarized() bool {
+	if x != nil {
+		return x.Summarized
+	}
+	return false
+}
+
 type CreateTopicRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -937,7 +1016,7 @@ type CreateTopicRequest struct {
 
 func (x *CreateTopicRequest) Reset() {
 	*x = CreateTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +1028,7 @@ func (x *CreateTopicRequest) String() string {
 func (*CreateTopicRequest) ProtoMessage() {}
 
 func (x *CreateTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +1041,7 @@ func (x *CreateTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopicRequest.ProtoReflect.Descriptor instead.
 func (*CreateTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CreateTopicRequest) GetName() string {
@@ -999,7 +1078,7 @@ type UpdateTopicRequest struct {
 
 func (x *UpdateTopicRequest) Reset() {
 	*x = UpdateTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1090,7 @@ func (x *UpdateTopicRequest) String() string {
 func (*UpdateTopicRequest) ProtoMessage() {}
 
 func (x *UpdateTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1103,7 @@ func (x *UpdateTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTopicRequest.ProtoReflect.Descriptor instead.
 func (*UpdateTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UpdateTopicRequest) GetName() string {
@@ -1078,7 +1157,7 @@ type SplitSegmentRequest struct {
 
 func (x *SplitSegmentRequest) Reset() {
 	*x = SplitSegmentRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1169,7 @@ func (x *SplitSegmentRequest) String() string {
 func (*SplitSegmentRequest) ProtoMessage() {}
 
 func (x *SplitSegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1182,7 @@ func (x *SplitSegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitSegmentRequest.ProtoReflect.Descriptor instead.
 func (*SplitSegmentRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SplitSegmentRequest) GetName() string {
@@ -1155,7 +1234,7 @@ type SplitSegmentResponse struct {
 
 func (x *SplitSegmentResponse) Reset() {
 	*x = SplitSegmentResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1246,7 @@ func (x *SplitSegmentResponse) String() string {
 func (*SplitSegmentResponse) ProtoMessage() {}
 
 func (x *SplitSegmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1259,7 @@ func (x *SplitSegmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitSegmentResponse.ProtoReflect.Descriptor instead.
 func (*SplitSegmentResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SplitSegmentResponse) GetTopic() *Topic {
@@ -1216,7 +1295,7 @@ type UnorderedClient struct {
 
 func (x *UnorderedClient) Reset() {
 	*x = UnorderedClient{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1307,7 @@ func (x *UnorderedClient) String() string {
 func (*UnorderedClient) ProtoMessage() {}
 
 func (x *UnorderedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1320,7 @@ func (x *UnorderedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnorderedClient.ProtoReflect.Descriptor instead.
 func (*UnorderedClient) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UnorderedClient) GetClient() string {
@@ -1269,7 +1348,7 @@ type ListTopicsRequest struct {
 
 func (x *ListTopicsRequest) Reset() {
 	*x = ListTopicsRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1360,7 @@ func (x *ListTopicsRequest) String() string {
 func (*ListTopicsRequest) ProtoMessage() {}
 
 func (x *ListTopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1373,7 @@ func (x *ListTopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTopicsRequest.ProtoReflect.Descriptor instead.
 func (*ListTopicsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListTopicsRequest) GetNamespace() string {
@@ -1328,7 +1407,7 @@ type ListTopicsResponse struct {
 
 func (x *ListTopicsResponse) Reset() {
 	*x = ListTopicsResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1419,7 @@ func (x *ListTopicsResponse) String() string {
 func (*ListTopicsResponse) ProtoMessage() {}
 
 func (x *ListTopicsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1432,7 @@ func (x *ListTopicsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTopicsResponse.ProtoReflect.Descriptor instead.
 func (*ListTopicsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListTopicsResponse) GetTopics() []*Topic {
@@ -1379,7 +1458,7 @@ type DescribeTopicRequest struct {
 
 func (x *DescribeTopicRequest) Reset() {
 	*x = DescribeTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1470,7 @@ func (x *DescribeTopicRequest) String() string {
 func (*DescribeTopicRequest) ProtoMessage() {}
 
 func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1483,7 @@ func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTopicRequest.ProtoReflect.Descriptor instead.
 func (*DescribeTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DescribeTopicRequest) GetName() string {
@@ -1423,7 +1502,7 @@ type DeleteTopicRequest struct {
 
 func (x *DeleteTopicRequest) Reset() {
 	*x = DeleteTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1514,7 @@ func (x *DeleteTopicRequest) String() string {
 func (*DeleteTopicRequest) ProtoMessage() {}
 
 func (x *DeleteTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1527,7 @@ func (x *DeleteTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopicRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteTopicRequest) GetName() string {
@@ -1466,7 +1545,7 @@ type DeleteTopicResponse struct {
 
 func (x *DeleteTopicResponse) Reset() {
 	*x = DeleteTopicResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1478,7 +1557,7 @@ func (x *DeleteTopicResponse) String() string {
 func (*DeleteTopicResponse) ProtoMessage() {}
 
 func (x *DeleteTopicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1491,7 +1570,7 @@ func (x *DeleteTopicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopicResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTopicResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 type Subscription struct {
@@ -1516,7 +1595,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1607,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1620,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Subscription) GetTopic() string {
@@ -1632,7 +1711,7 @@ type KafkaGroup struct {
 
 func (x *KafkaGroup) Reset() {
 	*x = KafkaGroup{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1723,7 @@ func (x *KafkaGroup) String() string {
 func (*KafkaGroup) ProtoMessage() {}
 
 func (x *KafkaGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1736,7 @@ func (x *KafkaGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KafkaGroup.ProtoReflect.Descriptor instead.
 func (*KafkaGroup) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *KafkaGroup) GetState() string {
@@ -1717,7 +1796,7 @@ type KafkaMember struct {
 
 func (x *KafkaMember) Reset() {
 	*x = KafkaMember{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1729,7 +1808,7 @@ func (x *KafkaMember) String() string {
 func (*KafkaMember) ProtoMessage() {}
 
 func (x *KafkaMember) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1742,7 +1821,7 @@ func (x *KafkaMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KafkaMember.ProtoReflect.Descriptor instead.
 func (*KafkaMember) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *KafkaMember) GetId() string {
@@ -1797,7 +1876,7 @@ type CursorState struct {
 
 func (x *CursorState) Reset() {
 	*x = CursorState{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +1888,7 @@ func (x *CursorState) String() string {
 func (*CursorState) ProtoMessage() {}
 
 func (x *CursorState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +1901,7 @@ func (x *CursorState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CursorState.ProtoReflect.Descriptor instead.
 func (*CursorState) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CursorState) GetSegment() uint32 {
@@ -1889,7 +1968,7 @@ type CreateSubscriptionRequest struct {
 
 func (x *CreateSubscriptionRequest) Reset() {
 	*x = CreateSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +1980,7 @@ func (x *CreateSubscriptionRequest) String() string {
 func (*CreateSubscriptionRequest) ProtoMessage() {}
 
 func (x *CreateSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +1993,7 @@ func (x *CreateSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*CreateSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CreateSubscriptionRequest) GetTopic() string {
@@ -1964,7 +2043,7 @@ type UpdateSubscriptionRequest struct {
 
 func (x *UpdateSubscriptionRequest) Reset() {
 	*x = UpdateSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2055,7 @@ func (x *UpdateSubscriptionRequest) String() string {
 func (*UpdateSubscriptionRequest) ProtoMessage() {}
 
 func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2068,7 @@ func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UpdateSubscriptionRequest) GetTopic() string {
@@ -2033,7 +2112,7 @@ type ListDelayedRequest struct {
 
 func (x *ListDelayedRequest) Reset() {
 	*x = ListDelayedRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2124,7 @@ func (x *ListDelayedRequest) String() string {
 func (*ListDelayedRequest) ProtoMessage() {}
 
 func (x *ListDelayedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2137,7 @@ func (x *ListDelayedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDelayedRequest.ProtoReflect.Descriptor instead.
 func (*ListDelayedRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListDelayedRequest) GetTopic() string {
@@ -2106,7 +2185,7 @@ type ListDelayedResponse struct {
 
 func (x *ListDelayedResponse) Reset() {
 	*x = ListDelayedResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2118,7 +2197,7 @@ func (x *ListDelayedResponse) String() string {
 func (*ListDelayedResponse) ProtoMessage() {}
 
 func (x *ListDelayedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2131,7 +2210,7 @@ func (x *ListDelayedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDelayedResponse.ProtoReflect.Descriptor instead.
 func (*ListDelayedResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListDelayedResponse) GetMessages() []*DelayedMessage {
@@ -2159,7 +2238,7 @@ type DelayedMessage struct {
 
 func (x *DelayedMessage) Reset() {
 	*x = DelayedMessage{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2171,7 +2250,7 @@ func (x *DelayedMessage) String() string {
 func (*DelayedMessage) ProtoMessage() {}
 
 func (x *DelayedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2184,7 +2263,7 @@ func (x *DelayedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DelayedMessage.ProtoReflect.Descriptor instead.
 func (*DelayedMessage) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DelayedMessage) GetOffset() uint64 {
@@ -2220,7 +2299,7 @@ type CancelDelayedRequest struct {
 
 func (x *CancelDelayedRequest) Reset() {
 	*x = CancelDelayedRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2311,7 @@ func (x *CancelDelayedRequest) String() string {
 func (*CancelDelayedRequest) ProtoMessage() {}
 
 func (x *CancelDelayedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2324,7 @@ func (x *CancelDelayedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelDelayedRequest.ProtoReflect.Descriptor instead.
 func (*CancelDelayedRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelDelayedRequest) GetTopic() string {
@@ -2285,7 +2364,7 @@ type CancelDelayedResponse struct {
 
 func (x *CancelDelayedResponse) Reset() {
 	*x = CancelDelayedResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2376,7 @@ func (x *CancelDelayedResponse) String() string {
 func (*CancelDelayedResponse) ProtoMessage() {}
 
 func (x *CancelDelayedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2389,7 @@ func (x *CancelDelayedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelDelayedResponse.ProtoReflect.Descriptor instead.
 func (*CancelDelayedResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelDelayedResponse) GetCancelled() uint64 {
@@ -2330,7 +2409,7 @@ type PurgeSubscriptionRequest struct {
 
 func (x *PurgeSubscriptionRequest) Reset() {
 	*x = PurgeSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2421,7 @@ func (x *PurgeSubscriptionRequest) String() string {
 func (*PurgeSubscriptionRequest) ProtoMessage() {}
 
 func (x *PurgeSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2434,7 @@ func (x *PurgeSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*PurgeSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PurgeSubscriptionRequest) GetTopic() string {
@@ -2381,7 +2460,7 @@ type PurgeSubscriptionResponse struct {
 
 func (x *PurgeSubscriptionResponse) Reset() {
 	*x = PurgeSubscriptionResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2472,7 @@ func (x *PurgeSubscriptionResponse) String() string {
 func (*PurgeSubscriptionResponse) ProtoMessage() {}
 
 func (x *PurgeSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2485,7 @@ func (x *PurgeSubscriptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSubscriptionResponse.ProtoReflect.Descriptor instead.
 func (*PurgeSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PurgeSubscriptionResponse) GetPurged() uint64 {
@@ -2427,7 +2506,7 @@ type SkipBarrierRequest struct {
 
 func (x *SkipBarrierRequest) Reset() {
 	*x = SkipBarrierRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2439,7 +2518,7 @@ func (x *SkipBarrierRequest) String() string {
 func (*SkipBarrierRequest) ProtoMessage() {}
 
 func (x *SkipBarrierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2452,7 +2531,7 @@ func (x *SkipBarrierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipBarrierRequest.ProtoReflect.Descriptor instead.
 func (*SkipBarrierRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SkipBarrierRequest) GetTopic() string {
@@ -2485,7 +2564,7 @@ type SkipBarrierResponse struct {
 
 func (x *SkipBarrierResponse) Reset() {
 	*x = SkipBarrierResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2576,7 @@ func (x *SkipBarrierResponse) String() string {
 func (*SkipBarrierResponse) ProtoMessage() {}
 
 func (x *SkipBarrierResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2589,7 @@ func (x *SkipBarrierResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipBarrierResponse.ProtoReflect.Descriptor instead.
 func (*SkipBarrierResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SkipBarrierResponse) GetSegments() []uint32 {
@@ -2530,7 +2609,7 @@ type CountDueMessagesRequest struct {
 
 func (x *CountDueMessagesRequest) Reset() {
 	*x = CountDueMessagesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2621,7 @@ func (x *CountDueMessagesRequest) String() string {
 func (*CountDueMessagesRequest) ProtoMessage() {}
 
 func (x *CountDueMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2634,7 @@ func (x *CountDueMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountDueMessagesRequest.ProtoReflect.Descriptor instead.
 func (*CountDueMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CountDueMessagesRequest) GetTopic() string {
@@ -2583,7 +2662,7 @@ type CountDueMessagesResponse struct {
 
 func (x *CountDueMessagesResponse) Reset() {
 	*x = CountDueMessagesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2674,7 @@ func (x *CountDueMessagesResponse) String() string {
 func (*CountDueMessagesResponse) ProtoMessage() {}
 
 func (x *CountDueMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2687,7 @@ func (x *CountDueMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountDueMessagesResponse.ProtoReflect.Descriptor instead.
 func (*CountDueMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CountDueMessagesResponse) GetDueMessages() uint64 {
@@ -2629,7 +2708,7 @@ type ListSubscriptionsRequest struct {
 
 func (x *ListSubscriptionsRequest) Reset() {
 	*x = ListSubscriptionsRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2720,7 @@ func (x *ListSubscriptionsRequest) String() string {
 func (*ListSubscriptionsRequest) ProtoMessage() {}
 
 func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2733,7 @@ func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListSubscriptionsRequest) GetTopic() string {
@@ -2688,7 +2767,7 @@ type ListSubscriptionsResponse struct {
 
 func (x *ListSubscriptionsResponse) Reset() {
 	*x = ListSubscriptionsResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2779,7 @@ func (x *ListSubscriptionsResponse) String() string {
 func (*ListSubscriptionsResponse) ProtoMessage() {}
 
 func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2792,7 @@ func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListSubscriptionsResponse) GetSubscriptions() []*Subscription {
@@ -2740,7 +2819,7 @@ type DescribeSubscriptionRequest struct {
 
 func (x *DescribeSubscriptionRequest) Reset() {
 	*x = DescribeSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2752,7 +2831,7 @@ func (x *DescribeSubscriptionRequest) String() string {
 func (*DescribeSubscriptionRequest) ProtoMessage() {}
 
 func (x *DescribeSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2765,7 +2844,7 @@ func (x *DescribeSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*DescribeSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DescribeSubscriptionRequest) GetTopic() string {
@@ -2792,7 +2871,7 @@ type DeleteSubscriptionRequest struct {
 
 func (x *DeleteSubscriptionRequest) Reset() {
 	*x = DeleteSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2883,7 @@ func (x *DeleteSubscriptionRequest) String() string {
 func (*DeleteSubscriptionRequest) ProtoMessage() {}
 
 func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2817,7 +2896,7 @@ func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DeleteSubscriptionRequest) GetTopic() string {
@@ -2842,7 +2921,7 @@ type DeleteSubscriptionResponse struct {
 
 func (x *DeleteSubscriptionResponse) Reset() {
 	*x = DeleteSubscriptionResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2933,7 @@ func (x *DeleteSubscriptionResponse) String() string {
 func (*DeleteSubscriptionResponse) ProtoMessage() {}
 
 func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2946,7 @@ func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 type DescribeClusterRequest struct {
@@ -2878,7 +2957,7 @@ type DescribeClusterRequest struct {
 
 func (x *DescribeClusterRequest) Reset() {
 	*x = DescribeClusterRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +2969,7 @@ func (x *DescribeClusterRequest) String() string {
 func (*DescribeClusterRequest) ProtoMessage() {}
 
 func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +2982,7 @@ func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeClusterRequest.ProtoReflect.Descriptor instead.
 func (*DescribeClusterRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 type Cluster struct {
@@ -2935,7 +3014,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2947,7 +3026,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2960,7 +3039,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Cluster) GetId() string {
@@ -3107,7 +3186,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3198,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3211,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Balance) GetState() string {
@@ -3212,7 +3291,7 @@ type Broker struct {
 
 func (x *Broker) Reset() {
 	*x = Broker{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3224,7 +3303,7 @@ func (x *Broker) String() string {
 func (*Broker) ProtoMessage() {}
 
 func (x *Broker) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3237,7 +3316,7 @@ func (x *Broker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Broker.ProtoReflect.Descriptor instead.
 func (*Broker) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Broker) GetId() string {
@@ -3290,7 +3369,7 @@ type ListBrokersRequest struct {
 
 func (x *ListBrokersRequest) Reset() {
 	*x = ListBrokersRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3381,7 @@ func (x *ListBrokersRequest) String() string {
 func (*ListBrokersRequest) ProtoMessage() {}
 
 func (x *ListBrokersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3394,7 @@ func (x *ListBrokersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBrokersRequest.ProtoReflect.Descriptor instead.
 func (*ListBrokersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 type ListBrokersResponse struct {
@@ -3327,7 +3406,7 @@ type ListBrokersResponse struct {
 
 func (x *ListBrokersResponse) Reset() {
 	*x = ListBrokersResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3418,7 @@ func (x *ListBrokersResponse) String() string {
 func (*ListBrokersResponse) ProtoMessage() {}
 
 func (x *ListBrokersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3431,7 @@ func (x *ListBrokersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBrokersResponse.ProtoReflect.Descriptor instead.
 func (*ListBrokersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListBrokersResponse) GetBrokers() []*Broker {
@@ -3375,7 +3454,7 @@ type DrainBrokerRequest struct {
 
 func (x *DrainBrokerRequest) Reset() {
 	*x = DrainBrokerRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3466,7 @@ func (x *DrainBrokerRequest) String() string {
 func (*DrainBrokerRequest) ProtoMessage() {}
 
 func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3479,7 @@ func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerRequest.ProtoReflect.Descriptor instead.
 func (*DrainBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{54}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DrainBrokerRequest) GetId() string {
@@ -3434,7 +3513,7 @@ type DrainBrokerResponse struct {
 
 func (x *DrainBrokerResponse) Reset() {
 	*x = DrainBrokerResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3525,7 @@ func (x *DrainBrokerResponse) String() string {
 func (*DrainBrokerResponse) ProtoMessage() {}
 
 func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3538,7 @@ func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerResponse.ProtoReflect.Descriptor instead.
 func (*DrainBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{55}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DrainBrokerResponse) GetBundlesLeft() uint32 {
@@ -3497,7 +3576,7 @@ type Bookie struct {
 
 func (x *Bookie) Reset() {
 	*x = Bookie{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3509,7 +3588,7 @@ func (x *Bookie) String() string {
 func (*Bookie) ProtoMessage() {}
 
 func (x *Bookie) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3522,7 +3601,7 @@ func (x *Bookie) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bookie.ProtoReflect.Descriptor instead.
 func (*Bookie) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Bookie) GetId() string {
@@ -3624,7 +3703,7 @@ type ListBookiesRequest struct {
 
 func (x *ListBookiesRequest) Reset() {
 	*x = ListBookiesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3636,7 +3715,7 @@ func (x *ListBookiesRequest) String() string {
 func (*ListBookiesRequest) ProtoMessage() {}
 
 func (x *ListBookiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3728,7 @@ func (x *ListBookiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBookiesRequest.ProtoReflect.Descriptor instead.
 func (*ListBookiesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58}
 }
 
 type ListBookiesResponse struct {
@@ -3661,7 +3740,7 @@ type ListBookiesResponse struct {
 
 func (x *ListBookiesResponse) Reset() {
 	*x = ListBookiesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3752,7 @@ func (x *ListBookiesResponse) String() string {
 func (*ListBookiesResponse) ProtoMessage() {}
 
 func (x *ListBookiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +3765,7 @@ func (x *ListBookiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBookiesResponse.ProtoReflect.Descriptor instead.
 func (*ListBookiesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListBookiesResponse) GetBookies() []*Bookie {
@@ -3706,7 +3785,7 @@ type DrainBookieRequest struct {
 
 func (x *DrainBookieRequest) Reset() {
 	*x = DrainBookieRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3797,7 @@ func (x *DrainBookieRequest) String() string {
 func (*DrainBookieRequest) ProtoMessage() {}
 
 func (x *DrainBookieRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3810,7 @@ func (x *DrainBookieRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBookieRequest.ProtoReflect.Descriptor instead.
 func (*DrainBookieRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DrainBookieRequest) GetId() string {
@@ -3757,7 +3836,7 @@ type DrainBookieResponse struct {
 
 func (x *DrainBookieResponse) Reset() {
 	*x = DrainBookieResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3848,7 @@ func (x *DrainBookieResponse) String() string {
 func (*DrainBookieResponse) ProtoMessage() {}
 
 func (x *DrainBookieResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3861,7 @@ func (x *DrainBookieResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBookieResponse.ProtoReflect.Descriptor instead.
 func (*DrainBookieResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{60}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DrainBookieResponse) GetBookie() *Bookie {
@@ -3801,7 +3880,7 @@ type LocateTopicRequest struct {
 
 func (x *LocateTopicRequest) Reset() {
 	*x = LocateTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +3892,7 @@ func (x *LocateTopicRequest) String() string {
 func (*LocateTopicRequest) ProtoMessage() {}
 
 func (x *LocateTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +3905,7 @@ func (x *LocateTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTopicRequest.ProtoReflect.Descriptor instead.
 func (*LocateTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{61}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LocateTopicRequest) GetName() string {
@@ -3845,7 +3924,7 @@ type LocateTopicResponse struct {
 
 func (x *LocateTopicResponse) Reset() {
 	*x = LocateTopicResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3936,7 @@ func (x *LocateTopicResponse) String() string {
 func (*LocateTopicResponse) ProtoMessage() {}
 
 func (x *LocateTopicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +3949,7 @@ func (x *LocateTopicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTopicResponse.ProtoReflect.Descriptor instead.
 func (*LocateTopicResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{62}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LocateTopicResponse) GetSegments() []*SegmentPlace {
@@ -3895,7 +3974,7 @@ type SegmentPlace struct {
 
 func (x *SegmentPlace) Reset() {
 	*x = SegmentPlace{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +3986,7 @@ func (x *SegmentPlace) String() string {
 func (*SegmentPlace) ProtoMessage() {}
 
 func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +3999,7 @@ func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentPlace.ProtoReflect.Descriptor instead.
 func (*SegmentPlace) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{63}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SegmentPlace) GetSegment() uint32 {
@@ -3978,7 +4057,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3990,7 +4069,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4003,7 +4082,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Ledger) GetId() uint64 {
@@ -4103,7 +4182,7 @@ type ListLedgersRequest struct {
 
 func (x *ListLedgersRequest) Reset() {
 	*x = ListLedgersRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4115,7 +4194,7 @@ func (x *ListLedgersRequest) String() string {
 func (*ListLedgersRequest) ProtoMessage() {}
 
 func (x *ListLedgersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4128,7 +4207,7 @@ func (x *ListLedgersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLedgersRequest.ProtoReflect.Descriptor instead.
 func (*ListLedgersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListLedgersRequest) GetPageSize() uint32 {
@@ -4169,7 +4248,7 @@ type ListLedgersResponse struct {
 
 func (x *ListLedgersResponse) Reset() {
 	*x = ListLedgersResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4260,7 @@ func (x *ListLedgersResponse) String() string {
 func (*ListLedgersResponse) ProtoMessage() {}
 
 func (x *ListLedgersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4273,7 @@ func (x *ListLedgersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLedgersResponse.ProtoReflect.Descriptor instead.
 func (*ListLedgersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{66}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListLedgersResponse) GetLedgers() []*Ledger {
@@ -4220,7 +4299,7 @@ type DescribeLedgerRequest struct {
 
 func (x *DescribeLedgerRequest) Reset() {
 	*x = DescribeLedgerRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4311,7 @@ func (x *DescribeLedgerRequest) String() string {
 func (*DescribeLedgerRequest) ProtoMessage() {}
 
 func (x *DescribeLedgerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4324,7 @@ func (x *DescribeLedgerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeLedgerRequest.ProtoReflect.Descriptor instead.
 func (*DescribeLedgerRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DescribeLedgerRequest) GetId() uint64 {
@@ -4265,7 +4344,7 @@ type GetPoliciesRequest struct {
 
 func (x *GetPoliciesRequest) Reset() {
 	*x = GetPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4277,7 +4356,7 @@ func (x *GetPoliciesRequest) String() string {
 func (*GetPoliciesRequest) ProtoMessage() {}
 
 func (x *GetPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4290,7 +4369,7 @@ func (x *GetPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*GetPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{68}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetPoliciesRequest) GetScope() string {
@@ -4312,7 +4391,7 @@ type SetPoliciesRequest struct {
 
 func (x *SetPoliciesRequest) Reset() {
 	*x = SetPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4324,7 +4403,7 @@ func (x *SetPoliciesRequest) String() string {
 func (*SetPoliciesRequest) ProtoMessage() {}
 
 func (x *SetPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4337,7 +4416,7 @@ func (x *SetPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*SetPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{69}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetPoliciesRequest) GetScope() string {
@@ -4374,7 +4453,7 @@ type PoliciesResponse struct {
 
 func (x *PoliciesResponse) Reset() {
 	*x = PoliciesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4465,7 @@ func (x *PoliciesResponse) String() string {
 func (*PoliciesResponse) ProtoMessage() {}
 
 func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4478,7 @@ func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesResponse.ProtoReflect.Descriptor instead.
 func (*PoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{70}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PoliciesResponse) GetOwn() *gemingav1.Policies {
@@ -4437,7 +4516,7 @@ type CheckPoliciesRequest struct {
 
 func (x *CheckPoliciesRequest) Reset() {
 	*x = CheckPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4449,7 +4528,7 @@ func (x *CheckPoliciesRequest) String() string {
 func (*CheckPoliciesRequest) ProtoMessage() {}
 
 func (x *CheckPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4462,7 +4541,7 @@ func (x *CheckPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*CheckPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{71}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CheckPoliciesRequest) GetScope() string {
@@ -4504,7 +4583,7 @@ type CheckPoliciesResponse struct {
 
 func (x *CheckPoliciesResponse) Reset() {
 	*x = CheckPoliciesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4595,7 @@ func (x *CheckPoliciesResponse) String() string {
 func (*CheckPoliciesResponse) ProtoMessage() {}
 
 func (x *CheckPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4608,7 @@ func (x *CheckPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*CheckPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{72}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CheckPoliciesResponse) GetTopics() []*TopicRetention {
@@ -4571,7 +4650,7 @@ type TopicRetention struct {
 
 func (x *TopicRetention) Reset() {
 	*x = TopicRetention{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4583,7 +4662,7 @@ func (x *TopicRetention) String() string {
 func (*TopicRetention) ProtoMessage() {}
 
 func (x *TopicRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4596,7 +4675,7 @@ func (x *TopicRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRetention.ProtoReflect.Descriptor instead.
 func (*TopicRetention) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{73}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TopicRetention) GetTopic() string {
@@ -4678,7 +4757,7 @@ type TierStatusRequest struct {
 
 func (x *TierStatusRequest) Reset() {
 	*x = TierStatusRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4690,7 +4769,7 @@ func (x *TierStatusRequest) String() string {
 func (*TierStatusRequest) ProtoMessage() {}
 
 func (x *TierStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4703,7 +4782,7 @@ func (x *TierStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatusRequest.ProtoReflect.Descriptor instead.
 func (*TierStatusRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{74}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TierStatusRequest) GetTopic() string {
@@ -4722,7 +4801,7 @@ type TierStatusResponse struct {
 
 func (x *TierStatusResponse) Reset() {
 	*x = TierStatusResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4734,7 +4813,7 @@ func (x *TierStatusResponse) String() string {
 func (*TierStatusResponse) ProtoMessage() {}
 
 func (x *TierStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4747,7 +4826,7 @@ func (x *TierStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatusResponse.ProtoReflect.Descriptor instead.
 func (*TierStatusResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{75}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TierStatusResponse) GetSegments() []*SegmentTier {
@@ -4777,7 +4856,7 @@ type SegmentTier struct {
 
 func (x *SegmentTier) Reset() {
 	*x = SegmentTier{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4789,7 +4868,7 @@ func (x *SegmentTier) String() string {
 func (*SegmentTier) ProtoMessage() {}
 
 func (x *SegmentTier) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4802,7 +4881,7 @@ func (x *SegmentTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentTier.ProtoReflect.Descriptor instead.
 func (*SegmentTier) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{76}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SegmentTier) GetSegment() uint32 {
@@ -4893,7 +4972,7 @@ type OffloadTopicRequest struct {
 
 func (x *OffloadTopicRequest) Reset() {
 	*x = OffloadTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +4984,7 @@ func (x *OffloadTopicRequest) String() string {
 func (*OffloadTopicRequest) ProtoMessage() {}
 
 func (x *OffloadTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +4997,7 @@ func (x *OffloadTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffloadTopicRequest.ProtoReflect.Descriptor instead.
 func (*OffloadTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{77}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *OffloadTopicRequest) GetTopic() string {
@@ -4944,7 +5023,7 @@ type VerifyTierRequest struct {
 
 func (x *VerifyTierRequest) Reset() {
 	*x = VerifyTierRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4956,7 +5035,7 @@ func (x *VerifyTierRequest) String() string {
 func (*VerifyTierRequest) ProtoMessage() {}
 
 func (x *VerifyTierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5048,7 @@ func (x *VerifyTierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyTierRequest.ProtoReflect.Descriptor instead.
 func (*VerifyTierRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{78}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *VerifyTierRequest) GetTopic() string {
@@ -4993,7 +5072,7 @@ type TierProgress struct {
 
 func (x *TierProgress) Reset() {
 	*x = TierProgress{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5084,7 @@ func (x *TierProgress) String() string {
 func (*TierProgress) ProtoMessage() {}
 
 func (x *TierProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5097,7 @@ func (x *TierProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierProgress.ProtoReflect.Descriptor instead.
 func (*TierProgress) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{79}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TierProgress) GetSegment() uint32 {
@@ -5065,7 +5144,7 @@ type CompactTopicRequest struct {
 
 func (x *CompactTopicRequest) Reset() {
 	*x = CompactTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5156,7 @@ func (x *CompactTopicRequest) String() string {
 func (*CompactTopicRequest) ProtoMessage() {}
 
 func (x *CompactTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5169,7 @@ func (x *CompactTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactTopicRequest.ProtoReflect.Descriptor instead.
 func (*CompactTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{80}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CompactTopicRequest) GetTopic() string {
@@ -5110,7 +5189,7 @@ type Balance_Load struct {
 
 func (x *Balance_Load) Reset() {
 	*x = Balance_Load{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5122,7 +5201,7 @@ func (x *Balance_Load) String() string {
 func (*Balance_Load) ProtoMessage() {}
 
 func (x *Balance_Load) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5135,7 +5214,7 @@ func (x *Balance_Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance_Load.ProtoReflect.Descriptor instead.
 func (*Balance_Load) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51, 0}
 }
 
 func (x *Balance_Load) GetBroker() string {
@@ -5167,7 +5246,7 @@ type Balance_Move struct {
 
 func (x *Balance_Move) Reset() {
 	*x = Balance_Move{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5179,7 +5258,7 @@ func (x *Balance_Move) String() string {
 func (*Balance_Move) ProtoMessage() {}
 
 func (x *Balance_Move) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5192,7 +5271,7 @@ func (x *Balance_Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance_Move.ProtoReflect.Descriptor instead.
 func (*Balance_Move) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50, 1}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51, 1}
 }
 
 func (x *Balance_Move) GetBundle() uint32 {
@@ -5249,7 +5328,7 @@ type Balance_HotSegment struct {
 
 func (x *Balance_HotSegment) Reset() {
 	*x = Balance_HotSegment{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5261,7 +5340,7 @@ func (x *Balance_HotSegment) String() string {
 func (*Balance_HotSegment) ProtoMessage() {}
 
 func (x *Balance_HotSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5274,7 +5353,7 @@ func (x *Balance_HotSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance_HotSegment.ProtoReflect.Descriptor instead.
 func (*Balance_HotSegment) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50, 2}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51, 2}
 }
 
 func (x *Balance_HotSegment) GetTopic() string {
@@ -5320,7 +5399,7 @@ type Bookie_Drain struct {
 
 func (x *Bookie_Drain) Reset() {
 	*x = Bookie_Drain{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[84]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5332,7 +5411,7 @@ func (x *Bookie_Drain) String() string {
 func (*Bookie_Drain) ProtoMessage() {}
 
 func (x *Bookie_Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[84]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5345,7 +5424,7 @@ func (x *Bookie_Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bookie_Drain.ProtoReflect.Descriptor instead.
 func (*Bookie_Drain) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *Bookie_Drain) GetSinceMs() uint64 {
@@ -5400,7 +5479,7 @@ type Ledger_Fragment struct {
 
 func (x *Ledger_Fragment) Reset() {
 	*x = Ledger_Fragment{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[85]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5412,7 +5491,7 @@ func (x *Ledger_Fragment) String() string {
 func (*Ledger_Fragment) ProtoMessage() {}
 
 func (x *Ledger_Fragment) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[85]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5504,7 @@ func (x *Ledger_Fragment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Fragment.ProtoReflect.Descriptor instead.
 func (*Ledger_Fragment) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65, 0}
 }
 
 func (x *Ledger_Fragment) GetFirstEntry() uint64 {
@@ -5453,7 +5532,7 @@ type Ledger_Slot struct {
 
 func (x *Ledger_Slot) Reset() {
 	*x = Ledger_Slot{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5465,7 +5544,7 @@ func (x *Ledger_Slot) String() string {
 func (*Ledger_Slot) ProtoMessage() {}
 
 func (x *Ledger_Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5478,7 +5557,7 @@ func (x *Ledger_Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Slot.ProtoReflect.Descriptor instead.
 func (*Ledger_Slot) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64, 1}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65, 1}
 }
 
 func (x *Ledger_Slot) GetIncarnation() uint32 {
@@ -5506,7 +5585,7 @@ type TopicRetention_Note struct {
 
 func (x *TopicRetention_Note) Reset() {
 	*x = TopicRetention_Note{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[88]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +5597,7 @@ func (x *TopicRetention_Note) String() string {
 func (*TopicRetention_Note) ProtoMessage() {}
 
 func (x *TopicRetention_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[88]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +5610,7 @@ func (x *TopicRetention_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRetention_Note.ProtoReflect.Descriptor instead.
 func (*TopicRetention_Note) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{73, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{74, 0}
 }
 
 func (x *TopicRetention_Note) GetText() string {
@@ -5552,14 +5631,19 @@ var File_geminga_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x1cgeminga/admin/v1/admin.proto\x12\x10geminga.admin.v1\x1a\x17geminga/v1/common.proto\x1a\x1bgeminga/v1/subscriber.proto\"t\n" +
+	"\x1cgeminga/admin/v1/admin.proto\x12\x10geminga.admin.v1\x1a\x17geminga/v1/common.proto\x1a\x1bgeminga/v1/subscriber.proto\"\xab\x01\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\"\n" +
 	"\rcreated_at_ms\x18\x02 \x01(\x04R\vcreatedAtMs\x12#\n" +
 	"\n" +
 	"namespaces\x18\x03 \x01(\rH\x00R\n" +
-	"namespaces\x88\x01\x01B\r\n" +
-	"\v_namespaces\")\n" +
+	"namespaces\x88\x01\x01\x125\n" +
+	"\x06totals\x18\x04 \x03(\v2\x1d.geminga.admin.v1.TenantTotalR\x06totalsB\r\n" +
+	"\v_namespaces\"O\n" +
+	"\vTenantTotal\x12\x16\n" +
+	"\x06policy\x18\x01 \x01(\tR\x06policy\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x12\n" +
+	"\x04used\x18\x03 \x01(\x04R\x04used\")\n" +
 	"\x13CreateTenantRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"P\n" +
 	"\x12ListTenantsRequest\x12\x1b\n" +
@@ -5605,7 +5689,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x06layout\x18\x03 \x01(\v2\x12.geminga.v1.LayoutR\x06layout\x12\"\n" +
 	"\rcreated_at_ms\x18\x04 \x01(\x04R\vcreatedAtMs\x12:\n" +
 	"\bsegments\x18\x05 \x03(\v2\x1e.geminga.admin.v1.SegmentStateR\bsegments\x12%\n" +
-	"\x0estrict_publish\x18\x06 \x01(\bR\rstrictPublish\"\x8e\x03\n" +
+	"\x0estrict_publish\x18\x06 \x01(\bR\rstrictPublish\"\xae\x03\n" +
 	"\fSegmentState\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +
 	"\x06loaded\x18\x02 \x01(\bR\x06loaded\x12\x14\n" +
@@ -5619,7 +5703,10 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x12compacted_messages\x18\t \x01(\x04R\x11compactedMessages\x12'\n" +
 	"\x0fcompacted_bytes\x18\n" +
 	" \x01(\x04R\x0ecompactedBytes\x12(\n" +
-	"\rstable_offset\x18\v \x01(\x04H\x00R\fstableOffset\x88\x01\x01B\x10\n" +
+	"\rstable_offset\x18\v \x01(\x04H\x00R\fstableOffset\x88\x01\x01\x12\x1e\n" +
+	"\n" +
+	"summarized\x18\f \x01(\bR\n" +
+	"summarizedB\x10\n" +
 	"\x0e_stable_offset\"\x7f\n" +
 	"\x12CreateTopicRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
@@ -6036,234 +6123,236 @@ func file_geminga_admin_v1_admin_proto_rawDescGZIP() []byte {
 	return file_geminga_admin_v1_admin_proto_rawDescData
 }
 
-var file_geminga_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
+var file_geminga_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_geminga_admin_v1_admin_proto_goTypes = []any{
 	(*Tenant)(nil),                         // 0: geminga.admin.v1.Tenant
-	(*CreateTenantRequest)(nil),            // 1: geminga.admin.v1.CreateTenantRequest
-	(*ListTenantsRequest)(nil),             // 2: geminga.admin.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),            // 3: geminga.admin.v1.ListTenantsResponse
-	(*DescribeTenantRequest)(nil),          // 4: geminga.admin.v1.DescribeTenantRequest
-	(*DeleteTenantRequest)(nil),            // 5: geminga.admin.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),           // 6: geminga.admin.v1.DeleteTenantResponse
-	(*Namespace)(nil),                      // 7: geminga.admin.v1.Namespace
-	(*CreateNamespaceRequest)(nil),         // 8: geminga.admin.v1.CreateNamespaceRequest
-	(*ListNamespacesRequest)(nil),          // 9: geminga.admin.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),         // 10: geminga.admin.v1.ListNamespacesResponse
-	(*DescribeNamespaceRequest)(nil),       // 11: geminga.admin.v1.DescribeNamespaceRequest
-	(*DeleteNamespaceRequest)(nil),         // 12: geminga.admin.v1.DeleteNamespaceRequest
-	(*DeleteNamespaceResponse)(nil),        // 13: geminga.admin.v1.DeleteNamespaceResponse
-	(*Topic)(nil),                          // 14: geminga.admin.v1.Topic
-	(*SegmentState)(nil),                   // 15: geminga.admin.v1.SegmentState
-	(*CreateTopicRequest)(nil),             // 16: geminga.admin.v1.CreateTopicRequest
-	(*UpdateTopicRequest)(nil),             // 17: geminga.admin.v1.UpdateTopicRequest
-	(*SplitSegmentRequest)(nil),            // 18: geminga.admin.v1.SplitSegmentRequest
-	(*SplitSegmentResponse)(nil),           // 19: geminga.admin.v1.SplitSegmentResponse
-	(*UnorderedClient)(nil),                // 20: geminga.admin.v1.UnorderedClient
-	(*ListTopicsRequest)(nil),              // 21: geminga.admin.v1.ListTopicsRequest
-	(*ListTopicsResponse)(nil),             // 22: geminga.admin.v1.ListTopicsResponse
-	(*DescribeTopicRequest)(nil),           // 23: geminga.admin.v1.DescribeTopicRequest
-	(*DeleteTopicRequest)(nil),             // 24: geminga.admin.v1.DeleteTopicRequest
-	(*DeleteTopicResponse)(nil),            // 25: geminga.admin.v1.DeleteTopicResponse
-	(*Subscription)(nil),                   // 26: geminga.admin.v1.Subscription
-	(*KafkaGroup)(nil),                     // 27: geminga.admin.v1.KafkaGroup
-	(*KafkaMember)(nil),                    // 28: geminga.admin.v1.KafkaMember
-	(*CursorState)(nil),                    // 29: geminga.admin.v1.CursorState
-	(*CreateSubscriptionRequest)(nil),      // 30: geminga.admin.v1.CreateSubscriptionRequest
-	(*UpdateSubscriptionRequest)(nil),      // 31: geminga.admin.v1.UpdateSubscriptionRequest
-	(*ListDelayedRequest)(nil),             // 32: geminga.admin.v1.ListDelayedRequest
-	(*ListDelayedResponse)(nil),            // 33: geminga.admin.v1.ListDelayedResponse
-	(*DelayedMessage)(nil),                 // 34: geminga.admin.v1.DelayedMessage
-	(*CancelDelayedRequest)(nil),           // 35: geminga.admin.v1.CancelDelayedRequest
-	(*CancelDelayedResponse)(nil),          // 36: geminga.admin.v1.CancelDelayedResponse
-	(*PurgeSubscriptionRequest)(nil),       // 37: geminga.admin.v1.PurgeSubscriptionRequest
-	(*PurgeSubscriptionResponse)(nil),      // 38: geminga.admin.v1.PurgeSubscriptionResponse
-	(*SkipBarrierRequest)(nil),             // 39: geminga.admin.v1.SkipBarrierRequest
-	(*SkipBarrierResponse)(nil),            // 40: geminga.admin.v1.SkipBarrierResponse
-	(*CountDueMessagesRequest)(nil),        // 41: geminga.admin.v1.CountDueMessagesRequest
-	(*CountDueMessagesResponse)(nil),       // 42: geminga.admin.v1.CountDueMessagesResponse
-	(*ListSubscriptionsRequest)(nil),       // 43: geminga.admin.v1.ListSubscriptionsRequest
-	(*ListSubscriptionsResponse)(nil),      // 44: geminga.admin.v1.ListSubscriptionsResponse
-	(*DescribeSubscriptionRequest)(nil),    // 45: geminga.admin.v1.DescribeSubscriptionRequest
-	(*DeleteSubscriptionRequest)(nil),      // 46: geminga.admin.v1.DeleteSubscriptionRequest
-	(*DeleteSubscriptionResponse)(nil),     // 47: geminga.admin.v1.DeleteSubscriptionResponse
-	(*DescribeClusterRequest)(nil),         // 48: geminga.admin.v1.DescribeClusterRequest
-	(*Cluster)(nil),                        // 49: geminga.admin.v1.Cluster
-	(*Balance)(nil),                        // 50: geminga.admin.v1.Balance
-	(*Broker)(nil),                         // 51: geminga.admin.v1.Broker
-	(*ListBrokersRequest)(nil),             // 52: geminga.admin.v1.ListBrokersRequest
-	(*ListBrokersResponse)(nil),            // 53: geminga.admin.v1.ListBrokersResponse
-	(*DrainBrokerRequest)(nil),             // 54: geminga.admin.v1.DrainBrokerRequest
-	(*DrainBrokerResponse)(nil),            // 55: geminga.admin.v1.DrainBrokerResponse
-	(*Bookie)(nil),                         // 56: geminga.admin.v1.Bookie
-	(*ListBookiesRequest)(nil),             // 57: geminga.admin.v1.ListBookiesRequest
-	(*ListBookiesResponse)(nil),            // 58: geminga.admin.v1.ListBookiesResponse
-	(*DrainBookieRequest)(nil),             // 59: geminga.admin.v1.DrainBookieRequest
-	(*DrainBookieResponse)(nil),            // 60: geminga.admin.v1.DrainBookieResponse
-	(*LocateTopicRequest)(nil),             // 61: geminga.admin.v1.LocateTopicRequest
-	(*LocateTopicResponse)(nil),            // 62: geminga.admin.v1.LocateTopicResponse
-	(*SegmentPlace)(nil),                   // 63: geminga.admin.v1.SegmentPlace
-	(*Ledger)(nil),                         // 64: geminga.admin.v1.Ledger
-	(*ListLedgersRequest)(nil),             // 65: geminga.admin.v1.ListLedgersRequest
-	(*ListLedgersResponse)(nil),            // 66: geminga.admin.v1.ListLedgersResponse
-	(*DescribeLedgerRequest)(nil),          // 67: geminga.admin.v1.DescribeLedgerRequest
-	(*GetPoliciesRequest)(nil),             // 68: geminga.admin.v1.GetPoliciesRequest
-	(*SetPoliciesRequest)(nil),             // 69: geminga.admin.v1.SetPoliciesRequest
-	(*PoliciesResponse)(nil),               // 70: geminga.admin.v1.PoliciesResponse
-	(*CheckPoliciesRequest)(nil),           // 71: geminga.admin.v1.CheckPoliciesRequest
-	(*CheckPoliciesResponse)(nil),          // 72: geminga.admin.v1.CheckPoliciesResponse
-	(*TopicRetention)(nil),                 // 73: geminga.admin.v1.TopicRetention
-	(*TierStatusRequest)(nil),              // 74: geminga.admin.v1.TierStatusRequest
-	(*TierStatusResponse)(nil),             // 75: geminga.admin.v1.TierStatusResponse
-	(*SegmentTier)(nil),                    // 76: geminga.admin.v1.SegmentTier
-	(*OffloadTopicRequest)(nil),            // 77: geminga.admin.v1.OffloadTopicRequest
-	(*VerifyTierRequest)(nil),              // 78: geminga.admin.v1.VerifyTierRequest
-	(*TierProgress)(nil),                   // 79: geminga.admin.v1.TierProgress
-	(*CompactTopicRequest)(nil),            // 80: geminga.admin.v1.CompactTopicRequest
-	(*Balance_Load)(nil),                   // 81: geminga.admin.v1.Balance.Load
-	(*Balance_Move)(nil),                   // 82: geminga.admin.v1.Balance.Move
-	(*Balance_HotSegment)(nil),             // 83: geminga.admin.v1.Balance.HotSegment
-	(*Bookie_Drain)(nil),                   // 84: geminga.admin.v1.Bookie.Drain
-	(*Ledger_Fragment)(nil),                // 85: geminga.admin.v1.Ledger.Fragment
-	(*Ledger_Slot)(nil),                    // 86: geminga.admin.v1.Ledger.Slot
-	nil,                                    // 87: geminga.admin.v1.PoliciesResponse.SourcesEntry
-	(*TopicRetention_Note)(nil),            // 88: geminga.admin.v1.TopicRetention.Note
-	(*gemingav1.Layout)(nil),               // 89: geminga.v1.Layout
-	(gemingav1.Partitioner)(0),             // 90: geminga.v1.Partitioner
-	(gemingav1.SubscriptionStart)(0),       // 91: geminga.v1.SubscriptionStart
-	(*gemingav1.SubscriptionSettings)(nil), // 92: geminga.v1.SubscriptionSettings
-	(*gemingav1.QueueSettings)(nil),        // 93: geminga.v1.QueueSettings
-	(*gemingav1.OffsetRange)(nil),          // 94: geminga.v1.OffsetRange
-	(*gemingav1.Policies)(nil),             // 95: geminga.v1.Policies
+	(*TenantTotal)(nil),                    // 1: geminga.admin.v1.TenantTotal
+	(*CreateTenantRequest)(nil),            // 2: geminga.admin.v1.CreateTenantRequest
+	(*ListTenantsRequest)(nil),             // 3: geminga.admin.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),            // 4: geminga.admin.v1.ListTenantsResponse
+	(*DescribeTenantRequest)(nil),          // 5: geminga.admin.v1.DescribeTenantRequest
+	(*DeleteTenantRequest)(nil),            // 6: geminga.admin.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),           // 7: geminga.admin.v1.DeleteTenantResponse
+	(*Namespace)(nil),                      // 8: geminga.admin.v1.Namespace
+	(*CreateNamespaceRequest)(nil),         // 9: geminga.admin.v1.CreateNamespaceRequest
+	(*ListNamespacesRequest)(nil),          // 10: geminga.admin.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),         // 11: geminga.admin.v1.ListNamespacesResponse
+	(*DescribeNamespaceRequest)(nil),       // 12: geminga.admin.v1.DescribeNamespaceRequest
+	(*DeleteNamespaceRequest)(nil),         // 13: geminga.admin.v1.DeleteNamespaceRequest
+	(*DeleteNamespaceResponse)(nil),        // 14: geminga.admin.v1.DeleteNamespaceResponse
+	(*Topic)(nil),                          // 15: geminga.admin.v1.Topic
+	(*SegmentState)(nil),                   // 16: geminga.admin.v1.SegmentState
+	(*CreateTopicRequest)(nil),             // 17: geminga.admin.v1.CreateTopicRequest
+	(*UpdateTopicRequest)(nil),             // 18: geminga.admin.v1.UpdateTopicRequest
+	(*SplitSegmentRequest)(nil),            // 19: geminga.admin.v1.SplitSegmentRequest
+	(*SplitSegmentResponse)(nil),           // 20: geminga.admin.v1.SplitSegmentResponse
+	(*UnorderedClient)(nil),                // 21: geminga.admin.v1.UnorderedClient
+	(*ListTopicsRequest)(nil),              // 22: geminga.admin.v1.ListTopicsRequest
+	(*ListTopicsResponse)(nil),             // 23: geminga.admin.v1.ListTopicsResponse
+	(*DescribeTopicRequest)(nil),           // 24: geminga.admin.v1.DescribeTopicRequest
+	(*DeleteTopicRequest)(nil),             // 25: geminga.admin.v1.DeleteTopicRequest
+	(*DeleteTopicResponse)(nil),            // 26: geminga.admin.v1.DeleteTopicResponse
+	(*Subscription)(nil),                   // 27: geminga.admin.v1.Subscription
+	(*KafkaGroup)(nil),                     // 28: geminga.admin.v1.KafkaGroup
+	(*KafkaMember)(nil),                    // 29: geminga.admin.v1.KafkaMember
+	(*CursorState)(nil),                    // 30: geminga.admin.v1.CursorState
+	(*CreateSubscriptionRequest)(nil),      // 31: geminga.admin.v1.CreateSubscriptionRequest
+	(*UpdateSubscriptionRequest)(nil),      // 32: geminga.admin.v1.UpdateSubscriptionRequest
+	(*ListDelayedRequest)(nil),             // 33: geminga.admin.v1.ListDelayedRequest
+	(*ListDelayedResponse)(nil),            // 34: geminga.admin.v1.ListDelayedResponse
+	(*DelayedMessage)(nil),                 // 35: geminga.admin.v1.DelayedMessage
+	(*CancelDelayedRequest)(nil),           // 36: geminga.admin.v1.CancelDelayedRequest
+	(*CancelDelayedResponse)(nil),          // 37: geminga.admin.v1.CancelDelayedResponse
+	(*PurgeSubscriptionRequest)(nil),       // 38: geminga.admin.v1.PurgeSubscriptionRequest
+	(*PurgeSubscriptionResponse)(nil),      // 39: geminga.admin.v1.PurgeSubscriptionResponse
+	(*SkipBarrierRequest)(nil),             // 40: geminga.admin.v1.SkipBarrierRequest
+	(*SkipBarrierResponse)(nil),            // 41: geminga.admin.v1.SkipBarrierResponse
+	(*CountDueMessagesRequest)(nil),        // 42: geminga.admin.v1.CountDueMessagesRequest
+	(*CountDueMessagesResponse)(nil),       // 43: geminga.admin.v1.CountDueMessagesResponse
+	(*ListSubscriptionsRequest)(nil),       // 44: geminga.admin.v1.ListSubscriptionsRequest
+	(*ListSubscriptionsResponse)(nil),      // 45: geminga.admin.v1.ListSubscriptionsResponse
+	(*DescribeSubscriptionRequest)(nil),    // 46: geminga.admin.v1.DescribeSubscriptionRequest
+	(*DeleteSubscriptionRequest)(nil),      // 47: geminga.admin.v1.DeleteSubscriptionRequest
+	(*DeleteSubscriptionResponse)(nil),     // 48: geminga.admin.v1.DeleteSubscriptionResponse
+	(*DescribeClusterRequest)(nil),         // 49: geminga.admin.v1.DescribeClusterRequest
+	(*Cluster)(nil),                        // 50: geminga.admin.v1.Cluster
+	(*Balance)(nil),                        // 51: geminga.admin.v1.Balance
+	(*Broker)(nil),                         // 52: geminga.admin.v1.Broker
+	(*ListBrokersRequest)(nil),             // 53: geminga.admin.v1.ListBrokersRequest
+	(*ListBrokersResponse)(nil),            // 54: geminga.admin.v1.ListBrokersResponse
+	(*DrainBrokerRequest)(nil),             // 55: geminga.admin.v1.DrainBrokerRequest
+	(*DrainBrokerResponse)(nil),            // 56: geminga.admin.v1.DrainBrokerResponse
+	(*Bookie)(nil),                         // 57: geminga.admin.v1.Bookie
+	(*ListBookiesRequest)(nil),             // 58: geminga.admin.v1.ListBookiesRequest
+	(*ListBookiesResponse)(nil),            // 59: geminga.admin.v1.ListBookiesResponse
+	(*DrainBookieRequest)(nil),             // 60: geminga.admin.v1.DrainBookieRequest
+	(*DrainBookieResponse)(nil),            // 61: geminga.admin.v1.DrainBookieResponse
+	(*LocateTopicRequest)(nil),             // 62: geminga.admin.v1.LocateTopicRequest
+	(*LocateTopicResponse)(nil),            // 63: geminga.admin.v1.LocateTopicResponse
+	(*SegmentPlace)(nil),                   // 64: geminga.admin.v1.SegmentPlace
+	(*Ledger)(nil),                         // 65: geminga.admin.v1.Ledger
+	(*ListLedgersRequest)(nil),             // 66: geminga.admin.v1.ListLedgersRequest
+	(*ListLedgersResponse)(nil),            // 67: geminga.admin.v1.ListLedgersResponse
+	(*DescribeLedgerRequest)(nil),          // 68: geminga.admin.v1.DescribeLedgerRequest
+	(*GetPoliciesRequest)(nil),             // 69: geminga.admin.v1.GetPoliciesRequest
+	(*SetPoliciesRequest)(nil),             // 70: geminga.admin.v1.SetPoliciesRequest
+	(*PoliciesResponse)(nil),               // 71: geminga.admin.v1.PoliciesResponse
+	(*CheckPoliciesRequest)(nil),           // 72: geminga.admin.v1.CheckPoliciesRequest
+	(*CheckPoliciesResponse)(nil),          // 73: geminga.admin.v1.CheckPoliciesResponse
+	(*TopicRetention)(nil),                 // 74: geminga.admin.v1.TopicRetention
+	(*TierStatusRequest)(nil),              // 75: geminga.admin.v1.TierStatusRequest
+	(*TierStatusResponse)(nil),             // 76: geminga.admin.v1.TierStatusResponse
+	(*SegmentTier)(nil),                    // 77: geminga.admin.v1.SegmentTier
+	(*OffloadTopicRequest)(nil),            // 78: geminga.admin.v1.OffloadTopicRequest
+	(*VerifyTierRequest)(nil),              // 79: geminga.admin.v1.VerifyTierRequest
+	(*TierProgress)(nil),                   // 80: geminga.admin.v1.TierProgress
+	(*CompactTopicRequest)(nil),            // 81: geminga.admin.v1.CompactTopicRequest
+	(*Balance_Load)(nil),                   // 82: geminga.admin.v1.Balance.Load
+	(*Balance_Move)(nil),                   // 83: geminga.admin.v1.Balance.Move
+	(*Balance_HotSegment)(nil),             // 84: geminga.admin.v1.Balance.HotSegment
+	(*Bookie_Drain)(nil),                   // 85: geminga.admin.v1.Bookie.Drain
+	(*Ledger_Fragment)(nil),                // 86: geminga.admin.v1.Ledger.Fragment
+	(*Ledger_Slot)(nil),                    // 87: geminga.admin.v1.Ledger.Slot
+	nil,                                    // 88: geminga.admin.v1.PoliciesResponse.SourcesEntry
+	(*TopicRetention_Note)(nil),            // 89: geminga.admin.v1.TopicRetention.Note
+	(*gemingav1.Layout)(nil),               // 90: geminga.v1.Layout
+	(gemingav1.Partitioner)(0),             // 91: geminga.v1.Partitioner
+	(gemingav1.SubscriptionStart)(0),       // 92: geminga.v1.SubscriptionStart
+	(*gemingav1.SubscriptionSettings)(nil), // 93: geminga.v1.SubscriptionSettings
+	(*gemingav1.QueueSettings)(nil),        // 94: geminga.v1.QueueSettings
+	(*gemingav1.OffsetRange)(nil),          // 95: geminga.v1.OffsetRange
+	(*gemingav1.Policies)(nil),             // 96: geminga.v1.Policies
 }
 var file_geminga_admin_v1_admin_proto_depIdxs = []int32{
-	0,  // 0: geminga.admin.v1.ListTenantsResponse.tenants:type_name -> geminga.admin.v1.Tenant
-	7,  // 1: geminga.admin.v1.ListNamespacesResponse.namespaces:type_name -> geminga.admin.v1.Namespace
-	89, // 2: geminga.admin.v1.Topic.layout:type_name -> geminga.v1.Layout
-	15, // 3: geminga.admin.v1.Topic.segments:type_name -> geminga.admin.v1.SegmentState
-	90, // 4: geminga.admin.v1.CreateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
-	90, // 5: geminga.admin.v1.UpdateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
-	14, // 6: geminga.admin.v1.SplitSegmentResponse.topic:type_name -> geminga.admin.v1.Topic
-	20, // 7: geminga.admin.v1.SplitSegmentResponse.unordered:type_name -> geminga.admin.v1.UnorderedClient
-	14, // 8: geminga.admin.v1.ListTopicsResponse.topics:type_name -> geminga.admin.v1.Topic
-	91, // 9: geminga.admin.v1.Subscription.start:type_name -> geminga.v1.SubscriptionStart
-	29, // 10: geminga.admin.v1.Subscription.cursors:type_name -> geminga.admin.v1.CursorState
-	92, // 11: geminga.admin.v1.Subscription.settings:type_name -> geminga.v1.SubscriptionSettings
-	27, // 12: geminga.admin.v1.Subscription.kafka_group:type_name -> geminga.admin.v1.KafkaGroup
-	93, // 13: geminga.admin.v1.Subscription.queue:type_name -> geminga.v1.QueueSettings
-	28, // 14: geminga.admin.v1.KafkaGroup.members:type_name -> geminga.admin.v1.KafkaMember
-	91, // 15: geminga.admin.v1.CreateSubscriptionRequest.start:type_name -> geminga.v1.SubscriptionStart
-	92, // 16: geminga.admin.v1.CreateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
-	93, // 17: geminga.admin.v1.CreateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
-	92, // 18: geminga.admin.v1.UpdateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
-	93, // 19: geminga.admin.v1.UpdateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
-	34, // 20: geminga.admin.v1.ListDelayedResponse.messages:type_name -> geminga.admin.v1.DelayedMessage
-	94, // 21: geminga.admin.v1.CancelDelayedRequest.ranges:type_name -> geminga.v1.OffsetRange
-	26, // 22: geminga.admin.v1.ListSubscriptionsResponse.subscriptions:type_name -> geminga.admin.v1.Subscription
-	50, // 23: geminga.admin.v1.Cluster.balance:type_name -> geminga.admin.v1.Balance
-	81, // 24: geminga.admin.v1.Balance.brokers:type_name -> geminga.admin.v1.Balance.Load
-	82, // 25: geminga.admin.v1.Balance.moves:type_name -> geminga.admin.v1.Balance.Move
-	83, // 26: geminga.admin.v1.Balance.hot_segments:type_name -> geminga.admin.v1.Balance.HotSegment
-	51, // 27: geminga.admin.v1.ListBrokersResponse.brokers:type_name -> geminga.admin.v1.Broker
-	50, // 28: geminga.admin.v1.DrainBrokerResponse.balance:type_name -> geminga.admin.v1.Balance
-	84, // 29: geminga.admin.v1.Bookie.drain:type_name -> geminga.admin.v1.Bookie.Drain
-	56, // 30: geminga.admin.v1.ListBookiesResponse.bookies:type_name -> geminga.admin.v1.Bookie
-	56, // 31: geminga.admin.v1.DrainBookieResponse.bookie:type_name -> geminga.admin.v1.Bookie
-	63, // 32: geminga.admin.v1.LocateTopicResponse.segments:type_name -> geminga.admin.v1.SegmentPlace
-	85, // 33: geminga.admin.v1.Ledger.fragments:type_name -> geminga.admin.v1.Ledger.Fragment
-	64, // 34: geminga.admin.v1.ListLedgersResponse.ledgers:type_name -> geminga.admin.v1.Ledger
-	95, // 35: geminga.admin.v1.SetPoliciesRequest.policies:type_name -> geminga.v1.Policies
-	95, // 36: geminga.admin.v1.PoliciesResponse.own:type_name -> geminga.v1.Policies
-	95, // 37: geminga.admin.v1.PoliciesResponse.effective:type_name -> geminga.v1.Policies
-	87, // 38: geminga.admin.v1.PoliciesResponse.sources:type_name -> geminga.admin.v1.PoliciesResponse.SourcesEntry
-	95, // 39: geminga.admin.v1.CheckPoliciesRequest.policies:type_name -> geminga.v1.Policies
-	73, // 40: geminga.admin.v1.CheckPoliciesResponse.topics:type_name -> geminga.admin.v1.TopicRetention
-	88, // 41: geminga.admin.v1.TopicRetention.notes:type_name -> geminga.admin.v1.TopicRetention.Note
-	76, // 42: geminga.admin.v1.TierStatusResponse.segments:type_name -> geminga.admin.v1.SegmentTier
-	95, // 43: geminga.admin.v1.SegmentTier.in_force:type_name -> geminga.v1.Policies
-	86, // 44: geminga.admin.v1.Ledger.Fragment.slots:type_name -> geminga.admin.v1.Ledger.Slot
-	1,  // 45: geminga.admin.v1.Admin.CreateTenant:input_type -> geminga.admin.v1.CreateTenantRequest
-	2,  // 46: geminga.admin.v1.Admin.ListTenants:input_type -> geminga.admin.v1.ListTenantsRequest
-	4,  // 47: geminga.admin.v1.Admin.DescribeTenant:input_type -> geminga.admin.v1.DescribeTenantRequest
-	5,  // 48: geminga.admin.v1.Admin.DeleteTenant:input_type -> geminga.admin.v1.DeleteTenantRequest
-	8,  // 49: geminga.admin.v1.Admin.CreateNamespace:input_type -> geminga.admin.v1.CreateNamespaceRequest
-	9,  // 50: geminga.admin.v1.Admin.ListNamespaces:input_type -> geminga.admin.v1.ListNamespacesRequest
-	11, // 51: geminga.admin.v1.Admin.DescribeNamespace:input_type -> geminga.admin.v1.DescribeNamespaceRequest
-	12, // 52: geminga.admin.v1.Admin.DeleteNamespace:input_type -> geminga.admin.v1.DeleteNamespaceRequest
-	16, // 53: geminga.admin.v1.Admin.CreateTopic:input_type -> geminga.admin.v1.CreateTopicRequest
-	21, // 54: geminga.admin.v1.Admin.ListTopics:input_type -> geminga.admin.v1.ListTopicsRequest
-	23, // 55: geminga.admin.v1.Admin.DescribeTopic:input_type -> geminga.admin.v1.DescribeTopicRequest
-	17, // 56: geminga.admin.v1.Admin.UpdateTopic:input_type -> geminga.admin.v1.UpdateTopicRequest
-	18, // 57: geminga.admin.v1.Admin.SplitSegment:input_type -> geminga.admin.v1.SplitSegmentRequest
-	24, // 58: geminga.admin.v1.Admin.DeleteTopic:input_type -> geminga.admin.v1.DeleteTopicRequest
-	30, // 59: geminga.admin.v1.Admin.CreateSubscription:input_type -> geminga.admin.v1.CreateSubscriptionRequest
-	43, // 60: geminga.admin.v1.Admin.ListSubscriptions:input_type -> geminga.admin.v1.ListSubscriptionsRequest
-	45, // 61: geminga.admin.v1.Admin.DescribeSubscription:input_type -> geminga.admin.v1.DescribeSubscriptionRequest
-	46, // 62: geminga.admin.v1.Admin.DeleteSubscription:input_type -> geminga.admin.v1.DeleteSubscriptionRequest
-	31, // 63: geminga.admin.v1.Admin.UpdateSubscription:input_type -> geminga.admin.v1.UpdateSubscriptionRequest
-	37, // 64: geminga.admin.v1.Admin.PurgeSubscription:input_type -> geminga.admin.v1.PurgeSubscriptionRequest
-	39, // 65: geminga.admin.v1.Admin.SkipBarrier:input_type -> geminga.admin.v1.SkipBarrierRequest
-	32, // 66: geminga.admin.v1.Admin.ListDelayed:input_type -> geminga.admin.v1.ListDelayedRequest
-	35, // 67: geminga.admin.v1.Admin.CancelDelayed:input_type -> geminga.admin.v1.CancelDelayedRequest
-	41, // 68: geminga.admin.v1.Admin.CountDueMessages:input_type -> geminga.admin.v1.CountDueMessagesRequest
-	48, // 69: geminga.admin.v1.Admin.DescribeCluster:input_type -> geminga.admin.v1.DescribeClusterRequest
-	52, // 70: geminga.admin.v1.Admin.ListBrokers:input_type -> geminga.admin.v1.ListBrokersRequest
-	54, // 71: geminga.admin.v1.Admin.DrainBroker:input_type -> geminga.admin.v1.DrainBrokerRequest
-	57, // 72: geminga.admin.v1.Admin.ListBookies:input_type -> geminga.admin.v1.ListBookiesRequest
-	59, // 73: geminga.admin.v1.Admin.DrainBookie:input_type -> geminga.admin.v1.DrainBookieRequest
-	61, // 74: geminga.admin.v1.Admin.LocateTopic:input_type -> geminga.admin.v1.LocateTopicRequest
-	65, // 75: geminga.admin.v1.Admin.ListLedgers:input_type -> geminga.admin.v1.ListLedgersRequest
-	67, // 76: geminga.admin.v1.Admin.DescribeLedger:input_type -> geminga.admin.v1.DescribeLedgerRequest
-	68, // 77: geminga.admin.v1.Admin.GetPolicies:input_type -> geminga.admin.v1.GetPoliciesRequest
-	69, // 78: geminga.admin.v1.Admin.SetPolicies:input_type -> geminga.admin.v1.SetPoliciesRequest
-	71, // 79: geminga.admin.v1.Admin.CheckPolicies:input_type -> geminga.admin.v1.CheckPoliciesRequest
-	74, // 80: geminga.admin.v1.Admin.TierStatus:input_type -> geminga.admin.v1.TierStatusRequest
-	77, // 81: geminga.admin.v1.Admin.OffloadTopic:input_type -> geminga.admin.v1.OffloadTopicRequest
-	78, // 82: geminga.admin.v1.Admin.VerifyTier:input_type -> geminga.admin.v1.VerifyTierRequest
-	80, // 83: geminga.admin.v1.Admin.CompactTopic:input_type -> geminga.admin.v1.CompactTopicRequest
-	0,  // 84: geminga.admin.v1.Admin.CreateTenant:output_type -> geminga.admin.v1.Tenant
-	3,  // 85: geminga.admin.v1.Admin.ListTenants:output_type -> geminga.admin.v1.ListTenantsResponse
-	0,  // 86: geminga.admin.v1.Admin.DescribeTenant:output_type -> geminga.admin.v1.Tenant
-	6,  // 87: geminga.admin.v1.Admin.DeleteTenant:output_type -> geminga.admin.v1.DeleteTenantResponse
-	7,  // 88: geminga.admin.v1.Admin.CreateNamespace:output_type -> geminga.admin.v1.Namespace
-	10, // 89: geminga.admin.v1.Admin.ListNamespaces:output_type -> geminga.admin.v1.ListNamespacesResponse
-	7,  // 90: geminga.admin.v1.Admin.DescribeNamespace:output_type -> geminga.admin.v1.Namespace
-	13, // 91: geminga.admin.v1.Admin.DeleteNamespace:output_type -> geminga.admin.v1.DeleteNamespaceResponse
-	14, // 92: geminga.admin.v1.Admin.CreateTopic:output_type -> geminga.admin.v1.Topic
-	22, // 93: geminga.admin.v1.Admin.ListTopics:output_type -> geminga.admin.v1.ListTopicsResponse
-	14, // 94: geminga.admin.v1.Admin.DescribeTopic:output_type -> geminga.admin.v1.Topic
-	14, // 95: geminga.admin.v1.Admin.UpdateTopic:output_type -> geminga.admin.v1.Topic
-	19, // 96: geminga.admin.v1.Admin.SplitSegment:output_type -> geminga.admin.v1.SplitSegmentResponse
-	25, // 97: geminga.admin.v1.Admin.DeleteTopic:output_type -> geminga.admin.v1.DeleteTopicResponse
-	26, // 98: geminga.admin.v1.Admin.CreateSubscription:output_type -> geminga.admin.v1.Subscription
-	44, // 99: geminga.admin.v1.Admin.ListSubscriptions:output_type -> geminga.admin.v1.ListSubscriptionsResponse
-	26, // 100: geminga.admin.v1.Admin.DescribeSubscription:output_type -> geminga.admin.v1.Subscription
-	47, // 101: geminga.admin.v1.Admin.DeleteSubscription:output_type -> geminga.admin.v1.DeleteSubscriptionResponse
-	26, // 102: geminga.admin.v1.Admin.UpdateSubscription:output_type -> geminga.admin.v1.Subscription
-	38, // 103: geminga.admin.v1.Admin.PurgeSubscription:output_type -> geminga.admin.v1.PurgeSubscriptionResponse
-	40, // 104: geminga.admin.v1.Admin.SkipBarrier:output_type -> geminga.admin.v1.SkipBarrierResponse
-	33, // 105: geminga.admin.v1.Admin.ListDelayed:output_type -> geminga.admin.v1.ListDelayedResponse
-	36, // 106: geminga.admin.v1.Admin.CancelDelayed:output_type -> geminga.admin.v1.CancelDelayedResponse
-	42, // 107: geminga.admin.v1.Admin.CountDueMessages:output_type -> geminga.admin.v1.CountDueMessagesResponse
-	49, // 108: geminga.admin.v1.Admin.DescribeCluster:output_type -> geminga.admin.v1.Cluster
-	53, // 109: geminga.admin.v1.Admin.ListBrokers:output_type -> geminga.admin.v1.ListBrokersResponse
-	55, // 110: geminga.admin.v1.Admin.DrainBroker:output_type -> geminga.admin.v1.DrainBrokerResponse
-	58, // 111: geminga.admin.v1.Admin.ListBookies:output_type -> geminga.admin.v1.ListBookiesResponse
-	60, // 112: geminga.admin.v1.Admin.DrainBookie:output_type -> geminga.admin.v1.DrainBookieResponse
-	62, // 113: geminga.admin.v1.Admin.LocateTopic:output_type -> geminga.admin.v1.LocateTopicResponse
-	66, // 114: geminga.admin.v1.Admin.ListLedgers:output_type -> geminga.admin.v1.ListLedgersResponse
-	64, // 115: geminga.admin.v1.Admin.DescribeLedger:output_type -> geminga.admin.v1.Ledger
-	70, // 116: geminga.admin.v1.Admin.GetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
-	70, // 117: geminga.admin.v1.Admin.SetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
-	72, // 118: geminga.admin.v1.Admin.CheckPolicies:output_type -> geminga.admin.v1.CheckPoliciesResponse
-	75, // 119: geminga.admin.v1.Admin.TierStatus:output_type -> geminga.admin.v1.TierStatusResponse
-	79, // 120: geminga.admin.v1.Admin.OffloadTopic:output_type -> geminga.admin.v1.TierProgress
-	79, // 121: geminga.admin.v1.Admin.VerifyTier:output_type -> geminga.admin.v1.TierProgress
-	79, // 122: geminga.admin.v1.Admin.CompactTopic:output_type -> geminga.admin.v1.TierProgress
-	84, // [84:123] is the sub-list for method output_type
-	45, // [45:84] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	1,  // 0: geminga.admin.v1.Tenant.totals:type_name -> geminga.admin.v1.TenantTotal
+	0,  // 1: geminga.admin.v1.ListTenantsResponse.tenants:type_name -> geminga.admin.v1.Tenant
+	8,  // 2: geminga.admin.v1.ListNamespacesResponse.namespaces:type_name -> geminga.admin.v1.Namespace
+	90, // 3: geminga.admin.v1.Topic.layout:type_name -> geminga.v1.Layout
+	16, // 4: geminga.admin.v1.Topic.segments:type_name -> geminga.admin.v1.SegmentState
+	91, // 5: geminga.admin.v1.CreateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
+	91, // 6: geminga.admin.v1.UpdateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
+	15, // 7: geminga.admin.v1.SplitSegmentResponse.topic:type_name -> geminga.admin.v1.Topic
+	21, // 8: geminga.admin.v1.SplitSegmentResponse.unordered:type_name -> geminga.admin.v1.UnorderedClient
+	15, // 9: geminga.admin.v1.ListTopicsResponse.topics:type_name -> geminga.admin.v1.Topic
+	92, // 10: geminga.admin.v1.Subscription.start:type_name -> geminga.v1.SubscriptionStart
+	30, // 11: geminga.admin.v1.Subscription.cursors:type_name -> geminga.admin.v1.CursorState
+	93, // 12: geminga.admin.v1.Subscription.settings:type_name -> geminga.v1.SubscriptionSettings
+	28, // 13: geminga.admin.v1.Subscription.kafka_group:type_name -> geminga.admin.v1.KafkaGroup
+	94, // 14: geminga.admin.v1.Subscription.queue:type_name -> geminga.v1.QueueSettings
+	29, // 15: geminga.admin.v1.KafkaGroup.members:type_name -> geminga.admin.v1.KafkaMember
+	92, // 16: geminga.admin.v1.CreateSubscriptionRequest.start:type_name -> geminga.v1.SubscriptionStart
+	93, // 17: geminga.admin.v1.CreateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
+	94, // 18: geminga.admin.v1.CreateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
+	93, // 19: geminga.admin.v1.UpdateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
+	94, // 20: geminga.admin.v1.UpdateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
+	35, // 21: geminga.admin.v1.ListDelayedResponse.messages:type_name -> geminga.admin.v1.DelayedMessage
+	95, // 22: geminga.admin.v1.CancelDelayedRequest.ranges:type_name -> geminga.v1.OffsetRange
+	27, // 23: geminga.admin.v1.ListSubscriptionsResponse.subscriptions:type_name -> geminga.admin.v1.Subscription
+	51, // 24: geminga.admin.v1.Cluster.balance:type_name -> geminga.admin.v1.Balance
+	82, // 25: geminga.admin.v1.Balance.brokers:type_name -> geminga.admin.v1.Balance.Load
+	83, // 26: geminga.admin.v1.Balance.moves:type_name -> geminga.admin.v1.Balance.Move
+	84, // 27: geminga.admin.v1.Balance.hot_segments:type_name -> geminga.admin.v1.Balance.HotSegment
+	52, // 28: geminga.admin.v1.ListBrokersResponse.brokers:type_name -> geminga.admin.v1.Broker
+	51, // 29: geminga.admin.v1.DrainBrokerResponse.balance:type_name -> geminga.admin.v1.Balance
+	85, // 30: geminga.admin.v1.Bookie.drain:type_name -> geminga.admin.v1.Bookie.Drain
+	57, // 31: geminga.admin.v1.ListBookiesResponse.bookies:type_name -> geminga.admin.v1.Bookie
+	57, // 32: geminga.admin.v1.DrainBookieResponse.bookie:type_name -> geminga.admin.v1.Bookie
+	64, // 33: geminga.admin.v1.LocateTopicResponse.segments:type_name -> geminga.admin.v1.SegmentPlace
+	86, // 34: geminga.admin.v1.Ledger.fragments:type_name -> geminga.admin.v1.Ledger.Fragment
+	65, // 35: geminga.admin.v1.ListLedgersResponse.ledgers:type_name -> geminga.admin.v1.Ledger
+	96, // 36: geminga.admin.v1.SetPoliciesRequest.policies:type_name -> geminga.v1.Policies
+	96, // 37: geminga.admin.v1.PoliciesResponse.own:type_name -> geminga.v1.Policies
+	96, // 38: geminga.admin.v1.PoliciesResponse.effective:type_name -> geminga.v1.Policies
+	88, // 39: geminga.admin.v1.PoliciesResponse.sources:type_name -> geminga.admin.v1.PoliciesResponse.SourcesEntry
+	96, // 40: geminga.admin.v1.CheckPoliciesRequest.policies:type_name -> geminga.v1.Policies
+	74, // 41: geminga.admin.v1.CheckPoliciesResponse.topics:type_name -> geminga.admin.v1.TopicRetention
+	89, // 42: geminga.admin.v1.TopicRetention.notes:type_name -> geminga.admin.v1.TopicRetention.Note
+	77, // 43: geminga.admin.v1.TierStatusResponse.segments:type_name -> geminga.admin.v1.SegmentTier
+	96, // 44: geminga.admin.v1.SegmentTier.in_force:type_name -> geminga.v1.Policies
+	87, // 45: geminga.admin.v1.Ledger.Fragment.slots:type_name -> geminga.admin.v1.Ledger.Slot
+	2,  // 46: geminga.admin.v1.Admin.CreateTenant:input_type -> geminga.admin.v1.CreateTenantRequest
+	3,  // 47: geminga.admin.v1.Admin.ListTenants:input_type -> geminga.admin.v1.ListTenantsRequest
+	5,  // 48: geminga.admin.v1.Admin.DescribeTenant:input_type -> geminga.admin.v1.DescribeTenantRequest
+	6,  // 49: geminga.admin.v1.Admin.DeleteTenant:input_type -> geminga.admin.v1.DeleteTenantRequest
+	9,  // 50: geminga.admin.v1.Admin.CreateNamespace:input_type -> geminga.admin.v1.CreateNamespaceRequest
+	10, // 51: geminga.admin.v1.Admin.ListNamespaces:input_type -> geminga.admin.v1.ListNamespacesRequest
+	12, // 52: geminga.admin.v1.Admin.DescribeNamespace:input_type -> geminga.admin.v1.DescribeNamespaceRequest
+	13, // 53: geminga.admin.v1.Admin.DeleteNamespace:input_type -> geminga.admin.v1.DeleteNamespaceRequest
+	17, // 54: geminga.admin.v1.Admin.CreateTopic:input_type -> geminga.admin.v1.CreateTopicRequest
+	22, // 55: geminga.admin.v1.Admin.ListTopics:input_type -> geminga.admin.v1.ListTopicsRequest
+	24, // 56: geminga.admin.v1.Admin.DescribeTopic:input_type -> geminga.admin.v1.DescribeTopicRequest
+	18, // 57: geminga.admin.v1.Admin.UpdateTopic:input_type -> geminga.admin.v1.UpdateTopicRequest
+	19, // 58: geminga.admin.v1.Admin.SplitSegment:input_type -> geminga.admin.v1.SplitSegmentRequest
+	25, // 59: geminga.admin.v1.Admin.DeleteTopic:input_type -> geminga.admin.v1.DeleteTopicRequest
+	31, // 60: geminga.admin.v1.Admin.CreateSubscription:input_type -> geminga.admin.v1.CreateSubscriptionRequest
+	44, // 61: geminga.admin.v1.Admin.ListSubscriptions:input_type -> geminga.admin.v1.ListSubscriptionsRequest
+	46, // 62: geminga.admin.v1.Admin.DescribeSubscription:input_type -> geminga.admin.v1.DescribeSubscriptionRequest
+	47, // 63: geminga.admin.v1.Admin.DeleteSubscription:input_type -> geminga.admin.v1.DeleteSubscriptionRequest
+	32, // 64: geminga.admin.v1.Admin.UpdateSubscription:input_type -> geminga.admin.v1.UpdateSubscriptionRequest
+	38, // 65: geminga.admin.v1.Admin.PurgeSubscription:input_type -> geminga.admin.v1.PurgeSubscriptionRequest
+	40, // 66: geminga.admin.v1.Admin.SkipBarrier:input_type -> geminga.admin.v1.SkipBarrierRequest
+	33, // 67: geminga.admin.v1.Admin.ListDelayed:input_type -> geminga.admin.v1.ListDelayedRequest
+	36, // 68: geminga.admin.v1.Admin.CancelDelayed:input_type -> geminga.admin.v1.CancelDelayedRequest
+	42, // 69: geminga.admin.v1.Admin.CountDueMessages:input_type -> geminga.admin.v1.CountDueMessagesRequest
+	49, // 70: geminga.admin.v1.Admin.DescribeCluster:input_type -> geminga.admin.v1.DescribeClusterRequest
+	53, // 71: geminga.admin.v1.Admin.ListBrokers:input_type -> geminga.admin.v1.ListBrokersRequest
+	55, // 72: geminga.admin.v1.Admin.DrainBroker:input_type -> geminga.admin.v1.DrainBrokerRequest
+	58, // 73: geminga.admin.v1.Admin.ListBookies:input_type -> geminga.admin.v1.ListBookiesRequest
+	60, // 74: geminga.admin.v1.Admin.DrainBookie:input_type -> geminga.admin.v1.DrainBookieRequest
+	62, // 75: geminga.admin.v1.Admin.LocateTopic:input_type -> geminga.admin.v1.LocateTopicRequest
+	66, // 76: geminga.admin.v1.Admin.ListLedgers:input_type -> geminga.admin.v1.ListLedgersRequest
+	68, // 77: geminga.admin.v1.Admin.DescribeLedger:input_type -> geminga.admin.v1.DescribeLedgerRequest
+	69, // 78: geminga.admin.v1.Admin.GetPolicies:input_type -> geminga.admin.v1.GetPoliciesRequest
+	70, // 79: geminga.admin.v1.Admin.SetPolicies:input_type -> geminga.admin.v1.SetPoliciesRequest
+	72, // 80: geminga.admin.v1.Admin.CheckPolicies:input_type -> geminga.admin.v1.CheckPoliciesRequest
+	75, // 81: geminga.admin.v1.Admin.TierStatus:input_type -> geminga.admin.v1.TierStatusRequest
+	78, // 82: geminga.admin.v1.Admin.OffloadTopic:input_type -> geminga.admin.v1.OffloadTopicRequest
+	79, // 83: geminga.admin.v1.Admin.VerifyTier:input_type -> geminga.admin.v1.VerifyTierRequest
+	81, // 84: geminga.admin.v1.Admin.CompactTopic:input_type -> geminga.admin.v1.CompactTopicRequest
+	0,  // 85: geminga.admin.v1.Admin.CreateTenant:output_type -> geminga.admin.v1.Tenant
+	4,  // 86: geminga.admin.v1.Admin.ListTenants:output_type -> geminga.admin.v1.ListTenantsResponse
+	0,  // 87: geminga.admin.v1.Admin.DescribeTenant:output_type -> geminga.admin.v1.Tenant
+	7,  // 88: geminga.admin.v1.Admin.DeleteTenant:output_type -> geminga.admin.v1.DeleteTenantResponse
+	8,  // 89: geminga.admin.v1.Admin.CreateNamespace:output_type -> geminga.admin.v1.Namespace
+	11, // 90: geminga.admin.v1.Admin.ListNamespaces:output_type -> geminga.admin.v1.ListNamespacesResponse
+	8,  // 91: geminga.admin.v1.Admin.DescribeNamespace:output_type -> geminga.admin.v1.Namespace
+	14, // 92: geminga.admin.v1.Admin.DeleteNamespace:output_type -> geminga.admin.v1.DeleteNamespaceResponse
+	15, // 93: geminga.admin.v1.Admin.CreateTopic:output_type -> geminga.admin.v1.Topic
+	23, // 94: geminga.admin.v1.Admin.ListTopics:output_type -> geminga.admin.v1.ListTopicsResponse
+	15, // 95: geminga.admin.v1.Admin.DescribeTopic:output_type -> geminga.admin.v1.Topic
+	15, // 96: geminga.admin.v1.Admin.UpdateTopic:output_type -> geminga.admin.v1.Topic
+	20, // 97: geminga.admin.v1.Admin.SplitSegment:output_type -> geminga.admin.v1.SplitSegmentResponse
+	26, // 98: geminga.admin.v1.Admin.DeleteTopic:output_type -> geminga.admin.v1.DeleteTopicResponse
+	27, // 99: geminga.admin.v1.Admin.CreateSubscription:output_type -> geminga.admin.v1.Subscription
+	45, // 100: geminga.admin.v1.Admin.ListSubscriptions:output_type -> geminga.admin.v1.ListSubscriptionsResponse
+	27, // 101: geminga.admin.v1.Admin.DescribeSubscription:output_type -> geminga.admin.v1.Subscription
+	48, // 102: geminga.admin.v1.Admin.DeleteSubscription:output_type -> geminga.admin.v1.DeleteSubscriptionResponse
+	27, // 103: geminga.admin.v1.Admin.UpdateSubscription:output_type -> geminga.admin.v1.Subscription
+	39, // 104: geminga.admin.v1.Admin.PurgeSubscription:output_type -> geminga.admin.v1.PurgeSubscriptionResponse
+	41, // 105: geminga.admin.v1.Admin.SkipBarrier:output_type -> geminga.admin.v1.SkipBarrierResponse
+	34, // 106: geminga.admin.v1.Admin.ListDelayed:output_type -> geminga.admin.v1.ListDelayedResponse
+	37, // 107: geminga.admin.v1.Admin.CancelDelayed:output_type -> geminga.admin.v1.CancelDelayedResponse
+	43, // 108: geminga.admin.v1.Admin.CountDueMessages:output_type -> geminga.admin.v1.CountDueMessagesResponse
+	50, // 109: geminga.admin.v1.Admin.DescribeCluster:output_type -> geminga.admin.v1.Cluster
+	54, // 110: geminga.admin.v1.Admin.ListBrokers:output_type -> geminga.admin.v1.ListBrokersResponse
+	56, // 111: geminga.admin.v1.Admin.DrainBroker:output_type -> geminga.admin.v1.DrainBrokerResponse
+	59, // 112: geminga.admin.v1.Admin.ListBookies:output_type -> geminga.admin.v1.ListBookiesResponse
+	61, // 113: geminga.admin.v1.Admin.DrainBookie:output_type -> geminga.admin.v1.DrainBookieResponse
+	63, // 114: geminga.admin.v1.Admin.LocateTopic:output_type -> geminga.admin.v1.LocateTopicResponse
+	67, // 115: geminga.admin.v1.Admin.ListLedgers:output_type -> geminga.admin.v1.ListLedgersResponse
+	65, // 116: geminga.admin.v1.Admin.DescribeLedger:output_type -> geminga.admin.v1.Ledger
+	71, // 117: geminga.admin.v1.Admin.GetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
+	71, // 118: geminga.admin.v1.Admin.SetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
+	73, // 119: geminga.admin.v1.Admin.CheckPolicies:output_type -> geminga.admin.v1.CheckPoliciesResponse
+	76, // 120: geminga.admin.v1.Admin.TierStatus:output_type -> geminga.admin.v1.TierStatusResponse
+	80, // 121: geminga.admin.v1.Admin.OffloadTopic:output_type -> geminga.admin.v1.TierProgress
+	80, // 122: geminga.admin.v1.Admin.VerifyTier:output_type -> geminga.admin.v1.TierProgress
+	80, // 123: geminga.admin.v1.Admin.CompactTopic:output_type -> geminga.admin.v1.TierProgress
+	85, // [85:124] is the sub-list for method output_type
+	46, // [46:85] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_admin_proto_init() }
@@ -6272,21 +6361,21 @@ func file_geminga_admin_v1_admin_proto_init() {
 		return
 	}
 	file_geminga_admin_v1_admin_proto_msgTypes[0].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[7].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[17].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[16].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[29].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[39].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[64].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[30].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[40].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[65].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_admin_proto_rawDesc), len(file_geminga_admin_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   89,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

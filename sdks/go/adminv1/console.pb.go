@@ -303,7 +303,7 @@ type ListTopicActivityResponse struct {
 	// The number of all matches, including other pages, and their totals under an empty name.
 	Total uint64         `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
 	Sum   *TopicActivity `protobuf:"bytes,3,opt,name=sum,proto3" json:"sum,omitempty"`
-	// Brokers that returned no statistics. Their segments are treated as not loaded.
+	// Brokers that returned no statistics. Their segments are not reported.
 	SilentBrokers []string `protobuf:"bytes,4,rep,name=silent_brokers,json=silentBrokers,proto3" json:"silent_brokers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -368,11 +368,12 @@ func (x *ListTopicActivityResponse) GetSilentBrokers() []string {
 }
 
 type TopicActivity struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Segments uint64                 `protobuf:"varint,2,opt,name=segments,proto3" json:"segments,omitempty"`
-	// The statistics below cover these segments. A segment is loaded on its first use after a start, a crash or an idle day.
-	SegmentsLoaded        uint64  `protobuf:"varint,3,opt,name=segments_loaded,json=segmentsLoaded,proto3" json:"segments_loaded,omitempty"`
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Segments       uint64                 `protobuf:"varint,2,opt,name=segments,proto3" json:"segments,omitempty"`
+	SegmentsLoaded uint64                 `protobuf:"varint,3,opt,name=segments_loaded,json=segmentsLoaded,proto3" json:"segments_loaded,omitempty"`
+	// The statistics below cover these segments, loaded or not. Some are missing for a moment after a start or a crash.
+	SegmentsReported      uint64  `protobuf:"varint,11,opt,name=segments_reported,json=segmentsReported,proto3" json:"segments_reported,omitempty"`
 	Subscriptions         uint64  `protobuf:"varint,4,opt,name=subscriptions,proto3" json:"subscriptions,omitempty"`
 	PublishedMessagesPerS float64 `protobuf:"fixed64,5,opt,name=published_messages_per_s,json=publishedMessagesPerS,proto3" json:"published_messages_per_s,omitempty"`
 	PublishedBytesPerS    float64 `protobuf:"fixed64,6,opt,name=published_bytes_per_s,json=publishedBytesPerS,proto3" json:"published_bytes_per_s,omitempty"` // estimated
@@ -432,6 +433,13 @@ func (x *TopicActivity) GetSegments() uint64 {
 func (x *TopicActivity) GetSegmentsLoaded() uint64 {
 	if x != nil {
 		return x.SegmentsLoaded
+	}
+	return 0
+}
+
+func (x *TopicActivity) GetSegmentsReported() uint64 {
+	if x != nil {
+		return x.SegmentsReported
 	}
 	return 0
 }
@@ -661,13 +669,14 @@ type SubscriptionLag struct {
 	Name                string                     `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Type                gemingav1.SubscriptionType `protobuf:"varint,3,opt,name=type,proto3,enum=geminga.v1.SubscriptionType" json:"type,omitempty"`
 	Segments            uint64                     `protobuf:"varint,4,opt,name=segments,proto3" json:"segments,omitempty"`
-	SegmentsLoaded      uint64                     `protobuf:"varint,5,opt,name=segments_loaded,json=segmentsLoaded,proto3" json:"segments_loaded,omitempty"` // the statistics below cover these
+	SegmentsLoaded      uint64                     `protobuf:"varint,5,opt,name=segments_loaded,json=segmentsLoaded,proto3" json:"segments_loaded,omitempty"`
+	SegmentsReported    uint64                     `protobuf:"varint,13,opt,name=segments_reported,json=segmentsReported,proto3" json:"segments_reported,omitempty"` // the statistics below cover these
 	Lag                 *Lag                       `protobuf:"bytes,6,opt,name=lag,proto3" json:"lag,omitempty"`
 	SettledMessagesPerS float64                    `protobuf:"fixed64,7,opt,name=settled_messages_per_s,json=settledMessagesPerS,proto3" json:"settled_messages_per_s,omitempty"`
 	// The highest number of consumers on any segment.
 	Consumers uint32 `protobuf:"varint,8,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// The number of dead letters that were neither replayed nor discarded, and their topic. Absent: the subscription has had dead
-	// letters, but that topic is not loaded.
+	// letters, but that topic is not reported.
 	DeadLetters     *uint64        `protobuf:"varint,9,opt,name=dead_letters,json=deadLetters,proto3,oneof" json:"dead_letters,omitempty"`
 	DeadLetterTopic string         `protobuf:"bytes,10,opt,name=dead_letter_topic,json=deadLetterTopic,proto3" json:"dead_letter_topic,omitempty"`
 	Course          []*CoursePoint `protobuf:"bytes,11,rep,name=course,proto3" json:"course,omitempty"`
@@ -738,6 +747,13 @@ func (x *SubscriptionLag) GetSegments() uint64 {
 func (x *SubscriptionLag) GetSegmentsLoaded() uint64 {
 	if x != nil {
 		return x.SegmentsLoaded
+	}
+	return 0
+}
+
+func (x *SubscriptionLag) GetSegmentsReported() uint64 {
+	if x != nil {
+		return x.SegmentsReported
 	}
 	return 0
 }
@@ -904,6 +920,327 @@ func (x *CoursePoint) GetLag() *Lag {
 	return nil
 }
 
+type ListMemoryUsageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Contains      string                 `protobuf:"bytes,1,opt,name=contains,proto3" json:"contains,omitempty"` // only the rows of `tenants` whose tenant or broker has this text
+	Skip          uint32                 `protobuf:"varint,2,opt,name=skip,proto3" json:"skip,omitempty"`
+	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // at most 500; 0: 100
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListMemoryUsageRequest) Reset() {
+	*x = ListMemoryUsageRequest{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListMemoryUsageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListMemoryUsageRequest) ProtoMessage() {}
+
+func (x *ListMemoryUsageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListMemoryUsageRequest.ProtoReflect.Descriptor instead.
+func (*ListMemoryUsageRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListMemoryUsageRequest) GetContains() string {
+	if x != nil {
+		return x.Contains
+	}
+	return ""
+}
+
+func (x *ListMemoryUsageRequest) GetSkip() uint32 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *ListMemoryUsageRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+type ListMemoryUsageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One row for each tenant and broker, the largest first.
+	Tenants []*TenantMemory `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Total   uint64          `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"` // the number of all matches, including other pages
+	// By id. Empty unless the caller may describe the cluster. A broker of a release without this call is left out.
+	Brokers       []*BrokerMemory `protobuf:"bytes,3,rep,name=brokers,proto3" json:"brokers,omitempty"`
+	SilentBrokers []string        `protobuf:"bytes,4,rep,name=silent_brokers,json=silentBrokers,proto3" json:"silent_brokers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListMemoryUsageResponse) Reset() {
+	*x = ListMemoryUsageResponse{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListMemoryUsageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListMemoryUsageResponse) ProtoMessage() {}
+
+func (x *ListMemoryUsageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListMemoryUsageResponse.ProtoReflect.Descriptor instead.
+func (*ListMemoryUsageResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListMemoryUsageResponse) GetTenants() []*TenantMemory {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *ListMemoryUsageResponse) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *ListMemoryUsageResponse) GetBrokers() []*BrokerMemory {
+	if x != nil {
+		return x.Brokers
+	}
+	return nil
+}
+
+func (x *ListMemoryUsageResponse) GetSilentBrokers() []string {
+	if x != nil {
+		return x.SilentBrokers
+	}
+	return nil
+}
+
+type TenantMemory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For memory that belongs to no tenant: a principal, or protocol:NAME.
+	Tenant        string        `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Broker        string        `protobuf:"bytes,2,opt,name=broker,proto3" json:"broker,omitempty"`
+	Bytes         uint64        `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Parts         []*MemoryPart `protobuf:"bytes,4,rep,name=parts,proto3" json:"parts,omitempty"` // of `bytes`, the largest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantMemory) Reset() {
+	*x = TenantMemory{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantMemory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantMemory) ProtoMessage() {}
+
+func (x *TenantMemory) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantMemory.ProtoReflect.Descriptor instead.
+func (*TenantMemory) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *TenantMemory) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *TenantMemory) GetBroker() string {
+	if x != nil {
+		return x.Broker
+	}
+	return ""
+}
+
+func (x *TenantMemory) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *TenantMemory) GetParts() []*MemoryPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+type MemoryPart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in the metric geminga_broker_tenant_memory_bytes. A release may add kinds.
+	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Bytes         uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemoryPart) Reset() {
+	*x = MemoryPart{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemoryPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemoryPart) ProtoMessage() {}
+
+func (x *MemoryPart) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemoryPart.ProtoReflect.Descriptor instead.
+func (*MemoryPart) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *MemoryPart) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *MemoryPart) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+type BrokerMemory struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	LimitBytes uint64                 `protobuf:"varint,2,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
+	// Of the whole process. Absent: the operating system does not report it.
+	ResidentBytes *uint64 `protobuf:"varint,3,opt,name=resident_bytes,json=residentBytes,proto3,oneof" json:"resident_bytes,omitempty"`
+	ChargedBytes  uint64  `protobuf:"varint,4,opt,name=charged_bytes,json=chargedBytes,proto3" json:"charged_bytes,omitempty"` // to all tenants
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrokerMemory) Reset() {
+	*x = BrokerMemory{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrokerMemory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrokerMemory) ProtoMessage() {}
+
+func (x *BrokerMemory) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrokerMemory.ProtoReflect.Descriptor instead.
+func (*BrokerMemory) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *BrokerMemory) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *BrokerMemory) GetLimitBytes() uint64 {
+	if x != nil {
+		return x.LimitBytes
+	}
+	return 0
+}
+
+func (x *BrokerMemory) GetResidentBytes() uint64 {
+	if x != nil && x.ResidentBytes != nil {
+		return *x.ResidentBytes
+	}
+	return 0
+}
+
+func (x *BrokerMemory) GetChargedBytes() uint64 {
+	if x != nil {
+		return x.ChargedBytes
+	}
+	return 0
+}
+
 // A message matches if it meets every condition that is given. A key or value that names a schema also matches by its JSON.
 type SearchMessagesRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -928,7 +1265,7 @@ type SearchMessagesRequest struct {
 
 func (x *SearchMessagesRequest) Reset() {
 	*x = SearchMessagesRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1277,7 @@ func (x *SearchMessagesRequest) String() string {
 func (*SearchMessagesRequest) ProtoMessage() {}
 
 func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1290,7 @@ func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchMessagesRequest.ProtoReflect.Descriptor instead.
 func (*SearchMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{10}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SearchMessagesRequest) GetTopic() string {
@@ -1056,7 +1393,7 @@ type SearchMessagesResponse struct {
 
 func (x *SearchMessagesResponse) Reset() {
 	*x = SearchMessagesResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1405,7 @@ func (x *SearchMessagesResponse) String() string {
 func (*SearchMessagesResponse) ProtoMessage() {}
 
 func (x *SearchMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1418,7 @@ func (x *SearchMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchMessagesResponse.ProtoReflect.Descriptor instead.
 func (*SearchMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{11}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SearchMessagesResponse) GetMessages() []*FoundMessage {
@@ -1156,7 +1493,7 @@ type FoundMessage struct {
 
 func (x *FoundMessage) Reset() {
 	*x = FoundMessage{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1168,7 +1505,7 @@ func (x *FoundMessage) String() string {
 func (*FoundMessage) ProtoMessage() {}
 
 func (x *FoundMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1181,7 +1518,7 @@ func (x *FoundMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundMessage.ProtoReflect.Descriptor instead.
 func (*FoundMessage) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{12}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FoundMessage) GetOffset() uint64 {
@@ -1308,7 +1645,7 @@ type PreviewSeekRequest struct {
 
 func (x *PreviewSeekRequest) Reset() {
 	*x = PreviewSeekRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1657,7 @@ func (x *PreviewSeekRequest) String() string {
 func (*PreviewSeekRequest) ProtoMessage() {}
 
 func (x *PreviewSeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1670,7 @@ func (x *PreviewSeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewSeekRequest.ProtoReflect.Descriptor instead.
 func (*PreviewSeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{13}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PreviewSeekRequest) GetTopic() string {
@@ -1373,7 +1710,7 @@ type PreviewSeekResponse struct {
 
 func (x *PreviewSeekResponse) Reset() {
 	*x = PreviewSeekResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1722,7 @@ func (x *PreviewSeekResponse) String() string {
 func (*PreviewSeekResponse) ProtoMessage() {}
 
 func (x *PreviewSeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1735,7 @@ func (x *PreviewSeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewSeekResponse.ProtoReflect.Descriptor instead.
 func (*PreviewSeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{14}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PreviewSeekResponse) GetSegments() []*SeekEffect {
@@ -1425,7 +1762,7 @@ type SeekEffect struct {
 
 func (x *SeekEffect) Reset() {
 	*x = SeekEffect{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1774,7 @@ func (x *SeekEffect) String() string {
 func (*SeekEffect) ProtoMessage() {}
 
 func (x *SeekEffect) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1787,7 @@ func (x *SeekEffect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekEffect.ProtoReflect.Descriptor instead.
 func (*SeekEffect) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{15}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SeekEffect) GetSegment() uint32 {
@@ -1513,7 +1850,7 @@ type DeadLetterFilter struct {
 
 func (x *DeadLetterFilter) Reset() {
 	*x = DeadLetterFilter{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1862,7 @@ func (x *DeadLetterFilter) String() string {
 func (*DeadLetterFilter) ProtoMessage() {}
 
 func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1875,7 @@ func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterFilter.ProtoReflect.Descriptor instead.
 func (*DeadLetterFilter) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{16}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeadLetterFilter) GetIds() []string {
@@ -1604,7 +1941,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1953,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1966,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{17}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListDeadLettersRequest) GetTopic() string {
@@ -1685,7 +2022,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +2034,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +2047,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{18}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListDeadLettersResponse) GetLetters() []*DeadLetter {
@@ -1747,7 +2084,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +2096,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +2109,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{19}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeadLetter) GetSegment() uint32 {
@@ -1846,7 +2183,7 @@ type ReplayDeadLettersRequest struct {
 
 func (x *ReplayDeadLettersRequest) Reset() {
 	*x = ReplayDeadLettersRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1858,7 +2195,7 @@ func (x *ReplayDeadLettersRequest) String() string {
 func (*ReplayDeadLettersRequest) ProtoMessage() {}
 
 func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1871,7 +2208,7 @@ func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{20}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplayDeadLettersRequest) GetTopic() string {
@@ -1923,7 +2260,7 @@ type ReplayDeadLettersResponse struct {
 
 func (x *ReplayDeadLettersResponse) Reset() {
 	*x = ReplayDeadLettersResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2272,7 @@ func (x *ReplayDeadLettersResponse) String() string {
 func (*ReplayDeadLettersResponse) ProtoMessage() {}
 
 func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2285,7 @@ func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{21}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplayDeadLettersResponse) GetReplayed() uint64 {
@@ -1993,7 +2330,7 @@ type DiscardDeadLettersRequest struct {
 
 func (x *DiscardDeadLettersRequest) Reset() {
 	*x = DiscardDeadLettersRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2342,7 @@ func (x *DiscardDeadLettersRequest) String() string {
 func (*DiscardDeadLettersRequest) ProtoMessage() {}
 
 func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2355,7 @@ func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{22}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DiscardDeadLettersRequest) GetTopic() string {
@@ -2067,7 +2404,7 @@ type DiscardDeadLettersResponse struct {
 
 func (x *DiscardDeadLettersResponse) Reset() {
 	*x = DiscardDeadLettersResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2416,7 @@ func (x *DiscardDeadLettersResponse) String() string {
 func (*DiscardDeadLettersResponse) ProtoMessage() {}
 
 func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2429,7 @@ func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{23}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DiscardDeadLettersResponse) GetDiscarded() uint64 {
@@ -2135,11 +2472,12 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\x06topics\x18\x01 \x03(\v2\x1f.geminga.admin.v1.TopicActivityR\x06topics\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x04R\x05total\x121\n" +
 	"\x03sum\x18\x03 \x01(\v2\x1f.geminga.admin.v1.TopicActivityR\x03sum\x12%\n" +
-	"\x0esilent_brokers\x18\x04 \x03(\tR\rsilentBrokers\"\xa6\x03\n" +
+	"\x0esilent_brokers\x18\x04 \x03(\tR\rsilentBrokers\"\xd3\x03\n" +
 	"\rTopicActivity\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsegments\x18\x02 \x01(\x04R\bsegments\x12'\n" +
-	"\x0fsegments_loaded\x18\x03 \x01(\x04R\x0esegmentsLoaded\x12$\n" +
+	"\x0fsegments_loaded\x18\x03 \x01(\x04R\x0esegmentsLoaded\x12+\n" +
+	"\x11segments_reported\x18\v \x01(\x04R\x10segmentsReported\x12$\n" +
 	"\rsubscriptions\x18\x04 \x01(\x04R\rsubscriptions\x127\n" +
 	"\x18published_messages_per_s\x18\x05 \x01(\x01R\x15publishedMessagesPerS\x121\n" +
 	"\x15published_bytes_per_s\x18\x06 \x01(\x01R\x12publishedBytesPerS\x123\n" +
@@ -2161,13 +2499,14 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\x05total\x18\x02 \x01(\x04R\x05total\x12%\n" +
 	"\x0esilent_brokers\x18\x03 \x03(\tR\rsilentBrokers\x12$\n" +
 	"\x0ecourse_from_ms\x18\x04 \x01(\x04R\fcourseFromMs\x12$\n" +
-	"\x0ecourse_step_ms\x18\x05 \x01(\x04R\fcourseStepMs\"\xeb\x03\n" +
+	"\x0ecourse_step_ms\x18\x05 \x01(\x04R\fcourseStepMs\"\x98\x04\n" +
 	"\x0fSubscriptionLag\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x120\n" +
 	"\x04type\x18\x03 \x01(\x0e2\x1c.geminga.v1.SubscriptionTypeR\x04type\x12\x1a\n" +
 	"\bsegments\x18\x04 \x01(\x04R\bsegments\x12'\n" +
-	"\x0fsegments_loaded\x18\x05 \x01(\x04R\x0esegmentsLoaded\x12'\n" +
+	"\x0fsegments_loaded\x18\x05 \x01(\x04R\x0esegmentsLoaded\x12+\n" +
+	"\x11segments_reported\x18\r \x01(\x04R\x10segmentsReported\x12'\n" +
 	"\x03lag\x18\x06 \x01(\v2\x15.geminga.admin.v1.LagR\x03lag\x123\n" +
 	"\x16settled_messages_per_s\x18\a \x01(\x01R\x13settledMessagesPerS\x12\x1c\n" +
 	"\tconsumers\x18\b \x01(\rR\tconsumers\x12&\n" +
@@ -2184,7 +2523,32 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12)\n" +
 	"\x10delayed_messages\x18\x04 \x01(\x04R\x0fdelayedMessages\"6\n" +
 	"\vCoursePoint\x12'\n" +
-	"\x03lag\x18\x01 \x01(\v2\x15.geminga.admin.v1.LagR\x03lag\"\xb3\x03\n" +
+	"\x03lag\x18\x01 \x01(\v2\x15.geminga.admin.v1.LagR\x03lag\"e\n" +
+	"\x16ListMemoryUsageRequest\x12\x1a\n" +
+	"\bcontains\x18\x01 \x01(\tR\bcontains\x12\x12\n" +
+	"\x04skip\x18\x02 \x01(\rR\x04skip\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\"\xca\x01\n" +
+	"\x17ListMemoryUsageResponse\x128\n" +
+	"\atenants\x18\x01 \x03(\v2\x1e.geminga.admin.v1.TenantMemoryR\atenants\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\x04R\x05total\x128\n" +
+	"\abrokers\x18\x03 \x03(\v2\x1e.geminga.admin.v1.BrokerMemoryR\abrokers\x12%\n" +
+	"\x0esilent_brokers\x18\x04 \x03(\tR\rsilentBrokers\"\x88\x01\n" +
+	"\fTenantMemory\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
+	"\x06broker\x18\x02 \x01(\tR\x06broker\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x122\n" +
+	"\x05parts\x18\x04 \x03(\v2\x1c.geminga.admin.v1.MemoryPartR\x05parts\"6\n" +
+	"\n" +
+	"MemoryPart\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xa3\x01\n" +
+	"\fBrokerMemory\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
+	"\vlimit_bytes\x18\x02 \x01(\x04R\n" +
+	"limitBytes\x12*\n" +
+	"\x0eresident_bytes\x18\x03 \x01(\x04H\x00R\rresidentBytes\x88\x01\x01\x12#\n" +
+	"\rcharged_bytes\x18\x04 \x01(\x04R\fchargedBytesB\x11\n" +
+	"\x0f_resident_bytes\"\xb3\x03\n" +
 	"\x15SearchMessagesRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12(\n" +
@@ -2326,11 +2690,12 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\x12LAG_ORDER_MESSAGES\x10\x01\x12\x13\n" +
 	"\x0fLAG_ORDER_BYTES\x10\x02\x12\x11\n" +
 	"\rLAG_ORDER_AGE\x10\x03\x12\x1a\n" +
-	"\x16LAG_ORDER_DEAD_LETTERS\x10\x042\xab\x06\n" +
+	"\x16LAG_ORDER_DEAD_LETTERS\x10\x042\x93\a\n" +
 	"\aConsole\x12Z\n" +
 	"\vListActions\x12$.geminga.admin.v1.ListActionsRequest\x1a%.geminga.admin.v1.ListActionsResponse\x12l\n" +
 	"\x11ListTopicActivity\x12*.geminga.admin.v1.ListTopicActivityRequest\x1a+.geminga.admin.v1.ListTopicActivityResponse\x12N\n" +
-	"\aListLag\x12 .geminga.admin.v1.ListLagRequest\x1a!.geminga.admin.v1.ListLagResponse\x12c\n" +
+	"\aListLag\x12 .geminga.admin.v1.ListLagRequest\x1a!.geminga.admin.v1.ListLagResponse\x12f\n" +
+	"\x0fListMemoryUsage\x12(.geminga.admin.v1.ListMemoryUsageRequest\x1a).geminga.admin.v1.ListMemoryUsageResponse\x12c\n" +
 	"\x0eSearchMessages\x12'.geminga.admin.v1.SearchMessagesRequest\x1a(.geminga.admin.v1.SearchMessagesResponse\x12Z\n" +
 	"\vPreviewSeek\x12$.geminga.admin.v1.PreviewSeekRequest\x1a%.geminga.admin.v1.PreviewSeekResponse\x12f\n" +
 	"\x0fListDeadLetters\x12(.geminga.admin.v1.ListDeadLettersRequest\x1a).geminga.admin.v1.ListDeadLettersResponse\x12l\n" +
@@ -2350,7 +2715,7 @@ func file_geminga_admin_v1_console_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_admin_v1_console_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_geminga_admin_v1_console_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_geminga_admin_v1_console_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_geminga_admin_v1_console_proto_goTypes = []any{
 	(TopicOrder)(0),                    // 0: geminga.admin.v1.TopicOrder
 	(LagOrder)(0),                      // 1: geminga.admin.v1.LagOrder
@@ -2364,24 +2729,29 @@ var file_geminga_admin_v1_console_proto_goTypes = []any{
 	(*SubscriptionLag)(nil),            // 9: geminga.admin.v1.SubscriptionLag
 	(*Lag)(nil),                        // 10: geminga.admin.v1.Lag
 	(*CoursePoint)(nil),                // 11: geminga.admin.v1.CoursePoint
-	(*SearchMessagesRequest)(nil),      // 12: geminga.admin.v1.SearchMessagesRequest
-	(*SearchMessagesResponse)(nil),     // 13: geminga.admin.v1.SearchMessagesResponse
-	(*FoundMessage)(nil),               // 14: geminga.admin.v1.FoundMessage
-	(*PreviewSeekRequest)(nil),         // 15: geminga.admin.v1.PreviewSeekRequest
-	(*PreviewSeekResponse)(nil),        // 16: geminga.admin.v1.PreviewSeekResponse
-	(*SeekEffect)(nil),                 // 17: geminga.admin.v1.SeekEffect
-	(*DeadLetterFilter)(nil),           // 18: geminga.admin.v1.DeadLetterFilter
-	(*ListDeadLettersRequest)(nil),     // 19: geminga.admin.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),    // 20: geminga.admin.v1.ListDeadLettersResponse
-	(*DeadLetter)(nil),                 // 21: geminga.admin.v1.DeadLetter
-	(*ReplayDeadLettersRequest)(nil),   // 22: geminga.admin.v1.ReplayDeadLettersRequest
-	(*ReplayDeadLettersResponse)(nil),  // 23: geminga.admin.v1.ReplayDeadLettersResponse
-	(*DiscardDeadLettersRequest)(nil),  // 24: geminga.admin.v1.DiscardDeadLettersRequest
-	(*DiscardDeadLettersResponse)(nil), // 25: geminga.admin.v1.DiscardDeadLettersResponse
-	(gemingav1.SubscriptionType)(0),    // 26: geminga.v1.SubscriptionType
-	(*gemingav1.ReadFrom)(nil),         // 27: geminga.v1.ReadFrom
-	(*gemingav1.Header)(nil),           // 28: geminga.v1.Header
-	(*gemingav1.Decoded)(nil),          // 29: geminga.v1.Decoded
+	(*ListMemoryUsageRequest)(nil),     // 12: geminga.admin.v1.ListMemoryUsageRequest
+	(*ListMemoryUsageResponse)(nil),    // 13: geminga.admin.v1.ListMemoryUsageResponse
+	(*TenantMemory)(nil),               // 14: geminga.admin.v1.TenantMemory
+	(*MemoryPart)(nil),                 // 15: geminga.admin.v1.MemoryPart
+	(*BrokerMemory)(nil),               // 16: geminga.admin.v1.BrokerMemory
+	(*SearchMessagesRequest)(nil),      // 17: geminga.admin.v1.SearchMessagesRequest
+	(*SearchMessagesResponse)(nil),     // 18: geminga.admin.v1.SearchMessagesResponse
+	(*FoundMessage)(nil),               // 19: geminga.admin.v1.FoundMessage
+	(*PreviewSeekRequest)(nil),         // 20: geminga.admin.v1.PreviewSeekRequest
+	(*PreviewSeekResponse)(nil),        // 21: geminga.admin.v1.PreviewSeekResponse
+	(*SeekEffect)(nil),                 // 22: geminga.admin.v1.SeekEffect
+	(*DeadLetterFilter)(nil),           // 23: geminga.admin.v1.DeadLetterFilter
+	(*ListDeadLettersRequest)(nil),     // 24: geminga.admin.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),    // 25: geminga.admin.v1.ListDeadLettersResponse
+	(*DeadLetter)(nil),                 // 26: geminga.admin.v1.DeadLetter
+	(*ReplayDeadLettersRequest)(nil),   // 27: geminga.admin.v1.ReplayDeadLettersRequest
+	(*ReplayDeadLettersResponse)(nil),  // 28: geminga.admin.v1.ReplayDeadLettersResponse
+	(*DiscardDeadLettersRequest)(nil),  // 29: geminga.admin.v1.DiscardDeadLettersRequest
+	(*DiscardDeadLettersResponse)(nil), // 30: geminga.admin.v1.DiscardDeadLettersResponse
+	(gemingav1.SubscriptionType)(0),    // 31: geminga.v1.SubscriptionType
+	(*gemingav1.ReadFrom)(nil),         // 32: geminga.v1.ReadFrom
+	(*gemingav1.Header)(nil),           // 33: geminga.v1.Header
+	(*gemingav1.Decoded)(nil),          // 34: geminga.v1.Decoded
 }
 var file_geminga_admin_v1_console_proto_depIdxs = []int32{
 	0,  // 0: geminga.admin.v1.ListTopicActivityRequest.order:type_name -> geminga.admin.v1.TopicOrder
@@ -2389,43 +2759,48 @@ var file_geminga_admin_v1_console_proto_depIdxs = []int32{
 	6,  // 2: geminga.admin.v1.ListTopicActivityResponse.sum:type_name -> geminga.admin.v1.TopicActivity
 	1,  // 3: geminga.admin.v1.ListLagRequest.order:type_name -> geminga.admin.v1.LagOrder
 	9,  // 4: geminga.admin.v1.ListLagResponse.subscriptions:type_name -> geminga.admin.v1.SubscriptionLag
-	26, // 5: geminga.admin.v1.SubscriptionLag.type:type_name -> geminga.v1.SubscriptionType
+	31, // 5: geminga.admin.v1.SubscriptionLag.type:type_name -> geminga.v1.SubscriptionType
 	10, // 6: geminga.admin.v1.SubscriptionLag.lag:type_name -> geminga.admin.v1.Lag
 	11, // 7: geminga.admin.v1.SubscriptionLag.course:type_name -> geminga.admin.v1.CoursePoint
 	10, // 8: geminga.admin.v1.CoursePoint.lag:type_name -> geminga.admin.v1.Lag
-	27, // 9: geminga.admin.v1.SearchMessagesRequest.from:type_name -> geminga.v1.ReadFrom
-	14, // 10: geminga.admin.v1.SearchMessagesResponse.messages:type_name -> geminga.admin.v1.FoundMessage
-	28, // 11: geminga.admin.v1.FoundMessage.headers:type_name -> geminga.v1.Header
-	29, // 12: geminga.admin.v1.FoundMessage.decoded_key:type_name -> geminga.v1.Decoded
-	29, // 13: geminga.admin.v1.FoundMessage.decoded_value:type_name -> geminga.v1.Decoded
-	27, // 14: geminga.admin.v1.PreviewSeekRequest.to:type_name -> geminga.v1.ReadFrom
-	17, // 15: geminga.admin.v1.PreviewSeekResponse.segments:type_name -> geminga.admin.v1.SeekEffect
-	18, // 16: geminga.admin.v1.ListDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	21, // 17: geminga.admin.v1.ListDeadLettersResponse.letters:type_name -> geminga.admin.v1.DeadLetter
-	14, // 18: geminga.admin.v1.DeadLetter.message:type_name -> geminga.admin.v1.FoundMessage
-	18, // 19: geminga.admin.v1.ReplayDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	18, // 20: geminga.admin.v1.DiscardDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	2,  // 21: geminga.admin.v1.Console.ListActions:input_type -> geminga.admin.v1.ListActionsRequest
-	4,  // 22: geminga.admin.v1.Console.ListTopicActivity:input_type -> geminga.admin.v1.ListTopicActivityRequest
-	7,  // 23: geminga.admin.v1.Console.ListLag:input_type -> geminga.admin.v1.ListLagRequest
-	12, // 24: geminga.admin.v1.Console.SearchMessages:input_type -> geminga.admin.v1.SearchMessagesRequest
-	15, // 25: geminga.admin.v1.Console.PreviewSeek:input_type -> geminga.admin.v1.PreviewSeekRequest
-	19, // 26: geminga.admin.v1.Console.ListDeadLetters:input_type -> geminga.admin.v1.ListDeadLettersRequest
-	22, // 27: geminga.admin.v1.Console.ReplayDeadLetters:input_type -> geminga.admin.v1.ReplayDeadLettersRequest
-	24, // 28: geminga.admin.v1.Console.DiscardDeadLetters:input_type -> geminga.admin.v1.DiscardDeadLettersRequest
-	3,  // 29: geminga.admin.v1.Console.ListActions:output_type -> geminga.admin.v1.ListActionsResponse
-	5,  // 30: geminga.admin.v1.Console.ListTopicActivity:output_type -> geminga.admin.v1.ListTopicActivityResponse
-	8,  // 31: geminga.admin.v1.Console.ListLag:output_type -> geminga.admin.v1.ListLagResponse
-	13, // 32: geminga.admin.v1.Console.SearchMessages:output_type -> geminga.admin.v1.SearchMessagesResponse
-	16, // 33: geminga.admin.v1.Console.PreviewSeek:output_type -> geminga.admin.v1.PreviewSeekResponse
-	20, // 34: geminga.admin.v1.Console.ListDeadLetters:output_type -> geminga.admin.v1.ListDeadLettersResponse
-	23, // 35: geminga.admin.v1.Console.ReplayDeadLetters:output_type -> geminga.admin.v1.ReplayDeadLettersResponse
-	25, // 36: geminga.admin.v1.Console.DiscardDeadLetters:output_type -> geminga.admin.v1.DiscardDeadLettersResponse
-	29, // [29:37] is the sub-list for method output_type
-	21, // [21:29] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	14, // 9: geminga.admin.v1.ListMemoryUsageResponse.tenants:type_name -> geminga.admin.v1.TenantMemory
+	16, // 10: geminga.admin.v1.ListMemoryUsageResponse.brokers:type_name -> geminga.admin.v1.BrokerMemory
+	15, // 11: geminga.admin.v1.TenantMemory.parts:type_name -> geminga.admin.v1.MemoryPart
+	32, // 12: geminga.admin.v1.SearchMessagesRequest.from:type_name -> geminga.v1.ReadFrom
+	19, // 13: geminga.admin.v1.SearchMessagesResponse.messages:type_name -> geminga.admin.v1.FoundMessage
+	33, // 14: geminga.admin.v1.FoundMessage.headers:type_name -> geminga.v1.Header
+	34, // 15: geminga.admin.v1.FoundMessage.decoded_key:type_name -> geminga.v1.Decoded
+	34, // 16: geminga.admin.v1.FoundMessage.decoded_value:type_name -> geminga.v1.Decoded
+	32, // 17: geminga.admin.v1.PreviewSeekRequest.to:type_name -> geminga.v1.ReadFrom
+	22, // 18: geminga.admin.v1.PreviewSeekResponse.segments:type_name -> geminga.admin.v1.SeekEffect
+	23, // 19: geminga.admin.v1.ListDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	26, // 20: geminga.admin.v1.ListDeadLettersResponse.letters:type_name -> geminga.admin.v1.DeadLetter
+	19, // 21: geminga.admin.v1.DeadLetter.message:type_name -> geminga.admin.v1.FoundMessage
+	23, // 22: geminga.admin.v1.ReplayDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	23, // 23: geminga.admin.v1.DiscardDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	2,  // 24: geminga.admin.v1.Console.ListActions:input_type -> geminga.admin.v1.ListActionsRequest
+	4,  // 25: geminga.admin.v1.Console.ListTopicActivity:input_type -> geminga.admin.v1.ListTopicActivityRequest
+	7,  // 26: geminga.admin.v1.Console.ListLag:input_type -> geminga.admin.v1.ListLagRequest
+	12, // 27: geminga.admin.v1.Console.ListMemoryUsage:input_type -> geminga.admin.v1.ListMemoryUsageRequest
+	17, // 28: geminga.admin.v1.Console.SearchMessages:input_type -> geminga.admin.v1.SearchMessagesRequest
+	20, // 29: geminga.admin.v1.Console.PreviewSeek:input_type -> geminga.admin.v1.PreviewSeekRequest
+	24, // 30: geminga.admin.v1.Console.ListDeadLetters:input_type -> geminga.admin.v1.ListDeadLettersRequest
+	27, // 31: geminga.admin.v1.Console.ReplayDeadLetters:input_type -> geminga.admin.v1.ReplayDeadLettersRequest
+	29, // 32: geminga.admin.v1.Console.DiscardDeadLetters:input_type -> geminga.admin.v1.DiscardDeadLettersRequest
+	3,  // 33: geminga.admin.v1.Console.ListActions:output_type -> geminga.admin.v1.ListActionsResponse
+	5,  // 34: geminga.admin.v1.Console.ListTopicActivity:output_type -> geminga.admin.v1.ListTopicActivityResponse
+	8,  // 35: geminga.admin.v1.Console.ListLag:output_type -> geminga.admin.v1.ListLagResponse
+	13, // 36: geminga.admin.v1.Console.ListMemoryUsage:output_type -> geminga.admin.v1.ListMemoryUsageResponse
+	18, // 37: geminga.admin.v1.Console.SearchMessages:output_type -> geminga.admin.v1.SearchMessagesResponse
+	21, // 38: geminga.admin.v1.Console.PreviewSeek:output_type -> geminga.admin.v1.PreviewSeekResponse
+	25, // 39: geminga.admin.v1.Console.ListDeadLetters:output_type -> geminga.admin.v1.ListDeadLettersResponse
+	28, // 40: geminga.admin.v1.Console.ReplayDeadLetters:output_type -> geminga.admin.v1.ReplayDeadLettersResponse
+	30, // 41: geminga.admin.v1.Console.DiscardDeadLetters:output_type -> geminga.admin.v1.DiscardDeadLettersResponse
+	33, // [33:42] is the sub-list for method output_type
+	24, // [24:33] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_console_proto_init() }
@@ -2434,18 +2809,19 @@ func file_geminga_admin_v1_console_proto_init() {
 		return
 	}
 	file_geminga_admin_v1_console_proto_msgTypes[7].OneofWrappers = []any{}
-	file_geminga_admin_v1_console_proto_msgTypes[10].OneofWrappers = []any{}
-	file_geminga_admin_v1_console_proto_msgTypes[12].OneofWrappers = []any{}
-	file_geminga_admin_v1_console_proto_msgTypes[13].OneofWrappers = []any{}
-	file_geminga_admin_v1_console_proto_msgTypes[16].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[14].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[15].OneofWrappers = []any{}
 	file_geminga_admin_v1_console_proto_msgTypes[17].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[18].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[21].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[22].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_console_proto_rawDesc), len(file_geminga_admin_v1_console_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   24,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	Console_ListActions_FullMethodName        = "/geminga.admin.v1.Console/ListActions"
 	Console_ListTopicActivity_FullMethodName  = "/geminga.admin.v1.Console/ListTopicActivity"
 	Console_ListLag_FullMethodName            = "/geminga.admin.v1.Console/ListLag"
+	Console_ListMemoryUsage_FullMethodName    = "/geminga.admin.v1.Console/ListMemoryUsage"
 	Console_SearchMessages_FullMethodName     = "/geminga.admin.v1.Console/SearchMessages"
 	Console_PreviewSeek_FullMethodName        = "/geminga.admin.v1.Console/PreviewSeek"
 	Console_ListDeadLetters_FullMethodName    = "/geminga.admin.v1.Console/ListDeadLetters"
@@ -41,6 +42,8 @@ type ConsoleClient interface {
 	// seconds old, and no segment is loaded to get them.
 	ListTopicActivity(ctx context.Context, in *ListTopicActivityRequest, opts ...grpc.CallOption) (*ListTopicActivityResponse, error)
 	ListLag(ctx context.Context, in *ListLagRequest, opts ...grpc.CallOption) (*ListLagResponse, error)
+	// The brokers' memory that is charged to each tenant that the caller may describe, a few seconds ago.
+	ListMemoryUsage(ctx context.Context, in *ListMemoryUsageRequest, opts ...grpc.CallOption) (*ListMemoryUsageResponse, error)
 	// Searches one segment, up to a budget. No subscription is affected.
 	SearchMessages(ctx context.Context, in *SearchMessagesRequest, opts ...grpc.CallOption) (*SearchMessagesResponse, error)
 	// The effect that `Seek` would have now.
@@ -86,6 +89,16 @@ func (c *consoleClient) ListLag(ctx context.Context, in *ListLagRequest, opts ..
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListLagResponse)
 	err := c.cc.Invoke(ctx, Console_ListLag_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consoleClient) ListMemoryUsage(ctx context.Context, in *ListMemoryUsageRequest, opts ...grpc.CallOption) (*ListMemoryUsageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListMemoryUsageResponse)
+	err := c.cc.Invoke(ctx, Console_ListMemoryUsage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -152,6 +165,8 @@ type ConsoleServer interface {
 	// seconds old, and no segment is loaded to get them.
 	ListTopicActivity(context.Context, *ListTopicActivityRequest) (*ListTopicActivityResponse, error)
 	ListLag(context.Context, *ListLagRequest) (*ListLagResponse, error)
+	// The brokers' memory that is charged to each tenant that the caller may describe, a few seconds ago.
+	ListMemoryUsage(context.Context, *ListMemoryUsageRequest) (*ListMemoryUsageResponse, error)
 	// Searches one segment, up to a budget. No subscription is affected.
 	SearchMessages(context.Context, *SearchMessagesRequest) (*SearchMessagesResponse, error)
 	// The effect that `Seek` would have now.
@@ -181,6 +196,9 @@ func (UnimplementedConsoleServer) ListTopicActivity(context.Context, *ListTopicA
 }
 func (UnimplementedConsoleServer) ListLag(context.Context, *ListLagRequest) (*ListLagResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListLag not implemented")
+}
+func (UnimplementedConsoleServer) ListMemoryUsage(context.Context, *ListMemoryUsageRequest) (*ListMemoryUsageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListMemoryUsage not implemented")
 }
 func (UnimplementedConsoleServer) SearchMessages(context.Context, *SearchMessagesRequest) (*SearchMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SearchMessages not implemented")
@@ -268,6 +286,24 @@ func _Console_ListLag_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ConsoleServer).ListLag(ctx, req.(*ListLagRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Console_ListMemoryUsage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListMemoryUsageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).ListMemoryUsage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_ListMemoryUsage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).ListMemoryUsage(ctx, req.(*ListMemoryUsageRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -380,6 +416,10 @@ var Console_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListLag",
 			Handler:    _Console_ListLag_Handler,
+		},
+		{
+			MethodName: "ListMemoryUsage",
+			Handler:    _Console_ListMemoryUsage_Handler,
 		},
 		{
 			MethodName: "SearchMessages",

@@ -1575,10 +1575,10 @@ type Policies struct {
 	BacklogQuotaBytes *uint64        `protobuf:"varint,7,opt,name=backlog_quota_bytes,json=backlogQuotaBytes,proto3,oneof" json:"backlog_quota_bytes,omitempty"`
 	BacklogQuotaMs    *uint64        `protobuf:"varint,8,opt,name=backlog_quota_ms,json=backlogQuotaMs,proto3,oneof" json:"backlog_quota_ms,omitempty"`
 	BacklogAction     *BacklogAction `protobuf:"varint,9,opt,name=backlog_action,json=backlogAction,proto3,enum=geminga.v1.BacklogAction,oneof" json:"backlog_action,omitempty"`
-	// Publish rate limits of each topic, divided evenly among its segments. Faster producers are throttled. 0 blocks all traffic.
+	// Publish rate limits of each topic, which its segments share by demand. Faster producers are throttled. 0 blocks all traffic.
 	PublishMessagesPerS *uint64 `protobuf:"varint,10,opt,name=publish_messages_per_s,json=publishMessagesPerS,proto3,oneof" json:"publish_messages_per_s,omitempty"`
 	PublishBytesPerS    *uint64 `protobuf:"varint,11,opt,name=publish_bytes_per_s,json=publishBytesPerS,proto3,oneof" json:"publish_bytes_per_s,omitempty"` // payload
-	// Delivery rate limits of each subscription, divided in the same way.
+	// Delivery rate limits of each subscription, shared in the same way.
 	DeliverMessagesPerS *uint64 `protobuf:"varint,12,opt,name=deliver_messages_per_s,json=deliverMessagesPerS,proto3,oneof" json:"deliver_messages_per_s,omitempty"`
 	DeliverBytesPerS    *uint64 `protobuf:"varint,13,opt,name=deliver_bytes_per_s,json=deliverBytesPerS,proto3,oneof" json:"deliver_bytes_per_s,omitempty"`
 	// Limits on concurrent producers per segment, consumers per subscription and segment, and subscriptions per topic.
@@ -1603,8 +1603,19 @@ type Policies struct {
 	DeleteAcknowledged *uint64 `protobuf:"varint,23,opt,name=delete_acknowledged,json=deleteAcknowledged,proto3,oneof" json:"delete_acknowledged,omitempty"`
 	// 1: Kafka's groups lose the messages that the retention no longer covers. Since feature level 17.
 	RetentionExpiresGroups *uint64 `protobuf:"varint,24,opt,name=retention_expires_groups,json=retentionExpiresGroups,proto3,oneof" json:"retention_expires_groups,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// A tenant's totals in the whole cluster; can be set on a tenant, or on the cluster for each tenant. Since feature level 17.
+	// Publishes are refused while its topics store this many bytes.
+	TenantStoredBytesMax *uint64 `protobuf:"varint,25,opt,name=tenant_stored_bytes_max,json=tenantStoredBytesMax,proto3,oneof" json:"tenant_stored_bytes_max,omitempty"`
+	TenantSegmentsMax    *uint64 `protobuf:"varint,26,opt,name=tenant_segments_max,json=tenantSegmentsMax,proto3,oneof" json:"tenant_segments_max,omitempty"`
+	TenantNamespacesMax  *uint64 `protobuf:"varint,27,opt,name=tenant_namespaces_max,json=tenantNamespacesMax,proto3,oneof" json:"tenant_namespaces_max,omitempty"`
+	TenantConnectionsMax *uint64 `protobuf:"varint,28,opt,name=tenant_connections_max,json=tenantConnectionsMax,proto3,oneof" json:"tenant_connections_max,omitempty"`
+	// Rate limits of all its producers together, and of all its consumers and readers together.
+	TenantPublishMessagesPerS *uint64 `protobuf:"varint,29,opt,name=tenant_publish_messages_per_s,json=tenantPublishMessagesPerS,proto3,oneof" json:"tenant_publish_messages_per_s,omitempty"`
+	TenantPublishBytesPerS    *uint64 `protobuf:"varint,30,opt,name=tenant_publish_bytes_per_s,json=tenantPublishBytesPerS,proto3,oneof" json:"tenant_publish_bytes_per_s,omitempty"`
+	TenantDeliverMessagesPerS *uint64 `protobuf:"varint,31,opt,name=tenant_deliver_messages_per_s,json=tenantDeliverMessagesPerS,proto3,oneof" json:"tenant_deliver_messages_per_s,omitempty"`
+	TenantDeliverBytesPerS    *uint64 `protobuf:"varint,32,opt,name=tenant_deliver_bytes_per_s,json=tenantDeliverBytesPerS,proto3,oneof" json:"tenant_deliver_bytes_per_s,omitempty"`
+	unknownFields             protoimpl.UnknownFields
+	sizeCache                 protoimpl.SizeCache
 }
 
 func (x *Policies) Reset() {
@@ -1805,6 +1816,62 @@ func (x *Policies) GetRetentionExpiresGroups() uint64 {
 	return 0
 }
 
+func (x *Policies) GetTenantStoredBytesMax() uint64 {
+	if x != nil && x.TenantStoredBytesMax != nil {
+		return *x.TenantStoredBytesMax
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantSegmentsMax() uint64 {
+	if x != nil && x.TenantSegmentsMax != nil {
+		return *x.TenantSegmentsMax
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantNamespacesMax() uint64 {
+	if x != nil && x.TenantNamespacesMax != nil {
+		return *x.TenantNamespacesMax
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantConnectionsMax() uint64 {
+	if x != nil && x.TenantConnectionsMax != nil {
+		return *x.TenantConnectionsMax
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantPublishMessagesPerS() uint64 {
+	if x != nil && x.TenantPublishMessagesPerS != nil {
+		return *x.TenantPublishMessagesPerS
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantPublishBytesPerS() uint64 {
+	if x != nil && x.TenantPublishBytesPerS != nil {
+		return *x.TenantPublishBytesPerS
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantDeliverMessagesPerS() uint64 {
+	if x != nil && x.TenantDeliverMessagesPerS != nil {
+		return *x.TenantDeliverMessagesPerS
+	}
+	return 0
+}
+
+func (x *Policies) GetTenantDeliverBytesPerS() uint64 {
+	if x != nil && x.TenantDeliverBytesPerS != nil {
+		return *x.TenantDeliverBytesPerS
+	}
+	return 0
+}
+
 var File_geminga_v1_common_proto protoreflect.FileDescriptor
 
 const file_geminga_v1_common_proto_rawDesc = "" +
@@ -1884,7 +1951,7 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\fkeeps_active\x18\t \x01(\bR\vkeepsActiveB\t\n" +
 	"\a_ttl_msB\x17\n" +
 	"\x15_backlog_max_messagesB\x14\n" +
-	"\x12_backlog_max_bytes\"\xd8\r\n" +
+	"\x12_backlog_max_bytes\"\xb8\x13\n" +
 	"\bPolicies\x12-\n" +
 	"\x10offload_after_ms\x18\x01 \x01(\x04H\x00R\x0eoffloadAfterMs\x88\x01\x01\x123\n" +
 	"\x13offload_above_bytes\x18\x02 \x01(\x04H\x01R\x11offloadAboveBytes\x88\x01\x01\x12'\n" +
@@ -1912,7 +1979,15 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x11schema_validation\x18\x16 \x01(\x0e2\x1c.geminga.v1.SchemaValidationH\x14R\x10schemaValidation\x88\x01\x01\x12)\n" +
 	"\rdeduplication\x18\x15 \x01(\x04H\x15R\rdeduplication\x88\x01\x01\x124\n" +
 	"\x13delete_acknowledged\x18\x17 \x01(\x04H\x16R\x12deleteAcknowledged\x88\x01\x01\x12=\n" +
-	"\x18retention_expires_groups\x18\x18 \x01(\x04H\x17R\x16retentionExpiresGroups\x88\x01\x01B\x13\n" +
+	"\x18retention_expires_groups\x18\x18 \x01(\x04H\x17R\x16retentionExpiresGroups\x88\x01\x01\x12:\n" +
+	"\x17tenant_stored_bytes_max\x18\x19 \x01(\x04H\x18R\x14tenantStoredBytesMax\x88\x01\x01\x123\n" +
+	"\x13tenant_segments_max\x18\x1a \x01(\x04H\x19R\x11tenantSegmentsMax\x88\x01\x01\x127\n" +
+	"\x15tenant_namespaces_max\x18\x1b \x01(\x04H\x1aR\x13tenantNamespacesMax\x88\x01\x01\x129\n" +
+	"\x16tenant_connections_max\x18\x1c \x01(\x04H\x1bR\x14tenantConnectionsMax\x88\x01\x01\x12E\n" +
+	"\x1dtenant_publish_messages_per_s\x18\x1d \x01(\x04H\x1cR\x19tenantPublishMessagesPerS\x88\x01\x01\x12?\n" +
+	"\x1atenant_publish_bytes_per_s\x18\x1e \x01(\x04H\x1dR\x16tenantPublishBytesPerS\x88\x01\x01\x12E\n" +
+	"\x1dtenant_deliver_messages_per_s\x18\x1f \x01(\x04H\x1eR\x19tenantDeliverMessagesPerS\x88\x01\x01\x12?\n" +
+	"\x1atenant_deliver_bytes_per_s\x18  \x01(\x04H\x1fR\x16tenantDeliverBytesPerS\x88\x01\x01B\x13\n" +
 	"\x11_offload_after_msB\x16\n" +
 	"\x14_offload_above_bytesB\x10\n" +
 	"\x0e_delete_lag_msB\x0f\n" +
@@ -1936,7 +2011,15 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x12_schema_validationB\x10\n" +
 	"\x0e_deduplicationB\x16\n" +
 	"\x14_delete_acknowledgedB\x1b\n" +
-	"\x19_retention_expires_groups*\x82\x01\n" +
+	"\x19_retention_expires_groupsB\x1a\n" +
+	"\x18_tenant_stored_bytes_maxB\x16\n" +
+	"\x14_tenant_segments_maxB\x18\n" +
+	"\x16_tenant_namespaces_maxB\x19\n" +
+	"\x17_tenant_connections_maxB \n" +
+	"\x1e_tenant_publish_messages_per_sB\x1d\n" +
+	"\x1b_tenant_publish_bytes_per_sB \n" +
+	"\x1e_tenant_deliver_messages_per_sB\x1d\n" +
+	"\x1b_tenant_deliver_bytes_per_s*\x82\x01\n" +
 	"\rPayloadFormat\x12\x1e\n" +
 	"\x1aPAYLOAD_FORMAT_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15PAYLOAD_FORMAT_NATIVE\x10\x01\x12\x1b\n" +

@@ -279,7 +279,7 @@ class QueueSettings(_message.Message):
     def __init__(self, filter: _Optional[str] = ..., priority_max: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., expired: _Optional[_Union[ExpiredAction, str]] = ..., backlog_max_messages: _Optional[int] = ..., backlog_max_bytes: _Optional[int] = ..., overflow: _Optional[_Union[Overflow, str]] = ..., expires_ms: _Optional[int] = ..., keeps_active: bool = ...) -> None: ...
 
 class Policies(_message.Message):
-    __slots__ = ("offload_after_ms", "offload_above_bytes", "delete_lag_ms", "retention_ms", "retention_bytes", "ttl_ms", "backlog_quota_bytes", "backlog_quota_ms", "backlog_action", "publish_messages_per_s", "publish_bytes_per_s", "deliver_messages_per_s", "deliver_bytes_per_s", "producers_max", "consumers_max", "subscriptions_max", "topics_max", "compact_after_bytes", "transaction_timeout_ms_max", "transactions_max", "schema_validation", "deduplication", "delete_acknowledged", "retention_expires_groups")
+    __slots__ = ("offload_after_ms", "offload_above_bytes", "delete_lag_ms", "retention_ms", "retention_bytes", "ttl_ms", "backlog_quota_bytes", "backlog_quota_ms", "backlog_action", "publish_messages_per_s", "publish_bytes_per_s", "deliver_messages_per_s", "deliver_bytes_per_s", "producers_max", "consumers_max", "subscriptions_max", "topics_max", "compact_after_bytes", "transaction_timeout_ms_max", "transactions_max", "schema_validation", "deduplication", "delete_acknowledged", "retention_expires_groups", "tenant_stored_bytes_max", "tenant_segments_max", "tenant_namespaces_max", "tenant_connections_max", "tenant_publish_messages_per_s", "tenant_publish_bytes_per_s", "tenant_deliver_messages_per_s", "tenant_deliver_bytes_per_s")
     OFFLOAD_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     OFFLOAD_ABOVE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DELETE_LAG_MS_FIELD_NUMBER: _ClassVar[int]
@@ -304,6 +304,14 @@ class Policies(_message.Message):
     DEDUPLICATION_FIELD_NUMBER: _ClassVar[int]
     DELETE_ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     RETENTION_EXPIRES_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    TENANT_STORED_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    TENANT_SEGMENTS_MAX_FIELD_NUMBER: _ClassVar[int]
+    TENANT_NAMESPACES_MAX_FIELD_NUMBER: _ClassVar[int]
+    TENANT_CONNECTIONS_MAX_FIELD_NUMBER: _ClassVar[int]
+    TENANT_PUBLISH_MESSAGES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    TENANT_PUBLISH_BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    TENANT_DELIVER_MESSAGES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    TENANT_DELIVER_BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
     offload_after_ms: int
     offload_above_bytes: int
     delete_lag_ms: int
@@ -328,4 +336,12 @@ class Policies(_message.Message):
     deduplication: int
     delete_acknowledged: int
     retention_expires_groups: int
-    def __init__(self, offload_after_ms: _Optional[int] = ..., offload_above_bytes: _Optional[int] = ..., delete_lag_ms: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., backlog_quota_bytes: _Optional[int] = ..., backlog_quota_ms: _Optional[int] = ..., backlog_action: _Optional[_Union[BacklogAction, str]] = ..., publish_messages_per_s: _Optional[int] = ..., publish_bytes_per_s: _Optional[int] = ..., deliver_messages_per_s: _Optional[int] = ..., deliver_bytes_per_s: _Optional[int] = ..., producers_max: _Optional[int] = ..., consumers_max: _Optional[int] = ..., subscriptions_max: _Optional[int] = ..., topics_max: _Optional[int] = ..., compact_after_bytes: _Optional[int] = ..., transaction_timeout_ms_max: _Optional[int] = ..., transactions_max: _Optional[int] = ..., schema_validation: _Optional[_Union[SchemaValidation, str]] = ..., deduplication: _Optional[int] = ..., delete_acknowledged: _Optional[int] = ..., retention_expires_groups: _Optional[int] = ...) -> None: ...
+    tenant_stored_bytes_max: int
+    tenant_segments_max: int
+    tenant_namespaces_max: int
+    tenant_connections_max: int
+    tenant_publish_messages_per_s: int
+    tenant_publish_bytes_per_s: int
+    tenant_deliver_messages_per_s: int
+    tenant_deliver_bytes_per_s: int
+    def __init__(self, offload_after_ms: _Optional[int] = ..., offload_above_bytes: _Optional[int] = ..., delete_lag_ms: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., backlog_quota_bytes: _Optional[int] = ..., backlog_quota_ms: _Optional[int] = ..., backlog_action: _Optional[_Union[BacklogAction, str]] = ..., publish_messages_per_s: _Optional[int] = ..., publish_bytes_per_s: _Optional[int] = ..., deliver_messages_per_s: _Optional[int] = ..., deliver_bytes_per_s: _Optional[int] = ..., producers_max: _Optional[int] = ..., consumers_max: _Optional[int] = ..., subscriptions_max: _Optional[int] = ..., topics_max: _Optional[int] = ..., compact_after_bytes: _Optional[int] = ..., transaction_timeout_ms_max: _Optional[int] = ..., transactions_max: _Optional[int] = ..., schema_validation: _Optional[_Union[SchemaValidation, str]] = ..., deduplication: _Optional[int] = ..., delete_acknowledged: _Optional[int] = ..., retention_expires_groups: _Optional[int] = ..., tenant_stored_bytes_max: _Optional[int] = ..., tenant_segments_max: _Optional[int] = ..., tenant_namespaces_max: _Optional[int] = ..., tenant_connections_max: _Optional[int] = ..., tenant_publish_messages_per_s: _Optional[int] = ..., tenant_publish_bytes_per_s: _Optional[int] = ..., tenant_deliver_messages_per_s: _Optional[int] = ..., tenant_deliver_bytes_per_s: _Optional[int] = ...) -> None: ...

@@ -8,14 +8,26 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Tenant(_message.Message):
-    __slots__ = ("name", "created_at_ms", "namespaces")
+    __slots__ = ("name", "created_at_ms", "namespaces", "totals")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     NAMESPACES_FIELD_NUMBER: _ClassVar[int]
+    TOTALS_FIELD_NUMBER: _ClassVar[int]
     name: str
     created_at_ms: int
     namespaces: int
-    def __init__(self, name: _Optional[str] = ..., created_at_ms: _Optional[int] = ..., namespaces: _Optional[int] = ...) -> None: ...
+    totals: _containers.RepeatedCompositeFieldContainer[TenantTotal]
+    def __init__(self, name: _Optional[str] = ..., created_at_ms: _Optional[int] = ..., namespaces: _Optional[int] = ..., totals: _Optional[_Iterable[_Union[TenantTotal, _Mapping]]] = ...) -> None: ...
+
+class TenantTotal(_message.Message):
+    __slots__ = ("policy", "limit", "used")
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    USED_FIELD_NUMBER: _ClassVar[int]
+    policy: str
+    limit: int
+    used: int
+    def __init__(self, policy: _Optional[str] = ..., limit: _Optional[int] = ..., used: _Optional[int] = ...) -> None: ...
 
 class CreateTenantRequest(_message.Message):
     __slots__ = ("name",)
@@ -126,7 +138,7 @@ class Topic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ...) -> None: ...
 
 class SegmentState(_message.Message):
-    __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset")
+    __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized")
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LOADED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -138,6 +150,7 @@ class SegmentState(_message.Message):
     COMPACTED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_BYTES_FIELD_NUMBER: _ClassVar[int]
     STABLE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SUMMARIZED_FIELD_NUMBER: _ClassVar[int]
     segment: int
     loaded: bool
     epoch: int
@@ -149,7 +162,8 @@ class SegmentState(_message.Message):
     compacted_messages: int
     compacted_bytes: int
     stable_offset: int
-    def __init__(self, segment: _Optional[int] = ..., loaded: bool = ..., epoch: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_offset: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., ledgers: _Optional[int] = ..., compacted_to: _Optional[int] = ..., compacted_messages: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., stable_offset: _Optional[int] = ...) -> None: ...
+    summarized: bool
+    def __init__(self, segment: _Optional[int] = ..., loaded: bool = ..., epoch: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_offset: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., ledgers: _Optional[int] = ..., compacted_to: _Optional[int] = ..., compacted_messages: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., stable_offset: _Optional[int] = ..., summarized: bool = ...) -> None: ...
 
 class CreateTopicRequest(_message.Message):
     __slots__ = ("name", "segments", "partitioner")

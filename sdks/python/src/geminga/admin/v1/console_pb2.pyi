@@ -72,10 +72,11 @@ class ListTopicActivityResponse(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[_Union[TopicActivity, _Mapping]]] = ..., total: _Optional[int] = ..., sum: _Optional[_Union[TopicActivity, _Mapping]] = ..., silent_brokers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class TopicActivity(_message.Message):
-    __slots__ = ("name", "segments", "segments_loaded", "subscriptions", "published_messages_per_s", "published_bytes_per_s", "settled_messages_per_s", "backlog_messages", "stored_messages", "stored_bytes")
+    __slots__ = ("name", "segments", "segments_loaded", "segments_reported", "subscriptions", "published_messages_per_s", "published_bytes_per_s", "settled_messages_per_s", "backlog_messages", "stored_messages", "stored_bytes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SEGMENTS_FIELD_NUMBER: _ClassVar[int]
     SEGMENTS_LOADED_FIELD_NUMBER: _ClassVar[int]
+    SEGMENTS_REPORTED_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTIONS_FIELD_NUMBER: _ClassVar[int]
     PUBLISHED_MESSAGES_PER_S_FIELD_NUMBER: _ClassVar[int]
     PUBLISHED_BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
@@ -86,6 +87,7 @@ class TopicActivity(_message.Message):
     name: str
     segments: int
     segments_loaded: int
+    segments_reported: int
     subscriptions: int
     published_messages_per_s: float
     published_bytes_per_s: float
@@ -93,7 +95,7 @@ class TopicActivity(_message.Message):
     backlog_messages: int
     stored_messages: int
     stored_bytes: int
-    def __init__(self, name: _Optional[str] = ..., segments: _Optional[int] = ..., segments_loaded: _Optional[int] = ..., subscriptions: _Optional[int] = ..., published_messages_per_s: _Optional[float] = ..., published_bytes_per_s: _Optional[float] = ..., settled_messages_per_s: _Optional[float] = ..., backlog_messages: _Optional[int] = ..., stored_messages: _Optional[int] = ..., stored_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., segments: _Optional[int] = ..., segments_loaded: _Optional[int] = ..., segments_reported: _Optional[int] = ..., subscriptions: _Optional[int] = ..., published_messages_per_s: _Optional[float] = ..., published_bytes_per_s: _Optional[float] = ..., settled_messages_per_s: _Optional[float] = ..., backlog_messages: _Optional[int] = ..., stored_messages: _Optional[int] = ..., stored_bytes: _Optional[int] = ...) -> None: ...
 
 class ListLagRequest(_message.Message):
     __slots__ = ("contains", "topic", "subscription", "order", "skip", "page_size", "course_ms")
@@ -128,12 +130,13 @@ class ListLagResponse(_message.Message):
     def __init__(self, subscriptions: _Optional[_Iterable[_Union[SubscriptionLag, _Mapping]]] = ..., total: _Optional[int] = ..., silent_brokers: _Optional[_Iterable[str]] = ..., course_from_ms: _Optional[int] = ..., course_step_ms: _Optional[int] = ...) -> None: ...
 
 class SubscriptionLag(_message.Message):
-    __slots__ = ("topic", "name", "type", "segments", "segments_loaded", "lag", "settled_messages_per_s", "consumers", "dead_letters", "dead_letter_topic", "course", "kafka_group")
+    __slots__ = ("topic", "name", "type", "segments", "segments_loaded", "segments_reported", "lag", "settled_messages_per_s", "consumers", "dead_letters", "dead_letter_topic", "course", "kafka_group")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SEGMENTS_FIELD_NUMBER: _ClassVar[int]
     SEGMENTS_LOADED_FIELD_NUMBER: _ClassVar[int]
+    SEGMENTS_REPORTED_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     SETTLED_MESSAGES_PER_S_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
@@ -146,6 +149,7 @@ class SubscriptionLag(_message.Message):
     type: _common_pb2.SubscriptionType
     segments: int
     segments_loaded: int
+    segments_reported: int
     lag: Lag
     settled_messages_per_s: float
     consumers: int
@@ -153,7 +157,7 @@ class SubscriptionLag(_message.Message):
     dead_letter_topic: str
     course: _containers.RepeatedCompositeFieldContainer[CoursePoint]
     kafka_group: bool
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[_Union[_common_pb2.SubscriptionType, str]] = ..., segments: _Optional[int] = ..., segments_loaded: _Optional[int] = ..., lag: _Optional[_Union[Lag, _Mapping]] = ..., settled_messages_per_s: _Optional[float] = ..., consumers: _Optional[int] = ..., dead_letters: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., course: _Optional[_Iterable[_Union[CoursePoint, _Mapping]]] = ..., kafka_group: bool = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[_Union[_common_pb2.SubscriptionType, str]] = ..., segments: _Optional[int] = ..., segments_loaded: _Optional[int] = ..., segments_reported: _Optional[int] = ..., lag: _Optional[_Union[Lag, _Mapping]] = ..., settled_messages_per_s: _Optional[float] = ..., consumers: _Optional[int] = ..., dead_letters: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., course: _Optional[_Iterable[_Union[CoursePoint, _Mapping]]] = ..., kafka_group: bool = ...) -> None: ...
 
 class Lag(_message.Message):
     __slots__ = ("messages", "bytes", "age_ms", "delayed_messages")
@@ -172,6 +176,60 @@ class CoursePoint(_message.Message):
     LAG_FIELD_NUMBER: _ClassVar[int]
     lag: Lag
     def __init__(self, lag: _Optional[_Union[Lag, _Mapping]] = ...) -> None: ...
+
+class ListMemoryUsageRequest(_message.Message):
+    __slots__ = ("contains", "skip", "page_size")
+    CONTAINS_FIELD_NUMBER: _ClassVar[int]
+    SKIP_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    contains: str
+    skip: int
+    page_size: int
+    def __init__(self, contains: _Optional[str] = ..., skip: _Optional[int] = ..., page_size: _Optional[int] = ...) -> None: ...
+
+class ListMemoryUsageResponse(_message.Message):
+    __slots__ = ("tenants", "total", "brokers", "silent_brokers")
+    TENANTS_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    BROKERS_FIELD_NUMBER: _ClassVar[int]
+    SILENT_BROKERS_FIELD_NUMBER: _ClassVar[int]
+    tenants: _containers.RepeatedCompositeFieldContainer[TenantMemory]
+    total: int
+    brokers: _containers.RepeatedCompositeFieldContainer[BrokerMemory]
+    silent_brokers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, tenants: _Optional[_Iterable[_Union[TenantMemory, _Mapping]]] = ..., total: _Optional[int] = ..., brokers: _Optional[_Iterable[_Union[BrokerMemory, _Mapping]]] = ..., silent_brokers: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class TenantMemory(_message.Message):
+    __slots__ = ("tenant", "broker", "bytes", "parts")
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    BROKER_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    tenant: str
+    broker: str
+    bytes: int
+    parts: _containers.RepeatedCompositeFieldContainer[MemoryPart]
+    def __init__(self, tenant: _Optional[str] = ..., broker: _Optional[str] = ..., bytes: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[MemoryPart, _Mapping]]] = ...) -> None: ...
+
+class MemoryPart(_message.Message):
+    __slots__ = ("kind", "bytes")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    bytes: int
+    def __init__(self, kind: _Optional[str] = ..., bytes: _Optional[int] = ...) -> None: ...
+
+class BrokerMemory(_message.Message):
+    __slots__ = ("id", "limit_bytes", "resident_bytes", "charged_bytes")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    RESIDENT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CHARGED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    limit_bytes: int
+    resident_bytes: int
+    charged_bytes: int
+    def __init__(self, id: _Optional[str] = ..., limit_bytes: _Optional[int] = ..., resident_bytes: _Optional[int] = ..., charged_bytes: _Optional[int] = ...) -> None: ...
 
 class SearchMessagesRequest(_message.Message):
     __slots__ = ("topic", "segment", "key", "header", "header_value", "text", "json_path", "json_value", "messages_max", "budget_bytes", "shown_bytes_max")

@@ -49,6 +49,11 @@ class ConsoleStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagResponse.FromString,
                 _registered_method=True)
+        self.ListMemoryUsage = channel.unary_unary(
+                '/geminga.admin.v1.Console/ListMemoryUsage',
+                request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageResponse.FromString,
+                _registered_method=True)
         self.SearchMessages = channel.unary_unary(
                 '/geminga.admin.v1.Console/SearchMessages',
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesRequest.SerializeToString,
@@ -96,6 +101,13 @@ class ConsoleServicer(object):
 
     def ListLag(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListMemoryUsage(self, request, context):
+        """The brokers' memory that is charged to each tenant that the caller may describe, a few seconds ago.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -153,6 +165,11 @@ def add_ConsoleServicer_to_server(servicer, server):
                     servicer.ListLag,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagResponse.SerializeToString,
+            ),
+            'ListMemoryUsage': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListMemoryUsage,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageResponse.SerializeToString,
             ),
             'SearchMessages': grpc.unary_unary_rpc_method_handler(
                     servicer.SearchMessages,
@@ -261,6 +278,33 @@ class Console(object):
             '/geminga.admin.v1.Console/ListLag',
             geminga_dot_admin_dot_v1_dot_console__pb2.ListLagRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_console__pb2.ListLagResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListMemoryUsage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/ListMemoryUsage',
+            geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageResponse.FromString,
             options,
             channel_credentials,
             insecure,
