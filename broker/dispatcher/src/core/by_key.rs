@@ -137,15 +137,16 @@ impl<B: Batch> Core<B> {
             let at = (offset - batch.base()) as u32;
             let hash = batch.key_hash(at);
             let state = self.offsets.state(offset);
+            if state.is_none() && batch.deliver_at(at) > self.terms.now() {
+                let fresh =
+                    self.offsets.next_fresh(offset, batch.end()).filter(|run| run.0 == offset);
+                next = self.park_from(batch, offset, fresh.map_or(next, |run| run.1));
+                continue;
+            }
             let orphaned = state.is_some_and(|state| self.is_orphaned(state));
             self.keys.learn(offset, hash, state, orphaned);
             if let Some(state) = state {
                 claimed.extend(state.is_held().then_some(offset));
-                continue;
-            }
-            let due = batch.deliver_at(at);
-            if due > self.terms.now() {
-                self.park(offset, due);
                 continue;
             }
             let taker = holder.or_else(|| self.keys.taker(hash)).filter(|_| left > 0);

@@ -80,6 +80,9 @@ impl<B: Batch> Core<B> {
         let (messages, due) = distant
             .fold((0_u64, u64::MAX), |(messages, first), due| (messages + 1, due.min(first)));
         if messages == 0 {
+            if self.terms.by_key() {
+                self.keys.learn(start, batch.key_hash((start - batch.base()) as u32), None, false);
+            }
             self.park(start, due_of(start));
             return start + 1;
         }

@@ -41,12 +41,26 @@ impl<B: Batch> Core<B> {
         }
     }
 
+    /// Whether the index has all unsettled messages of a batch as distant. Subscriptions that read side by side each get the batch,
+    /// but only the first has to look at its messages.
+    pub(super) fn is_distant(&self, batch: &B) -> bool {
+        let first = batch.base() - batch.base() % PAGE_OFFSETS;
+        (first..batch.end()).step_by(PAGE_OFFSETS as usize).all(|start| {
+            self.due_page(start).is_some_and(|page| {
+                let (from, end) = (batch.base().max(start), batch.end().min(start + PAGE_OFFSETS));
+                page.first_near(self.offsets.unsettled(from, end), self.near_ms()).0.is_none()
+            })
+        })
+    }
+
     /// Defers the distant messages at the frontier.
     pub(super) fn pass_distant(&mut self) {
         while self.timers.may_go_on() && self.taker().is_some() {
             let from = self.offsets.frontier();
             let end = (from + 1).next_multiple_of(PAGE_OFFSETS);
-            let end = end.min(self.readable_end()).min(self.fresh_until());
+            // A read may have found batches beyond the end that was reported.
+            let read_end = self.reading.queue().next().map_or(0, Batch::end);
+            let end = end.min(self.readable_end().max(read_end)).min(self.fresh_until());
             let end = self.offsets.within(from, end).next().map_or(end, |run| run.0);
             let Some(page) = self.due_page(from) else { return };
             let unsettled = self.offsets.unsettled(from, end);

@@ -84,7 +84,10 @@ impl<B: Batch> Core<B> {
         }
         let mut gone = RangeSet::default();
         for batch in batches {
-            if batch.has_delays() && self.terms.is_shared() {
+            let is_distant = of == ReadOf::Fresh && batch.has_delays() && self.is_distant(&batch);
+            if is_distant {
+                self.timers.note_read(batch.count());
+            } else if batch.has_delays() && self.terms.is_shared() {
                 self.note_delays(&batch);
             }
             if batch.open_txn().is_some() {
@@ -115,7 +118,7 @@ impl<B: Batch> Core<B> {
             if self.terms.scouts() {
                 self.scout_batch(&batch);
             }
-            if matches!(of, ReadOf::Fresh | ReadOf::Replay) {
+            if matches!(of, ReadOf::Fresh | ReadOf::Replay) && !is_distant {
                 self.take_up_delays(&batch);
             }
             self.reading.add(of, batch, &self.offsets);
