@@ -319,6 +319,14 @@ async fn share_while_held(shared: &Context, segment: &Segment, bytes: u64) -> Op
     None
 }
 
+/// Whether more credit would only fill HTTP/2's buffers: batches wait for the segment, or the tenant is beyond its share of memory.
+pub(super) fn needs_narrow_window(segment: &Segment, sender: &Connection) -> bool {
+    sender.has_window()
+        && (segment.rates().publish().iter().flatten().any(|rate| rate.has_queue())
+            || segment.ledger().holds_publishes()
+            || sender.tenant().has_too_many_publishes())
+}
+
 /// Whether a sender that has batches in flight must wait for their answers before it sends more. That is so while its tenant is
 /// ahead of others (S8), and for the last quarter of the broker's budget: segments that stall must leave space for the others.
 pub(crate) fn stops_pipelining(shared: &Context, tenant: &Tenant) -> bool {

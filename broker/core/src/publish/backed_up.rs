@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// A stream of small batches is charged only after it has not caught up for this long.
-const GRACE: Duration = Duration::from_secs(1);
+const GRACE: Duration = Duration::from_millis(200);
 
 /// Runs a stream until it has ended.
 pub(crate) async fn serve(

@@ -100,8 +100,12 @@ struct Totals {
 }
 
 impl Window {
-    pub(super) fn new(batches: u64, bytes: u64) -> Self {
-        let granted = Totals { batches, bytes };
+    /// The size of a narrow window, which keeps waiting batches in their client.
+    const NARROW_BYTES: u64 = 256 << 10;
+
+    pub(super) fn new(batches: u64, bytes: u64, is_narrow: bool) -> Self {
+        let first = if is_narrow { bytes.min(Self::NARROW_BYTES) } else { bytes };
+        let granted = Totals { batches, bytes: first };
         Self { batches, bytes, taken: Totals::default(), answered: Totals::default(), granted }
     }
 
@@ -127,15 +131,19 @@ impl Window {
     }
 
     /// New totals if they rose by a quarter of the window or more; smaller steps are not worth a frame.
-    pub(super) fn grant(&mut self) -> Option<PublishCredit> {
+    pub(super) fn grant(&mut self, is_narrow: impl FnOnce() -> bool) -> Option<PublishCredit> {
+        let wide = self.next_totals(self.bytes)?;
+        self.granted =
+            if is_narrow() { self.next_totals(self.bytes.min(Self::NARROW_BYTES))? } else { wide };
+        Some(self.granted())
+    }
+
+    fn next_totals(&self, window_bytes: u64) -> Option<Totals> {
         let batches = self.answered.batches + self.batches;
-        let bytes = self.answered.bytes + self.bytes;
+        let bytes = self.granted.bytes.max(self.answered.bytes + window_bytes);
         let worth = (batches - self.granted.batches) * 4 >= self.batches
-            || (bytes - self.granted.bytes) * 4 >= self.bytes;
-        worth.then(|| {
-            self.granted = Totals { batches, bytes };
-            self.granted()
-        })
+            || (bytes - self.granted.bytes) * 4 >= window_bytes;
+        worth.then_some(Totals { batches, bytes })
     }
 }
 
@@ -145,10 +153,24 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_narrow_window_widens_with_the_next_answer_and_no_credit_is_taken_back() {
+        let mut window = Window::new(100, 8 << 20, true);
+        assert_eq!(window.granted().granted_bytes, Window::NARROW_BYTES);
+        let mut answer = |bytes: u64, is_narrow: bool| {
+            assert!(window.take(bytes));
+            window.answered(bytes);
+            window.grant(|| is_narrow).map(|credit| credit.granted_bytes)
+        };
+        assert_eq!(answer(1 << 20, true), Some((1 << 20) + Window::NARROW_BYTES));
+        assert_eq!(answer(1 << 20, false), Some(10 << 20));
+        assert_eq!(answer(4 << 20, true), None);
+    }
+
     proptest! {
         #[test]
-        fn a_producer_within_its_credit_is_never_refused_nor_stuck(sizes in prop::collection::vec(0u64..900, 1..200)) {
-            let mut window = Window::new(8, 1_000);
+        fn a_producer_within_its_credit_is_never_refused_nor_stuck(sizes in prop::collection::vec(0u64..900_000, 1..200)) {
+            let mut window = Window::new(8, 1_000_000, sizes[0].is_multiple_of(2));
             let (mut granted, mut sent) = (window.granted(), (0u64, 0u64));
             let mut in_flight = std::collections::VecDeque::new();
             for size in sizes {
@@ -157,7 +179,7 @@ mod tests {
                         return Err(TestCaseError::fail("stuck: nothing in flight and no credit"));
                     };
                     window.answered(answered);
-                    if let Some(more) = window.grant() {
+                    if let Some(more) = window.grant(|| size.is_multiple_of(2)) {
                         prop_assert!(more.granted_batches >= granted.granted_batches);
                         prop_assert!(more.granted_bytes >= granted.granted_bytes);
                         granted = more;
@@ -173,9 +195,9 @@ mod tests {
 
     #[test]
     fn one_batch_more_than_granted_is_noticed() {
-        let mut window = Window::new(2, 100);
+        let mut window = Window::new(2, 100, false);
         assert!(window.take(1) && window.take(1) && !window.take(1));
-        let mut window = Window::new(100, 10);
+        let mut window = Window::new(100, 10, false);
         assert!(window.take(10) && !window.take(1));
     }
 }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
 use super::{
+    admission::needs_narrow_window,
     check_layout, check_route, elsewhere,
     exclusive::Waiting,
     order::Window,
@@ -165,7 +166,8 @@ async fn open_stream<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin>(
     };
     slot.named(&producer.id);
     let limits = &shared.config.limits;
-    let window = Window::new(limits.publish_window_batches, limits.publish_window_bytes);
+    let is_narrow = needs_narrow_window(&segment, &connection);
+    let window = Window::new(limits.publish_window_batches, limits.publish_window_bytes, is_narrow);
     let granted = window.granted();
     let greeting = PublishOpened {
         producer_name: producer.name.clone(),

@@ -22,7 +22,7 @@ use geminga_runtime::waits::{Alarm, PollFilter, PollOnWake};
 use tokio::{task::coop, time::Instant};
 
 use super::{
-    admission::{Overload, Reserved, stops_pipelining},
+    admission::{Overload, Reserved, needs_narrow_window, stops_pipelining},
     batch::{self, has_keys},
     joins::Admitted,
     keys,
@@ -177,7 +177,8 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
                 }
                 Event::Answer(outcome) => {
                     self.answer(outbox, outcome)?;
-                    if let Some(credit) = self.window.grant() {
+                    let is_narrow = || needs_narrow_window(&segment, &self.connection);
+                    if let Some(credit) = self.window.grant(is_narrow) {
                         outbox.push(reply(Reply::Credit(credit)), 0);
                     }
                 }

@@ -34,6 +34,11 @@ impl PublishRate {
         self.bucket.give_back(self.account, amount);
     }
 
+    /// Whether a batch waits for it.
+    pub(crate) fn has_queue(&self) -> bool {
+        self.turn.try_lock().is_err()
+    }
+
     /// Takes what a batch needs, if the rate lets it pass and no other batch waits.
     pub(crate) fn try_pass(&self, messages: u64, bytes: u64) -> bool {
         let Ok(_turn) = self.turn.try_lock() else { return false };

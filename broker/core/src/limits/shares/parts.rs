@@ -135,6 +135,10 @@ impl Shares {
 }
 
 impl Tenant {
+    pub(crate) fn has_too_many_publishes(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.exceeds(Part::Publishes, 0))
+    }
+
     /// Whether it has borrowed as much again as the part for deliveries.
     pub(crate) fn borrows_for_unsent(&self) -> bool {
         self.holder
