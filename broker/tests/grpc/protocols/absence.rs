@@ -49,7 +49,9 @@ pub(super) async fn a_broker_without_the_store_steps_aside_for_another_and_retur
     let refused = refused.expect_err("it serves nothing");
     assert!(reason(&refused) == Reason::ShuttingDown && refused.message().contains(why));
     let late = client.publish(segment, "late").await;
-    assert!(matches!(late, Err(Refused::Retriable | Refused::Closed)), "{late:?}");
+    // The segment may end before the connection does.
+    let expected = [Refused::Retriable, Refused::Closed, Reason::SegmentFenced.into()];
+    assert!(expected.map(Err).contains(&late), "{late:?}");
     for port in
         [cut.kafka_address(), cut.pulsar_address(), cut.amqp_address()].into_iter().flatten()
     {

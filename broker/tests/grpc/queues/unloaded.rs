@@ -178,7 +178,10 @@ async fn a_split_knows_the_publishers_from_before_an_unload() {
 
 #[tokio::test]
 async fn a_delayed_message_becomes_lag_while_its_segment_is_unloaded() {
-    let (_cluster, client) = unloaded_with(QueueSettings::default(), Policies::default()).await;
+    let cluster = Cluster::start_as(eager).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    create(&client, QueueSettings::default()).await.expect("created");
     let delayed = |ms: u64| Message {
         deliver_at_ms: Some(SystemClock.now().0 + ms),
         ..numbered(0..1).remove(0)
@@ -187,7 +190,7 @@ async fn a_delayed_message_becomes_lag_while_its_segment_is_unloaded() {
     eventually("one is due", async || {
         let row = lag(&client).await;
         row.segments_loaded == 0
-            && row.lag.is_some_and(|lag| (lag.messages, lag.delayed_messages) == (5, 1))
+            && row.lag.is_some_and(|lag| (lag.messages, lag.delayed_messages) == (2, 1))
     })
     .await;
 }
