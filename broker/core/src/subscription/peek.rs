@@ -43,7 +43,7 @@ pub(super) async fn peek_here(
     let mut bytes = PEEK_BYTES_MAX.min(context.config.limits.outbox_bytes_max);
     let (mut deliveries, mut at, mut left, mut skipped) = (Vec::new(), from, most, 0);
     let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
-    let _turn = context.large_reads.turn(read_budget::reader_of(segment, None), batch_bytes).await;
+    let turn = context.large_reads.turn(read_budget::reader_of(segment, None), batch_bytes).await;
     let skip_until = Instant::now() + PEEK_SKIP_MAX;
     while left > 0 && bytes > 0 && at < stable && (skipped == 0 || Instant::now() < skip_until) {
         let read = ledger.read_for(format, Offset(at), bytes, (left + skipped) as usize).await;
@@ -62,7 +62,8 @@ pub(super) async fn peek_here(
                 (at, skipped) = (stored.end().0, skipped + u64::from(stored.header.count));
                 continue;
             }
-            let delivery = cut(as_stored(stored), at, left);
+            let mut delivery = cut(as_stored(stored), at, left);
+            turn.attach(&mut delivery.payload);
             left -= delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
             bytes = bytes.saturating_sub(stored.payload.len() + delivery.schedule_bytes());
             let last = delivery.deliver.last().filter(|_| left == 0);
