@@ -169,6 +169,11 @@ impl Exchange {
             consume_budget().await;
             loaded.insert(segment.id());
             add(segment.id().topic, segment.ledger().stats().stored_bytes);
+            // No publish fills the open ledgers of a full tenant, so nothing else would close them soon.
+            if context.services.totals.check_storage(segment.topic().namespace().tenant()).is_err()
+            {
+                segment.ledger().free_space();
+            }
         }
         for (id, segment) in unloaded {
             consume_budget().await;

@@ -10,7 +10,10 @@ use geminga_proto::{
         DescribeTenantRequest, SetPoliciesRequest, SplitSegmentRequest, UpdateTopicRequest,
     },
     reason::Reason,
-    v1::{HeldBy, Partitioner, Policies, PublishRequest, Reject, SubscriptionType, settle::Verb},
+    v1::{
+        HeldBy, Partitioner, Policies, PublishRequest, Reject, SubscriptionType, WatchRequest,
+        settle::Verb,
+    },
 };
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -192,6 +195,16 @@ async fn stored_bytes_add_up_across_brokers_and_a_deletion_frees_them() {
 }
 
 #[tokio::test]
+async fn a_full_tenant_publishes_again_when_retention_has_freed_its_open_ledger() {
+    let (_cluster, client) =
+        one_broker(Policies { tenant_stored_bytes_max: Some(500), ..Policies::default() }, 1).await;
+    publish(&client, TOPIC, 0, 1_000).await.expect("stored");
+    until_refused(&client, 0).await;
+    set(&client, TOPIC, Policies { retention_ms: Some(0), ..Policies::default() }, &[]).await;
+    eventually("it publishes again", async || publish(&client, TOPIC, 0, 1).await.is_ok()).await;
+}
+
+#[tokio::test]
 async fn consumers_and_dead_letters_go_on_at_a_tenants_totals() {
     let (_cluster, client) =
         one_broker(Policies { tenant_segments_max: Some(1), ..Policies::default() }, 1).await;
@@ -220,6 +233,10 @@ async fn connections_add_up_across_brokers_without_those_that_relay_or_administe
     let second = Client::of(&pair.other).await;
     eventually("the other broker knows", async || used(&second).await == 1).await;
     assert_eq!(refused(publish(&second, TOPIC, remote, 1).await), Reason::TenantLimit);
+    let watch =
+        WatchRequest { topic: TOPIC.into(), action: "publish".into(), ..Default::default() };
+    let lookup = second.discovery().watch(watch).await;
+    lookup.expect("an SDK looks up on a connection of its own");
     another_tenant_publishes(&second).await;
     drop(first);
     eventually("it is free", async || publish(&second, TOPIC, remote, 1).await.is_ok()).await;

@@ -45,6 +45,11 @@ pub trait Authorized: std::fmt::Debug {
         false
     }
 
+    /// Whether the request only asks where a topic is, whatever permission it needs.
+    fn is_lookup(&self) -> bool {
+        false
+    }
+
     /// Every (action, resource) pair.
     ///
     /// # Errors
@@ -299,6 +304,10 @@ impl Authorized for OpenConsume {
 }
 
 impl Authorized for WatchRequest {
+    fn is_lookup(&self) -> bool {
+        true
+    }
+
     /// A lookup that states its purpose is checked for that purpose, so that the first refusal names the missing grant.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(vec![match (self.action.as_str(), self.subscription.as_str()) {

@@ -206,6 +206,8 @@ pub(crate) struct Seen {
 pub(crate) struct Rest {
     pub until_ms: Option<u64>,
     pub waiting_messages: u64,
+    /// Their exact size, if a length limit counts it.
+    pub waiting_bytes: Option<u64>,
     /// The subscription's setting; 0: it does not expire.
     pub expires_ms: u64,
     /// It holds for this end of the log, and this revision of the settings.

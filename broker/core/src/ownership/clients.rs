@@ -23,13 +23,17 @@ impl Segment {
 
     /// Notes a pull, a settle or a commit.
     pub(crate) fn note_consumer_call(&self) {
-        self.has_consumer_call.store(true, Ordering::Relaxed);
         self.ledger().note_clients(CONSUMER_COUNTS_FOR);
     }
 
-    /// Whether a message may have been delivered since the load.
-    pub(crate) fn has_had_consumers(&self) -> bool {
-        self.has_consumer_call.load(Ordering::Relaxed)
+    /// Notes the delivery of a batch that ends at this offset.
+    pub(crate) fn note_delivery(&self, end: u64) {
+        self.delivered_below.fetch_max(end, Ordering::Relaxed);
+    }
+
+    /// No owner has delivered a message from this offset on.
+    pub(crate) fn never_delivered_from(&self) -> u64 {
+        self.delivered_below.load(Ordering::Relaxed).max(self.undelivered_from())
     }
 }
 

@@ -41,8 +41,8 @@ pub(crate) struct Segment {
     ledger: ManagedLedger,
     /// No earlier owner has delivered a message from this offset on.
     undelivered_from: u64,
-    /// A consumer has called since the load.
-    pub(super) has_consumer_call: AtomicBool,
+    /// The end of the batches that were delivered since the load.
+    pub(super) delivered_below: AtomicU64,
     /// The time for which each subscription that expires had been unused at the load.
     idle_at_load: Mutex<BTreeMap<SubscriptionId, Duration>>,
     policy_version: Mutex<PolicyVersion>,
@@ -144,7 +144,7 @@ impl Segment {
             id,
             topic,
             undelivered_from: summary.map_or(ledger.next_offset().0, |it| it.undelivered_from),
-            has_consumer_call: AtomicBool::new(false),
+            delivered_below: AtomicU64::new(0),
             idle_at_load: Mutex::new(idle.collect()),
             policy_version: Mutex::default(),
             _memory: memory,

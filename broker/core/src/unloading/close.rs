@@ -113,6 +113,7 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
         (cursor.mark_delete_next, cursor.holes) =
             (next.0, u32::try_from(settled.runs()).unwrap_or(u32::MAX));
         cursor.waiting_messages = rest.map(|rest| rest.waiting_messages);
+        cursor.bytes = rest.and_then(|rest| rest.waiting_bytes).unwrap_or(cursor.bytes);
         if let Some(rest) = rest.filter(|rest| rest.expires_ms > 0) {
             let idle_ms = *cursor.idle_ms.insert(dispatchers.idle_for(id).as_millis() as u64);
             // The owner of segment 0 deletes it.
@@ -122,14 +123,12 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
         }
     }
     let timer_ms = timers.into_iter().min();
-    let undelivered_from =
-        if segment.has_had_consumers() { log.next_offset } else { segment.undelivered_from() };
     let mut summary = SegmentSummary {
         cursors,
         timer_ms,
         settings_revision,
         policies_hash,
-        undelivered_from,
+        undelivered_from: segment.never_delivered_from(),
         ..log
     };
     let expires_ms = resting.values().map(|rest| rest.expires_ms).filter(|ms| *ms > 0).min();

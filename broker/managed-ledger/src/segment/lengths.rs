@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use geminga_proto::ids::SubscriptionId;
+use geminga_proto::ids::{Offset, SubscriptionId};
 use parking_lot::Mutex;
 
 use super::{ManagedLedger, owner::Owner};
@@ -51,6 +51,14 @@ impl ManagedLedger {
 }
 
 impl Owner {
+    /// The end of the log at the unload, and the bytes that waited then; none after a seek back. Until the dispatcher has counted
+    /// them again, the only other figure is the stored size, which is larger.
+    fn bytes_at_unload(&self, id: SubscriptionId, mark: Offset) -> Option<(Offset, u64)> {
+        let summary = self.shared.summary_at_load.as_ref()?;
+        let cursor = summary.cursors.iter().find(|cursor| cursor.subscription == id.0)?;
+        (cursor.mark_delete_next <= mark.0).then_some((Offset(summary.next_offset), cursor.bytes))
+    }
+
     /// The refusal by the first subscription that has no capacity for the batch. Batches in flight count as waiting, and use up
     /// the credit that the dispatcher has reported.
     pub(super) fn refusal_by_length(&self, batch: &PublishBatch) -> Option<PublishError> {
@@ -79,6 +87,10 @@ impl Owner {
             if limit.bytes.is_some() {
                 let stored = bytes_from(from);
                 waiting.bytes += stored.part(waiting.messages.min(stored.messages)).bytes;
+                if let Some((end, bytes)) = self.bytes_at_unload(*id, mark).filter(|it| from < it.0)
+                {
+                    waiting.bytes = waiting.bytes.min(bytes + bytes_from(end).bytes);
+                }
                 waiting.bytes += self.publishing.bytes_in_flight();
             }
             let credit = reported.filter(|_| !is_delayed).map_or(0, |one| one.credit);

@@ -250,7 +250,19 @@ impl Owner {
             && (half < self.shared.view.log_start()
                 || (erases && open.base_offset < list.compacted_to)
                 || (self.shared.view.open_bytes() >= WASTE_BYTES_MIN
-                    && self.decide_by(policy, |now| plan::frees_open(now, counts))))
+                    && self.is_open_ledger_drained()))
+    }
+
+    /// Whether it has messages, and neither a subscription nor the retention keeps any.
+    fn is_open_ledger_drained(&self) -> bool {
+        let (policy, counts) = (self.shared.policy.borrow().clone(), self.publishing.counts());
+        counts.records > 0 && self.decide_by(policy, |now| plan::frees_open(now, counts))
+    }
+
+    pub(super) fn roll_if_drained(&mut self) {
+        if self.is_open_ledger_drained() {
+            self.publishing.lane.want_roll();
+        }
     }
 
     /// Settles the messages below the log start for every subscription, including delayed ones.
@@ -276,6 +288,11 @@ fn first_offset_at_upgrade(list: &List) -> Offset {
 }
 
 impl ManagedLedger {
+    /// Has a drained open ledger closed and trimmed, however small it is. This is only a request; the caller repeats it if needed.
+    pub fn free_space(&self) {
+        let _asked_again_later = self.commands.try_send(super::Command::FreeSpace);
+    }
+
     /// The first offset of the log as trims left it before the cluster stored a log start.
     #[must_use]
     pub fn first_offset_at_upgrade(&self) -> Offset {

@@ -207,6 +207,7 @@ enum Command {
     State(oneshot::Sender<LogState>),
     /// Find out which of the oldest messages of this subscription are delayed.
     LookForDelays(SubscriptionId),
+    FreeSpace,
     /// Close this ledger and go on in the next, if it is open.
     Roll(LedgerId),
     /// Roll the open ledgers that would span more zones on these bookies.

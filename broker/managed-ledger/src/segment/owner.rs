@@ -301,6 +301,7 @@ impl Owner {
             Command::Compact(watcher) => self.compact_now(watcher),
             Command::State(answer) => drop(answer.send(self.log_state())),
             Command::LookForDelays(id) => self.look_for_delays(Some(id)),
+            Command::FreeSpace => self.roll_if_drained(),
             Command::Roll(ledger) => {
                 roll(&mut self.publishing.lane, ledger);
                 roll(&mut self.settling.lane, ledger);
@@ -463,6 +464,7 @@ impl Owner {
                 | Command::DoDueWork(_)
                 | Command::Unload(_)
                 | Command::LookForDelays(_)
+                | Command::FreeSpace
                 | Command::EndTransaction(_)
                 | Command::ProducerStored(..) => {}
                 Command::Close(answer) => drop(answer.send(())),

@@ -198,15 +198,29 @@ async fn a_delayed_message_becomes_lag_while_its_segment_is_unloaded() {
 #[tokio::test]
 async fn an_unload_marks_as_redelivered_only_what_a_consumer_may_have_seen() {
     let (_cluster, client) = unloaded_with(with_ttl(DAY_MS), Policies::default()).await;
-    for was_seen in [false, true] {
+    send(&client, numbered(3..4)).await.expect("sent");
+    for were_seen in [&[false][..], &[true, false]] {
         unloaded(&client).await;
         let open = OpenConsume { create_at: None, as_queue: true, ..open_consume(TOPIC, "s") };
         let mut consumer = client.open_consumer(open).await.expect("opened");
-        consumer.credit(3, 1 << 20).await;
-        let delivery = types::delivery(&mut consumer).await;
-        assert_eq!(delivery.redelivered, was_seen);
+        consumer.credit(2 + were_seen.len() as u64, 1 << 20).await;
+        for was_seen in were_seen {
+            assert_eq!(types::delivery(&mut consumer).await.redelivered, *was_seen);
+        }
         assert!(is_loaded(&client, TOPIC).await);
         consumer.send(geminga_proto::v1::consume_frame::Frame::Leave(Default::default())).await;
         while consumer.reply().await.is_ok_and(|reply| reply.is_some()) {}
+    }
+}
+
+#[tokio::test]
+async fn a_limit_of_bytes_counts_no_storage_overhead_after_a_load() {
+    let (backlog_max_bytes, overflow) = (Some(6), Overflow::Reject.into());
+    let queue = QueueSettings { backlog_max_bytes, overflow, ..QueueSettings::default() };
+    let (_cluster, client) = unloaded_with(queue, Policies::default()).await;
+    for fits in [true, false] {
+        unloaded(&client).await;
+        let message = Message { value: Some("def".into()), ..Message::default() };
+        assert_eq!(send(&client, vec![message]).await.is_ok(), fits);
     }
 }

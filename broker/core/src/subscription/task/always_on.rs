@@ -56,6 +56,8 @@ impl Dispatcher {
         Some(Rest {
             until_ms: self.core.next_time(),
             waiting_messages: length.messages,
+            waiting_bytes: (queue.backlog_max_bytes.is_some() && length.scouted >= length.end)
+                .then_some(length.bytes),
             expires_ms: queue.expires_ms,
             end: length.end,
             revision: *revision,

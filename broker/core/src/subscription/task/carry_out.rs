@@ -100,6 +100,7 @@ impl Dispatcher {
         let stored = &delivery.batch.stored;
         let header = &stored.header;
         let bytes = stored.payload.len();
+        self.segment.note_delivery(stored.end().0);
         self.throttle.take(delivery.messages, bytes as u64);
         self.core.on_rate_wait(self.throttle.wait_ms());
         self.shared.metrics.dispatch_messages.inc_by(delivery.messages);
