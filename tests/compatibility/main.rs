@@ -91,6 +91,12 @@ async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_totals_and_an_unloaded_segment_opens_whole() {
+    let directory = samples::TOTALS.unpacked();
+    compare(&samples::TOTALS, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

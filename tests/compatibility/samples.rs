@@ -90,6 +90,8 @@ pub(crate) const RESTORED: Sample = sample!("273f550", "restored");
 pub(crate) const ACTIVE: Sample = sample!("308a80d", "active");
 /// A Kafka ACL entry that reserves the transactional id `reserved`.
 pub(crate) const ACLS: Sample = sample!("bb12fab", "acls");
+/// A tenant's totals, and the summary of an unloaded segment.
+pub(crate) const TOTALS: Sample = sample!("6ac9ca9", "totals");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
