@@ -70,10 +70,14 @@ const (
 	ReasonSubscriptionFull Reason = "SUBSCRIPTION_FULL"
 	// ReasonInvalidFilter: The filter has a syntax error, or is too long; the error details give the position.
 	ReasonInvalidFilter Reason = "INVALID_FILTER"
-	// ReasonRateLimited: The topic's publish rate limit is exceeded; nothing of the batch was stored.
+	// ReasonRateLimited: The publish rate limit of the topic or its tenant is exceeded; nothing of the batch was stored.
 	ReasonRateLimited Reason = "RATE_LIMITED"
 	// ReasonTooManyTopics: The namespace has reached its limit of topics.
 	ReasonTooManyTopics Reason = "TOO_MANY_TOPICS"
+	// ReasonTenantLimit: The tenant has reached its limit of segments, namespaces or connections.
+	ReasonTenantLimit Reason = "TENANT_LIMIT"
+	// ReasonStorageQuota: The tenant has reached its limit of stored bytes; nothing of the batch was stored.
+	ReasonStorageQuota Reason = "STORAGE_QUOTA"
 	// ReasonTooManySubscriptions: The topic has reached its limit of subscriptions.
 	ReasonTooManySubscriptions Reason = "TOO_MANY_SUBSCRIPTIONS"
 	// ReasonTooManyStreams: The connection or the server has reached its limit of streams.
@@ -185,8 +189,10 @@ var reasons = map[Reason]reasonFacts{
 	ReasonBacklogQuota:         {codes.ResourceExhausted, RetrySafe, "The backlog of the segment's slowest subscription exceeds its quota; nothing of the batch was stored.", "Let the subscription catch up, delete it, or change the policy: geminga sub explain, geminga policy set."},
 	ReasonSubscriptionFull:     {codes.ResourceExhausted, RetrySafe, "The batch does not fit within a subscription's length limit; nothing of it was stored, and the error details say how much fits.", "Let the subscription catch up, or change its limit: geminga sub explain, geminga sub update."},
 	ReasonInvalidFilter:        {codes.InvalidArgument, RetryNever, "The filter has a syntax error, or is too long; the error details give the position.", "Correct the filter at the position that the message names."},
-	ReasonRateLimited:          {codes.ResourceExhausted, RetrySafe, "The topic's publish rate limit is exceeded; nothing of the batch was stored.", "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set."},
+	ReasonRateLimited:          {codes.ResourceExhausted, RetrySafe, "The publish rate limit of the topic or its tenant is exceeded; nothing of the batch was stored.", "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set."},
 	ReasonTooManyTopics:        {codes.ResourceExhausted, RetrySafe, "The namespace has reached its limit of topics.", "Delete unused topics, or change the policy: geminga policy set."},
+	ReasonTenantLimit:          {codes.ResourceExhausted, RetrySafe, "The tenant has reached its limit of segments, namespaces or connections.", "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."},
+	ReasonStorageQuota:         {codes.ResourceExhausted, RetrySafe, "The tenant has reached its limit of stored bytes; nothing of the batch was stored.", "Delete topics, shorten their retention, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."},
 	ReasonTooManySubscriptions: {codes.ResourceExhausted, RetrySafe, "The topic has reached its limit of subscriptions.", "Delete unused subscriptions, or change the policy: geminga policy set."},
 	ReasonTooManyStreams:       {codes.ResourceExhausted, RetrySafe, "The connection or the server has reached its limit of streams.", "Close unused streams."},
 	ReasonConsumerExists:       {codes.FailedPrecondition, RetrySafe, "The exclusive subscription already has a consumer.", "Stop the other consumer, or use another subscription."},

@@ -37,6 +37,8 @@ __all__ = [
     "InvalidFilter",
     "RateLimited",
     "TooManyTopics",
+    "TenantLimit",
+    "StorageQuota",
     "TooManySubscriptions",
     "TooManyStreams",
     "ConsumerExists",
@@ -367,11 +369,11 @@ class InvalidFilter(Refused):
 
 
 class RateLimited(Refused):
-    """The topic's publish rate limit is exceeded; nothing of the batch was stored."""
+    """The publish rate limit of the topic or its tenant is exceeded; nothing of the batch was stored."""
 
     reason = "RATE_LIMITED"
     retry = Retry.SAFE
-    meaning = "The topic's publish rate limit is exceeded; nothing of the batch was stored."
+    meaning = "The publish rate limit of the topic or its tenant is exceeded; nothing of the batch was stored."
     advice = "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set."
 
 
@@ -382,6 +384,24 @@ class TooManyTopics(Refused):
     retry = Retry.SAFE
     meaning = "The namespace has reached its limit of topics."
     advice = "Delete unused topics, or change the policy: geminga policy set."
+
+
+class TenantLimit(Refused):
+    """The tenant has reached its limit of segments, namespaces or connections."""
+
+    reason = "TENANT_LIMIT"
+    retry = Retry.SAFE
+    meaning = "The tenant has reached its limit of segments, namespaces or connections."
+    advice = "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."
+
+
+class StorageQuota(Refused):
+    """The tenant has reached its limit of stored bytes; nothing of the batch was stored."""
+
+    reason = "STORAGE_QUOTA"
+    retry = Retry.SAFE
+    meaning = "The tenant has reached its limit of stored bytes; nothing of the batch was stored."
+    advice = "Delete topics, shorten their retention, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."
 
 
 class TooManySubscriptions(Refused):
