@@ -897,6 +897,70 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: one broker's memory alarm lasts, and another's comes again and again
+    interval: 1m
+    input_series:
+      - series: geminga_broker_memory_alarm{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0x2 1x15
+      - series: geminga_broker_memory_alarms_total{geminga_cluster="a", geminga_role="broker", instance="broker-1"}
+        values: 0+4x17
+    alert_rule_test:
+      - alertname: GemingaMemoryAlarm
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-0}
+            exp_annotations:
+              summary: "a: broker-0 is short of memory, and holds back its largest tenants"
+              runbook: docs/operate/alerts.md#gemingamemoryalarm
+          - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: broker, instance: broker-1}
+            exp_annotations:
+              summary: "a: broker-1 is short of memory, and holds back its largest tenants"
+              runbook: docs/operate/alerts.md#gemingamemoryalarm
+
+  - name: a broker has one short memory alarm
+    interval: 1m
+    input_series:
+      - series: geminga_broker_memory_alarm{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0x5 1 0x30
+      - series: geminga_broker_memory_alarms_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0x5 1x31
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaMemoryAlarm", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a tenant has nearly all its segments
+    interval: 1m
+    input_series:
+      - series: geminga_broker_tenant_usage{geminga_cluster="a", geminga_role="broker", instance="broker-0", tenant="acme", policy="tenant_segments_max"}
+        values: 95x15
+      - series: geminga_broker_tenant_limit{geminga_cluster="a", geminga_role="broker", instance="broker-0", tenant="acme", policy="tenant_segments_max"}
+        values: 100x15
+      - series: geminga_broker_tenant_usage{geminga_cluster="a", geminga_role="broker", instance="broker-1", tenant="acme", policy="tenant_segments_max"}
+        values: 95x15
+      - series: geminga_broker_tenant_limit{geminga_cluster="a", geminga_role="broker", instance="broker-1", tenant="acme", policy="tenant_segments_max"}
+        values: 100x15
+    alert_rule_test:
+      - alertname: GemingaTenantNearLimit
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, tenant: acme, policy: tenant_segments_max}
+            exp_annotations:
+              summary: "a: the tenant acme uses 95% of tenant_segments_max"
+              runbook: docs/operate/alerts.md#gemingatenantnearlimit
+
+  - name: a tenant uses its whole rate
+    interval: 1m
+    input_series:
+      - series: geminga_broker_tenant_usage{geminga_cluster="a", geminga_role="broker", instance="broker-0", tenant="acme", policy="tenant_publish_bytes_per_s"}
+        values: 100x30
+      - series: geminga_broker_tenant_limit{geminga_cluster="a", geminga_role="broker", instance="broker-0", tenant="acme", policy="tenant_publish_bytes_per_s"}
+        values: 100x30
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaTenantNearLimit", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
+
   - name: the newest backup is two hours old
     interval: 1m
     input_series:

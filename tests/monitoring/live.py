@@ -162,6 +162,7 @@ def make_traffic(processes: Processes, geminga: str) -> None:
 
     shipped.run(geminga, "topic", "create", "slow")
     shipped.run(geminga, "policy", "set", "public/default/slow", "--deliver-messages-per-s=1")
+    shipped.run(geminga, "policy", "set", "public", "--tenant-segments-max=1000")
     for _ in range(3):  # a batch is delivered whole, and the next one waits that off
         produce("slow", 1000)
     processes.start("audit", geminga, "consume", "slow", "--subscription=audit", "--from=earliest")

@@ -166,6 +166,29 @@ groups:
             {{ $labels.geminga_cluster }}: {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit
           runbook: docs/operate/alerts.md#gemingamemorynearlimit
 
+      - alert: GemingaMemoryAlarm
+        expr: >-
+          geminga_broker_memory_alarm{geminga_cluster=~".*"} > 0
+          or increase(geminga_broker_memory_alarms_total{geminga_cluster=~".*"}[3m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} is short of memory, and holds back its largest tenants
+          runbook: docs/operate/alerts.md#gemingamemoryalarm
+
+      - alert: GemingaTenantNearLimit
+        expr: >-
+          max by (geminga_cluster, tenant, policy) (
+            geminga_broker_tenant_usage{geminga_cluster=~".*", policy=~".*_max"} / geminga_broker_tenant_limit{geminga_cluster=~".*"}
+          ) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: the tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of {{ $labels.policy }}
+          runbook: docs/operate/alerts.md#gemingatenantnearlimit
+
       - alert: GemingaClientsRefusedForMemory
         expr: increase(geminga_broker_memory_refusals_total{geminga_cluster=~".*"}[15m]) > 0
         labels: {severity: warning}
