@@ -990,6 +990,74 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  tenantConnectionsMax:
+                    description: Maximum client connections of a tenant. Cannot be set on a namespace or a topic.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantDeliverBytesPerS:
+                    description: >-
+                      Delivery rate limit of a whole tenant, in payload bytes per second. Cannot be
+                      set on a namespace or a topic.
+                    format: int64
+                    maximum: 1.152921504606847e+18
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantDeliverMessagesPerS:
+                    description: >-
+                      Delivery rate limit of a whole tenant, in messages per second. Cannot be set on
+                      a namespace or a topic.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantNamespacesMax:
+                    description: Maximum namespaces of a tenant. Cannot be set on a namespace or a topic.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantPublishBytesPerS:
+                    description: >-
+                      Publish rate limit of a whole tenant, in payload bytes per second. Cannot be
+                      set on a namespace or a topic.
+                    format: int64
+                    maximum: 1.152921504606847e+18
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantPublishMessagesPerS:
+                    description: >-
+                      Publish rate limit of a whole tenant, in messages per second. Cannot be set on
+                      a namespace or a topic.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantSegmentsMax:
+                    description: >-
+                      Maximum segments of a tenant's topics together. Cannot be set on a namespace or
+                      a topic.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  tenantStoredBytesMax:
+                    description: >-
+                      Maximum bytes that a tenant's topics store together; publishes are refused
+                      above it. Cannot be set on a namespace or a topic.
+                    format: int64
+                    maximum: 1.152921504606847e+18
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   topicsMax:
                     description: Maximum topics per namespace; cannot be set on a topic.
                     format: int64
