@@ -170,7 +170,9 @@ fn holds(found: &Value, recorded: &Value, place: &str) -> Result<(), String> {
                 let no_value = name == "value" && recorded == "" && found.is_null();
                 // A ledger that is written while asking begins with an entry that the first release did not write (M5).
                 let with_birth = name == "bytes" && found.as_u64() > recorded.as_u64();
-                if no_value || with_birth {
+                // Earlier releases knew no offsets of a segment that was not loaded.
+                let was_unknown = name.ends_with("_offset") && recorded.is_null();
+                if no_value || with_birth || was_unknown {
                     Ok(())
                 } else {
                     holds(found, recorded, &format!("{place}.{name}"))

@@ -1,4 +1,4 @@
-//! What each tenant uses in the whole cluster, as the brokers last reported it, and the refusals at its totals.
+//! Each tenant's use in the whole cluster, as the brokers last reported it, and the refusals at its totals.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -47,7 +47,7 @@ pub(crate) struct Admission {
     messages: u32,
     payload_bytes: u64,
     held_bytes: u64,
-    /// How many of the segment's rates it has passed.
+    /// The number of the segment's rates that it has passed.
     rates_passed: usize,
     is_of_dead_letters: bool,
     of_relayed: Option<Share>,

@@ -47,7 +47,7 @@ impl Acknowledged {
         self.0.lock().count
     }
 
-    /// Publishes numbered messages as fast as they are taken, up to the first error.
+    /// Publishes numbered messages as fast as the server takes them, until the first error.
     pub(super) async fn publish(
         &self,
         producer: &Producer,

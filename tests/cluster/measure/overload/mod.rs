@@ -45,7 +45,7 @@ impl Load {
     }
 }
 
-/// What a load leaves behind.
+/// The state that a load leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Leaves {
     /// Messages in [`QUEUE`], and clients that use up their tenant's share.

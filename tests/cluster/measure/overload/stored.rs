@@ -113,7 +113,7 @@ pub(super) async fn schedule_delayed(tenant: &Tenant) {
     producer.send(message).await.expect("taken").await.expect("stored");
 }
 
-/// How late each subscription gets that message.
+/// The lateness of that message on each subscription.
 pub(super) async fn receive_delayed(tenant: &Tenant, timing: Timing) -> Vec<Duration> {
     let client = &tenant.client().await;
     let receive = |number| async move {

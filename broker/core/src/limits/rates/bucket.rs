@@ -27,7 +27,7 @@ pub(super) struct Place(pub Account, [u128; 2]);
 struct Bucket {
     per_ms: u128,
     spare: u128,
-    /// What an account that was always in debt would have repaid.
+    /// The amount that an account that was always in debt would have repaid.
     repaid: u128,
     /// For each account in debt, the value of `repaid` at which that ends.
     ends: BTreeMap<Account, u128>,

@@ -28,7 +28,7 @@ pub(super) struct LimitId {
     pub is_delivery: bool,
 }
 
-/// Who has a bucket of its own under a limit.
+/// The owner of a bucket under a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     /// All producers of a topic or a tenant, or all consumers of a tenant.
