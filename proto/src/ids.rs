@@ -80,6 +80,12 @@ impl TopicId {
         (owner != self).then_some(owner)
     }
 
+    /// The topic that clients know: this one, or the one whose half messages it holds.
+    #[must_use]
+    pub fn visible(self) -> Self {
+        self.owner_of_half_log().unwrap_or(self)
+    }
+
     /// Whether this is the first of a topic's [`Self::half_logs`].
     #[must_use]
     pub fn has_half_messages(self) -> bool {

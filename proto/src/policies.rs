@@ -9,11 +9,24 @@ pub const BYTES_MAX: u64 = 1 << 60;
 /// The largest count, of messages or of anything else.
 const COUNT_MAX: u64 = 1_000_000_000_000;
 
+/// The part of the broker's work that a policy governs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The messages that a topic stores and keeps. A segment's stored summary has a hash of these policies.
+    Data,
+    /// The rates and counts of a topic or a namespace.
+    Limit,
+    /// The limits of a tenant as a whole.
+    Total,
+}
+
 /// A field of [`Policies`].
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
     /// As requests and answers name it.
     pub name: &'static str,
+    /// The part of the work that it governs.
+    pub kind: Kind,
     /// The largest value that is accepted.
     pub value_max: u64,
     /// The field's value, if it is set; an action as its number on the wire.
@@ -23,17 +36,19 @@ pub struct Field {
 }
 
 macro_rules! fields {
-    ($($name:ident <= $max:expr;)*) => {
+    ($($kind:ident $name:ident <= $max:expr;)*) => {
         /// Every field.
         pub const FIELDS: &[Field] = &[
             $(Field {
                 name: stringify!($name),
+                kind: Kind::$kind,
                 value_max: $max,
                 get: |policies| policies.$name,
                 set: |policies, value| policies.$name = value,
             },)*
             Field {
                 name: "backlog_action",
+                kind: Kind::Data,
                 value_max: BacklogAction::EvictOldest as u64,
                 // A number below zero is no action either: cast, it is above every action.
                 get: |policies| policies.backlog_action.map(|action| u64::from(action.cast_unsigned())),
@@ -44,6 +59,7 @@ macro_rules! fields {
             },
             Field {
                 name: "schema_validation",
+                kind: Kind::Data,
                 value_max: SchemaValidation::Payload as u64,
                 get: |policies| policies.schema_validation.map(|mode| u64::from(mode.cast_unsigned())),
                 set: |policies, value| {
@@ -56,41 +72,41 @@ macro_rules! fields {
 }
 
 fields! {
-    offload_after_ms       <= TIME_MAX_MS;
-    offload_above_bytes    <= BYTES_MAX;
-    delete_lag_ms          <= TIME_MAX_MS;
-    retention_ms           <= TIME_MAX_MS;
-    retention_bytes        <= BYTES_MAX;
-    ttl_ms                 <= TIME_MAX_MS;
-    backlog_quota_bytes    <= BYTES_MAX;
-    backlog_quota_ms       <= TIME_MAX_MS;
-    publish_messages_per_s <= COUNT_MAX;
-    publish_bytes_per_s    <= BYTES_MAX;
-    deliver_messages_per_s <= COUNT_MAX;
-    deliver_bytes_per_s    <= BYTES_MAX;
-    producers_max          <= COUNT_MAX;
-    consumers_max          <= COUNT_MAX;
-    subscriptions_max      <= COUNT_MAX;
-    topics_max             <= COUNT_MAX;
-    compact_after_bytes    <= BYTES_MAX;
-    transaction_timeout_ms_max <= 24 * 3_600 * 1_000;
-    transactions_max       <= COUNT_MAX;
-    deduplication          <= 1;
-    delete_acknowledged    <= 1;
-    retention_expires_groups <= 1;
-    tenant_stored_bytes_max <= BYTES_MAX;
-    tenant_segments_max <= COUNT_MAX;
-    tenant_namespaces_max <= COUNT_MAX;
-    tenant_connections_max <= COUNT_MAX;
-    tenant_publish_messages_per_s <= COUNT_MAX;
-    tenant_publish_bytes_per_s <= BYTES_MAX;
-    tenant_deliver_messages_per_s <= COUNT_MAX;
-    tenant_deliver_bytes_per_s <= BYTES_MAX;
+    Data  offload_after_ms <= TIME_MAX_MS;
+    Data  offload_above_bytes <= BYTES_MAX;
+    Data  delete_lag_ms <= TIME_MAX_MS;
+    Data  retention_ms <= TIME_MAX_MS;
+    Data  retention_bytes <= BYTES_MAX;
+    Data  ttl_ms <= TIME_MAX_MS;
+    Data  backlog_quota_bytes <= BYTES_MAX;
+    Data  backlog_quota_ms <= TIME_MAX_MS;
+    Limit publish_messages_per_s <= COUNT_MAX;
+    Limit publish_bytes_per_s <= BYTES_MAX;
+    Limit deliver_messages_per_s <= COUNT_MAX;
+    Limit deliver_bytes_per_s <= BYTES_MAX;
+    Limit producers_max <= COUNT_MAX;
+    Limit consumers_max <= COUNT_MAX;
+    Limit subscriptions_max <= COUNT_MAX;
+    Limit topics_max <= COUNT_MAX;
+    Data  compact_after_bytes <= BYTES_MAX;
+    Limit transaction_timeout_ms_max <= 24 * 3_600 * 1_000;
+    Limit transactions_max <= COUNT_MAX;
+    Data  deduplication <= 1;
+    Data  delete_acknowledged <= 1;
+    Data  retention_expires_groups <= 1;
+    Total tenant_stored_bytes_max <= BYTES_MAX;
+    Total tenant_segments_max <= COUNT_MAX;
+    Total tenant_namespaces_max <= COUNT_MAX;
+    Total tenant_connections_max <= COUNT_MAX;
+    Total tenant_publish_messages_per_s <= COUNT_MAX;
+    Total tenant_publish_bytes_per_s <= BYTES_MAX;
+    Total tenant_deliver_messages_per_s <= COUNT_MAX;
+    Total tenant_deliver_bytes_per_s <= BYTES_MAX;
 }
 
 /// The fields that limit a tenant as a whole.
 pub fn totals() -> impl Iterator<Item = &'static Field> {
-    FIELDS.iter().filter(|field| field.name.starts_with("tenant_"))
+    FIELDS.iter().filter(|field| field.kind == Kind::Total)
 }
 
 #[cfg(test)]

@@ -119,9 +119,8 @@ impl Context {
         // A request that needs no grant does not mark its connection as admitted.
         let Some(about) = self.authorizer.admit(connection.pass(), request)? else { return Ok(()) };
         let pass = connection.pass();
-        if let Some(tenant) = about
-            .tenant()
-            .filter(|_| pass.moves_messages() && !request.is_change() && !request.is_lookup())
+        if let Some(tenant) =
+            about.tenant().filter(|_| pass.moves_messages() && request.marks_client())
         {
             self.count_connection(connection, tenant)?;
         }

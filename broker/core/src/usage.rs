@@ -155,30 +155,24 @@ impl Exchange {
             return;
         }
         self.stored.clear();
-        let (served, unloaded) = (context.ownership.served(), context.ownership.unloaded().all());
-        let mut loaded = BTreeSet::new();
+        let served = context.ownership.served();
         let mut add = |id: TopicId, bytes: u64| {
             let tenant_of = |topic: &Topic| topic.name.namespace().tenant().clone();
-            if let Some(tenant) =
-                context.metadata_cache.with_topic(id.owner_of_half_log().unwrap_or(id), tenant_of)
-            {
+            if let Some(tenant) = context.metadata_cache.with_topic(id.visible(), tenant_of) {
                 *self.stored.entry(tenant).or_default() += bytes;
             }
         };
+        context
+            .ownership
+            .visit_summaries(&served, |id, _, it| add(id.topic, it.stored_bytes))
+            .await;
         for segment in served {
             consume_budget().await;
-            loaded.insert(segment.id());
             add(segment.id().topic, segment.ledger().stats().stored_bytes);
             // No publish fills the open ledgers of a full tenant, so nothing else would close them soon.
             if context.services.totals.check_storage(segment.topic().namespace().tenant()).is_err()
             {
                 segment.ledger().free_space();
-            }
-        }
-        for (id, segment) in unloaded {
-            consume_budget().await;
-            if let Some(summary) = segment.summary.as_ref().filter(|_| !loaded.contains(&id)) {
-                add(id.topic, summary.stored_bytes);
             }
         }
         self.stored_at = Some(Instant::now());

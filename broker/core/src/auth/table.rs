@@ -45,9 +45,9 @@ pub trait Authorized: std::fmt::Debug {
         false
     }
 
-    /// Whether the request only asks where a topic is, whatever permission it needs.
-    fn is_lookup(&self) -> bool {
-        false
+    /// Whether its permission to publish or to consume marks a producer or a consumer. A change or a lookup can need these too.
+    fn marks_client(&self) -> bool {
+        !self.is_change()
     }
 
     /// Every (action, resource) pair.
@@ -304,8 +304,8 @@ impl Authorized for OpenConsume {
 }
 
 impl Authorized for WatchRequest {
-    fn is_lookup(&self) -> bool {
-        true
+    fn marks_client(&self) -> bool {
+        false
     }
 
     /// A lookup that states its purpose is checked for that purpose, so that the first refusal names the missing grant.

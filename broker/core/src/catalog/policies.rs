@@ -372,9 +372,7 @@ impl Catalog {
             topics.iter().map(|(_, name)| name.namespace()).collect();
         let tenants: BTreeSet<&TenantName> = namespaces.iter().map(|name| name.tenant()).collect();
         let mut keys = vec![keys::cluster_policies()];
-        keys.extend(
-            topics.iter().map(|(id, _)| keys::topic(id.owner_of_half_log().unwrap_or(*id))),
-        );
+        keys.extend(topics.iter().map(|(id, _)| keys::topic(id.visible())));
         keys.extend(namespaces.iter().map(|name| keys::namespace(name)));
         keys.extend(tenants.iter().map(|name| keys::tenant(name)));
         let (_, found) = self.read(self.store().get_many(&keys)).await?;

@@ -1,10 +1,6 @@
 //! Tracks the rates of this broker's segments, and the time series of each lag. Tracking restarts whenever a segment is loaded.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_proto::{
     admin::v1::{CoursePoint, Lag},
@@ -82,17 +78,16 @@ impl Tracker {
         }
         if request.courses.is_empty() {
             reply.memory = Some(super::memory::report(context));
-            let (served, unloaded) =
-                (context.ownership.served(), context.ownership.unloaded().all());
-            let loaded: BTreeSet<_> = served.iter().map(|segment| segment.id()).collect();
+            let served = context.ownership.served();
+            context
+                .ownership
+                .visit_summaries(&served, |id, _, summary| {
+                    reply.segments.push(reported(id, summary, context.catalog.now_ms()));
+                })
+                .await;
             for segment in served {
                 consume_budget().await;
                 reply.segments.push(self.statistics(&segment, context.catalog.now_ms()));
-            }
-            for (id, segment) in unloaded {
-                consume_budget().await;
-                let summary = segment.summary.as_ref().filter(|_| !loaded.contains(&id));
-                reply.segments.extend(summary.map(|it| reported(id, it, context.catalog.now_ms())));
             }
         }
         reply

@@ -58,7 +58,7 @@ impl Ownership {
                 // This holds at every feature level.
                 segment.ledger().note_clients(PRODUCER_COUNTS_FOR);
                 let topic = segment.id().topic;
-                topics.insert(topic.owner_of_half_log().unwrap_or(topic));
+                topics.insert(topic.visible());
             }
             consume_budget().await;
         }

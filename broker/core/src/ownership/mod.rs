@@ -57,6 +57,7 @@ use geminga_proto::{
     ids::{Bundle, SegmentId, TopicId},
     names::TopicName,
     reason::Reason,
+    storage::v1::SegmentSummary,
     v1::{HeldBy, OwnerHint},
 };
 use geminga_runtime::{boxed, tasks::Tasks, waits::PollOnWake, watch};
@@ -463,6 +464,22 @@ impl Ownership {
         self.served_since(None)
     }
 
+    /// Calls `visit` with the summary of each unloaded segment that has one. It leaves out `served`, which the caller counts.
+    /// Call it right after listing those, or a segment that is loaded in between is in neither.
+    pub(crate) async fn visit_summaries(
+        &self,
+        served: &[Arc<Segment>],
+        mut visit: impl FnMut(SegmentId, &TopicName, &SegmentSummary),
+    ) {
+        let counted: BTreeSet<_> = served.iter().map(|segment| segment.id()).collect();
+        for (id, segment) in self.inner.unloaded.all() {
+            consume_budget().await;
+            if let Some(summary) = segment.summary.as_ref().filter(|_| !counted.contains(&id)) {
+                visit(id, &segment.topic, summary);
+            }
+        }
+    }
+
     /// Those of [`Self::served`] whose load ended at this time or later; all without one.
     pub(crate) fn served_since(&self, at: Option<Instant>) -> Vec<Arc<Segment>> {
         let mut served = self.inner.registry.served_since(at);
@@ -745,11 +762,10 @@ impl Ownership {
                 metrics.blocked.get_or_create(&BlockedBy { by: by.as_str_name() }).set(0);
             }
             let (mut delayed, mut consumers) = (0, 0);
-            let (served, unloaded) = (self.inner.registry.served(), self.inner.unloaded.all());
-            let loaded: BTreeSet<_> = served.iter().map(|segment| segment.id()).collect();
+            let served = self.inner.registry.served();
             let mut backlogs = BacklogTable::default();
             open = participation::report_transactions(metrics, &served, now_ms, &open);
-            for segment in served {
+            for segment in &served {
                 backlogs.add(segment.topic(), segment.id().segment, &segment.backlogs(), now_ms);
                 for seen in segment.dispatchers().all_seen() {
                     delayed += seen.delayed;
@@ -759,13 +775,13 @@ impl Ownership {
                     }
                 }
             }
-            metrics.unloaded_segments.set(i64::try_from(unloaded.len()).unwrap_or(i64::MAX));
-            for (id, segment) in unloaded {
-                if let Some(summary) = segment.summary.as_ref().filter(|_| !loaded.contains(&id)) {
-                    backlogs.add(&segment.topic, id.segment, &summary.cursors, now_ms);
-                }
-                consume_budget().await;
-            }
+            metrics
+                .unloaded_segments
+                .set(i64::try_from(self.inner.unloaded.count()).unwrap_or(i64::MAX));
+            self.visit_summaries(&served, |id, topic, summary| {
+                backlogs.add(topic, id.segment, &summary.cursors, now_ms);
+            })
+            .await;
             backlogs.publish(metrics);
             metrics.delayed.set(i64::try_from(delayed).unwrap_or(i64::MAX));
             metrics.consumers.set(i64::try_from(consumers).unwrap_or(i64::MAX));

@@ -94,7 +94,7 @@ impl Ownership {
         let _or_recovered_later = timeout(CLOSE_MAX, close).await;
         segment.end(loading(id));
         if segment.has_producer_call.load(Ordering::Relaxed) {
-            self.note_producer(id.topic.owner_of_half_log().unwrap_or(id.topic));
+            self.note_producer(id.topic.visible());
         }
         if let Some(to) = self.leaving(id) {
             inner.registry.loaded_with(id, Err(not_owner(id, &to)));

@@ -143,7 +143,7 @@ impl Keeper {
 
     fn hint(&self, segment: &Segment) -> Hint {
         let id = segment.id().topic;
-        let revision = self.shared.metadata_cache.revision(id.owner_of_half_log().unwrap_or(id));
+        let revision = self.shared.metadata_cache.revision(id.visible());
         self.levels.hint(segment.topic(), revision)
     }
 

@@ -9,7 +9,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout};
 
-use super::{policies_hash, visible};
+use super::policies_hash;
 use crate::{
     context::Context,
     errors::loading,
@@ -85,7 +85,7 @@ fn maintain_within(context: &Context, summary: &mut SegmentSummary, time: Option
 /// The summary without the work of its policy; none if the segment has work soon, or lacks its latest settings.
 fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummary> {
     let (ledger, dispatchers) = (segment.ledger(), segment.dispatchers());
-    let (cache, topic) = (&context.metadata_cache, visible(segment.id().topic));
+    let (cache, topic) = (&context.metadata_cache, segment.id().topic.visible());
     // These two are read first, so a later change outdates the summary.
     let settings_revision = cache.settings_revision(topic)?.0;
     let policies_hash = policies_hash(context, segment.topic().namespace())?;

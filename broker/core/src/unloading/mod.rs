@@ -15,10 +15,10 @@ mod scan;
 mod wake;
 
 use geminga_proto::{
-    ids::{SegmentId, TopicId},
+    ids::SegmentId,
     key_hash::key_hash,
     names::NamespaceName,
-    policies::FIELDS,
+    policies::{FIELDS, Kind},
     storage::v1::segment_summary::Cursor,
 };
 use geminga_runtime::tasks::Tasks;
@@ -45,7 +45,7 @@ pub(crate) fn current_cursor(
     let segment = context.ownership.surely_unloaded(id)?;
     let summary = segment.summary.as_ref()?;
     let is_current = summary.timer_ms.is_none_or(|at_ms| context.catalog.now_ms() < at_ms)
-        && context.metadata_cache.settings_revision(visible(id.topic))?.0
+        && context.metadata_cache.settings_revision(id.topic.visible())?.0
             <= summary.settings_revision;
     let cursor = summary.cursors.iter().find(|cursor| is_current && is_it(cursor))?.clone();
     let idle_ms = cursor
@@ -54,16 +54,10 @@ pub(crate) fn current_cursor(
     Some(Cursor { idle_ms, ..cursor })
 }
 
-/// The topic itself, or the one whose half messages it holds.
-fn visible(topic: TopicId) -> TopicId {
-    topic.owner_of_half_log().unwrap_or(topic)
-}
-
 /// A hash of the policies that a namespace's topics inherit, without the rates and counts, which give an idle segment no work.
 fn policies_hash(context: &Context, namespace: &NamespaceName) -> Option<u32> {
     let set = context.services.policies.cached(Some(namespace))?.policies;
-    let fields =
-        FIELDS.iter().filter(|it| !it.name.ends_with("_per_s") && !it.name.ends_with("_max"));
+    let fields = FIELDS.iter().filter(|it| it.kind == Kind::Data);
     let values = fields.filter_map(|field| Some(format!("{}={};", field.name, (field.get)(&set)?)));
     Some(key_hash(values.collect::<String>().as_bytes()))
 }

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{policies_hash, visible};
+use super::policies_hash;
 use crate::{
     context::{Context, SharedContext},
     ownership::{Need, Tenure, UnloadedSegment},
@@ -97,7 +97,7 @@ impl Scan<'_> {
         let (cache, unloaded) = (&self.context.metadata_cache, self.context.ownership.unloaded());
         for (id, _) in unloaded.all() {
             consume_budget().await;
-            if cache.with_topic(visible(id.topic), |topic| topic.deleting) != Some(false) {
+            if cache.with_topic(id.topic.visible(), |topic| topic.deleting) != Some(false) {
                 unloaded.remove(id);
             }
         }
@@ -161,7 +161,7 @@ impl Scan<'_> {
         let (context, namespace) = (self.context, segment.topic.namespace());
         let (cache, unloaded) = (&context.metadata_cache, context.ownership.unloaded());
         let (summary, revision) =
-            (segment.summary.as_ref(), cache.settings_revision(visible(id.topic)));
+            (segment.summary.as_ref(), cache.settings_revision(id.topic.visible()));
         let has_changed =
             summary.is_none_or(|it| revision.is_some_and(|now| now.0 > it.settings_revision));
         if has_changed && cache.has_always_on(id.topic) {
@@ -190,8 +190,8 @@ impl Scan<'_> {
     }
 
     fn name_of(&self, id: TopicId) -> Option<TopicName> {
-        let half_log = visible(id).half_logs().iter().position(|log| *log == id);
-        self.context.metadata_cache.with_topic(visible(id), |topic| match half_log {
+        let half_log = id.visible().half_logs().iter().position(|log| *log == id);
+        self.context.metadata_cache.with_topic(id.visible(), |topic| match half_log {
             Some(index) => topic.name.half_logs()[index].clone(),
             None => topic.name.clone(),
         })
