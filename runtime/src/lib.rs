@@ -24,6 +24,7 @@ pub mod clock;
 pub mod counts;
 pub mod disk;
 pub mod io;
+#[cfg(unix)]
 pub mod limits;
 pub mod metrics;
 pub mod pieces;

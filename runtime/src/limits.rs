@@ -8,21 +8,20 @@ use tokio::signal::unix::{SignalKind, signal};
 pub use crate::raw::release_free_memory;
 
 /// With fewer files than this a busy role meets its limit.
-const FILES_FEW: u64 = 4_096;
+pub const FILES_FEW: u64 = 4_096;
+/// macOS may refuse its own hard limit, which is usually infinite, as the soft one. Its manual says to use this, `OPEN_MAX`, instead.
+const FILES_FALLBACK: u64 = 10_240;
 
 /// Lets the process open as many files and connections as it may: the limit it starts with is often far below. Also makes a write
 /// past the limit of file sizes an error, which would otherwise end the process. Call within a runtime.
 pub fn raise() {
     let found = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: found.maximum, ..found };
-    let files = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => found.maximum,
-        Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be raised");
-            found.current
-        }
-    };
-    match files {
+    let set = |current: Option<u64>| setrlimit(Resource::Nofile, Rlimit { current, ..found });
+    let fallback = found.current.map(|current| current.max(FILES_FALLBACK));
+    if let Err(error) = set(found.maximum).or_else(|_| set(fallback)) {
+        tracing::warn!(%error, "the limit of open files cannot be raised");
+    }
+    match open_files() {
         Some(files) if files < FILES_FEW => {
             tracing::warn!(
                 files,
@@ -35,6 +34,12 @@ pub fn raise() {
     if let Err(error) = signal(SignalKind::from_raw(Signal::XFSZ.as_raw())) {
         tracing::warn!(%error, "cannot handle SIGXFSZ: a write beyond the file size limit would kill this process");
     }
+}
+
+/// The number of files and connections that this process may open. None without a limit.
+#[must_use]
+pub fn open_files() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
 }
 
 /// The memory limit of this process's container or service, in bytes. None without a limit.

@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, buf::UninitSlice};
-use memmap2::{Advice, MmapMut, MmapRaw, UncheckedAdvice};
+use memmap2::{MmapMut, MmapRaw};
 use parking_lot::Mutex;
 
 use crate::{counts::ALLOCATIONS, disk::BLOCK_BYTES, pieces::PieceWriter};
@@ -54,6 +54,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 }
 
 /// Makes the allocator return its free pages to the system. It locks each heap in turn, so call it seldom. Only glibc needs this.
+#[cfg(unix)]
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
     {
@@ -119,7 +120,8 @@ impl Arena {
     }
 
     pub(crate) fn prefer_huge_pages(&self) {
-        let _only_slower = self.map.advise(Advice::HugePage);
+        #[cfg(target_os = "linux")]
+        let _only_slower = self.map.advise(memmap2::Advice::HugePage);
     }
 
     /// Lends the lowest free range that fits, which keeps the touched part small. None if no range fits, or if `length` is 0.
@@ -144,8 +146,11 @@ impl Arena {
             start = before;
         }
         state.free.insert(start, end);
+        #[cfg(unix)]
         let kept = (self.map.len() / 4).next_multiple_of(rustix::param::page_size());
+        #[cfg(unix)]
         if end - start == self.map.len() && state.touched > kept {
+            use memmap2::UncheckedAdvice;
             let length = std::mem::replace(&mut state.touched, kept) - kept;
             // SAFETY: the range lies within the mapping. No part of the mapping is lent out, and the lock keeps it so. Nobody can
             // therefore see the bytes turn into zeroes.

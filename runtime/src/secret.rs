@@ -53,13 +53,14 @@ impl Secret {
         &self.0
     }
 
-    /// Writes it to a file that only its owner can read, whole or not at all.
+    /// Writes it to a file that only its owner can read, whole or not at all. On Windows it has its directory's permissions.
     ///
     /// # Errors
     /// [`FileError`].
     pub fn save(&self, path: &Path) -> Result<(), FileError> {
         let part = path.with_added_extension("part");
         let mut options = File::options();
+        #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let _left_by_a_crash = fs::remove_file(&part);
         let saved = options.write(true).create_new(true).open(&part).and_then(|mut file| {

@@ -13,6 +13,7 @@ mod buffers;
 pub mod conformance;
 mod faulty;
 mod memory;
+#[cfg(unix)]
 mod real;
 
 use std::{fmt, io, ops::Range, sync::Arc};
@@ -21,6 +22,7 @@ pub use blocks::{BLOCK_BYTES, BlockBuffer, DIRECT_READ_BYTES_MIN};
 pub use buffers::{Buffer, Buffers};
 pub use faulty::{Fault, Faults, FaultyDisk};
 pub use memory::{MemoryDisk, MemoryFile};
+#[cfg(unix)]
 pub use real::RealDisk;
 
 /// Whether the disk refused a call for lack of space (`StorageFull`) or of a file descriptor (`ResourceBusy`). Neither is fatal to
@@ -127,7 +129,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
-    /// Drops cached pages, so that the next read comes from the device (D3).
+    /// Drops cached pages, so that the next read comes from the device (D3). Systems other than Linux only sync them.
     ///
     /// # Errors
     /// Any I/O error.

@@ -1,4 +1,7 @@
 //! A directory of the operating system.
+//!
+//! The portable path is buffered writes and the standard library's syncs. On macOS those are `F_FULLFSYNC`, which flushes the
+//! drive's cache; `fsync` does not, so never sync through `rustix`. On Linux, journal files also use direct I/O.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -9,13 +12,12 @@ use std::{
 };
 
 use rustix::{
-    fs::{Advice, FlockOperation, OFlags, fadvise, flock, fstatvfs},
+    fs::{FlockOperation, OFlags, flock, fstatvfs},
     io::Errno,
 };
 
+#[cfg(target_os = "linux")]
 mod journal;
-
-use journal::JournalFile;
 
 use super::{Disk, DiskFile, DiskLock, OpenMode, Space, check_name};
 
@@ -24,6 +26,9 @@ use super::{Disk, DiskFile, DiskLock, OpenMode, Space, check_name};
 pub struct RealDisk {
     path: PathBuf,
     directory: File,
+    /// False only in the test of the portable path.
+    #[cfg(target_os = "linux")]
+    uses_direct_io: bool,
 }
 
 impl RealDisk {
@@ -43,23 +48,18 @@ impl RealDisk {
         if let Some(above) = path.parent() {
             File::open(above)?.sync_all()?;
         }
-        Ok(Self { path, directory })
+        Ok(Self {
+            path,
+            directory,
+            #[cfg(target_os = "linux")]
+            uses_direct_io: true,
+        })
     }
 
     fn options() -> OpenOptions {
         let mut options = OpenOptions::new();
         options.read(true).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
         options
-    }
-
-    fn open_journal(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let (path, is_new) = (self.file(name)?, mode == OpenMode::Journal { new: true });
-        let mut options = Self::options();
-        options.write(mode != OpenMode::ReadJournal);
-        let cached = options.clone().create_new(is_new).open(&path).map_err(with_context)?;
-        options.custom_flags((OFlags::NOFOLLOW | OFlags::DIRECT).bits().cast_signed());
-        // Without direct access, for whatever reason, the file is used like any other.
-        Ok(Arc::new(JournalFile::new(RealFile(cached), options.open(&path).ok(), is_new)))
     }
 
     fn file(&self, name: &str) -> io::Result<PathBuf> {
@@ -70,16 +70,17 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = Self::options();
-        match mode {
-            OpenMode::CreateNew => options.write(true).create_new(true),
-            OpenMode::ReadWrite => options.write(true),
-            OpenMode::Journal { .. } | OpenMode::ReadJournal => {
-                return self.open_journal(name, mode);
-            }
-            OpenMode::Read => &mut options,
-        };
-        Ok(Arc::new(RealFile(options.open(self.file(name)?).map_err(with_context)?)))
+        let (path, mut options) = (self.file(name)?, Self::options());
+        let is_new = matches!(mode, OpenMode::CreateNew | OpenMode::Journal { new: true });
+        options.write(!matches!(mode, OpenMode::Read | OpenMode::ReadJournal));
+        let file = RealFile(options.clone().create_new(is_new).open(&path).map_err(with_context)?);
+        #[cfg(target_os = "linux")]
+        if self.uses_direct_io && matches!(mode, OpenMode::Journal { .. } | OpenMode::ReadJournal) {
+            options.custom_flags((OFlags::NOFOLLOW | OFlags::DIRECT).bits().cast_signed());
+            // Without direct access, for whatever reason, the file is used like any other.
+            return Ok(Arc::new(journal::JournalFile::new(file, options.open(&path).ok(), is_new)));
+        }
+        Ok(Arc::new(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -158,13 +159,10 @@ impl DiskFile for RealFile {
     fn evict(&self) -> io::Result<()> {
         // The kernel drops only clean pages, and a killed process may have left dirty ones.
         self.0.sync_data()?;
-        Ok(fadvise(&self.0, 0, None, Advice::DontNeed)?)
+        #[cfg(target_os = "linux")]
+        rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?;
+        Ok(())
     }
-}
-
-/// Whether the file system, or the kernel, does not know this way to read or write: nothing was done then.
-fn is_not_offered(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS))
 }
 
 /// Gives an error of the operating system the kind that [`Disk`] promises. A quota that is used up, a file that may not grow, and
@@ -216,6 +214,14 @@ mod tests {
         super::super::conformance::run_suite(
             &(Arc::new(RealDisk::open(path).unwrap()) as Arc<dyn Disk>),
         );
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_portable_path_passes_the_conformance_suite() {
+        let temporary = tempfile::tempdir().unwrap();
+        let disk = RealDisk { uses_direct_io: false, ..RealDisk::open(temporary.path()).unwrap() };
+        super::super::conformance::run_suite(&(Arc::new(disk) as Arc<dyn Disk>));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use rustix::{
 
 use super::{
     super::{DIRECT_READ_BYTES_MIN, DiskFile, blocks::are_blocks},
-    RealFile, is_not_offered, with_context,
+    RealFile, with_context,
 };
 
 /// Shorter writes to a new file go through the page cache. The file system has to record the new blocks either way, and the direct
@@ -67,6 +67,11 @@ impl JournalFile {
                 fallocate(&self.cached.0, FallocateFlags::KEEP_SIZE, from, to - from);
         }
     }
+}
+
+/// Whether the file system, or the kernel, does not know this way to read or write: nothing was done then.
+fn is_not_offered(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS))
 }
 
 /// Writes all bytes; they are durable then, with what is needed to read them back.
