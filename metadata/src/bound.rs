@@ -336,6 +336,10 @@ impl MetadataStore for BoundStore {
         self.inner.watch(prefix, from).await
     }
 
+    async fn member_count(&self) -> Result<Option<usize>, StoreError> {
+        self.inner.member_count().await
+    }
+
     async fn space(&self) -> Result<StoreSpace, StoreError> {
         self.inner.space().await
     }

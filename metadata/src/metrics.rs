@@ -125,6 +125,10 @@ impl MetadataStore for MeteredStore {
         self.inner.watch(prefix, from).await
     }
 
+    async fn member_count(&self) -> Result<Option<usize>, StoreError> {
+        self.inner.member_count().await
+    }
+
     async fn space(&self) -> Result<StoreSpace, StoreError> {
         let space = self.inner.space().await?;
         let gauges =

@@ -300,6 +300,14 @@ pub trait MetadataStore: Send + Sync + fmt::Debug + 'static {
     async fn space(&self) -> Result<StoreSpace, StoreError> {
         Ok(StoreSpace::default())
     }
+
+    /// The number of the store's members, running or not. None for a store inside this process.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    async fn member_count(&self) -> Result<Option<usize>, StoreError> {
+        Ok(None)
+    }
 }
 
 /// Shared handle to the store.

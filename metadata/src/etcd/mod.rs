@@ -32,8 +32,9 @@ pub use members::{Defragmented, EtcdMembers, MemberError};
 
 use self::{
     api::{
-        LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, StatusRequest,
-        WatchCreateRequest, WatchRequest, kv_client::KvClient, watch_request::RequestUnion,
+        LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, MemberListRequest,
+        StatusRequest, WatchCreateRequest, WatchRequest, kv_client::KvClient,
+        watch_request::RequestUnion,
     },
     client::{Client, Line},
     endpoints::{Endpoints, Repeat},
@@ -245,6 +246,14 @@ impl MetadataStore for EtcdStore {
             client.lease().lease_revoke(LeaseRevokeRequest { id: lease.0 }).await.map(drop)
         });
         answer.await.map_err(|fate| fate.of_write(lease))
+    }
+
+    async fn member_count(&self) -> Result<Option<usize>, StoreError> {
+        let answer = self.endpoints.call(Repeat::Harmless, |client| async move {
+            client.cluster().member_list(MemberListRequest { linearizable: true }).await
+        });
+        let answer = answer.await.map_err(|fate| fate.of_read(Revision(0)))?.into_inner();
+        Ok(Some(answer.members.len()))
     }
 
     async fn space(&self) -> Result<StoreSpace, StoreError> {
