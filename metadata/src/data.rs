@@ -26,7 +26,8 @@ pub(crate) struct Applied {
 impl Applied {
     fn bytes(&self) -> usize {
         let size = |event: &Event| {
-            event.key.0.len() + event.after.as_ref().map_or(0, |found| found.value.len())
+            let values = event.before.iter().chain(&event.after);
+            event.key.0.len() + values.map(|found| found.value.len()).sum::<usize>()
         };
         self.events.iter().map(size).sum()
     }
@@ -37,7 +38,7 @@ impl Applied {
 pub struct HistoryLimits {
     /// Revisions, at least 1.
     pub revisions_max: usize,
-    /// Bytes of keys and values changed.
+    /// Bytes of the changed keys, and of their values before and after.
     pub bytes_max: usize,
 }
 
@@ -54,7 +55,7 @@ pub(crate) const PAGE_KEYS: usize = 1_000;
 /// Changes after which a watch's batch is handed out (whole revisions, so it may be a little longer).
 const BATCH_CHANGES: usize = 1_000;
 
-/// The current keys, with the retained history.
+/// The current keys, with the retained history. The embedded store has its keys on disk, and only some of them here.
 #[derive(Clone, Debug)]
 pub(crate) struct Data {
     revision: Revision,
@@ -92,12 +93,7 @@ impl Data {
     ) -> Option<Self> {
         let compacted = Revision(revision.0.checked_sub(i64::try_from(history.len()).ok()?)?);
         let dense = (compacted.0 + 1..).zip(&history).all(|(n, applied)| applied.revision.0 == n);
-        let sane = |found: &KeyValue| {
-            FIRST_REVISION < found.create_revision
-                && found.create_revision <= found.mod_revision
-                && found.mod_revision <= revision
-        };
-        if compacted < FIRST_REVISION || !dense || !keys.values().all(sane) {
+        if compacted < FIRST_REVISION || !dense {
             return None;
         }
         let mut data = Self { revision, keys, compacted, readable: revision, ..Self::new(limits) };
@@ -123,6 +119,18 @@ impl Data {
         &self.keys
     }
 
+    /// Adds a key as it is on disk. That is no change.
+    pub(crate) fn load(&mut self, found: KeyValue) {
+        self.keys.insert(found.key.clone(), found);
+    }
+
+    /// Leaves a key to the disk, unless the end of its lease will need it.
+    pub(crate) fn unload(&mut self, key: &Key) {
+        if self.get(key).is_some_and(|found| found.lease.is_none()) {
+            self.keys.remove(key);
+        }
+    }
+
     /// Everything that happened after `revision`, oldest first.
     pub(crate) fn since(&self, revision: Revision) -> impl Iterator<Item = &Arc<Applied>> {
         let skip = usize::try_from(revision.0 - self.compacted.0).unwrap_or(0);
@@ -131,14 +139,19 @@ impl Data {
 
     /// The next revision's changes.
     pub(crate) fn apply(&mut self, applied: Arc<Applied>) {
-        assert_eq!(applied.revision.0, self.revision.0 + 1, "revisions are dense");
-        self.revision = applied.revision;
         for event in &applied.events {
             match &event.after {
                 Some(found) => drop(self.keys.insert(event.key.clone(), found.clone())),
                 None => drop(self.keys.remove(&event.key)),
             }
         }
+        self.record(applied);
+    }
+
+    /// As [`Self::apply`], for the history only.
+    pub(crate) fn record(&mut self, applied: Arc<Applied>) {
+        assert_eq!(applied.revision.0, self.revision.0 + 1, "revisions are dense");
+        self.revision = applied.revision;
         self.history_bytes += applied.bytes();
         self.history.push_back(applied);
         self.trim();
@@ -167,6 +180,16 @@ impl Data {
     }
 
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<Page, StoreError> {
+        let current = self.keys.range::<Key, _>((start_of(request), Bound::Unbounded));
+        self.range_over(request, current.map(|(_, found)| found.clone()))
+    }
+
+    /// As [`Self::range`], given the current keys from [`start_of`] on.
+    pub(crate) fn range_over(
+        &self,
+        request: &RangeRequest,
+        current: impl Iterator<Item = KeyValue>,
+    ) -> Result<Page, StoreError> {
         let limit = if request.limit == 0 { PAGE_KEYS } else { request.limit };
         let at = request.at.unwrap_or(self.revision);
         if at < self.readable {
@@ -188,16 +211,9 @@ impl Data {
                 undone.entry(&event.key).or_insert(event.before.as_ref());
             }
         }
-        let start = match &request.after {
-            Some(after) if *after >= request.prefix => Bound::Excluded(after),
-            _ => Bound::Included(&request.prefix),
-        };
-        let mut now = self
-            .keys
-            .range::<Key, _>((start, Bound::Unbounded))
-            .take_while(|(key, _)| key.0.starts_with(&request.prefix.0))
-            .filter(|(key, _)| !undone.contains_key(key))
-            .map(|(_, found)| found)
+        let mut now = current
+            .take_while(|found| found.key.0.starts_with(&request.prefix.0))
+            .filter(|found| !undone.contains_key(&found.key))
             .peekable();
         let mut then = undone.values().filter_map(|before| *before).peekable();
         let mut items = Vec::new();
@@ -210,8 +226,7 @@ impl Data {
             if items.len() == limit {
                 return Ok(Page { revision: at, items, more: true });
             }
-            let next = if from_then { then.next() } else { now.next() };
-            items.extend(next.cloned());
+            items.extend(if from_then { then.next().cloned() } else { now.next() });
         }
     }
 
@@ -238,5 +253,13 @@ impl Data {
             }));
         }
         Ok((changes, next))
+    }
+}
+
+/// The lower bound of a request's keys.
+pub(crate) fn start_of(request: &RangeRequest) -> Bound<&Key> {
+    match &request.after {
+        Some(after) if *after >= request.prefix => Bound::Excluded(after),
+        _ => Bound::Included(&request.prefix),
     }
 }

@@ -53,6 +53,10 @@ impl State {
         &self.data
     }
 
+    pub(crate) fn data_mut(&mut self) -> &mut Data {
+        &mut self.data
+    }
+
     pub(crate) fn compact(&mut self, revision: Revision) {
         self.data.compact(revision);
     }
@@ -109,7 +113,7 @@ impl State {
     }
 
     /// Makes one revision of all the events; none if there are none.
-    fn apply(&mut self, events: Vec<Event>) {
+    fn apply(&mut self, mut events: Vec<Event>) {
         if events.is_empty() {
             return;
         }
@@ -123,6 +127,7 @@ impl State {
             }
         }
         let revision = Revision(self.data.revision().0 + 1);
+        events.shrink_to_fit(); // the history keeps them
         let applied = Arc::new(Applied { revision, events });
         if let Some(fresh) = &mut self.fresh {
             fresh.push(Arc::clone(&applied));

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions, TryLockError},
     io,
+    ops::Bound,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::Arc,
@@ -11,8 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use redb::{
-    Builder, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageError,
-    TableDefinition, TableError,
+    Builder, Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable,
+    StorageError, TableDefinition, TableError,
 };
 
 use super::record::{decode_applied, decode_value, encode_applied, encode_value};
@@ -25,7 +26,7 @@ const LOCK: &str = "lock";
 const DATABASE: &str = "metadata.redb";
 const UNFINISHED: &str = "metadata.redb.new";
 const FORMAT: i64 = 1;
-/// redb's cache is small, because the whole store is in memory anyway.
+/// The memory for keys, however many there are. The system's page cache is behind it.
 const CACHE_BYTES: usize = 8 << 20;
 
 const META: TableDefinition<&str, i64> = TableDefinition::new("geminga.metadata");
@@ -74,12 +75,39 @@ pub(super) struct EmbeddedDisk {
     _lock: File,
 }
 
-/// The contents of the files.
+/// All keys as of one commit.
+pub(super) struct KeySnapshot(ReadOnlyTable<&'static [u8], &'static [u8]>);
+
+impl KeySnapshot {
+    pub(super) fn get(&self, key: &Key) -> Result<Option<KeyValue>, StorageError> {
+        let record = self.0.get(&key.0[..])?;
+        record.map(|record| decode(key.clone(), record.value())).transpose()
+    }
+
+    /// The keys from `start` on, in their order.
+    pub(super) fn starting_at(
+        &self,
+        start: Bound<&Key>,
+    ) -> Result<impl Iterator<Item = Result<KeyValue, StorageError>>, StorageError> {
+        let bounds: (Bound<&[u8]>, Bound<&[u8]>) = (start.map(|key| &key.0[..]), Bound::Unbounded);
+        Ok(self.0.range::<&[u8]>(bounds)?.map(|item| {
+            let (key, record) = item?;
+            decode(Key(Bytes::copy_from_slice(key.value())), record.value())
+        }))
+    }
+}
+
+fn decode(key: Key, record: &[u8]) -> Result<KeyValue, StorageError> {
+    decode_value(key, record)
+        .ok_or_else(|| StorageError::Corrupted("a key has no valid value".to_owned()))
+}
+
+/// The part of the files that is kept in memory.
 pub(super) struct Loaded {
     pub(super) revision: Revision,
     /// The number of earlier opens of the store.
     pub(super) opens: i64,
-    pub(super) keys: BTreeMap<Key, KeyValue>,
+    pub(super) leased: BTreeMap<Key, KeyValue>,
     pub(super) history: Vec<Applied>,
 }
 
@@ -116,7 +144,7 @@ impl EmbeddedDisk {
         applied: &[Arc<Applied>],
         compacted: Revision,
         opens: Option<i64>,
-    ) -> Result<(), redb::Error> {
+    ) -> Result<KeySnapshot, redb::Error> {
         let mut txn = self.database.begin_write()?;
         txn.set_durability(Durability::Immediate)?;
         {
@@ -145,7 +173,7 @@ impl EmbeddedDisk {
             }
         }
         txn.commit()?;
-        Ok(())
+        Ok(KeySnapshot(self.database.begin_read()?.open_table(KEYS)?))
     }
 }
 
@@ -233,13 +261,22 @@ fn load(database: &Database) -> Result<Loaded, LoadError> {
     if format != FORMAT {
         return Err(LoadError::Foreign(format!("format {format}, this version reads {FORMAT}")));
     }
-    let mut keys = BTreeMap::new();
+    let (revision, opens) = (Revision(number("revision")?), number("opens")?);
+    let is_valid = |found: &KeyValue| {
+        FIRST_REVISION < found.create_revision
+            && found.create_revision <= found.mod_revision
+            && found.mod_revision <= revision
+    };
+    let mut leased = BTreeMap::new();
     for item in txn.open_table(KEYS)?.iter()? {
         let (key, record) = item?;
         let key = Key(Bytes::copy_from_slice(key.value()));
         let found = decode_value(key.clone(), record.value())
+            .filter(is_valid)
             .ok_or_else(|| LoadError::Damaged(format!("key {key} has no valid value")))?;
-        keys.insert(key, found);
+        if found.lease.is_some() {
+            leased.insert(key, found);
+        }
     }
     let mut history = Vec::new();
     for item in txn.open_table(HISTORY)?.iter()? {
@@ -250,8 +287,7 @@ fn load(database: &Database) -> Result<Loaded, LoadError> {
         })?;
         history.push(applied);
     }
-    let (revision, opens) = (Revision(number("revision")?), number("opens")?);
-    Ok(Loaded { revision, opens, keys, history })
+    Ok(Loaded { revision, opens, leased, history })
 }
 
 fn load_error(path: &Path, error: LoadError) -> OpenError {

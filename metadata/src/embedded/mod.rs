@@ -1,18 +1,19 @@
 //! The embedded store: the metadata of one process, on disk.
 //!
 //! ```text
-//! callers --commands--> owner task: State (ahead of the disk)
+//! callers --commands--> owner task: State (ahead of the disk; only leased keys and those of the group)
 //!                          | a group of transactions = one redb commit, synced
 //!                          v
-//!                       visible: Data (what is durable) ---> readers, watches; then the callers get their answers
+//!                       Visible (what is durable) ---> readers, watches; then the callers get their answers
 //! ```
-//! No reader sees a revision that a crash could undo. A failed commit stops the store.
+//! No reader sees a revision that a crash could undo. A failed commit stops the store. Its memory does not grow with its keys.
 
 mod disk;
 mod owner;
 mod record;
 #[cfg(test)]
 mod tests;
+mod visible;
 
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
@@ -28,6 +29,7 @@ pub use self::disk::OpenError;
 use self::{
     disk::{EmbeddedDisk, Loaded},
     owner::Worker,
+    visible::Visible,
 };
 use crate::{
     Change, HistoryLimits, Key, KeyValue, LeaseId, MetadataStore, Page, RangeRequest, Revision,
@@ -46,7 +48,7 @@ pub struct EmbeddedStore {
 }
 
 struct StoreView {
-    visible: RwLock<Data>,
+    visible: RwLock<Visible>,
     /// The state of the owner; changes also wake the watches.
     owner: watch::Sender<Owner>,
     #[cfg(test)]
@@ -100,14 +102,10 @@ impl EmbeddedStore {
         limits: HistoryLimits,
     ) -> Result<Self, OpenError> {
         let directory = directory.to_owned();
-        let (disk, data, first_lease) = io.run(move || open(&directory, limits)).await?;
-        // The owner task's copy serves no watch, so it needs no history.
-        let mut ahead = data.clone();
-        ahead.compact(ahead.revision());
-        let state = State::new(ahead, first_lease).recording();
+        let (disk, visible, state) = io.run(move || open(&directory, limits)).await?;
         let owner = watch::Sender::new(Owner::Serving);
         let shared = Arc::new(StoreView {
-            visible: RwLock::new(data),
+            visible: RwLock::new(visible),
             owner,
             #[cfg(test)]
             disk_fails: false.into(),
@@ -127,7 +125,7 @@ impl EmbeddedStore {
     /// The revision now.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.shared.visible.read().revision()
+        self.shared.visible.read().history.revision()
     }
 
     /// Forgets history up to this revision (inclusive), as etcd's compaction does.
@@ -165,39 +163,34 @@ impl EmbeddedStore {
     }
 }
 
-impl StoreView {
-    fn read<T>(&self, read: impl FnOnce(&Data) -> T) -> Result<T, StoreError> {
-        if *self.owner.borrow() == Owner::Ended {
-            return Err(ended());
-        }
-        Ok(read(&self.visible.read()))
-    }
-}
-
 fn ended() -> StoreError {
     StoreError::Unavailable("the embedded store has ended".to_owned())
 }
 
-fn open(directory: &Path, limits: HistoryLimits) -> Result<(EmbeddedDisk, Data, i64), OpenError> {
-    let (disk, Loaded { revision, opens, keys, history }) = EmbeddedDisk::open(directory)?;
+fn open(
+    directory: &Path,
+    limits: HistoryLimits,
+) -> Result<(EmbeddedDisk, Visible, State), OpenError> {
+    let (disk, Loaded { revision, opens, leased, history }) = EmbeddedDisk::open(directory)?;
     let damaged = |reason: String| OpenError::Damaged { path: directory.to_owned(), reason };
-    let data = Data::resume(limits, revision, keys, history)
+    let data = Data::resume(limits, revision, leased, history)
         .ok_or_else(|| damaged("its revisions do not fit together".to_owned()))?;
     // The number of opens is part of each lease id, so that no id of an earlier run comes back.
     let opens = opens.wrapping_add(1) & i64::from(i32::MAX);
-    let mut state = State::new(data, 1).recording();
+    let mut state = State::new(data, (opens << 32) + 1).recording();
     state.drop_leases();
     let fresh = state.take_fresh();
-    let data = state.data().clone();
-    disk.commit(&fresh, data.compacted(), Some(opens))
+    let history = state.data().clone();
+    let keys = disk
+        .commit(&fresh, history.compacted(), Some(opens))
         .map_err(|error| disk::storage_error(directory, error))?;
-    Ok((disk, data, (opens << 32) + 1))
+    Ok((disk, Visible { history, keys: Some(keys) }, state))
 }
 
 #[async_trait]
 impl MetadataStore for EmbeddedStore {
     async fn get(&self, key: &Key) -> Result<(Revision, Option<KeyValue>), StoreError> {
-        self.shared.read(|data| (data.revision(), data.get(key).cloned()))
+        self.shared.visible.read().get(key)
     }
 
     async fn get_many(
@@ -205,12 +198,11 @@ impl MetadataStore for EmbeddedStore {
         keys: &[Key],
     ) -> Result<(Revision, Vec<Option<KeyValue>>), StoreError> {
         check_many(keys)?;
-        self.shared
-            .read(|data| (data.revision(), keys.iter().map(|key| data.get(key).cloned()).collect()))
+        self.shared.visible.read().get_many(keys)
     }
 
     async fn range(&self, request: RangeRequest) -> Result<Page, StoreError> {
-        self.shared.read(|data| data.range(&request))?
+        self.shared.visible.read().range(&request)
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
@@ -232,7 +224,10 @@ impl MetadataStore for EmbeddedStore {
 
     async fn watch(&self, prefix: &Key, from: Revision) -> Result<Box<dyn Watch>, StoreError> {
         let changed = self.shared.owner.subscribe();
-        let compacted = self.shared.read(Data::compacted)?;
+        if *changed.borrow() == Owner::Ended {
+            return Err(ended());
+        }
+        let compacted = self.shared.visible.read().history.compacted();
         let next = from.max(Revision(2)); // nothing happened before the first change
         if next <= compacted {
             return Err(StoreError::Compacted(compacted));
@@ -254,7 +249,8 @@ impl Watch for EmbeddedWatch {
     async fn next(&mut self) -> Result<Vec<Change>, WatchError> {
         loop {
             let owner = *self.changed.borrow_and_update();
-            let (changes, next) = self.shared.visible.read().changes(&self.prefix, self.next)?;
+            let (changes, next) =
+                self.shared.visible.read().history.changes(&self.prefix, self.next)?;
             self.next = next;
             if !changes.is_empty() {
                 return Ok(changes);

@@ -7,7 +7,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{Answer, Command, Owner, StoreView, disk::EmbeddedDisk};
-use crate::{StoreError, state::State};
+use crate::{Compare, Key, Op, StoreError, state::State};
 
 /// Commands of one group.
 const GROUP_MAX: usize = 64;
@@ -23,6 +23,7 @@ pub(super) struct Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
+        self.shared.visible.write().keys = None;
         self.shared.owner.send_replace(Owner::Ended);
     }
 }
@@ -52,6 +53,11 @@ impl Worker {
                 () = lease_due => {}
                 received = queue.recv_many(&mut group, GROUP_MAX) => if received == 0 { break },
             }
+            let keys = keys_of(&group);
+            if let Err(error) = self.load(&keys) {
+                tracing::error!(%error, "embedded metadata store failed and ends");
+                break;
+            }
             let now = self.start.elapsed();
             self.state.expire(now);
             let mut held = Vec::with_capacity(group.len());
@@ -62,6 +68,7 @@ impl Worker {
                 }
             }
             let durable = self.make_durable().await;
+            self.unload(&keys);
             for answer in held {
                 answer(durable);
             }
@@ -78,6 +85,20 @@ impl Worker {
         }
     }
 
+    /// Only between groups: the disk must have every change of the state.
+    fn load(&mut self, keys: &[Key]) -> Result<(), StoreError> {
+        let (_, found) = self.shared.visible.read().get_many(keys)?;
+        found.into_iter().flatten().for_each(|found| self.state.data_mut().load(found));
+        Ok(())
+    }
+
+    /// The state serves no watch, so it needs no history either.
+    fn unload(&mut self, keys: &[Key]) {
+        let data = self.state.data_mut();
+        keys.iter().for_each(|key| data.unload(key));
+        data.compact(data.revision());
+    }
+
     fn carry_out(&mut self, command: Command, now: Duration) -> Held {
         match command {
             Command::Txn(txn, answer) => hold(self.state.txn(&txn), answer),
@@ -88,7 +109,7 @@ impl Worker {
             }
             Command::Compact(revision, answer) => {
                 // Revisions that are not visible yet cannot be compacted. The files follow with the next commit.
-                self.shared.visible.write().compact(revision);
+                self.shared.visible.write().history.compact(revision);
                 hold(Ok(()), answer)
             }
             Command::Close(_) => unreachable!("the loop keeps it"),
@@ -101,7 +122,7 @@ impl Worker {
         if fresh.is_empty() {
             return true;
         }
-        let compacted = self.shared.visible.read().compacted();
+        let compacted = self.shared.visible.read().history.compacted();
         let (disk, batch) = (Arc::clone(&self.disk), fresh.clone());
         let committed = self.io.run(move || disk.commit(&batch, compacted, None)).await;
         #[cfg(test)]
@@ -110,18 +131,36 @@ impl Worker {
         } else {
             committed
         };
-        if let Err(error) = committed {
-            tracing::error!(%error, "embedded metadata store failed and ends");
-            return false;
-        }
+        let keys = match committed {
+            Ok(keys) => keys,
+            Err(error) => {
+                tracing::error!(%error, "embedded metadata store failed and ends");
+                return false;
+            }
+        };
         let mut visible = self.shared.visible.write();
+        visible.keys = Some(keys);
         for applied in fresh {
-            visible.apply(applied);
+            visible.history.record(applied);
         }
         drop(visible);
         self.shared.owner.send_modify(|_| ());
         true
     }
+}
+
+/// The keys that a group's transactions compare or change.
+fn keys_of(group: &[Command]) -> Vec<Key> {
+    let mut keys = Vec::new();
+    for command in group {
+        if let Command::Txn(txn, _) = command {
+            let compared = txn.compares.iter().map(Compare::key);
+            keys.extend(compared.chain(txn.changes.iter().map(Op::key)).cloned());
+        }
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    keys
 }
 
 /// Answers with the result once everything before it is durable. After a failed commit every outcome is unknown, even a conflict:

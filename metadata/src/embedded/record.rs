@@ -57,6 +57,7 @@ pub(super) fn decode_applied(revision: Revision, mut bytes: &[u8]) -> Option<App
         };
         events.push(Event { key, before: None, after });
     }
+    events.shrink_to_fit();
     (!events.is_empty()).then_some(Applied { revision, events })
 }
 

@@ -208,3 +208,20 @@ async fn a_failed_write_is_unknown_to_its_caller_invisible_to_readers_and_ends_t
     assert!(matches!(store.get(&keys::broker("a")).await, Err(StoreError::Unavailable(_))));
     assert_eq!(watch.next().await, Err(WatchError::Lost));
 }
+
+#[tokio::test]
+async fn a_value_leaves_memory_with_its_history_and_the_file_reuses_its_pages() {
+    let (directory, tasks) = (TempDir::new().expect("made"), Tasks::new("test"));
+    let limits = HistoryLimits { revisions_max: 1, bytes_max: 1 << 20 };
+    let opened = EmbeddedStore::open_with_limits(directory.path(), Io::inline(), &tasks, limits);
+    let store = opened.await.expect("opened");
+    let (key, value) = (keys::broker("large"), bytes::Bytes::from(vec![7; 100_000]));
+    for _ in 0..100 {
+        store.txn(Txn::new().then(Op::put(key.clone(), value.clone()))).await.expect("put");
+    }
+    put(&store, "later", None).await;
+    assert!(value.is_unique(), "the store still holds it");
+    assert_eq!(store.get(&key).await.expect("read").1.expect("stored").value, value);
+    let file = fs::metadata(directory.path().join("metadata.redb")).expect("it exists");
+    assert!(file.len() < 100 * 100_000, "{} bytes", file.len());
+}

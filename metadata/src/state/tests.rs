@@ -300,7 +300,7 @@ proptest! {
 
 #[test]
 fn history_is_bounded_by_bytes_as_well() {
-    let limits = HistoryLimits { revisions_max: 1_000, bytes_max: 10_000 };
+    let limits = HistoryLimits { revisions_max: 1_000, bytes_max: 20_000 };
     let mut state = State::new(Data::new(limits), 1);
     for _ in 0..20 {
         let put = Op::put(key(0), vec![0u8; 3_000]);
