@@ -1,6 +1,6 @@
-//! Names, parsed once into types that rule out path traversal (S3).
+//! Names, parsed once into types that rule out path traversal (S3). Clones share their text.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 /// Longest name, bytes.
 pub const NAME_BYTES_MAX: usize = 200;
@@ -55,7 +55,7 @@ macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(Box<str>);
+        pub struct $name(Arc<str>);
 
         impl $name {
             /// Checks and wraps one name.
@@ -103,7 +103,7 @@ name!(
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamespaceName {
     tenant: TenantName,
-    namespace: Box<str>,
+    namespace: Arc<str>,
 }
 
 impl NamespaceName {
@@ -143,7 +143,7 @@ impl fmt::Display for NamespaceName {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName {
     namespace: NamespaceName,
-    topic: Box<str>,
+    topic: Arc<str>,
 }
 
 impl TopicName {

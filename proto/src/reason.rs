@@ -167,7 +167,7 @@ reasons! {
         "The namespace has reached its limit of topics.",
         "Delete unused topics, or change the policy: geminga policy set.";
     TenantLimit, "TENANT_LIMIT", ResourceExhausted, Safe,
-        "The tenant has reached its limit of segments, namespaces or connections.",
+        "The tenant has reached its limit of segments, namespaces, connections or memory for metadata.",
         "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set.";
     StorageQuota, "STORAGE_QUOTA", ResourceExhausted, Safe,
         "The tenant has reached its limit of stored bytes; nothing of the batch was stored.",
