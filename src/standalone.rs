@@ -5,6 +5,7 @@
 //! DIR/lock           one process at a time
 //! DIR/admin-token    of local:admin, once names are asked for
 //! DIR/asks-for-auth  see `exposure.rs`
+//! DIR/dev-container  the same
 //! DIR/metadata/      the embedded metadata store
 //! DIR/bookies/<n>/   one bookie each: journal, index, cookie
 //! ```
@@ -145,6 +146,8 @@ pub(crate) struct Standalone {
     ready: watch::Sender<bool>,
     /// The bound address for metrics and health checks.
     pub(crate) health: Option<SocketAddr>,
+    /// The file with the token of `local:admin`, if there is one.
+    pub(crate) admin_token_file: Option<PathBuf>,
     /// Held as long as the process uses the directory.
     _lock: File,
 }
@@ -258,6 +261,7 @@ impl Standalone {
             metrics: registry.with(ManagedLedgerMetrics::register),
             cold,
         });
+        let admin_token_file = settings.broker.auth.admin_token_file.clone();
         let parts = BrokerParts {
             store: shared,
             managed,
@@ -280,7 +284,6 @@ impl Standalone {
             ),
             None => None,
         };
-        ready.send_replace(true);
         Ok(Self {
             broker,
             bookies,
@@ -289,8 +292,14 @@ impl Standalone {
             tasks: tasks.clone(),
             ready,
             health,
+            admin_token_file,
             _lock: lock,
         })
+    }
+
+    /// Lets `/readyz` succeed.
+    pub(crate) fn set_ready(&self) {
+        self.ready.send_replace(true);
     }
 
     /// Ends one bookie as `kill -9` would, and cuts its connections.

@@ -9,6 +9,8 @@
 mod access;
 mod admin;
 mod amqp;
+#[cfg(feature = "kubernetes")]
+pub mod apply;
 pub mod args;
 mod balance;
 mod check;
@@ -78,6 +80,9 @@ pub enum Command {
     Request(request::RequestArgs),
     /// Reply to one request, or to all requests of a subscription.
     Reply(request::ReplyArgs),
+    /// Create or update the topics, subscriptions and queues that files declare.
+    #[cfg(feature = "kubernetes")]
+    Apply(apply::ApplyArgs),
     /// Manage tenants.
     #[command(subcommand)]
     Tenant(admin::TenantCommand),
@@ -141,6 +146,8 @@ async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Consume(args) => Box::pin(consume::run(args, global)).await,
         Command::Request(args) => Box::pin(request::request(args, global)).await,
         Command::Reply(args) => Box::pin(request::reply(args, global)).await,
+        #[cfg(feature = "kubernetes")]
+        Command::Apply(args) => Box::pin(apply::run(args, global)).await,
         Command::Tenant(command) => admin::tenant(command, global).await,
         Command::Namespace(command) => admin::namespace(command, global).await,
         Command::Topic(command) => admin::topic(command, global).await,

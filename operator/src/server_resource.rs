@@ -122,7 +122,8 @@ pub enum Found {
 
 /// The result of comparing the existing resource with the desired one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Compared {
+pub enum Compared {
+    /// It is as desired.
     Same,
     /// It differs in what can be changed.
     Changed,
@@ -164,7 +165,9 @@ impl ServerResource {
         }
     }
 
-    pub(crate) fn compare(&self, found: &Found) -> Compared {
+    /// Compares it with the resource that exists under its name.
+    #[must_use]
+    pub fn compare(&self, found: &Found) -> Compared {
         match (self, found) {
             (Self::Tenant { .. }, Found::Tenant) => Compared::Same,
             (

@@ -4,6 +4,7 @@ mod backup;
 mod cluster;
 mod completion;
 mod config;
+mod health;
 mod serve;
 
 use std::{process::ExitCode, time::Duration};
@@ -34,7 +35,7 @@ Exit codes:  0 ok, 1 failed, 2 wrong usage, 3 not found, 4 refused, 5 server una
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a broker, bookies and the metadata store in one process.
-    Standalone(serve::StandaloneArgs),
+    Standalone(Box<serve::StandaloneArgs>),
     /// Run a broker of a cluster, or list and drain brokers.
     #[command(args_conflicts_with_subcommands = true)]
     Broker(cluster::BrokerArgs),
@@ -47,6 +48,8 @@ enum Command {
     /// Show the settings that a broker, bookie or operator would run with.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Exit with 0 if a standalone, broker, bookie or operator is ready, and otherwise with 1.
+    Health(health::HealthArgs),
     /// Publish 336,776 real flights, kill a bookie halfway, consume, and verify that nothing was lost.
     Demo(crate::demo::Args),
     #[command(flatten)]
@@ -108,12 +111,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
 async fn dispatch(cli: Cli) -> Result<(), Failure> {
     let Cli { global, command } = cli;
     match command {
-        Command::Standalone(args) => Box::pin(serve::run(args, &global)).await,
+        Command::Standalone(args) => Box::pin(serve::run(*args, &global)).await,
         Command::Broker(args) => Box::pin(cluster::broker(args, &global)).await,
         Command::Bookie(args) => Box::pin(cluster::bookie(args, &global)).await,
         #[cfg(feature = "kubernetes")]
         Command::Operator(args) => Box::pin(cluster::operator(args, &global)).await,
         Command::Config(command) => config::run(command, &global),
+        Command::Health(args) => health::run(args).await,
         Command::Demo(args) => Box::pin(crate::demo::run(args, &global)).await,
         Command::Backup(args) => Box::pin(backup::backup(args, &global)).await,
         Command::Restore(args) => Box::pin(backup::restore(*args, &global)).await,

@@ -3,7 +3,9 @@
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
-use geminga_broker::BrokerConfig;
+use geminga_broker::{BrokerConfig, config::DevContainer};
+#[cfg(feature = "kubernetes")]
+use geminga_cli::apply::Declarations;
 use geminga_cli::{Code, Failure, Format, Global, StopSignals, args::bare, output};
 use geminga_runtime::telemetry::{LogFormat, init_logging};
 use serde_json::json;
@@ -19,8 +21,18 @@ const DRAIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StandaloneArgs {
+    /// Run as a development container, as the image does: listen on all addresses without authentication, keep the data in
+    /// /var/lib/geminga, and serve the clients of the host and of other containers. Other settings override these defaults.
+    #[arg(long, env = "GEMINGA_DEV_CONTAINER")]
+    dev_container: bool,
+    /// Files with topics, subscriptions and queues to create before the standalone reports ready, separated by commas; see geminga
+    /// apply.
+    #[cfg(feature = "kubernetes")]
+    #[arg(long, env = "GEMINGA_APPLY", value_name = "FILES", value_delimiter = ',', value_parser = path)]
+    apply: Vec<PathBuf>,
     /// The data directory; created if it is missing.
     #[arg(long, env = "GEMINGA_DATA_DIR", default_value = "./geminga-data", value_name = "DIR", value_parser = path)]
+    #[arg(default_value_if("dev_container", "true", "/var/lib/geminga"))]
     data_dir: PathBuf,
     /// Number of bookies in this process. With 1, a receipt means one synced copy; with 3, two of three. Default: as many as the
     /// data directory has, or 1.
@@ -31,6 +43,7 @@ pub(crate) struct StandaloneArgs {
         long,
         env = "GEMINGA_HEALTH_LISTEN",
         default_value = "127.0.0.1:8651",
+        default_value_if("dev_container", "true", "0.0.0.0:8651"),
         value_name = "ADDRESS",
         value_parser = address
     )]
@@ -86,8 +99,9 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     );
     let mut signals = StopSignals::catch()?;
     let unusable = |error: SettingsError| Failure::usage(error.to_string(), "standalone");
-    let access =
-        Effective::load(Reader::Standalone, &args.access.0, |name| std::env::var(name).ok())?;
+    let access = load_settings(&args)?;
+    #[cfg(feature = "kubernetes")]
+    let declarations = declarations(args.apply)?;
     let links = roles::links(&access, None).map_err(unusable)?;
     let listeners = roles::listeners(&access).map_err(unusable)?;
     let defaults = BrokerConfig::new("standalone", listeners[0].listen);
@@ -96,6 +110,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         feature_level_max: roles::feature_level_max(&access).map_err(unusable)?,
         unload_after: access.time("broker.unload_ms").map_err(unusable)?,
         http_hosts: args.http_hosts,
+        dev_container: args.dev_container.then(DevContainer::default),
         links,
         ..defaults
     };
@@ -115,11 +130,19 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     settings.memory.watch(settings.broker.limits.parts.alarm.clone());
     let has_tls = settings.broker.links.tls.is_some();
     let standalone = Standalone::start(settings).await?;
-    say_ready(&standalone, has_tls, global.output)?;
-    let failure = tokio::select! {
+    let serve = async {
+        #[cfg(feature = "kubernetes")]
+        if let Some(declarations) = &declarations {
+            apply(declarations, &standalone, has_tls, global).await?;
+        }
+        standalone.set_ready();
+        say_ready(&standalone, has_tls, global.output)?;
+        Err::<(), _>(Failure::new(Code::Failed, standalone.failed().await, "geminga standalone"))
+    };
+    let outcome = tokio::select! {
         biased;
-        () = signals.recv() => None,
-        failure = standalone.failed() => Some(failure),
+        () = signals.recv() => Ok(()),
+        outcome = serve => outcome,
     };
     tracing::info!("stopping: draining streams; a second signal exits at once");
     tokio::select! {
@@ -127,19 +150,58 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         () = standalone.shutdown(DRAIN) => {}
         () = signals.recv() => {}
     }
-    match failure {
-        None => Ok(()),
-        Some(failure) => Err(Failure::new(Code::Failed, failure, "geminga standalone")),
-    }
+    outcome
 }
 
-fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(), Failure> {
-    let listen = standalone.broker.address();
+fn load_settings(args: &StandaloneArgs) -> Result<Effective, SettingsError> {
+    let environment = |name: &str| std::env::var(name).ok();
+    let mut flags = args.access.0.clone();
+    if args.dev_container
+        && !Effective::load(Reader::Standalone, &flags, environment)?.is_given("grpc.listen")
+    {
+        flags.values.insert("grpc.listen", "0.0.0.0:8650".to_owned());
+    }
+    Effective::load(Reader::Standalone, &flags, environment)
+}
+
+/// An empty variable names no file.
+#[cfg(feature = "kubernetes")]
+fn declarations(mut files: Vec<PathBuf>) -> Result<Option<Declarations>, Failure> {
+    files.retain(|file| !file.as_os_str().is_empty());
+    (!files.is_empty()).then(|| Declarations::read(&files)).transpose()
+}
+
+/// The standalone calls its own API, as its admin.
+#[cfg(feature = "kubernetes")]
+async fn apply(
+    declarations: &Declarations,
+    standalone: &Standalone,
+    has_tls: bool,
+    global: &Global,
+) -> Result<(), Failure> {
+    let mut client = global.builder_for(&local_url(standalone.broker.address(), has_tls))?;
+    if let Some(file) = &standalone.admin_token_file {
+        client = client.token_file(file);
+    }
+    for row in declarations.apply(client).await? {
+        let [kind, name, result] = ["kind", "name", "result"].map(|field| row[field].as_str());
+        tracing::info!(kind, name, result, "applied");
+    }
+    Ok(())
+}
+
+/// The URL of the gRPC port, for clients on this machine.
+fn local_url(listen: SocketAddr, has_tls: bool) -> String {
     let (ip, port) = (listen.ip(), listen.port());
     // Certificates have that name, and no browser goes to 0.0.0.0.
     let is_local = ip.is_unspecified() || (has_tls && ip.is_loopback());
     let host = if is_local { format!("localhost:{port}") } else { listen.to_string() };
-    let console = format!("{}://{host}/console/", if has_tls { "https" } else { "http" });
+    format!("{}://{host}", if has_tls { "https" } else { "http" })
+}
+
+fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(), Failure> {
+    let listen = standalone.broker.address();
+    let console = format!("{}/console/", local_url(listen, has_tls));
     let mut text = format!("geminga is ready on {listen}");
     let mut object =
         json!({"ready": true, "listen": listen, "health": standalone.health, "console": console});

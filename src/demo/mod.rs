@@ -3,12 +3,19 @@
 mod flights;
 mod proof;
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{StreamExt, future::try_join_all};
+use geminga_broker::{
+    Broker, BrokerConfig,
+    config::{KAFKA, ListenerConfig, PULSAR},
+};
 use geminga_cli::{
-    Code, Failure, Format, Global,
+    Code, Failure, Format, Global, StopSignals,
     output::{self, note, progress},
 };
 use geminga_client::{Client, Consumer, Message, Pending, Routing, Start, topic_name};
@@ -41,6 +48,9 @@ pub(crate) struct Args {
     /// Keep the data directory, and print its path.
     #[arg(long)]
     keep: bool,
+    /// Keep running until Ctrl-C, to open the console and read the flights with other brokers' clients.
+    #[arg(long)]
+    serve: bool,
 }
 
 /// The results that are printed at the end.
@@ -66,10 +76,13 @@ pub(crate) async fn run(args: Args, global: &Global) -> Result<(), Failure> {
         directory.display(),
         flights.len()
     ));
+    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let mut broker = BrokerConfig::new("standalone", any_port);
+    broker.listeners.extend([KAFKA, PULSAR].map(|name| ListenerConfig::new(name, any_port)));
     let settings = Settings {
         data_dir: directory.clone(),
         bookies: Some(BOOKIES),
-        broker: geminga_broker::BrokerConfig::new("standalone", (Ipv4Addr::LOCALHOST, 0).into()),
+        broker,
         memory: crate::roles::Memory::standalone_default(),
         is_auth_chosen: false,
         health_listen: None,
@@ -78,14 +91,52 @@ pub(crate) async fn run(args: Args, global: &Global) -> Result<(), Failure> {
     };
     let mut server = Standalone::start(settings).await?;
     let outcome = Box::pin(fly(&mut server, flights)).await;
+    let outcome = match outcome.and_then(|statistics| conclude(&statistics, global.output)) {
+        Ok(()) if args.serve => serve(&server).await,
+        Ok(()) => {
+            note(
+                "next: `cargo demo --serve` (or `geminga demo --serve`) keeps it running, to open its console and read the same flights with a Kafka or Pulsar client",
+            );
+            Ok(())
+        }
+        failed => failed,
+    };
     server.shutdown(DRAIN).await;
     if args.keep {
         note(&format!("the data stays in {}", directory.display()));
     } else {
         std::fs::remove_dir_all(&directory)?;
     }
-    let statistics = outcome?;
-    report(&statistics, global.output)?;
+    outcome
+}
+
+async fn serve(server: &Standalone) -> Result<(), Failure> {
+    let mut signals = StopSignals::catch()?.with_hangup()?;
+    print_addresses(&server.broker);
+    tokio::select! {
+        biased;
+        () = signals.recv() => Ok(()),
+        failure = server.failed() => Err(Failure::failed(failure)),
+    }
+}
+
+fn print_addresses(broker: &Broker) {
+    let [kafka, pulsar] = [broker.kafka_address(), broker.pulsar_address()]
+        .map(|address| address.expect("the listener is not optional"));
+    note(
+        "The flights came in by gRPC. Other brokers' clients read the same topic, without a connector:",
+    );
+    note(&format!("  Kafka    kcat -b {kafka} -C -t flights -c 5"));
+    note(&format!(
+        "  Pulsar   pulsar-client --url pulsar://{pulsar} consume flights -s look -p Earliest -n 5"
+    ));
+    note(&format!("  console  http://{}/console/", broker.address()));
+    note("Ctrl-C stops the demo.");
+}
+
+/// Prints the statistics and the verdict.
+fn conclude(statistics: &Statistics, format: Format) -> Result<(), Failure> {
+    report(statistics, format)?;
     if statistics.proof.holds() && statistics.checksum_sent == statistics.checksum_received {
         note(&format!(
             "proved: nothing lost, nothing twice, order kept per key; one of {BOOKIES} bookies was killed half way"

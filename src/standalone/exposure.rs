@@ -1,7 +1,8 @@
 //! On loopback, a standalone requires no authentication. If other machines can reach it, the user must choose an access mode. Data
-//! that an earlier release served is exempt, because that release never asked for this choice.
+//! that an earlier release served is exempt, because that release never asked for this choice. A development container is open
+//! by default, but only on data that no other kind of standalone has served.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
 use geminga_broker::{BrokerConfig, config::Mode};
 
@@ -9,16 +10,21 @@ use super::StartError;
 
 const ADMIN_TOKEN: &str = "admin-token";
 const MARK: &str = "asks-for-auth";
+const DEV_MARK: &str = "dev-container";
 
 pub(super) fn settle(
     directory: &Path,
     broker: &mut BrokerConfig,
     is_chosen: bool,
 ) -> Result<(), StartError> {
+    let unusable = |source| StartError::Directory { directory: directory.to_owned(), source };
+    let is_open_container = broker.dev_container.is_some()
+        && broker.auth.mode == Mode::Open
+        && (is_chosen || !directory.join("metadata").exists() || directory.join(DEV_MARK).exists());
+    let is_chosen = is_chosen || is_open_container;
     let (mark, auth) = (directory.join(MARK), &mut broker.auth);
     if (is_chosen || !directory.join("metadata").exists()) && !mark.exists() {
-        fs::write(&mark, "")
-            .map_err(|source| StartError::Directory { directory: directory.to_owned(), source })?;
+        fs::write(&mark, "").map_err(unusable)?;
     }
     let exposed = (broker.listeners.iter())
         .map(|listener| listener.listen)
@@ -45,12 +51,40 @@ pub(super) fn settle(
     if auth.mode == Mode::On && is_exposed && broker.links.tls.is_none() {
         tracing::warn!("tokens cross the network in plain text: see geminga tls issue --help");
     }
-    Ok(())
+    if is_open_container {
+        tracing::warn!(
+            "this development container is open: everybody who reaches its ports may read, change and delete everything. Publish them only on 127.0.0.1, or set GEMINGA_AUTH_MODE=on"
+        );
+    }
+    set_mark(&directory.join(DEV_MARK), is_open_container).map_err(unusable)
+}
+
+fn set_mark(mark: &Path, is_set: bool) -> io::Result<()> {
+    match (mark.exists(), is_set) {
+        (false, true) => fs::write(mark, ""),
+        (true, false) => fs::remove_file(mark),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_development_container_does_not_open_data_that_had_authentication() {
+        let directory = tempfile::tempdir().unwrap();
+        let starts = |chosen: Option<Mode>| {
+            let mut broker = BrokerConfig::new("standalone", "0.0.0.0:1".parse().unwrap());
+            broker.dev_container = Some(Default::default());
+            broker.auth.mode = chosen.unwrap_or_default();
+            let settled = settle(directory.path(), &mut broker, chosen.is_some());
+            fs::create_dir_all(directory.path().join("metadata")).unwrap();
+            settled.is_ok()
+        };
+        let modes = [None, None, Some(Mode::On), None, Some(Mode::Open), None];
+        assert_eq!(modes.map(starts), [true, true, true, false, true, true]);
+    }
 
     #[test]
     fn listening_beyond_loopback_needs_an_auth_mode_unless_an_earlier_release_served_the_data() {

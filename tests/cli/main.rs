@@ -3,6 +3,7 @@
 mod access;
 mod bench;
 mod check;
+mod container;
 mod contexts;
 mod counts;
 mod filters;

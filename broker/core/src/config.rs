@@ -3,6 +3,7 @@
 mod amqp;
 mod auth;
 mod balance;
+mod dev_container;
 mod kafka;
 mod listener;
 mod memory;
@@ -19,6 +20,7 @@ pub use self::{
     amqp::AmqpConfig,
     auth::{AuthConfig, IssuerConfig, IssuerKind, Login, Mode, check_keys_url},
     balance::BalanceConfig,
+    dev_container::DevContainer,
     kafka::KafkaConfig,
     listener::{
         AMQP, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port, without_wildcard,
@@ -59,6 +61,8 @@ pub struct BrokerConfig {
     pub feature_level_max: u32,
     /// Further host names under which pages in a browser may reach this broker.
     pub http_hosts: Vec<String>,
+    /// Set for a standalone in a development container.
+    pub dev_container: Option<DevContainer>,
     /// Length of the ownership lease (O1).
     pub lease_ttl: Duration,
     /// The shortest time between two heartbeats to the other brokers (O5).
@@ -271,6 +275,7 @@ impl BrokerConfig {
             listeners: vec![ListenerConfig::new(GRPC, listen)],
             feature_level_max: geminga_proto::FEATURE_LEVEL,
             http_hosts: Vec::new(),
+            dev_container: None,
             lease_ttl: Duration::from_secs(5),
             heartbeat_min: Duration::from_millis(200),
             move_drain: Duration::from_secs(2),

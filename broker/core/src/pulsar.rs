@@ -144,26 +144,31 @@ pub fn means_next_batch(
 /// The plain and the TLS address for a lookup: with the addressing `owners` the segment's owner, otherwise this broker, or any other
 /// with a listener. Clients need both, and the same port serves both.
 #[must_use]
-pub fn service_urls(core: &CoreHandle, of: Option<(&Topic, u32)>) -> Option<(String, String)> {
+pub fn service_urls(
+    core: &CoreHandle,
+    session: &Session,
+    of: Option<(&Topic, u32)>,
+) -> Option<(String, String)> {
     let brokers = core.brokers(PULSAR);
     let owner = of
         .filter(|_| core.config().addressing(PULSAR) == Addressing::Owners)
         .and_then(|(topic, segment)| brokers.leader(topic.segment(segment).ok()?));
-    urls_of(core, owner.as_deref().unwrap_or(brokers.own_id()))
+    urls_of(core, session, owner.as_deref().unwrap_or(brokers.own_id()))
 }
 
 /// The addresses for a client that stays at the one that it has dialed, and only names its connection by these. Every broker gives the
 /// same ones. Behind a load balancer the client so keeps its connection, on which a reader's seek depends.
 #[must_use]
-pub fn connection_urls(core: &CoreHandle) -> Option<(String, String)> {
-    urls_of(core, "")
+pub fn connection_urls(core: &CoreHandle, session: &Session) -> Option<(String, String)> {
+    urls_of(core, session, "")
 }
 
 /// Those of this broker if it listens, otherwise those of the last one that does.
-fn urls_of(core: &CoreHandle, wanted: &str) -> Option<(String, String)> {
+fn urls_of(core: &CoreHandle, session: &Session, wanted: &str) -> Option<(String, String)> {
     let listening =
         core.brokers(PULSAR).list().into_iter().filter(|broker| broker.endpoint.is_some());
-    let endpoint = listening.max_by_key(|broker| broker.id == wanted)?.endpoint?;
+    let endpoint =
+        session.endpoint_of(PULSAR, &listening.max_by_key(|broker| broker.id == wanted)?)?;
     Some((format!("pulsar://{endpoint}"), format!("pulsar+ssl://{endpoint}")))
 }
 

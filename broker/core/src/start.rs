@@ -151,6 +151,9 @@ impl Core {
         let cluster = ensure_cluster(&store, &random, clock.now(), BUNDLES).await?;
         let mut main = bind(config.grpc(), None).await?;
         let (advertised, address) = (main.advertised(), main.address().expect("it is bound"));
+        if config.grpc().names_no_host() && config.dev_container.is_none() {
+            tracing::warn!(%address, "a wildcard cannot be advertised, so localhost is: set --grpc-advertise for Kafka clients and brokers on other machines");
+        }
         let mut ports = BTreeMap::new();
         for listener in &config.listeners[1..] {
             ports.insert(listener.protocol, bind(listener, Some(&main.configured)).await?);

@@ -11,6 +11,7 @@
 //! `bodies.rs` bounds the memory of request bodies. `console.rs` serves the console's files, `pulsar/` Pulsar's admin API, and
 //! `registry/` Confluent's API for schemas.
 
+mod advertise;
 mod answer;
 mod bodies;
 mod console;
@@ -50,6 +51,7 @@ pub fn router(core: &CoreHandle, exchanges: &Exchanges, services: axum::Router) 
         Gateway { core: core.clone(), exchanges: exchanges.clone(), hosts: Hosts::new(names) };
     let rest = resources::routes(&gateway)
         .merge(messages::routes(&gateway))
+        .merge(advertise::routes(&gateway))
         .method_not_allowed_fallback(answer::not_allowed);
     let issuers = config.auth.issuers.iter().filter_map(IssuerConfig::login).collect();
     let console = ConsoleConfig { mode: config.auth.mode.to_string(), issuers };

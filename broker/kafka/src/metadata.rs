@@ -44,7 +44,7 @@ pub(super) async fn metadata(
             found.extend(named.into_iter().zip(topics));
         }
     }
-    let nodes = client.kafka.nodes();
+    let nodes = client.kafka.nodes(&client.session);
     let topics = found.into_iter().map(|(asked, topic)| match topic {
         Ok(topic) => TopicMetadata {
             topic_authorized_operations: client
@@ -129,7 +129,7 @@ pub(super) async fn describe_cluster(
             ..DescribeClusterResponse::default()
         };
     }
-    let nodes = client.kafka.nodes();
+    let nodes = client.kafka.nodes(&client.session);
     let broker = |Node { node_id, host, port, rack }| DescribedBroker {
         broker_id: node_id,
         host,
@@ -158,7 +158,10 @@ pub(super) async fn find_coordinator(
     let nobody = || Failure::new(Code::COORDINATOR_NOT_AVAILABLE, "no broker can coordinate it");
     let of = |key: String| {
         let found = match request.key_type {
-            OF_GROUP => client.kafka.coordinator((&client.namespace, &key)).ok_or_else(nobody),
+            OF_GROUP => client
+                .kafka
+                .coordinator(&client.session, (&client.namespace, &key))
+                .ok_or_else(nobody),
             OF_TRANSACTION => allowed
                 .clone()
                 .and_then(|()| transactions::coordinator(client, &key).ok_or_else(nobody)),

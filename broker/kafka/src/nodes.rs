@@ -1,7 +1,7 @@
 //! The brokers as Kafka clients see them, and the one that answers for a partition or a group.
 
 use geminga_core::{
-    BrokerInfo, Routed,
+    BrokerInfo, Routed, Session,
     config::{Addressing, KAFKA, host_and_port},
 };
 use geminga_kafka_protocol::{Code, messages::Node};
@@ -28,16 +28,17 @@ impl Kafka {
         self.node_id(self.brokers.own_id())
     }
 
-    fn node(&self, broker: &BrokerInfo) -> Option<Node> {
-        let (host, port) = host_and_port(broker.endpoint.as_ref()?)?;
+    fn node(&self, session: &Session, broker: &BrokerInfo) -> Option<Node> {
+        let endpoint = session.endpoint_of(KAFKA, broker)?;
+        let (host, port) = host_and_port(&endpoint)?;
         let node_id = self.node_id(&broker.id);
         Some(Node { node_id, host: host.to_owned(), port: port.into(), rack: None })
     }
 
-    pub(super) fn nodes(&self) -> Vec<Node> {
+    pub(super) fn nodes(&self, session: &Session) -> Vec<Node> {
         let is_shown = |broker: &BrokerInfo| !self.is_front() || broker.id == self.brokers.own_id();
         let shown = self.brokers.list().into_iter().filter(is_shown);
-        shown.filter_map(|broker| self.node(&broker)).collect()
+        shown.filter_map(|broker| self.node(session, &broker)).collect()
     }
 
     /// The node that clients send a partition's requests to.
@@ -58,10 +59,14 @@ impl Kafka {
     }
 
     /// The node that clients send a group's requests to.
-    pub(super) fn coordinator(&self, group: (&NamespaceName, &str)) -> Option<Node> {
+    pub(super) fn coordinator(
+        &self,
+        session: &Session,
+        group: (&NamespaceName, &str),
+    ) -> Option<Node> {
         let other = self.other_coordinator(group).filter(|_| !self.is_front());
         let own = || self.brokers.list().into_iter().find(|one| one.id == self.brokers.own_id());
-        self.node(&other.map(|(_, broker)| broker).or_else(own)?)
+        self.node(session, &other.map(|(_, broker)| broker).or_else(own)?)
     }
 }
 

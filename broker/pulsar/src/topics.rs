@@ -156,8 +156,12 @@ async fn locate(client: &Client, name: &str) -> Result<(String, String), Refusal
     };
     let core = &client.pulsar.core;
     let urls = match core.config().addressing(PULSAR) == Addressing::Front {
-        true => connection_urls(core),
-        false => service_urls(core, topic.as_ref().map(|topic| (topic, name.segment()))),
+        true => connection_urls(core, &client.session()),
+        false => service_urls(
+            core,
+            &client.session(),
+            topic.as_ref().map(|topic| (topic, name.segment())),
+        ),
     };
     urls.ok_or_else(|| {
         Refusal::new(Reason::MetadataUnavailable, "no broker with a Pulsar listener is registered")

@@ -11,7 +11,7 @@ pub(super) type Table = serde_json::Map<String, Value>;
 /// In the export of one virtual host, objects have no `vhost`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Definitions {
+pub(crate) struct Definitions {
     rabbit_version: Option<String>,
     /// This and `metadata` are in newer exports of one virtual host.
     original_vhost_name: Option<String>,
@@ -144,7 +144,7 @@ fn table<'de, D: Deserializer<'de>>(from: D) -> Result<Table, D::Error> {
 
 impl Definitions {
     /// Takes UTF-8 and UTF-16. An error says what is wrong with "it", the file.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         const EXPORT: &str = "export one with `rabbitmqctl export_definitions FILE.json`";
         let text = text_of(bytes);
         if !text.trim_start().starts_with('{') {

@@ -60,6 +60,48 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
     }
 
     let admin = global.client().await?.admin();
+    import_hosts(&admin, &file, hosts, target, args.dry_run)
+        .await?
+        .print(global.output, args.dry_run)
+}
+
+/// Imports a document of `geminga apply`, and returns that command's rows. The default virtual host is `/`.
+pub(crate) async fn apply(admin: &Admin, file: &Definitions) -> Result<Vec<Value>, Failure> {
+    let hosts = file.hosts(None, Some("/")).map_err(|why| {
+        Failure::usage(
+            format!("a document with RabbitMQ's definitions cannot be applied: {why}"),
+            "apply",
+        )
+    })?;
+    let report = import_hosts(admin, file, hosts, None, false).await?;
+    let mut rows = Vec::from_iter(report.imported.iter().map(|row| {
+        let result = format!("{} new, {} existing", row["new"], row["existing"]);
+        json!({"kind": row["kind"], "name": row["namespace"], "result": result})
+    }));
+    rows.extend(
+        report
+            .changed
+            .iter()
+            .map(|row| json!({"kind": row["kind"], "name": row["name"], "result": "updated"})),
+    );
+    for (_, note) in &report.notes {
+        if note.is_failure {
+            let message = format!("{} {} cannot be applied: {}", note.kind, note.name, note.why);
+            return Err(Failure::new(Code::Refused, message, "geminga amqp ls"));
+        }
+        let result = format!("not imported: {}", note.why);
+        rows.push(json!({"kind": note.kind, "name": note.name, "result": result}));
+    }
+    Ok(rows)
+}
+
+async fn import_hosts(
+    admin: &Admin,
+    file: &Definitions,
+    hosts: Vec<&str>,
+    target: Option<NamespaceName>,
+    is_dry_run: bool,
+) -> Result<Report, Failure> {
     let (mut report, mut used) = (Report::default(), BTreeSet::new());
     for host in hosts {
         let namespace = match &target {
@@ -68,10 +110,10 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
         };
         let notes = match namespace {
             Ok(namespace) if used.insert(namespace.clone()) => {
-                let plan = Plan::new(&file, host, &namespace.to_string(), args.dry_run);
+                let plan = Plan::new(file, host, &namespace.to_string(), is_dry_run);
                 let mut import =
                     Import { host, namespace: &namespace, report: &mut report, notes: Vec::new() };
-                import.run(&admin, plan, args.dry_run).await?;
+                import.run(admin, plan, is_dry_run).await?;
                 import.notes
             }
             found => {
@@ -90,7 +132,7 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
         let why = format!("its password becomes a token; run: geminga token create {principal}");
         report.notes.push((None, Note::new("user", &user.name, why)));
     }
-    report.print(global.output, args.dry_run)
+    Ok(report)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

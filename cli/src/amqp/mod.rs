@@ -14,6 +14,7 @@ use geminga_proto::admin::v1::{
 };
 use serde_json::{Value, json};
 
+pub(crate) use self::{definitions::Definitions, import::apply};
 use super::{Code, Failure, Format, Global, confirm::confirm, output};
 
 #[derive(Debug, Subcommand)]

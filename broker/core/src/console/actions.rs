@@ -25,8 +25,11 @@ pub(crate) fn actions(
         Action::Serve => false,
         action => is_nobody || authorizer.decide(&pass.caller, **action, &scope).is_ok(),
     };
+    // A mapped port hides that a connection comes from the host's loopback.
+    let is_local =
+        context.config.dev_container.is_some() || pass.address.ip().to_canonical().is_loopback();
     Ok(ListActionsResponse {
         actions: Action::ALL.iter().filter(offered).map(Action::to_string).collect(),
-        read_only: is_nobody && !pass.address.ip().to_canonical().is_loopback(),
+        read_only: is_nobody && !is_local,
     })
 }

@@ -45,9 +45,6 @@ impl Port {
         let configured = config.advertise.clone().unwrap_or_else(|| {
             main.map_or_else(|| address.to_string(), |main| advertised_beside(address, main))
         });
-        if main.is_none() && config.names_no_host() {
-            tracing::warn!(%address, "a wildcard cannot be advertised, so localhost is: set --grpc-advertise for Kafka clients and brokers on other machines");
-        }
         Ok(Self { protocol, socket, address, configured })
     }
 

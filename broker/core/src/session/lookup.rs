@@ -147,6 +147,18 @@ impl CoreHandle {
 }
 
 impl Session {
+    /// The `host:port` at which this caller reaches a broker's listener for the protocol.
+    #[must_use]
+    pub fn endpoint_of(&self, protocol: &str, broker: &BrokerInfo) -> Option<String> {
+        let (config, registered) = (self.config(), broker.endpoint.as_ref()?);
+        Some(match (&config.dev_container, config.listener(protocol)) {
+            (Some(container), Some(listener)) => {
+                container.endpoint(listener, registered, self.client_address())
+            }
+            _ => registered.clone(),
+        })
+    }
+
     /// A topic, from the metadata cache if it is there. A missing one is created, as by a first publish.
     pub fn topic_on_first_use(&self, name: &TopicName) -> Call<'_, Topic> {
         let (request, name) = (LocateTopicRequest { name: name.to_string() }, name.clone());

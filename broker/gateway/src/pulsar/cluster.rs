@@ -14,7 +14,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
     match (asked.method, path) {
         ("GET", ["clusters"]) => found([CLUSTER]),
         ("GET", ["clusters", CLUSTER]) => {
-            let (plain, tls) = service_urls(asked.core, None).unzip();
+            let (plain, tls) = service_urls(asked.core, asked.session, None).unzip();
             found(json!({"brokerServiceUrl": plain, "brokerServiceUrlTls": tls}))
         }
         ("GET", ["brokers", "health" | "ready"]) => {
@@ -38,7 +38,11 @@ pub(super) async fn lookup(asked: &Asked<'_>, name: &PulsarTopic) -> Answer {
         Err(refusal) if refusal.reason == Reason::TopicNotFound => None,
         Err(refusal) => return Err(refusal.into()),
     };
-    let urls = service_urls(asked.core, topic.as_ref().map(|topic| (topic, name.segment())));
+    let urls = service_urls(
+        asked.core,
+        asked.session,
+        topic.as_ref().map(|topic| (topic, name.segment())),
+    );
     let (plain, tls) = urls.ok_or_else(|| {
         let message = "this broker has no listener for Pulsar clients: set pulsar.listen";
         refusal(StatusCode::PRECONDITION_FAILED, message)

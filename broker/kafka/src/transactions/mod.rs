@@ -99,7 +99,7 @@ pub(super) async fn is_before_upgrade(client: &Client) -> bool {
 pub(super) fn coordinator(client: &Client, transactional_id: &str) -> Option<Node> {
     let leader = client.kafka.leader(transaction_coordinator(&client.namespace, transactional_id));
     let node_id = leader.unwrap_or_else(|| client.kafka.own_node_id());
-    client.kafka.nodes().into_iter().find(|node| node.node_id == node_id)
+    client.kafka.nodes(&client.session).into_iter().find(|node| node.node_id == node_id)
 }
 
 pub(super) async fn init_producer_id(

@@ -1,0 +1,118 @@
+//! `geminga apply`: creates or updates the resources that files declare, with the operator's code. It deletes nothing.
+
+mod file;
+
+use std::{path::PathBuf, time::Duration};
+
+use futures::future::LocalBoxFuture;
+use geminga_client::ClientBuilder;
+use geminga_operator::{
+    metrics::Metrics,
+    server::{Clients, Server, ServerError},
+    server_resource::{Compared, Wish},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    Code, Failure, Global,
+    amqp::{self, Definitions},
+    args::read_file,
+    exit::code_of,
+    output,
+};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, clap::Args)]
+pub struct ApplyArgs {
+    /// YAML or JSON files; - is standard input. Each document is a Tenant, TopicNamespace, Topic or Subscription as on Kubernetes,
+    /// or RabbitMQ's definitions of exchanges, queues and bindings.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+}
+
+pub(crate) async fn run(args: ApplyArgs, global: &Global) -> Result<(), Failure> {
+    let declarations = Declarations::read(&args.files)?;
+    global.client().await?; // waits for a server that is starting
+    let rows = declarations.apply(global.builder_for(&global.server()?)?).await?;
+    output::list(global.output, &["kind", "name", "result"], rows)
+}
+
+/// The checked content of some files.
+#[derive(Debug, Default)]
+pub struct Declarations {
+    /// Each comes after the resource that contains it.
+    resources: Vec<Wish>,
+    definitions: Vec<Definitions>,
+}
+
+impl Declarations {
+    pub fn read(files: &[PathBuf]) -> Result<Self, Failure> {
+        let mut all = Self::default();
+        for path in files {
+            let bytes = read_file(path, file::BYTES_MAX).map_err(|error| error.to_string());
+            bytes.and_then(|bytes| all.add_file(&bytes)).map_err(|why| {
+                Failure::usage(format!("{} cannot be applied: {why}", path.display()), "apply")
+            })?;
+        }
+        Ok(all)
+    }
+
+    /// Returns rows with the fields `kind`, `name` and `result`. After an error, it is safe to apply them again.
+    pub fn apply(&self, client: ClientBuilder) -> LocalBoxFuture<'_, Result<Vec<Value>, Failure>> {
+        Box::pin(async move {
+            let clients = Clients::new(CALL_TIMEOUT, Metrics::default());
+            let server = clients.connect_with(client.clone()).await.map_err(failure)?;
+            let mut rows = Vec::new();
+            for wish in &self.resources {
+                let resource = &wish.resource;
+                let result = apply_one(&*server, wish).await.map_err(|mut failure| {
+                    failure.message = format!("{resource} cannot be applied: {}", failure.message);
+                    failure
+                })?;
+                rows.push(json!({"kind": resource.kind(), "name": resource.full_name(), "result": result}));
+            }
+            let admin = client.open_timeout(CALL_TIMEOUT).build().await?.admin();
+            for definitions in &self.definitions {
+                rows.extend(Box::pin(amqp::apply(&admin, definitions)).await?);
+            }
+            Ok(rows)
+        })
+    }
+}
+
+async fn apply_one(server: &dyn Server, wish: &Wish) -> Result<&'static str, Failure> {
+    const UNCHANGED: &str = "unchanged";
+    let resource = &wish.resource;
+    let found = server.find(resource).await.map_err(failure)?;
+    let result = match found.map(|found| resource.compare(&found)) {
+        None => server.create(resource).await.map(|()| "created").map_err(failure)?,
+        Some(Compared::Changed) => {
+            server.update(resource).await.map(|()| "updated").map_err(failure)?
+        }
+        Some(Compared::Same) => UNCHANGED,
+        Some(Compared::Outgrown(_)) => "has more segments than declared, and keeps them",
+        Some(Compared::Conflict(why)) => {
+            return Err(Failure::new(Code::Refused, why, "geminga apply --help"));
+        }
+    };
+    let Some(scope) = resource.policy_scope().filter(|_| !wish.policies.is_empty()) else {
+        return Ok(result);
+    };
+    let own = server.policies(&scope).await.map_err(failure)?;
+    if wish.policies.iter().all(|(name, value)| own.get(name) == Some(value)) {
+        return Ok(result);
+    }
+    server.set_policies(&scope, &wish.policies, &[]).await.map_err(failure)?;
+    Ok(if result == UNCHANGED { "updated" } else { result })
+}
+
+fn failure(error: ServerError) -> Failure {
+    let (code, next) = match &error {
+        ServerError::Unreachable(_) => (Code::Unavailable, "geminga cluster status".to_owned()),
+        ServerError::Refused { reason, .. } => {
+            (code_of(*reason), format!("geminga explain {}", reason.as_str()))
+        }
+    };
+    Failure::new(code, error.to_string(), next)
+}
