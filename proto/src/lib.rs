@@ -9,10 +9,12 @@
 //! - [`inbox`] has the address of an inbox, and the headers of a request.
 //! - [`index`] reads and selects the delays, priorities and TTLs in a batch's record index.
 //! - [`offset_set`] keeps millions of runs of offsets in a few bytes each.
+//! - [`due_index`] has the distant delayed messages of a segment, for its log and its dispatchers.
 //! - [`key_hash`] has the hashes that place keys on segments, with test vectors for every SDK.
 
 pub mod access;
 pub mod dead_letter;
+pub mod due_index;
 pub mod ids;
 pub mod inbox;
 pub mod index;
@@ -107,6 +109,9 @@ pub const ACTIVE_TOPICS_SINCE: u32 = 17;
 
 /// From this level on, the ledger list of an unloaded segment has its summary.
 pub const SUMMARIES_SINCE: u32 = 17;
+
+/// The feature level since which the cursor log stores the index of due times (L6).
+pub const DUE_INDEX_SINCE: u32 = 17;
 
 /// From this level on, a Kafka producer can have one epoch for each transaction (KIP-890).
 pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;

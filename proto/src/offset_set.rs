@@ -115,6 +115,29 @@ impl OffsetSet {
         self.leaves_from(start).take_while(|(key, _)| **key < end).map(count).sum()
     }
 
+    /// One bit for each of the 64 offsets from `start` on, the lowest first. Dense runs are not visited one by one.
+    #[must_use]
+    pub fn word(&self, start: u64) -> u64 {
+        let (end, mut word) = (start.saturating_add(64), 0_u64);
+        for (&key, leaf) in self.leaves.range(..end).rev() {
+            word |= match leaf {
+                Leaf::Packed(packed) => unpack(key, packed)
+                    .take_while(|run| run.0 < end)
+                    .filter(|run| run.1 > start)
+                    .map(|run| (run.0.max(start) - start, run.1.min(end) - start))
+                    .map(|(low, high)| (u64::MAX << low) & (u64::MAX >> (64 - high)))
+                    .sum::<u64>(),
+                Leaf::Dense(bitmap) => {
+                    bitmap.word(start.saturating_sub(key)) << key.saturating_sub(start)
+                }
+            };
+            if key <= start {
+                break;
+            }
+        }
+        word
+    }
+
     /// The leaves that may have offsets at or after this one.
     fn leaves_from(&self, start: u64) -> impl Iterator<Item = (&u64, &Leaf)> + '_ {
         let first = self.leaves.range(..=start).next_back().map_or(start, |(first, _)| *first);

@@ -44,6 +44,12 @@ impl Bitmap {
         masks.map(|(at, mask)| u64::from((self.words[at] & mask).count_ones())).sum()
     }
 
+    /// The 64 bits from `start` on.
+    pub(super) fn word(&self, start: u64) -> u64 {
+        let word = |at: u64| u128::from(self.words.get(at as usize).copied().unwrap_or(0));
+        (((word(start / 64 + 1) << 64) | word(start / 64)) >> (start % 64)) as u64
+    }
+
     pub(super) fn runs(&self) -> usize {
         (0..self.words.len()).map(|at| self.run_starts(at).count_ones() as usize).sum()
     }

@@ -39,6 +39,8 @@ proptest! {
             prop_assert_eq!(set.gaps(from, to).collect::<Vec<_>>(), runs_of(&model, false, from, to));
             let inside = model[from as usize..to as usize].iter().filter(|inside| **inside).count();
             prop_assert_eq!(set.count(from, to), inside as u64);
+            let bits = (0..64_usize).map(|bit| u64::from(model[from as usize + bit]) << bit);
+            prop_assert_eq!(set.word(from), bits.sum::<u64>());
             prop_assert_eq!(set.bytes, set.leaves.values().map(Leaf::bytes).sum::<usize>());
             let next = |inside: bool| (from..OFFSETS).find(|at| model[*at as usize] == inside);
             prop_assert_eq!(set.next_inside(from), next(true));
