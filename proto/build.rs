@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/internal/v1/half.proto",
         "proto/geminga/storage/v1/half.proto",
         "proto/geminga/admin/v1/admin.proto",
+        "proto/geminga/admin/v1/doctor.proto",
         "proto/geminga/admin/v1/access.proto",
         "proto/geminga/admin/v1/console.proto",
         "proto/geminga/admin/v1/amqp.proto",

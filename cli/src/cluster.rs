@@ -178,7 +178,7 @@ async fn wait(
     }
 }
 
-fn cluster_row(cluster: &pb::Cluster) -> Value {
+pub(crate) fn cluster_row(cluster: &pb::Cluster) -> Value {
     json!({
         "id": cluster.id,
         "generation": cluster.generation,
@@ -238,7 +238,7 @@ pub(crate) async fn ledger(command: LedgerCommand, global: &Global) -> Result<()
     }
 }
 
-fn broker_row(broker: &pb::Broker) -> Value {
+pub(crate) fn broker_row(broker: &pb::Broker) -> Value {
     json!({
         "id": broker.id,
         "address": broker.address,
@@ -266,7 +266,7 @@ fn drain_words(drain: &pb::bookie::Drain) -> String {
     format!("{progress}; keep its volume")
 }
 
-fn bookie_row(bookie: &pb::Bookie, format: Format) -> Value {
+pub(crate) fn bookie_row(bookie: &pb::Bookie, format: Format) -> Value {
     let state = match bookie {
         pb::Bookie { drain: Some(drain), .. } if drain.proven => "drained",
         pb::Bookie { lost: true, .. } => "lost",

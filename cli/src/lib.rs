@@ -11,6 +11,7 @@ mod admin;
 mod amqp;
 #[cfg(feature = "kubernetes")]
 pub mod apply;
+mod archive;
 pub mod args;
 mod balance;
 mod check;
@@ -19,6 +20,7 @@ mod confirm;
 mod consume;
 mod context;
 pub mod credentials;
+mod doctor;
 pub mod exit;
 mod explain;
 mod global;
@@ -60,6 +62,10 @@ pub enum Command {
     /// Show the cluster's status, or check its health.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Check the cluster against the production checklist, and name the fix for each finding.
+    ///
+    /// It changes nothing, and exits with 7 if a check fails.
+    Doctor(doctor::DoctorArgs),
     /// Inspect ledgers.
     #[command(subcommand)]
     Ledger(cluster::LedgerCommand),
@@ -137,6 +143,7 @@ pub fn run(command: Command, global: &Global) -> RunningCommand<'_> {
 async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
     match command {
         Command::Cluster(command) => cluster::cluster(command, global).await,
+        Command::Doctor(args) => Box::pin(doctor::run(args, global)).await,
         Command::Ledger(command) => cluster::ledger(command, global).await,
         Command::Policy(command) => Box::pin(policy::policy(command, global)).await,
         Command::Tier(command) => tier::tier(command, global).await,

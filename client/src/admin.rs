@@ -119,6 +119,7 @@ mod access;
 mod amqp;
 mod cluster;
 mod dead_letters;
+mod doctor;
 mod half_messages;
 mod transactions;
 

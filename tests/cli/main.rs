@@ -6,6 +6,7 @@ mod check;
 mod container;
 mod contexts;
 mod counts;
+mod doctor;
 mod filters;
 mod footprint;
 mod half;

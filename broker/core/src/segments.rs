@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    admin::{describe, splits},
+    admin::{describe, doctor, splits},
     catalog::State,
     console::{preview_here, read_producers_here, take_off_here, unsettled_here},
     context::SharedContext,
@@ -267,6 +267,10 @@ impl Segments for SegmentsService {
         let shared = &self.0;
         let connection = Connection::of(&request, &shared.config.limits);
         shared.admit(&connection, request.get_ref()).map_err(|refusal| shared.refused(refusal))?;
+        if request.get_ref().setup {
+            let setup = Some(doctor::own_setup(shared));
+            return Ok(Response::new(ReportReply { setup, ..ReportReply::default() }));
+        }
         if request.get_ref().usage {
             let usage = Some(shared.services.totals.report.lock().clone());
             return Ok(Response::new(ReportReply { usage, ..ReportReply::default() }));

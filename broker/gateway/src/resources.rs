@@ -159,6 +159,7 @@ resources! {
     POST "/v1/bookies/{id}/drain" drain_bookie("geminga.admin.v1" DrainBookieRequest) -> DrainBookieResponse [ID];
     GET "/v1/ledgers" list_ledgers("geminga.admin.v1" ListLedgersRequest) -> ListLedgersResponse [];
     GET "/v1/ledgers/{id}" describe_ledger("geminga.admin.v1" DescribeLedgerRequest) -> Ledger [ID];
+    GET "/v1/console/doctor" diagnose("geminga.admin.v1" DiagnoseRequest) -> DiagnoseResponse [];
     GET "/v1/console/actions" list_actions("geminga.admin.v1" ListActionsRequest) -> ListActionsResponse [];
     GET "/v1/console/topics" list_topic_activity("geminga.admin.v1" ListTopicActivityRequest) -> ListTopicActivityResponse [];
     GET "/v1/console/lag" list_lag("geminga.admin.v1" ListLagRequest) -> ListLagResponse [];

@@ -293,6 +293,7 @@ service! {
 service! {
     Console in admin {
         list_actions(ListActionsRequest) -> ListActionsResponse;
+        diagnose(DiagnoseRequest) -> DiagnoseResponse;
         list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse;
         list_lag(ListLagRequest) -> ListLagResponse;
         list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse;

@@ -5,8 +5,9 @@ use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{
         CreateTopicRequest, DeleteTopicRequest, DescribeClusterRequest, DescribeLedgerRequest,
-        DescribeTopicRequest, DrainBookieRequest, DrainBrokerRequest, GetPoliciesRequest,
-        ListBookiesRequest, ListBrokersRequest, ListLedgersRequest, SetPoliciesRequest,
+        DescribeTopicRequest, DiagnoseRequest, DrainBookieRequest, DrainBrokerRequest,
+        GetPoliciesRequest, ListBookiesRequest, ListBrokersRequest, ListLedgersRequest,
+        SetPoliciesRequest, console_client::ConsoleClient,
     },
     ids::{Incarnation, LedgerId, SegmentId},
     reason::Reason,
@@ -45,6 +46,18 @@ async fn any_broker_describes_the_cluster_and_its_brokers() {
     assert!(brokers.iter().all(|b| !b.draining && b.started_at_ms > 0 && !b.version.is_empty()));
     let unknown = DrainBrokerRequest { id: "none".into(), cancel: false, balance: false };
     assert_eq!(refused(client.admin().drain_broker(unknown).await), Reason::InvalidRequest);
+}
+
+#[tokio::test]
+async fn the_doctor_checks_the_settings_of_every_broker() {
+    let pair = Pair::start(|_| {}).await;
+    let client = pair.cluster.client().await;
+    eventually("both brokers report", async || {
+        let answer = ConsoleClient::new(client.channel.clone()).diagnose(DiagnoseRequest {}).await;
+        let checks = answer.expect("diagnosed").into_inner().checks;
+        checks.iter().any(|check| check.findings == ["open to anyone: broker-0, broker-1"])
+    })
+    .await;
 }
 
 #[tokio::test]

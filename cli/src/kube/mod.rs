@@ -2,7 +2,6 @@
 //! on the PATH, it runs as `kubectl geminga`.
 
 mod access;
-mod archive;
 mod certificates;
 mod drain;
 mod etcd;

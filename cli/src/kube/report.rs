@@ -3,12 +3,7 @@
 mod gather;
 mod redact;
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, BufWriter},
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
-};
+use std::{io::BufWriter, path::PathBuf};
 
 use geminga_runtime::{
     clock::{Clock, SystemClock},
@@ -18,8 +13,12 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use self::gather::Gather;
-use super::{access::Access, archive::Archive};
-use crate::{Code, Failure, Format, output};
+use super::access::Access;
+use crate::{
+    Failure, Format,
+    archive::{Archive, Part},
+    output,
+};
 
 /// The directory in the archive.
 const DIRECTORY: &str = "geminga-report";
@@ -54,7 +53,7 @@ pub(super) async fn run(args: &ReportArgs, access: &Access, format: Format) -> R
         let date = output::time(now.0 / 1_000 * 1_000).replace([':', '-'], "");
         format!("geminga-report-{title}-{date}.tar.gz").into()
     });
-    let part = Part::create(&file)?;
+    let part = Part::create(&file, "geminga kube report --out /tmp/report.tar.gz")?;
     let archive =
         Archive::new(BufWriter::new(part.open()?), DIRECTORY, now.0 / 1_000, args.size_max.0);
     let gather = Gather::new(access, args.name.as_deref(), args.log_lines, archive);
@@ -74,35 +73,4 @@ pub(super) async fn run(args: &ReportArgs, access: &Access, format: Format) -> R
         "it has no Secrets, but it contains names, addresses and log lines of your cluster",
     );
     Ok(())
-}
-
-/// The unfinished file, removed unless it is kept. Only its owner may read it.
-struct Part(PathBuf);
-
-impl Part {
-    fn create(file: &Path) -> Result<Self, Failure> {
-        let mut name = file.file_name().unwrap_or_default().to_owned();
-        name.push(".part");
-        let part = Self(file.with_file_name(name));
-        part.open().map(drop).map_err(|error| {
-            let words = format!("{} cannot be written: {error}", file.display());
-            Failure::new(Code::Failed, words, "geminga kube report --out /tmp/report.tar.gz")
-        })?;
-        Ok(part)
-    }
-
-    fn open(&self) -> io::Result<File> {
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.0)
-    }
-
-    fn keep(self, file: &Path) -> io::Result<u64> {
-        fs::rename(&self.0, file)?;
-        Ok(fs::metadata(file)?.len())
-    }
-}
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0); // a finished file has been renamed, so this does not find it
-    }
 }

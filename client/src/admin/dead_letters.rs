@@ -6,7 +6,7 @@ use super::Admin;
 use crate::{connection::Channel, error::Error};
 
 impl Admin {
-    fn console(&self) -> ConsoleClient<Channel> {
+    pub(super) fn console(&self) -> ConsoleClient<Channel> {
         self.connections.console()
     }
 

@@ -35,7 +35,7 @@ use crate::{
 };
 
 const UNCONFIRMED: &str = "the cluster was restored from a backup, and nothing is deleted until you review the restore report and run: geminga restore confirm";
-const NO_BACKUP: &str =
+pub(super) const NO_BACKUP: &str =
     "the metadata store has no recent backup: see the brokers' logs for the cause";
 const FULL: &str = "some bookies take no messages: `geminga bookie ls` shows their disks; delete topics, enlarge the disks, or add bookies";
 /// A backup is overdue after this many intervals.

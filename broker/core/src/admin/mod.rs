@@ -3,6 +3,7 @@
 pub(crate) mod bookies;
 pub(crate) mod cluster;
 pub(crate) mod describe;
+pub(crate) mod doctor;
 mod drains;
 pub(crate) mod ledgers;
 pub(crate) mod policies;

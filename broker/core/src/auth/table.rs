@@ -10,16 +10,16 @@ use geminga_proto::{
         DeleteNamespaceRequest, DeletePrincipalRequest, DeleteSubscriptionRequest,
         DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest, DescribeLedgerRequest,
         DescribeNamespaceRequest, DescribeSubscriptionRequest, DescribeTenantRequest,
-        DescribeTopicRequest, DiscardDeadLettersRequest, DrainBookieRequest, DrainBrokerRequest,
-        GetPoliciesRequest, ListActionsRequest, ListBookiesRequest, ListBrokersRequest,
-        ListDeadLettersRequest, ListDelayedRequest, ListGrantsRequest, ListLagRequest,
-        ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest, ListPrincipalsRequest,
-        ListSubscriptionsRequest, ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest,
-        LocateTopicRequest, OffloadTopicRequest, PreviewSeekRequest, PurgeSubscriptionRequest,
-        RemoveGrantRequest, ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest,
-        SetPoliciesRequest, SkipBarrierRequest, SplitSegmentRequest, TierStatusRequest,
-        UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
-        WhoAmIRequest,
+        DescribeTopicRequest, DiagnoseRequest, DiscardDeadLettersRequest, DrainBookieRequest,
+        DrainBrokerRequest, GetPoliciesRequest, ListActionsRequest, ListBookiesRequest,
+        ListBrokersRequest, ListDeadLettersRequest, ListDelayedRequest, ListGrantsRequest,
+        ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest,
+        ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
+        ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
+        PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest, ReplayDeadLettersRequest,
+        RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest, SkipBarrierRequest,
+        SplitSegmentRequest, TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest,
+        UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
     },
     internal::v1::{AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
@@ -164,6 +164,7 @@ table! {
     ListSubscriptionsRequest    => |r| List,     topic(&r.topic)?;
     DescribeSubscriptionRequest => |r| Describe, subscription(&r.topic, &r.name)?;
     DescribeClusterRequest      => |_r| Describe, cluster();
+    DiagnoseRequest             => |_r| List,    cluster();
     ListBrokersRequest          => |_r| List,    cluster();
     ListBookiesRequest          => |_r| List,    cluster();
     LocateTopicRequest          => |r| Lookup,   topic(&r.name)?;

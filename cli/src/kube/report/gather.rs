@@ -21,10 +21,8 @@ use tokio::time::timeout;
 use super::redact;
 use crate::{
     Failure,
-    kube::{
-        access::{Access, Namespaced, all, kind_of, words},
-        archive::{Archive, PutError},
-    },
+    archive::{Archive, PutError},
+    kube::access::{Access, Namespaced, all, kind_of, words},
     output,
 };
 

@@ -17,7 +17,7 @@ use geminga_proto::{
 
 use super::{Call, Session, call::admin_calls};
 use crate::{
-    admin::{bookies, cluster, describe, ledgers, policies, splits, tier},
+    admin::{bookies, cluster, describe, doctor, ledgers, policies, splits, tier},
     auth::Authorized,
     catalog::{self, PageRequest, start_of},
     context::SharedContext,
@@ -63,6 +63,7 @@ pub(crate) fn page(shared: &SharedContext, size: u32, token: String) -> PageRequ
 impl Session {
     admin_calls! {
         describe_cluster(pb::DescribeClusterRequest) -> pb::Cluster = cluster::describe;
+        diagnose(pb::DiagnoseRequest) -> pb::DiagnoseResponse = doctor::diagnose;
         list_brokers(pb::ListBrokersRequest) -> pb::ListBrokersResponse = cluster::list_brokers;
         drain_broker(pb::DrainBrokerRequest) -> pb::DrainBrokerResponse = cluster::drain_broker;
         list_bookies(pb::ListBookiesRequest) -> pb::ListBookiesResponse = bookies::list;

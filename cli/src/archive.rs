@@ -1,8 +1,15 @@
 //! Writes a .tar.gz file by file, with a limit on its total size.
 
-use std::io::{self, Write};
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
 
 use flate2::{Compression, write::GzEncoder};
+
+use super::{Code, Failure};
 
 /// Size of a header; files are padded to a multiple of it.
 const BLOCK: usize = 512;
@@ -69,6 +76,38 @@ impl<W: Write> Archive<W> {
         }
         self.files += 1;
         Ok(())
+    }
+}
+
+/// The unfinished file, removed unless it is kept. Only its owner may read it.
+pub(super) struct Part(PathBuf);
+
+impl Part {
+    /// `next` is the command to suggest if the file cannot be written.
+    pub(super) fn create(file: &Path, next: &str) -> Result<Self, Failure> {
+        let mut name = file.file_name().unwrap_or_default().to_owned();
+        name.push(".part");
+        let part = Self(file.with_file_name(name));
+        part.open().map(drop).map_err(|error| {
+            let words = format!("{} cannot be written: {error}", file.display());
+            Failure::new(Code::Failed, words, next)
+        })?;
+        Ok(part)
+    }
+
+    pub(super) fn open(&self) -> io::Result<File> {
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.0)
+    }
+
+    pub(super) fn keep(self, file: &Path) -> io::Result<u64> {
+        fs::rename(&self.0, file)?;
+        Ok(fs::metadata(file)?.len())
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0); // a finished file has been renamed, so this does not find it
     }
 }
 
