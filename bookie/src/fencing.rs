@@ -55,6 +55,8 @@ pub type MemoryTable = BTreeMap<(LedgerId, EntryId), Row>;
 #[derive(Debug, Default)]
 pub struct Ledgers {
     ledgers: BTreeMap<LedgerId, Ledger>,
+    /// One map for all ledgers, since an emptied map keeps a node.
+    pending: BTreeMap<(LedgerId, EntryId), Pending>,
     tombstones: LedgerSet,
     moved_away: LedgerSet,
     limbo: Option<Bound>,
@@ -101,7 +103,6 @@ struct Ledger {
     doubtful: bool,
     /// The time when it is likely to be deleted from the bookies, as GC last read it; in memory only.
     leaves_at_ms: u64,
-    pending: BTreeMap<EntryId, Pending>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -290,13 +291,13 @@ impl Ledgers {
             self.unconfirmed.insert(add.ledger);
         }
         ledger.lac = ledger.lac.max(add.lac);
-        ledger.pending.insert(add.entry, Pending { digest: add.digest, ticket });
+        self.pending.insert((add.ledger, add.entry), Pending { digest: add.digest, ticket });
         AddVerdict::Accept
     }
 
     fn held_already(&self, add: AddFacts, known: Option<Known>) -> Option<AddVerdict> {
         let ledger = self.ledgers.get(&add.ledger)?;
-        if let Some(pending) = ledger.pending.get(&add.entry) {
+        if let Some(pending) = self.pending.get(&(add.ledger, add.entry)) {
             let same = pending.digest == add.digest;
             return Some(if same { AddVerdict::Wait } else { AddVerdict::Refused });
         }
@@ -329,10 +330,8 @@ impl Ledgers {
 
     /// Withdraws the add with this ticket, which was not journaled (deadline, no space). It counts as never accepted.
     pub fn withdraw(&mut self, ledger: LedgerId, entry: EntryId, ticket: u64) {
-        if let Some(ledger) = self.ledgers.get_mut(&ledger)
-            && ledger.pending.get(&entry).is_some_and(|pending| pending.ticket == ticket)
-        {
-            ledger.pending.remove(&entry);
+        if self.pending.get(&(ledger, entry)).is_some_and(|pending| pending.ticket == ticket) {
+            self.pending.remove(&(ledger, entry));
         }
     }
 
@@ -343,7 +342,7 @@ impl Ledgers {
         }
         let moved_away = self.moved_away.contains(ledger);
         let state = self.ledgers.entry(ledger).or_default();
-        state.pending.remove(&entry);
+        self.pending.remove(&(ledger, entry));
         state.fresh_bytes += u64::from(row.length);
         if moved_away {
             state.valid_from.get_or_insert((row.file, row.position));
@@ -364,15 +363,15 @@ impl Ledgers {
         if self.tombstones.contains(ledger) {
             return FenceVerdict::Dropped;
         }
+        let waits = self.has_any_pending(ledger);
         if self.moved_away.contains(ledger) {
             // The ledger's id in the fenced set is synced, and serves as its fence flag (D13).
-            let waits = self.ledgers.get(&ledger).is_some_and(|ledger| !ledger.pending.is_empty());
             return if waits { FenceVerdict::Wait } else { FenceVerdict::Done };
         }
         self.note_arrival(ledger);
         let state = self.ledgers.entry(ledger).or_default();
         match state.fence {
-            Fence::Synced if state.pending.is_empty() => FenceVerdict::Done,
+            Fence::Synced if !waits => FenceVerdict::Done,
             Fence::Synced => FenceVerdict::Wait,
             Fence::None | Fence::Accepted => {
                 state.fence = Fence::Accepted;
@@ -402,8 +401,9 @@ impl Ledgers {
     /// Marks a ledger that moved away as *leaving* (G1): plain adds are FENCED, recovery adds and LIST unknown. False if the
     /// ledger is not here, or if an add to it is pending: that may be a new copy, so the ledger stays.
     pub fn mark_leaving(&mut self, ledger: LedgerId) -> bool {
+        let has_pending = self.has_any_pending(ledger);
         match self.ledgers.get_mut(&ledger) {
-            Some(state) if state.pending.is_empty() => {
+            Some(state) if !has_pending => {
                 state.leaving = true;
                 true
             }
@@ -489,11 +489,11 @@ impl Ledgers {
     /// Whether an entry of the range is accepted and not synced.
     #[must_use]
     pub fn has_pending(&self, ledger: LedgerId, first: EntryId, last: EntryId) -> bool {
-        first <= last
-            && self
-                .ledgers
-                .get(&ledger)
-                .is_some_and(|ledger| ledger.pending.range(first..=last).next().is_some())
+        first <= last && self.pending.range((ledger, first)..=(ledger, last)).next().is_some()
+    }
+
+    fn has_any_pending(&self, ledger: LedgerId) -> bool {
+        self.has_pending(ledger, EntryId(0), EntryId(u64::MAX))
     }
 
     /// The row in memory.
@@ -710,6 +710,9 @@ impl Ledgers {
     fn forget(&mut self, ledger: LedgerId) {
         self.drops += 1;
         self.ledgers.remove(&ledger);
+        if self.has_any_pending(ledger) {
+            self.pending.retain(|(of, _), _| *of != ledger);
+        }
         self.judged.remove(&ledger);
         for table in self.tables.values_mut().chain([&mut self.damaged]) {
             let range = (ledger, EntryId(0))..=(ledger, EntryId(u64::MAX));

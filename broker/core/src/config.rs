@@ -174,6 +174,8 @@ pub struct Limits {
     pub timers_bytes_max: u64,
     /// Memory of loaded segments and their dispatchers. Near it, idle ones are unloaded (O11).
     pub segments_bytes_max: u64,
+    /// Memory of all topics, subscriptions and bindings while nothing is loaded. Near it, new ones are refused.
+    pub metadata_bytes_max: u64,
     /// Read-ahead of one consume stream, payload bytes.
     pub read_ahead_bytes_max: u64,
     /// Payload bytes of relayed streams and calls on their way through this broker: half of it to owners, half back (O6). A
@@ -359,6 +361,7 @@ impl Default for Limits {
             dispatch_bytes_max: 256 * MIB,
             timers_bytes_max: 256 * MIB,
             segments_bytes_max: 512 * MIB,
+            metadata_bytes_max: 1024 * MIB,
             relay_bytes_max: 64 * MIB,
             read_ahead_bytes_max: 2 * MIB,
             outbox_bytes_max: MIB as usize,

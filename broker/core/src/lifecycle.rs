@@ -3,6 +3,8 @@
 //! Each step is resumable: work that a crash interrupts is finished by the next call of the same kind, or by the next load of a
 //! segment.
 
+pub(crate) mod memory;
+
 use geminga_proto::{
     access::{Action, Scope},
     admin::v1::{CreateTopicRequest, UpdateTopicRequest},
@@ -56,6 +58,7 @@ pub(crate) async fn create_topic(
             );
             return Err(Refusal::new(Reason::InvalidName, message));
         }
+        check_segments(context, new.segments)?;
         check_topic_limit(context, name.namespace()).await?;
         let growth = Growth::To(new.segments.max(1));
         return within_total(context, name, growth, create_topic_unlimited(context, name, new))
@@ -71,6 +74,15 @@ pub(crate) enum Growth {
     ByOne,
 }
 
+impl Growth {
+    fn added_to(self, existing: u64) -> u64 {
+        match self {
+            Self::To(segments) => u64::from(segments).saturating_sub(existing),
+            Self::ByOne => 1,
+        }
+    }
+}
+
 /// Runs a change that adds segments to a topic, if its tenant may have them. Exact, except for concurrent changes through
 /// different brokers.
 ///
@@ -82,6 +94,7 @@ pub(crate) async fn within_total<T>(
     growth: Growth,
     change: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
+    let _memory = memory::reserve_segments(context, name, growth).await?;
     let turn = admit_segments(context, name, growth).await?;
     let changed = change.await?;
     if turn.is_some() {
@@ -103,13 +116,9 @@ async fn admit_segments(
     let Some(limit) = set.limit(totals::SEGMENTS) else { return Ok(None) };
     let (tenant, cache) = (name.namespace().tenant(), &context.metadata_cache);
     let turn = context.services.totals.growing(tenant).lock_owned().await;
-    let starting = || Refusal::new(Reason::Busy, "the broker is still starting");
-    let used = cache.segments_of(tenant).ok_or_else(starting)?;
+    let used = cache.segments_of(tenant).unwrap_or(0);
     let existing = cache.topic_named(name).map_or(0, |topic| topic.segments.len() as u64);
-    let added = match growth {
-        Growth::To(segments) => u64::from(segments).saturating_sub(existing),
-        Growth::ByOne => 1,
-    };
+    let added = growth.added_to(existing);
     if added > 0 && used + added > limit.most {
         let state = format!("tenant {tenant} has {used} segments, this would add {added}");
         return Err(totals::reached(limit, totals::SEGMENTS, &state, "delete unused topics"));
@@ -366,7 +375,7 @@ async fn remove(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
 /// subscription is accepted whatever its settings.
 ///
 /// # Errors
-/// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS; an error from loading a segment.
+/// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS, TENANT_LIMIT; an error from loading a segment.
 pub(crate) async fn create_subscription(
     context: &SharedContext,
     topic: &Topic,
@@ -406,14 +415,18 @@ pub(crate) async fn begin_subscription(
     letters_by: &[String],
 ) -> Result<Subscription, Refusal> {
     let catalog = &context.catalog;
-    match catalog.find_subscription(topic.id, name).await? {
-        None => check_subscription_limit(context, topic).await?,
+    let _memory = match catalog.find_subscription(topic.id, name).await? {
+        None => {
+            check_subscription_limit(context, topic).await?;
+            memory::reserve_subscription(context, topic, &beginning).await?
+        }
         Some(found) if found.state == State::Deleting => {
             remove_cursors(context, topic, &found).await?;
             catalog.remove_subscription(&found).await?;
+            None
         }
-        Some(_) => {}
-    }
+        Some(_) => None,
+    };
     catalog.begin_subscription(topic, name, beginning, settings, letters_by).await
 }
 

@@ -278,6 +278,7 @@ impl Core {
             let segments = segments.by_tenant().into_iter();
             timers.chain(segments.map(|it| (it.0.to_string(), vec![("segments", it.1)]))).collect()
         });
+        lifecycle::memory::report(&shared);
         let handle = CoreHandle { shared: Arc::clone(&shared) };
         let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(&shared));
         tasks.spawn("subscription driver", driver);

@@ -44,6 +44,7 @@ pub async fn follow(store: SharedStore, prefix: Key, mut apply: impl FnMut(Seen<
         match read_all(&store, &prefix).await {
             Ok((revision, all)) => {
                 apply(Seen::All(&all, revision));
+                drop(all); // the watch may last as long as the process
                 watch(&store, &prefix, revision, &mut apply).await;
             }
             Err(error) => {
@@ -138,7 +139,24 @@ async fn watch(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use geminga_metadata::{MemoryStore, MetadataStore, Op, Txn};
+    use tokio::time::timeout;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_listing_is_freed_while_the_watch_runs() {
+        let (store, value) = (MemoryStore::new(), Bytes::from(vec![7; 100]));
+        store.txn(Txn::new().then(Op::put(keys::pins(), value.clone()))).await.expect("put");
+        let mut following = Box::pin(follow(Arc::new(store.clone()), keys::all(), |_| ()));
+        assert!(timeout(RETRY, &mut following).await.is_err());
+        store.txn(Txn::new().then(Op::Delete(keys::pins()))).await.expect("deleted");
+        store.compact(store.revision());
+        assert!(value.is_unique());
+    }
 
     #[test]
     fn passes_visit_a_bounded_number_of_segments_a_second() {

@@ -95,6 +95,9 @@ async fn edit(
         let topology = state.topology(namespace)?;
         let mut edits = plan(topology)?;
         edits.truncate(EDITS_MAX);
+        if let bytes @ 1.. = topology.memory_to_admit(&edits) {
+            shared.core.admit_metadata(namespace.tenant(), bytes)?;
+        }
         if !edits.is_empty() {
             edits.extend(topology.void_bindings().take(EDITS_MAX));
         }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -74,7 +75,7 @@ pub(crate) struct Exchange {
     pub(crate) alternate: Option<String>,
     /// The bindings by their routing keys, then by their ids. A topic exchange has each word of a key with a dot behind it, so
     /// that the keys with the same first words are neighbours, and the map serves as a trie.
-    bindings: BTreeMap<String, BTreeMap<String, Binding>>,
+    bindings: BTreeMap<String, BTreeMap<String, Arc<Binding>>>,
 }
 
 impl Exchange {
@@ -105,7 +106,7 @@ impl Exchange {
     }
 
     /// Each binding with its id.
-    pub(crate) fn bindings(&self) -> impl Iterator<Item = (&String, &Binding)> {
+    pub(crate) fn bindings(&self) -> impl Iterator<Item = (&String, &Arc<Binding>)> {
         self.bindings.values().flatten()
     }
 
@@ -117,7 +118,7 @@ impl Exchange {
         }
     }
 
-    pub(crate) fn add(&mut self, id: &str, binding: Binding) {
+    pub(crate) fn add(&mut self, id: &str, binding: Arc<Binding>) {
         let key = self.index_key(&binding);
         self.bindings.entry(key).or_default().insert(id.to_owned(), binding);
     }
@@ -133,8 +134,9 @@ impl Exchange {
 
     /// The bindings that match a message with these routing keys and headers. One may occur several times.
     pub(crate) fn matching(&self, keys: &[&str], headers: Option<&Table>) -> Vec<&Binding> {
-        let under =
-            |key: &str| self.bindings.get(key).into_iter().flat_map(|of_key| of_key.values());
+        let under = |key: &str| {
+            self.bindings.get(key).into_iter().flat_map(|of_key| of_key.values().map(|one| &**one))
+        };
         match self.kind {
             Kind::Direct => keys.iter().flat_map(|key| under(key)).collect(),
             Kind::Fanout => under("").collect(),

@@ -6,7 +6,7 @@
 //! publish ─► replica: is it current? ─► routing ─► record ─► lanes ─► the queues' owners ─► confirm
 //! dead letter ─► dead_letters: deaths, routing ─► the queues' owners
 //! ```
-//! A broker that AMQP has never used runs none of this.
+//! A broker that AMQP has never used runs none of this; it only counts the stored topology at its start.
 //!
 //! This crate is the core's [extension](geminga_core::extension). It knows no connections, frames or logs.
 
@@ -35,6 +35,7 @@ mod routing;
 
 mod context;
 
+mod memory;
 mod outage;
 
 mod changes;

@@ -1,12 +1,15 @@
 //! Removes from the topology what has ended without a call: routers whose broker is gone, their exclusive queues, queues whose
 //! subscription has expired or was deleted by another protocol, and void bindings.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use geminga_core::Refusal;
 use geminga_metadata::Revision;
 use geminga_proto::names::NamespaceName;
-use tokio::{task::coop::consume_budget, time::timeout};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, timeout},
+};
 
 use crate::{
     changes::change,
@@ -20,6 +23,16 @@ use crate::{
 
 /// The void bindings that one round deletes in a namespace, beside those that each transaction takes along.
 const VOID_AT_ONCE: usize = 50;
+/// A sweep visits every queue, so a pause of one second for this many follows it.
+const SWEPT_PER_S: usize = 5_000;
+
+/// The last complete sweep.
+#[derive(Clone, Copy)]
+struct Sweep {
+    /// Of the topology, the topics and the subscriptions.
+    versions: (Option<Revision>, u64, u64),
+    next_at: Instant,
+}
 
 pub(crate) async fn run(shared: SharedContext) {
     let (replica, mut swept) = (&shared.replica, None);
@@ -39,11 +52,7 @@ pub(crate) async fn run(shared: SharedContext) {
     }
 }
 
-/// `swept` has the versions of the topology, the topics and the subscriptions at the last complete sweep.
-async fn round(
-    shared: &SharedContext,
-    swept: &mut Option<(Option<Revision>, u64, u64)>,
-) -> Result<(), Refusal> {
+async fn round(shared: &SharedContext, swept: &mut Option<Sweep>) -> Result<(), Refusal> {
     let replica = &shared.replica;
     evict(shared, None).await?;
     loop {
@@ -63,13 +72,18 @@ async fn round(
         )
     };
     let (topics, subscriptions) = shared.core.cache_versions();
-    let versions = Some((version, topics, subscriptions));
-    if is_first && *swept != versions {
+    let versions = (version, topics, subscriptions);
+    if is_first
+        && swept.is_none_or(|last| last.versions != versions && last.next_at <= Instant::now())
+    {
         let namespaces: Vec<_> = replica.state.read().topologies.keys().cloned().collect();
         for namespace in &namespaces {
             sweep(shared, namespace).await?;
         }
-        *swept = versions;
+        let queues: usize =
+            replica.state.read().topologies.values().map(|it| it.queues.len()).sum();
+        let pause = Duration::from_secs((queues / SWEPT_PER_S) as u64);
+        *swept = Some(Sweep { versions, next_at: Instant::now() + pause });
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ pub(crate) async fn find_stored(
         Ok::<_, Refusal>((topic, found.filter(|found| found.state == State::Ready)))
     };
     // A cached queue matches the entry, so it causes no change (MD2).
-    let seen = || cached(core, entry.as_ref()?).map(|(topic, found)| (Some(topic), Some(found)));
+    let seen = || cached(core, entry.as_deref()?).map(|(topic, found)| (Some(topic), Some(found)));
     let (topic, found) = Box::pin(core.found_or_cached(find, seen)).await?;
     let ids =
         (topic.as_ref().map(|topic| topic.id.0), found.as_ref().map_or(0, |found| found.id.0));

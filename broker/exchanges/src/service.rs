@@ -19,7 +19,7 @@ use crate::{
     context::{Context, SharedContext},
     dead_letters,
     host::{ExchangesAdmin, VirtualHost},
-    maintain, membership,
+    maintain, membership, memory,
     metrics::ExchangeMetrics,
     pending::Lanes,
     replica::Replica,
@@ -30,17 +30,19 @@ use crate::{
 pub struct Exchanges(SharedContext);
 
 impl Exchanges {
-    /// For [`Core::extend`](geminga_core::Core::extend). No task runs until the first use.
+    /// For [`Core::extend`](geminga_core::Core::extend). It follows the store only from the first use on.
     #[must_use]
     pub fn start(core: CoreAccess, metrics: ExchangeMetrics) -> Self {
         let instance = core.instance();
-        Self(Arc::new(Context {
+        let shared = Arc::new(Context {
             metrics,
             lanes: Lanes::new(&instance),
             replica: Replica::new(instance),
             spawn_tasks,
             core,
-        }))
+        });
+        shared.core.spawn("AMQP topology count", memory::charge_stored(Arc::clone(&shared)));
+        Self(shared)
     }
 
     /// Opens a virtual host: `/` is the namespace `amqp.namespace`, `TENANT/NAMESPACE` is that one, and any other name is a
@@ -64,6 +66,7 @@ fn spawn_tasks(shared: &SharedContext) {
     let watch = follow(core.store().clone(), keys::amqp(), move |seen: Seen<'_>| {
         let entries = follower.replica.apply(seen);
         follower.metrics.entries.set(entries as i64);
+        memory::charge(&follower);
     });
     core.spawn("AMQP topology watch", watch);
     core.spawn("AMQP routing lease", membership::keep_lease(Arc::clone(shared)));

@@ -29,6 +29,13 @@ use crate::{
 /// The format of all stored values.
 pub(crate) const FORMAT: u32 = 1;
 
+/// The memory of a queue or an exchange, and of a binding, without their text.
+const END_BYTES: usize = 640;
+const BINDING_BYTES: usize = 1024;
+const TEXT_COPIES: usize = 3;
+/// A decoded table of tiny fields is this many times larger than its encoding.
+const TABLE_GROWTH: usize = 32;
+
 const BUILT_IN: [(&str, &str); 6] = [
     ("", "direct"),
     ("amq.direct", "direct"),
@@ -53,6 +60,19 @@ impl Edit {
 
     pub(crate) fn delete(entry: Entry, name: &str) -> Self {
         Self { entry, name: name.to_owned(), value: None }
+    }
+
+    /// The memory that a broker needs for the key afterwards.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let Some(value) = &self.value else { return 0 };
+        let decoded = match self.entry {
+            Entry::Queue | Entry::Exchange => END_BYTES,
+            Entry::Binding => {
+                let arguments = AmqpBinding::decode(&value[..]).unwrap_or_default().arguments;
+                BINDING_BYTES + TABLE_GROWTH * arguments.len()
+            }
+        };
+        (decoded + TEXT_COPIES * (self.name.len() + value.len())) as u64
     }
 }
 
@@ -86,18 +106,19 @@ pub(crate) struct QueueEntry {
 #[derive(Clone, Debug)]
 pub(crate) struct Topology {
     pub exchanges: BTreeMap<String, Exchange>,
-    pub queues: BTreeMap<String, QueueEntry>,
+    pub queues: BTreeMap<String, Arc<QueueEntry>>,
     /// The bindings whose ends exist, by id.
-    pub bindings: BTreeMap<String, Binding>,
+    pub bindings: BTreeMap<String, Arc<Binding>>,
     /// Their ids, by whether their destination is an exchange, and its name.
     inbound: BTreeMap<(bool, String), BTreeSet<String>>,
     /// The ids of stored bindings that have lost an end.
     void: BTreeSet<String>,
     /// Auto-delete exchanges that have lost their last binding.
     unused: BTreeSet<String>,
-    /// The size of each stored value, and their sum.
-    sizes: BTreeMap<(Entry, String), usize>,
+    /// The size of each stored value with its [`Edit::memory_bytes`], and the sums of both.
+    sizes: BTreeMap<(Entry, String), (usize, u64)>,
     bytes: usize,
+    pub memory_bytes: u64,
     /// A key that this version cannot read. Nothing may be routed or changed then.
     pub unreadable: Option<String>,
 }
@@ -121,6 +142,7 @@ impl Default for Topology {
             unused: BTreeSet::new(),
             sizes: BTreeMap::new(),
             bytes: 0,
+            memory_bytes: 0,
             unreadable: None,
         }
     }
@@ -130,6 +152,14 @@ impl Topology {
     /// The number of its keys, and the size of their values.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.sizes.len(), self.bytes)
+    }
+
+    /// The memory of the exchanges and bindings that these edits add. A queue was admitted before, as a subscription or an inbox.
+    pub(crate) fn memory_to_admit(&self, edits: &[Edit]) -> u64 {
+        let is_new = |edit: &&Edit| {
+            edit.entry != Entry::Queue && !self.sizes.contains_key(&(edit.entry, edit.name.clone()))
+        };
+        edits.iter().filter(is_new).map(Edit::memory_bytes).sum()
     }
 
     /// The deletions of all its keys.
@@ -164,16 +194,20 @@ impl Topology {
         let ids = self.inbound.get(&(false, name.to_owned())).into_iter().flatten();
         let bindings = ids.filter_map(|id| self.bindings.get(id));
         let by_source: BTreeMap<_, _> = bindings.map(|one| (&one.source, one)).collect();
-        by_source.into_values().cloned().collect()
+        by_source.into_values().map(|one| Binding::clone(one)).collect()
     }
 
     /// Applies a change of the store. A binding must come after its ends.
-    pub(crate) fn apply(&mut self, namespace: &NamespaceName, Edit { entry, name, value }: Edit) {
+    pub(crate) fn apply(&mut self, namespace: &NamespaceName, edit: Edit) {
+        let memory_bytes = edit.memory_bytes();
+        let Edit { entry, name, value } = edit;
         let before = match &value {
-            Some(value) => self.sizes.insert((entry, name.clone()), value.len()),
+            Some(value) => self.sizes.insert((entry, name.clone()), (value.len(), memory_bytes)),
             None => self.sizes.remove(&(entry, name.clone())),
         };
-        self.bytes = self.bytes + value.as_ref().map_or(0, Bytes::len) - before.unwrap_or(0);
+        let (bytes_before, memory_before) = before.unwrap_or_default();
+        self.bytes = self.bytes + value.as_ref().map_or(0, Bytes::len) - bytes_before;
+        self.memory_bytes = self.memory_bytes + memory_bytes - memory_before;
         let applied = match (entry, value) {
             (Entry::Exchange, Some(value)) => self.put_exchange(&name, &value),
             (Entry::Queue, Some(value)) => self.put_queue(namespace, &name, &value),
@@ -223,7 +257,7 @@ impl Topology {
         }
         self.queues.insert(
             name.to_owned(),
-            QueueEntry { stored, destination: Arc::new(destination), inbox },
+            Arc::new(QueueEntry { stored, destination: Arc::new(destination), inbox }),
         );
         Some(())
     }
@@ -238,8 +272,9 @@ impl Topology {
         }
         let arguments = Table::of_stored(&stored.arguments);
         let AmqpBinding { source, destination, to_exchange, routing_key, .. } = stored;
-        let binding = Binding { source, destination, to_exchange, routing_key, arguments };
-        self.exchanges.get_mut(&binding.source)?.add(id, binding.clone());
+        let binding =
+            Arc::new(Binding { source, destination, to_exchange, routing_key, arguments });
+        self.exchanges.get_mut(&binding.source)?.add(id, Arc::clone(&binding));
         self.note_use(&binding.source);
         self.inbound
             .entry((to_exchange, binding.destination.clone()))
@@ -275,7 +310,7 @@ impl Topology {
             source.remove(id, &binding);
         }
         self.note_use(&binding.source);
-        let destination = (binding.to_exchange, binding.destination);
+        let destination = (binding.to_exchange, binding.destination.clone());
         let Some(ids) = self.inbound.get_mut(&destination) else { return };
         ids.remove(id);
         if ids.is_empty() {

@@ -3,12 +3,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Bound,
-    sync::Arc,
+    ops::{Bound, RangeBounds},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
-use bytes::Bytes;
 use geminga_metadata::{
     Change, Key, KeyValue, Revision, SharedStore,
     keys::{self, ParsedKey},
@@ -24,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    Record, State, Subscription, Topic,
+    ChangedTopics, MetadataCost, MetadataMemory, Record, State, Subscription, Topic,
     announced::{self, Announced, Step},
     half::Logs,
     queue_settings::is_always_on,
@@ -36,6 +35,9 @@ use crate::{
 
 /// A subscription of a topic.
 pub(crate) type SubscriptionKey = (TopicId, SubscriptionName);
+
+static FIRST_NAME: LazyLock<SubscriptionName> =
+    LazyLock::new(|| SubscriptionName::parse("-").expect("a name, and the first of all"));
 
 /// A topic with the subscriptions that clients see.
 #[derive(Debug)]
@@ -77,7 +79,7 @@ struct Cached {
     /// Rises with every change of topics, other than a creation.
     topics_changed: u64,
     subscriptions: BTreeMap<SubscriptionKey, Stored>,
-    subscriptions_of: BTreeMap<TopicId, usize>,
+    subscriptions_of: BTreeMap<TopicId, SubscriptionTotals>,
     subscriptions_seen: bool,
     /// Subscriptions that changed since [`MetadataCache::take_changed`] was last called.
     changed: BTreeSet<SubscriptionKey>,
@@ -85,13 +87,25 @@ struct Cached {
     unsettled: BTreeMap<SubscriptionKey, Unsettled>,
     /// Ready subscriptions whose dispatchers run without clients.
     always_on: BTreeSet<SubscriptionKey>,
+    /// Also those with a changed subscription.
+    changed_topics: ChangedTopics,
+    /// It is charged [`Self::cost_of`] each topic.
+    memory: MetadataMemory,
+}
+
+/// The subscriptions of a topic.
+#[derive(Clone, Copy, Debug, Default)]
+struct SubscriptionTotals {
+    count: usize,
+    /// Of their names and values.
+    bytes: usize,
 }
 
 /// A subscription as encoded bytes: there may be a hundred thousand of them.
 #[derive(Clone, Debug)]
 struct Stored {
     revision: Revision,
-    value: Bytes,
+    value: Arc<[u8]>,
 }
 
 /// The topics that a change affected, and their namespaces.
@@ -216,21 +230,40 @@ impl MetadataCache {
         store_watch.topics_seen.is_some() && store_watch.subscriptions_seen
     }
 
+    /// Resolves once [`Self::is_loaded`]. Cancel-safe.
+    pub(crate) async fn loaded(&self) {
+        let (mut topics, mut subscriptions) = (self.version(), self.subscriptions_version());
+        while !self.is_loaded() {
+            tokio::select! {
+                biased;
+                _ = topics.changed() => {}
+                _ = subscriptions.changed() => {}
+            }
+        }
+    }
+
+    pub(crate) fn memory(&self) -> MetadataMemory {
+        self.store_watch.lock().memory.clone()
+    }
+
+    /// The topics that have changed, or whose subscriptions have; see [`ChangedTopics::read`].
+    pub(crate) fn changed_topics(&self, position: &mut usize) -> Option<Vec<TopicId>> {
+        self.store_watch.lock().changed_topics.read(position)
+    }
+
     pub(crate) fn topic_ids(&self) -> Vec<TopicId> {
         self.store_watch.lock().topics.keys().copied().collect()
     }
 
     /// The last change of a topic or of one of its subscriptions, as last seen.
     pub(crate) fn settings_revision(&self, topic: TopicId) -> Option<Revision> {
-        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
         let store_watch = self.store_watch.lock();
-        let its = store_watch
-            .subscriptions
-            .range((topic, least)..)
-            .take_while(|((of, _), _)| *of == topic);
+        let own = store_watch.topics.get(&topic)?.revision;
         Some(
-            its.map(|(_, stored)| stored.revision)
-                .fold(store_watch.topics.get(&topic)?.revision, Ord::max),
+            store_watch
+                .subscriptions_in(topic)
+                .map(|(_, stored)| stored.revision)
+                .fold(own, Ord::max),
         )
     }
 
@@ -248,18 +281,13 @@ impl MetadataCache {
     /// The cached topics whose names follow `last`: about `rows` of them, counting their subscriptions too.
     pub(crate) fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
         let (store_watch, mut found, mut left) = (self.store_watch.lock(), Vec::new(), rows);
         for (name, id) in store_watch.names.range::<TopicName, _>(behind) {
             let Some(topic) = store_watch.topics.get(id).filter(|topic| !topic.deleting) else {
                 continue;
             };
-            let its = store_watch
-                .subscriptions
-                .range((*id, least.clone())..)
-                .take_while(|((of, _), _)| of == id);
-            let its: Vec<_> =
-                its.map(|((_, name), stored)| (name.clone(), stored.clone())).collect();
+            let its = store_watch.subscriptions_in(*id);
+            let its: Vec<_> = its.map(|(name, stored)| (name.clone(), stored.clone())).collect();
             left = left.saturating_sub(1 + its.len());
             found.push((*id, Arc::clone(name), topic.segments.len() as u64, its));
             if left == 0 {
@@ -312,13 +340,7 @@ impl MetadataCache {
 
     /// The names of a topic's subscriptions, as last seen.
     pub(crate) fn subscription_names(&self, topic: TopicId) -> Vec<SubscriptionName> {
-        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
-        let store_watch = self.store_watch.lock();
-        let its = store_watch
-            .subscriptions
-            .range((topic, least)..)
-            .take_while(|((of, _), _)| *of == topic);
-        its.map(|((_, name), _)| name.clone()).collect()
+        self.store_watch.lock().subscriptions_in(topic).map(|(name, _)| name.clone()).collect()
     }
 
     /// When a topic was last changed, as last seen.
@@ -374,7 +396,7 @@ impl MetadataCache {
     pub(crate) fn subscriptions_of(&self, topic: TopicId) -> Option<usize> {
         let store_watch = self.store_watch.lock();
         let seen = store_watch.subscriptions_seen;
-        seen.then(|| store_watch.subscriptions_of.get(&topic).copied().unwrap_or(0))
+        seen.then(|| store_watch.subscriptions_of.get(&topic).map_or(0, |its| its.count))
     }
 
     /// When a subscription was last changed, as last seen.
@@ -413,23 +435,18 @@ impl MetadataCache {
         }
     }
 
-    /// The topics with a subscription whose dispatchers run without clients.
-    pub(crate) fn always_on_topics(&self) -> Vec<TopicId> {
-        let mut topics: Vec<_> =
-            self.store_watch.lock().always_on.iter().map(|(topic, _)| *topic).collect();
-        topics.dedup();
-        topics
-    }
-
     pub(crate) fn has_any_always_on(&self) -> bool {
         !self.store_watch.lock().always_on.is_empty()
     }
 
-    /// Whether the topic is among [`Self::always_on_topics`].
+    /// Whether the topic has a subscription whose dispatchers run without clients.
     pub(crate) fn has_always_on(&self, topic: TopicId) -> bool {
-        let least = SubscriptionName::parse("-").expect("a name, and the first of all");
         let store_watch = self.store_watch.lock();
-        store_watch.always_on.range((topic, least)..).next().is_some_and(|(of, _)| *of == topic)
+        store_watch
+            .always_on
+            .range((topic, FIRST_NAME.clone())..)
+            .next()
+            .is_some_and(|(of, _)| *of == topic)
     }
 
     /// Cached subscriptions whose creation or deletion has been incomplete for at least this long.
@@ -451,8 +468,8 @@ impl MetadataCache {
         let anew = matches!(seen, Seen::All(..));
         match seen {
             Seen::All(all, revision) => {
-                store_watch.forget_all(of_topics);
-                all.iter().for_each(|item| store_watch.put(item, &mut news));
+                store_watch.recharging(.., |cached| cached.forget_all(of_topics));
+                all.iter().for_each(|item| store_watch.set(&item.key, Some(item), &mut news));
                 if of_topics {
                     store_watch.topics_seen = Some(revision);
                 } else {
@@ -463,11 +480,11 @@ impl MetadataCache {
                 for change in changes {
                     let revision = match change {
                         Change::Put(item) => {
-                            store_watch.put(item, &mut news);
+                            store_watch.set(&item.key, Some(item), &mut news);
                             item.mod_revision
                         }
                         Change::Deleted { key, revision } => {
-                            store_watch.delete(key, &mut news);
+                            store_watch.set(key, None, &mut news);
                             *revision
                         }
                     };
@@ -491,7 +508,51 @@ impl MetadataCache {
 }
 
 impl Cached {
+    fn subscriptions_in(
+        &self,
+        topic: TopicId,
+    ) -> impl Iterator<Item = (&SubscriptionName, &Stored)> {
+        let from = self.subscriptions.range((topic, FIRST_NAME.clone())..);
+        from.map_while(move |((of, name), stored)| (*of == topic).then_some((name, stored)))
+    }
+
+    /// With its subscriptions and its segments for half messages.
+    fn cost_of(&self, topic: &Topic) -> MetadataCost {
+        let its = self.subscriptions_of.get(&topic.id).copied().unwrap_or_default();
+        let has_half_logs = topic.id.half_logs().iter().any(|log| self.half_logs.contains(log));
+        MetadataCost::of_topic(topic, its.count)
+            .plus(MetadataCost::of_subscriptions(its.count, its.bytes))
+            .plus(MetadataCost::of_segments(if has_half_logs { 3 } else { 0 }, 1))
+    }
+
+    /// Makes a change that affects only these topics, and keeps their charges right.
+    fn recharging(
+        &mut self,
+        ids: impl RangeBounds<TopicId> + Clone,
+        change: impl FnOnce(&mut Self),
+    ) {
+        for (_, topic) in self.topics.range(ids.clone()) {
+            self.memory.release(topic.name.namespace().tenant(), self.cost_of(topic));
+        }
+        change(self);
+        for (_, topic) in self.topics.range(ids) {
+            self.memory.charge(topic.name.namespace().tenant(), self.cost_of(topic));
+        }
+    }
+
+    /// Without an item the key is deleted.
+    fn set(&mut self, key: &Key, item: Option<&KeyValue>, news: &mut News) {
+        let Some(key) = keys::parse(key) else { return };
+        let (ParsedKey::Topic(id) | ParsedKey::Subscription(id, _)) = key else { return };
+        self.changed_topics.note(id);
+        self.recharging(id.visible()..=id.visible(), |cached| match item {
+            Some(item) => cached.put(key, item, news),
+            None => cached.delete(key, news),
+        });
+    }
+
     fn forget_all(&mut self, of_topics: bool) {
+        self.changed_topics.note_all();
         if of_topics {
             self.topics_changed += 1;
             self.topics.clear();
@@ -511,14 +572,14 @@ impl Cached {
         }
     }
 
-    fn put(&mut self, item: &KeyValue, news: &mut News) {
-        match keys::parse(&item.key) {
-            Some(ParsedKey::Topic(TopicId::TRANSACTIONS)) => self.has_coordinators = true,
-            Some(ParsedKey::Topic(id)) if id.owner_of_half_log().is_some() => {
+    fn put(&mut self, key: ParsedKey, item: &KeyValue, news: &mut News) {
+        match key {
+            ParsedKey::Topic(TopicId::TRANSACTIONS) => self.has_coordinators = true,
+            ParsedKey::Topic(id) if id.owner_of_half_log().is_some() => {
                 self.half_logs.insert(id);
                 news.topics.extend(id.owner_of_half_log());
             }
-            Some(ParsedKey::Topic(id)) => {
+            ParsedKey::Topic(id) => {
                 let topic = TopicValue::decode_value(item)
                     .and_then(|value| Topic::of(id, &value, item.mod_revision));
                 match topic {
@@ -531,7 +592,7 @@ impl Cached {
                     Err(_) => {}
                 }
             }
-            Some(ParsedKey::Subscription(topic, name)) => {
+            ParsedKey::Subscription(topic, name) => {
                 self.put_subscription((topic, name), item);
             }
             _ => {}
@@ -563,7 +624,13 @@ impl Cached {
         }
     }
 
-    fn put_topic(&mut self, topic: Topic) {
+    fn put_topic(&mut self, mut topic: Topic) {
+        // Most topics have the attributes of their neighbour.
+        if let Some((_, other)) = self.topics.range(..topic.id).next_back()
+            && other.kafka == topic.kafka
+        {
+            topic.kafka = Arc::clone(&other.kafka);
+        }
         self.uncount_segments(topic.id);
         if !topic.deleting {
             let tenant = topic.name.namespace().tenant().clone();
@@ -579,10 +646,13 @@ impl Cached {
     }
 
     fn put_subscription(&mut self, key: SubscriptionKey, item: &KeyValue) {
-        let stored = Stored { revision: item.mod_revision, value: item.value.clone() };
-        if self.subscriptions.insert(key.clone(), stored).is_none() {
-            *self.subscriptions_of.entry(key.0).or_default() += 1;
-        }
+        self.remove_subscription(&key);
+        let totals = self.subscriptions_of.entry(key.0).or_default();
+        totals.count += 1;
+        totals.bytes += key.1.as_str().len() + item.value.len();
+        // A copy: a slice would keep the whole answer of the store.
+        let stored = Stored { revision: item.mod_revision, value: item.value[..].into() };
+        self.subscriptions.insert(key.clone(), stored);
         let value = SubscriptionValue::decode_value(item).ok();
         let ready = value.filter(|value| value.state == i32::from(State::Ready));
         if ready.as_ref().and_then(|value| value.queue.as_ref()).is_some_and(is_always_on) {
@@ -602,9 +672,21 @@ impl Cached {
         }
     }
 
-    fn delete(&mut self, key: &Key, news: &mut News) {
-        match keys::parse(key) {
-            Some(ParsedKey::Topic(id)) => {
+    fn remove_subscription(&mut self, key: &SubscriptionKey) {
+        if let Some(stored) = self.subscriptions.remove(key)
+            && let Some(totals) = self.subscriptions_of.get_mut(&key.0)
+        {
+            totals.count -= 1;
+            totals.bytes -= key.1.as_str().len() + stored.value.len();
+            if totals.count == 0 {
+                self.subscriptions_of.remove(&key.0);
+            }
+        }
+    }
+
+    fn delete(&mut self, key: ParsedKey, news: &mut News) {
+        match key {
+            ParsedKey::Topic(id) => {
                 self.topics_changed += 1;
                 news.topics.insert(id);
                 self.forget_schema_log(id);
@@ -621,16 +703,9 @@ impl Cached {
                     population.version += 1;
                 }
             }
-            Some(ParsedKey::Subscription(topic, name)) => {
+            ParsedKey::Subscription(topic, name) => {
                 let key = (topic, name);
-                if self.subscriptions.remove(&key).is_some()
-                    && let Some(count) = self.subscriptions_of.get_mut(&topic)
-                {
-                    *count -= 1;
-                    if *count == 0 {
-                        self.subscriptions_of.remove(&topic);
-                    }
-                }
+                self.remove_subscription(&key);
                 self.changed.remove(&key);
                 self.always_on.remove(&key);
                 self.unsettled.remove(&key);

@@ -7,12 +7,14 @@
 //! The catalog knows nothing of cursors, owners or ledgers. Those lifecycle steps are in `lifecycle`.
 
 mod announced;
+mod changed_topics;
 mod compaction;
 mod coverage;
 mod group_configs;
 pub(crate) mod half;
 mod kafka_acls;
 mod leftovers;
+mod memory;
 mod metadata_cache;
 mod policies;
 mod policy_cache;
@@ -45,9 +47,11 @@ use tokio_util::sync::CancellationToken;
 use crate::errors::{Refusal, provisional};
 
 pub(crate) use announced::Announced;
+pub(crate) use changed_topics::ChangedTopics;
 pub(crate) use compaction::{cleanup_has, compaction_policy};
 pub use coverage::Coverage;
 pub(crate) use leftovers::Leftover;
+pub(crate) use memory::{MetadataCost, MetadataMemory, MetadataReservation};
 pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
 pub use policies::inheriting;
 pub(crate) use policies::{BUILT_IN, ConfiguredPolicies, Effective, Limit, PolicyChange, Scope};

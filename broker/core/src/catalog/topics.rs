@@ -52,8 +52,8 @@ pub struct Topic {
     pub created_at_ms: u64,
     /// Its deletion has begun; clients do not find it.
     pub deleting: bool,
-    /// Set at the topic itself.
-    pub policies: Option<Policies>,
+    /// Set at the topic itself. Boxed, since they are larger than all the rest, and most topics have none.
+    pub policies: Option<Box<Policies>>,
     /// The revision it was read at.
     pub revision: Revision,
 }
@@ -99,6 +99,12 @@ fn equal_segments(count: u32) -> Vec<SegmentRange> {
 pub(crate) type SegmentRange = topic_value::Segment;
 
 impl Topic {
+    /// The policies that are set at the topic itself.
+    #[must_use]
+    pub fn own_policies(&self) -> Policies {
+        self.policies.as_deref().copied().unwrap_or_default()
+    }
+
     /// The retention while no level sets one; none means for ever.
     #[must_use]
     pub fn stored_default_ms(&self) -> Option<u64> {
@@ -107,7 +113,7 @@ impl Topic {
 
     /// Whether its own retention, or else its default, keeps acknowledged messages.
     pub(super) fn keeps_history(&self) -> bool {
-        let own = self.policies.unwrap_or_default();
+        let own = self.own_policies();
         let shortest = [own.retention_ms, own.retention_bytes].into_iter().flatten().min();
         shortest.or(self.stored_default_ms()) != Some(0)
     }
@@ -312,7 +318,7 @@ impl Topic {
             is_of_queue: value.is_of_queue,
             created_at_ms,
             deleting: value.deleting,
-            policies: value.policies.map(retention::from_stored),
+            policies: value.policies.map(retention::from_stored).map(Box::new),
             revision,
         })
     }
@@ -325,7 +331,7 @@ impl Topic {
             segments: self.segments.clone(),
             created_at_ms: self.created_at_ms,
             deleting: self.deleting,
-            policies: self.policies.map(retention::to_stored),
+            policies: self.policies.as_deref().copied().map(retention::to_stored),
             partitioner: self.partitioner.into(),
             kafka: Some((*self.kafka).clone()).filter(|kafka| *kafka != KafkaTopic::default()),
             default_retention_ms: self.default_retention_ms,
@@ -370,7 +376,7 @@ impl Catalog {
                 is_of_queue: new.is_of_queue,
                 created_at_ms: self.clock.now().0,
                 deleting: false,
-                policies: new.policies,
+                policies: new.policies.map(Box::new),
                 revision: Revision(0),
             };
             let txn = txn

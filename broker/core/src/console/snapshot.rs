@@ -88,6 +88,7 @@ impl Snapshots {
         if let Some((snapshot, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(Arc::clone(snapshot));
         }
+        *last = None; // two would take twice the memory
         let (this, shared, (sender, receiver)) =
             (Arc::clone(self), Arc::clone(context), oneshot::channel());
         context.streams.spawn("snapshot", async move {

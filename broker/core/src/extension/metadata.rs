@@ -1,6 +1,6 @@
 //! The metadata store, the catalog and its cache. The cache is only a hint, and decides no change (MD2).
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{
     StreamExt,
@@ -9,15 +9,16 @@ use futures::{
 use geminga_metadata::{SharedStore, Txn};
 use geminga_proto::{
     ids::TopicId,
-    names::{NamespaceName, SubscriptionName, TopicName},
+    names::{NamespaceName, SubscriptionName, TenantName, TopicName},
 };
 use geminga_runtime::boxed;
 use tokio::sync::Notify;
 
 use super::CoreAccess;
 use crate::{
-    catalog::{MetadataCache, Subscription, Topic},
+    catalog::{MetadataCache, MetadataCost, Subscription, Topic},
     errors::Refusal,
+    lifecycle,
     session::Call,
 };
 
@@ -35,6 +36,20 @@ impl CoreAccess {
     #[boxed]
     pub async fn commit(&self, txn: &Txn) -> Result<bool, Refusal> {
         self.0.shared.catalog.commit(txn).await
+    }
+
+    /// Sets the memory that the extension's keys of each tenant take on a broker.
+    pub fn charge_metadata(&self, bytes: BTreeMap<TenantName, u64>) {
+        self.0.shared.metadata_cache.memory().set_of_extension(bytes);
+    }
+
+    /// Checks that a tenant may have keys that take this much more memory.
+    ///
+    /// # Errors
+    /// TENANT_LIMIT.
+    pub fn admit_metadata(&self, tenant: &TenantName, bytes: u64) -> Result<(), Refusal> {
+        lifecycle::memory::reserve(&self.0.shared, tenant, MetadataCost::on_each_broker(bytes))
+            .map(drop)
     }
 
     /// Checks that a namespace exists.

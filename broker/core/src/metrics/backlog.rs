@@ -1,26 +1,26 @@
 //! The gauges of subscriptions. All five read one table, because a broker has a row for every subscription of its unloaded segments too.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt::{self, Write},
+    sync::Arc,
+};
 
 use geminga_proto::{names::TopicName, storage::v1::segment_summary::Cursor};
 use parking_lot::Mutex;
 use prometheus_client::{
-    encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder},
+    encoding::{EncodeMetric, MetricEncoder},
     metrics::MetricType,
 };
 
 use super::Metrics;
 
-#[derive(Debug, EncodeLabelSet)]
-struct BacklogOf {
-    topic: String,
-    segment: u32,
-    subscription: String,
-}
-
-/// The values are in the order of the gauges in [`Self::publish`].
 #[derive(Debug, Default)]
-pub(crate) struct BacklogTable(Vec<(BacklogOf, [u64; 5])>);
+pub(crate) struct BacklogTable {
+    /// The topic, segment and subscription of each row, each followed by a space, which no name has.
+    labels: String,
+    /// In the order of the gauges in [`Self::publish`].
+    values: Vec<[u64; 5]>,
+}
 
 /// A table, and the number of a column.
 #[derive(Clone, Debug, Default)]
@@ -30,11 +30,11 @@ impl BacklogTable {
     /// Held dead letters are no backlog: their own subscription reports them.
     pub(crate) fn add(&mut self, topic: &TopicName, segment: u32, cursors: &[Cursor], now_ms: u64) {
         for cursor in cursors.iter().filter(|cursor| !cursor.is_placeholder) {
-            let labels =
-                BacklogOf { topic: topic.to_string(), segment, subscription: cursor.name.clone() };
+            write!(self.labels, "{topic} {segment} {} ", cursor.name)
+                .expect("a String takes any text");
             let age_s = cursor.oldest_ms.map_or(0, |at| now_ms.saturating_sub(at)) / 1_000;
             let Cursor { messages, delayed_messages, bytes, dead_letters, .. } = *cursor;
-            self.0.push((labels, [messages, delayed_messages, bytes, age_s, dead_letters]));
+            self.values.push([messages, delayed_messages, bytes, age_s, dead_letters]);
         }
     }
 
@@ -57,9 +57,12 @@ impl BacklogTable {
 impl EncodeMetric for BacklogGauge {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let (table, column) = self.0.lock().clone();
-        for (labels, values) in &table.0 {
+        let mut parts = table.labels.split(' ');
+        for values in &table.values {
+            let labels = ["topic", "segment", "subscription"]
+                .map(|name| (name, parts.next().unwrap_or_default()));
             let value = i64::try_from(values[column]).unwrap_or(i64::MAX);
-            encoder.encode_family(labels)?.encode_gauge(&value)?;
+            encoder.encode_family(&labels)?.encode_gauge(&value)?;
         }
         Ok(())
     }
@@ -69,6 +72,6 @@ impl EncodeMetric for BacklogGauge {
     }
 
     fn is_empty(&self) -> bool {
-        self.0.lock().0.0.is_empty()
+        self.0.lock().0.values.is_empty()
     }
 }

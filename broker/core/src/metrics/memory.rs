@@ -28,6 +28,7 @@ geminga_runtime::metrics! {
         pub limit: Gauge = "geminga_broker_memory_limit" in Bytes, "The memory that buffers, caches and clients' objects are sized for";
         pub objects_limit: Gauge = "geminga_broker_memory_objects_limit" in Bytes, "The share of that memory for connections, channels and streams";
         pub refusals: Counter = "geminga_broker_memory_refusals", "Connections, channels and streams refused at their tenant's share of memory";
+        pub refused_metadata: Counter = "geminga_broker_memory_refused_metadata", "New topics, segments, subscriptions, exchanges and bindings refused at their tenant's share of memory";
         pub alarm: Gauge = "geminga_broker_memory_alarm", "1 while the process is above its high watermark, and tenants are held to their shares of memory";
         pub alarms: Counter = "geminga_broker_memory_alarms", "Times that the memory alarm was raised";
         pub refused_publishes: Counter = "geminga_broker_memory_refused_publishes", "gRPC publishes and publish streams that ended with BUSY during the memory alarm";

@@ -1,13 +1,6 @@
 //! The segments that are served or being loaded: one load at a time per segment, with a pause after a failed one.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_proto::{
     ids::{SegmentId, TopicId},
@@ -18,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Segment, loading};
-use crate::errors::Refusal;
+use crate::{catalog::ChangedTopics, errors::Refusal};
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// A segment that was served for this long has its backoff reset.
@@ -45,8 +38,8 @@ pub(super) enum Turn {
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     slots: Mutex<BTreeMap<SegmentId, Slot>>,
-    /// The number of segments that have left service or failed to load so far.
-    departures: AtomicU64,
+    /// The topics of the segments that have left service or failed to load.
+    departures: Mutex<ChangedTopics>,
     /// The last time at which one left without a summary.
     removed_at: Mutex<Option<Instant>>,
 }
@@ -103,7 +96,9 @@ impl Registry {
         let Some(slot) = slots.get_mut(&id) else { return };
         let State::Loading(sender) = &slot.state else { return };
         sender.send_replace(Some(result.clone()));
-        self.departures.fetch_add(u64::from(result.is_err()), Relaxed);
+        if result.is_err() {
+            self.departures.lock().note(id.topic);
+        }
         match result {
             Ok(segment) => {
                 slot.state =
@@ -149,15 +144,16 @@ impl Registry {
 
     fn note_removal(&self) {
         *self.removed_at.lock() = Some(Instant::now());
-        self.departures.fetch_add(1, Relaxed);
+        // Every summary that was being read is now discarded.
+        self.departures.lock().note_all();
     }
 
     pub(super) fn has_removed_since(&self, at: Instant) -> bool {
         *self.removed_at.lock() > Some(at)
     }
 
-    pub(super) fn departures(&self) -> u64 {
-        self.departures.load(Relaxed)
+    pub(super) fn departures(&self, position: &mut usize) -> Option<Vec<TopicId>> {
+        self.departures.lock().read(position)
     }
 
     /// Runs this unless the segment is served, or being loaded or unloaded. No load begins meanwhile.
@@ -203,7 +199,7 @@ impl Registry {
         if !is_awaited {
             slots.remove(&id);
         }
-        self.departures.fetch_add(1, Relaxed);
+        self.departures.lock().note(id.topic);
         is_awaited
     }
 

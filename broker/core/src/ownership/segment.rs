@@ -160,7 +160,7 @@ impl Segment {
             coverage_turn: tokio::sync::Mutex::default(),
             fetch_starts: FetchStarts::default(),
             keys: KeyState::default(),
-            unordered: known.as_ref().map(|it| it.unordered.clone()).unwrap_or_default(),
+            unordered: known.as_ref().and_then(|it| it.unordered.clone()).unwrap_or_default(),
             split_begun: AtomicU64::new(0),
             participation: Participation::default(),
             ended: watch::Sender::new(None),

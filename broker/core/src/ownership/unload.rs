@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use geminga_proto::{
-    ids::{Bundle, SegmentId},
+    ids::{Bundle, SegmentId, TopicId},
     reason::Reason,
 };
 use tokio::{
@@ -146,9 +146,9 @@ impl Ownership {
         self.inner.registry.while_absent(id, || ()).is_none()
     }
 
-    /// Rises whenever a segment leaves memory.
-    pub(crate) fn departures(&self) -> u64 {
-        self.inner.registry.departures()
+    /// The topics of the segments that have left memory; see [`ChangedTopics::read`](crate::catalog::ChangedTopics::read).
+    pub(crate) fn departures(&self, position: &mut usize) -> Option<Vec<TopicId>> {
+        self.inner.registry.departures(position)
     }
 
     /// None unless this broker has the bundle, or should claim it.

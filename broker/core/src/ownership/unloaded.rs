@@ -54,20 +54,13 @@ pub(crate) struct UnloadedSegment {
     /// The last request, if this broker has unloaded it.
     pub used_at: Option<Instant>,
     /// Its recent publishers, which a split must know.
-    pub unordered: UnorderedClients,
+    pub unordered: Option<UnorderedClients>,
 }
 
 impl UnloadedSegment {
     /// Without a last request.
     pub(crate) fn new(topic: TopicName, summary: Option<SegmentSummary>, tenure: Tenure) -> Self {
-        Self {
-            topic,
-            summary,
-            tenure,
-            since: Instant::now(),
-            used_at: None,
-            unordered: UnorderedClients::default(),
-        }
+        Self { topic, summary, tenure, since: Instant::now(), used_at: None, unordered: None }
     }
 
     fn tenant(&self) -> &TenantName {

@@ -19,6 +19,8 @@ pub(crate) enum Callers {
 }
 
 impl Callers {
+    const ALL: [Self; 3] = [Self::Kafka, Self::Amqp, Self::Pinned];
+
     /// The client and the cause.
     fn describe(self) -> (&'static str, &'static str) {
         match self {
@@ -43,7 +45,8 @@ struct State {
     /// The description of each stream's client and the cause, by the number of its [`UnorderedStream`].
     streams: BTreeMap<u64, (String, &'static str)>,
     streams_listed: u64,
-    last_batch_at: BTreeMap<Callers, Instant>,
+    /// For each of [`Callers::ALL`].
+    last_batch_at: [Option<Instant>; 3],
 }
 
 /// Keeps a stream's client on the list until dropped.
@@ -73,13 +76,14 @@ impl UnorderedClients {
     }
 
     pub(crate) fn note(&self, callers: Callers) {
-        self.0.lock().last_batch_at.insert(callers, Instant::now());
+        self.0.lock().last_batch_at[callers as usize] = Some(Instant::now());
     }
 
     /// At most `most` clients.
     pub(crate) fn list(&self, most: usize) -> Vec<UnorderedClient> {
         let state = self.0.lock();
-        let recent = state.last_batch_at.iter().filter(|(_, at)| at.elapsed() < CALLERS_FOR);
+        let all = Callers::ALL.into_iter().zip(state.last_batch_at);
+        let recent = all.filter(|(_, at)| at.is_some_and(|at| at.elapsed() < CALLERS_FOR));
         let callers = recent.map(|(callers, _)| shown(callers.describe()));
         let streams = state.streams.values().map(|(client, cause)| (client.as_str(), *cause));
         callers.chain(streams.map(shown)).take(most).collect()

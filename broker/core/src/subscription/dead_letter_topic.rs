@@ -42,28 +42,30 @@ pub(super) async fn prepare(
 
 /// A dead-letter topic as the broker creates it.
 fn new_topic() -> NewTopic {
-    NewTopic { policies: without_inherited_limits(None), ..NewTopic::default() }
+    NewTopic {
+        policies: Some(without_inherited_limits(Policies::default())),
+        ..NewTopic::default()
+    }
 }
 
-fn without_inherited_limits(own: Option<Policies>) -> Option<Policies> {
-    let mut own = own.unwrap_or_default();
+fn without_inherited_limits(mut own: Policies) -> Policies {
     own.ttl_ms.get_or_insert(TIME_MAX_MS);
     own.backlog_quota_ms.get_or_insert(TIME_MAX_MS);
     own.backlog_quota_bytes.get_or_insert(BYTES_MAX);
-    Some(own)
+    own
 }
 
 /// Protects a dead-letter topic of the broker's. Where it has a subscription, the acks of that say what was handled. A topic that
 /// somebody else created stays as they configured it.
 async fn protect(shared: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
-    let is_brokers =
-        topic.policies == new_topic().policies || topic.name.to_string().ends_with("~dlq");
+    let is_brokers = Some(topic.own_policies()) == new_topic().policies
+        || topic.name.to_string().ends_with("~dlq");
     if !is_brokers || shared.feature_level.get() < RETENTION_RULE_SINCE {
         return Ok(());
     }
-    if topic.policies != without_inherited_limits(topic.policies) {
+    if topic.own_policies() != without_inherited_limits(topic.own_policies()) {
         let inherit_no_limit = |topic: &mut Topic| {
-            topic.policies = without_inherited_limits(topic.policies);
+            topic.policies = Some(Box::new(without_inherited_limits(topic.own_policies())));
             Ok(())
         };
         shared.catalog.change_topic(topic, inherit_no_limit).await?;

@@ -19,7 +19,7 @@ fn is_disposable(topic: &Topic) -> bool {
     topic.is_of_queue
         && topic.segments.len() == 1
         && topic.default_retention_ms.is_some()
-        && topic.policies.unwrap_or_default() == Policies::default()
+        && topic.own_policies() == Policies::default()
         && topic.kafka.configs.is_empty()
 }
 

@@ -9,7 +9,7 @@ use geminga_proto::{
 use crate::catalog::{ConfiguredPolicies, Topic};
 
 pub(super) fn notes(topic: &Topic, set: &ConfiguredPolicies, is_unsubscribed: bool) -> Vec<Note> {
-    let (name, own, mut notes) = (&topic.name, topic.policies.unwrap_or_default(), Vec::new());
+    let (name, own, mut notes) = (&topic.name, topic.own_policies(), Vec::new());
     let mut note =
         |text: &str, command: String| notes.push(Note { text: text.to_owned(), command });
     let set_here = |flags: &str| format!("geminga policy set {name} {flags}");

@@ -48,7 +48,7 @@ pub(super) async fn unload(context: &Context, id: SegmentId, used_at: Instant) -
     maintain_within(context, &mut summary, copy_again_in);
     let unloaded = UnloadedSegment {
         used_at: Some(used_at),
-        unordered: segment.unordered_clients().clone(),
+        unordered: Some(segment.unordered_clients().clone()),
         ..UnloadedSegment::new(segment.topic().clone(), None, tenure)
     };
     ownership.unload_idle(&segment, used_at, close(context, &segment, summary, unloaded)).await

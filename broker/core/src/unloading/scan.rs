@@ -1,5 +1,5 @@
 //! Finds this broker's unloaded segments, and has those loaded whose summary is missing or outdated. It reads a segment's ledger list
-//! once for each [`Tenure`], and does nothing while nothing changes.
+//! once for each [`Tenure`], and visits only the topics that have changed, unless policies or owners have.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -53,30 +53,33 @@ pub(super) async fn run(shared: SharedContext, which: Topics) {
         Topics::WithTimers => TIMERS_PAUSE,
         Topics::Others => shared.config.unasked_interval / SCANS_PER_INTERVAL,
     };
-    let sources = [
-        cache.version(),
-        cache.subscriptions_version(),
-        shared.services.policies.version.subscribe(),
-        ownership.members().version(),
-    ];
+    let sources = [shared.services.policies.version.subscribe(), ownership.members().version()];
     let (mut scanned, mut count) = (None, 0);
+    let (mut changes_read, mut departures_read) = (0, 0);
     loop {
         sleep(pause_after_sample(interval, count)).await;
         if !shared.lease_status.confirmed() {
             ownership.unloaded().note_outage();
             continue;
         }
-        let versions = Some((sources.each_ref().map(|it| *it.borrow()), ownership.departures()));
-        if versions == scanned || !cache.is_loaded() {
+        if !cache.is_loaded() {
             continue;
         }
+        let versions = Some(sources.each_ref().map(|it| *it.borrow()));
+        let is_same = scanned.take() == versions;
+        let changed = cache.changed_topics(&mut changes_read);
+        let changed = changed.zip(ownership.departures(&mut departures_read)).filter(|_| is_same);
+        let changed = changed.map(|(stored, departed)| [stored, departed].concat());
         let mut scan = Scan { context: &shared, tenures: BTreeMap::new(), hashes: BTreeMap::new() };
-        let mut topics = cache.always_on_topics();
-        if which == Topics::Others {
-            let with_timers = std::mem::replace(&mut topics, cache.topic_ids());
-            topics.retain(|topic| with_timers.binary_search(topic).is_err());
+        if which == Topics::Others
+            && changed.as_ref().is_none_or(|topics| topics.iter().any(|id| scan.is_deleted(*id)))
+        {
             scan.forget_deleted().await;
         }
+        let mut topics = changed.unwrap_or_else(|| cache.topic_ids());
+        topics.sort_unstable();
+        topics.dedup();
+        topics.retain(|id| cache.has_always_on(*id) == (which == Topics::WithTimers));
         count = topics.len();
         match scan.visit(topics, which).await {
             Ok(()) => scanned = versions,
@@ -93,11 +96,15 @@ pub(super) fn store_pause(context: &Context) -> Duration {
 }
 
 impl Scan<'_> {
+    fn is_deleted(&self, id: TopicId) -> bool {
+        self.context.metadata_cache.with_topic(id.visible(), |topic| topic.deleting) != Some(false)
+    }
+
     async fn forget_deleted(&self) {
-        let (cache, unloaded) = (&self.context.metadata_cache, self.context.ownership.unloaded());
+        let unloaded = self.context.ownership.unloaded();
         for (id, _) in unloaded.all() {
             consume_budget().await;
-            if cache.with_topic(id.topic.visible(), |topic| topic.deleting) != Some(false) {
+            if self.is_deleted(id.topic) {
                 unloaded.remove(id);
             }
         }
@@ -125,6 +132,7 @@ impl Scan<'_> {
             let read_at = Instant::now();
             let stored = ownership.managed().summaries(&ids).await?;
             for (&(id, tenure), stored) in some.iter().zip(stored) {
+                consume_budget().await;
                 self.remember(id, tenure, stored, read_at);
             }
             if which == Topics::Others {

@@ -91,7 +91,7 @@ async fn configs_of(
             client.session.authorize(Action::Describe, Scope::Topic(name.clone()))?;
             let topic = client.session.stored_topic(&name).await?;
             let around = surroundings(client, &name, Some(&topic)).await?;
-            Ok(shown(&topic.kafka.configs, &topic.policies.unwrap_or_default(), &around))
+            Ok(shown(&topic.kafka.configs, &topic.own_policies(), &around))
         }
         // An empty name asks for the dynamic defaults of all brokers.
         BROKER if asked.resource_name.is_empty() => Ok(Vec::new()),
@@ -305,7 +305,7 @@ async fn altered(
             Ok::<_, Failure>(())
         };
         let mut tried = KafkaTopic::clone(&topic.kafka);
-        edit(&mut tried, &mut topic.policies.unwrap_or_default())?;
+        edit(&mut tried, &mut topic.own_policies())?;
         check_level(client, &topic.kafka.configs, &tried.configs).await?;
         if !only_checks {
             let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {

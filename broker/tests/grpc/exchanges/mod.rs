@@ -4,6 +4,7 @@ mod admin;
 mod brokers;
 mod letters;
 mod lifetimes;
+mod memory;
 mod policies;
 mod unloaded;
 

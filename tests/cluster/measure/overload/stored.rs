@@ -23,7 +23,7 @@ use crate::{harness::TIMEOUT, subscriptions::now_ms};
 const DAY_MS: u64 = 86_400_000;
 const SUBSCRIPTIONS: usize = 20;
 /// The connections that declare or read queues at the same time.
-const CONNECTIONS: usize = 16;
+const CONNECTIONS: usize = 64;
 const BODY_BYTES: usize = 32;
 /// Long, so that a late message is measured.
 const DELAYED_TIMEOUT: Duration = Duration::from_secs(600);

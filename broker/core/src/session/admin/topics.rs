@@ -110,7 +110,7 @@ impl Session {
     ) -> Result<Topic, Refusal> {
         let request = SetPoliciesRequest { scope: topic.name.to_string(), ..Default::default() };
         let edit = |topic: &mut Topic| {
-            edit(Arc::make_mut(&mut topic.kafka), topic.policies.get_or_insert_default())
+            edit(Arc::make_mut(&mut topic.kafka), topic.policies.get_or_insert_default().as_mut())
         };
         self.edit_topic(&WithDetail(request, detail), topic, edit).await
     }

@@ -185,7 +185,7 @@ impl Session {
     /// False if the topic has no schema policy, so that `Prepare` needs none of its segments. A commit checks the policy again.
     fn may_validate(&self, topic: &Topic) -> bool {
         let above = self.shared.services.policies.cached(Some(topic.name.namespace()));
-        topic.policies.is_some_and(|own| own.schema_validation.is_some())
+        topic.own_policies().schema_validation.is_some()
             || above.is_none_or(|set| set.policies.schema_validation.is_some())
     }
 
