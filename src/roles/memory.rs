@@ -34,6 +34,7 @@ struct Parts {
     objects: u64,
     publishes: u64,
     deliveries: u64,
+    /// Half of it is the part of the metadata, which loaded segments give back during the alarm.
     segments: u64,
     timers: u64,
     tail_cache: u64,
@@ -132,6 +133,7 @@ impl Memory {
         limits.publish_window_bytes = self.share(32, 8, 32);
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
         limits.segments_bytes_max = self.part(parts.segments);
+        limits.metadata_bytes_max = self.0 / 2;
         limits.timers_bytes_max = self.part(parts.timers);
         limits.reading_bytes_max = self.share(8, 16, 1024);
         limits.uncommitted_bytes_max = self.share(8, 24, 2048);
@@ -218,11 +220,12 @@ mod tests {
         config
     }
 
-    const PART_NAMES: [&str; 11] = [
+    const PART_NAMES: [&str; 12] = [
         "[connections, channels, streams and groups](../operate/tenants.md#memory-of-connections-channels-and-streams) | borrows; see the alarm",
         "publishes and inboxes | borrows; see the alarm",
         "deliveries that clients have not read | borrows; see the alarm",
-        "loaded segments | idle ones are unloaded",
+        "loaded segments | borrows as much again until the alarm; idle ones are unloaded",
+        "[metadata](#memory-of-metadata) of topics, subscriptions, queues and bindings | borrows up to its cap; new ones are refused",
         "timers of [delayed messages](../clients/subscriptions.md#delayed-messages) | distant ones stay in storage",
         "cache for the end of the log | evicts",
         "cache and read-ahead for catch-up reads | evicts",
@@ -242,7 +245,8 @@ mod tests {
                 limits.parts.objects_bytes,
                 limits.parts.publishes_bytes,
                 limits.parts.deliveries_bytes,
-                limits.segments_bytes_max,
+                limits.segments_bytes_max / 2,
+                limits.segments_bytes_max / 2,
                 limits.timers_bytes_max,
                 caches.cache_bytes,
                 caches.catch_up_cache_bytes,
@@ -257,7 +261,7 @@ mod tests {
             // Its bookie's requests and read buffers are the bytes of its publishes and its catch-up cache.
             with_broker(standalone, STANDALONE, standalone.bookie().move_bytes),
             with_broker(broker, BROKER, 0),
-            [&[0; 7][..], &of_bookie].concat(),
+            [&[0; 8][..], &of_bookie].concat(),
         ]
     }
 
@@ -299,6 +303,11 @@ mod tests {
             (
                 "[connections, AMQP channels and streams](../operate/tenants.md#memory-of-connections-channels-and-streams). When it is full, new ones are refused",
                 limits.objects_bytes_max,
+                String::new(),
+            ),
+            (
+                "[metadata](#memory-of-metadata). When it is full, new topics, subscriptions and bindings are refused",
+                limits.metadata_bytes_max,
                 String::new(),
             ),
             ("Kafka groups and RocketMQ members", limits.groups_bytes_max, String::new()),
