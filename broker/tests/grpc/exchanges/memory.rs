@@ -4,6 +4,7 @@ use geminga_proto::admin::v1::{
     CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTopicRequest,
     UpdateTopicRequest,
 };
+use geminga_runtime::telemetry::MetricsRegistry;
 
 use super::*;
 
@@ -30,6 +31,7 @@ async fn a_delay_queue_is_charged_under_4_kib_also_after_a_restart_until_it_is_d
     let is_charged = |cluster: &Cluster| (3 << 10..4 << 10).contains(&charged(cluster));
     eventually("it is charged", async || is_charged(&cluster)).await;
     cluster.kill().await;
+    cluster.registry = MetricsRegistry::new();
     cluster.start_broker(|_| ()).await;
     eventually("it is charged before any client comes", async || is_charged(&cluster)).await;
 
