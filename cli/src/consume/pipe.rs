@@ -4,7 +4,7 @@ use std::{io, os::fd::AsFd, time::Duration};
 
 use rustix::{
     fs::{FileType, fstat},
-    io::ioctl_fionread,
+    io::{Errno, ioctl_fionread, write},
 };
 use tokio::{
     io::Interest,
@@ -15,6 +15,9 @@ use tokio::{
 
 /// The time for which the pipe is polled without a pause. A reader that is waiting for a line reads it within this time.
 const SPIN: Duration = Duration::from_micros(200);
+/// On macOS the writing end of a pipe has no `FIONREAD` count, and no error event when the reader leaves.
+const IS_MACOS: bool = cfg!(target_os = "macos");
+const MACOS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The other end of standard output.
 pub(super) struct Pipe {
@@ -53,7 +56,11 @@ impl Pipe {
     /// Resolves when the reader has left. Cancel-safe.
     pub(super) async fn left(&self) {
         let Some(out) = &self.out else { return std::future::pending().await };
-        if out.ready(Interest::ERROR).await.is_err() {
+        if IS_MACOS {
+            while !refuses_empty_write() {
+                sleep(MACOS_POLL_INTERVAL).await;
+            }
+        } else if out.ready(Interest::ERROR).await.is_err() {
             std::future::pending().await // nothing is known: the next write tells
         }
     }
@@ -68,9 +75,7 @@ impl Pipe {
         }
         let begun = Instant::now();
         let mut interrupted = std::pin::pin!(ctrl_c());
-        // If the system cannot report how much a pipe holds, it is treated as empty.
-        let waits = || ioctl_fionread(io::stdout()).is_ok_and(|bytes| bytes > 0);
-        while waits() {
+        while has_unread() {
             let waited = begun.elapsed();
             if self.timeout.is_some_and(|timeout| waited >= timeout) {
                 self.timeout = Some(Duration::ZERO);
@@ -84,7 +89,7 @@ impl Pipe {
                 biased;
                 // The reader may have taken the last lines before it left.
                 () = self.left() => {
-                    return if waits() { Flushed::Left } else { Flushed::Taken };
+                    return if has_unread() { Flushed::Left } else { Flushed::Taken };
                 }
                 // Interrupted: the reader is not known to have taken them.
                 _ = &mut interrupted => return Flushed::Left,
@@ -93,4 +98,18 @@ impl Pipe {
         }
         Flushed::Taken
     }
+}
+
+/// Whether the reader has not taken everything. If the system cannot report how much a pipe holds, it is treated as empty.
+fn has_unread() -> bool {
+    if IS_MACOS {
+        // The size becomes 0 when the reader leaves, so the last line then counts as unread.
+        return fstat(io::stdout()).is_ok_and(|stat| stat.st_size > 0) || refuses_empty_write();
+    }
+    ioctl_fionread(io::stdout()).is_ok_and(|bytes| bytes > 0)
+}
+
+/// On macOS: whether the reader has left.
+fn refuses_empty_write() -> bool {
+    write(io::stdout(), &[]) == Err(Errno::PIPE)
 }
