@@ -236,7 +236,7 @@ fn receipt(sent: &Sent) -> Value {
     })
 }
 
-async fn pull(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
+async fn pull(gateway: &Gateway, request: Request) -> Result<Response, Refused> {
     let mut taken = guard::take(gateway, request).await?;
     let (topic, subscription) = subscription(&mut taken.parts).await?;
     let of = json::descriptor("geminga.v1.PullRequest");
@@ -246,7 +246,7 @@ async fn pull(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
         subscription: subscription.clone(),
         ..json::read(of, fields)?
     };
-    let pulled = taken.session.pull(message).await?;
+    let pulled = taken.session.pull_charged(message).await?;
     let releasing = |release| DoneRequest {
         topic: topic.clone(),
         subscription: subscription.clone(),
@@ -262,10 +262,10 @@ async fn pull(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
         let _or_after_their_lease = taken.session.done(releasing(release.to_vec())).await;
     }
     unsent.keep();
-    Ok(page)
+    Ok(page.into_response())
 }
 
-async fn peek(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
+async fn peek(gateway: &Gateway, request: Request) -> Result<Response, Refused> {
     let mut taken = guard::take(gateway, request).await?;
     let topic = topic(&mut taken.parts).await?;
     // The nested field is written flat in a query: offset=, time_ms= or at=.
@@ -291,7 +291,7 @@ async fn peek(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
         ..json::read(of, fields)?
     };
     let segment = message.segment;
-    let peeked = taken.session.peek(message).await?;
+    let peeked = taken.session.peek_charged(message).await?;
     let places = [
         ("segment", segment.into()),
         ("first_offset", peeked.first_offset),
@@ -308,7 +308,7 @@ async fn peek(gateway: &Gateway, request: Request) -> Result<Page, Refused> {
     ];
     let more = more.into_iter().filter_map(|(name, offset)| Some((name, offset?)));
     page.places.extend(more);
-    Ok(page)
+    Ok(page.into_response())
 }
 
 /// None for a caller who may not read the schemas, and gets only the bytes.

@@ -72,6 +72,11 @@ pub(crate) enum Pool {
     LargeReadBytes,
     /// The permit for such a read while the tenant has too much unsent. Its total is 0.
     SingleRead,
+    /// The reads of peeks. Those at another broker have their own pool, or two brokers could wait for each other.
+    PeekBytes,
+    RelayedPeekBytes,
+    /// The answers of peeks and pulls while they are converted.
+    AnswerBytes,
     Calls,
     Changes,
     Lookups,
@@ -80,7 +85,7 @@ pub(crate) enum Pool {
 const POOLS: usize = Pool::Lookups as usize + 1;
 
 /// The pools that are buffers in memory, with their kinds in the metrics.
-const BUFFERS: [(Pool, &str); 12] = [
+const BUFFERS: [(Pool, &str); 15] = [
     (Pool::ReadingBytes, "reading"),
     (Pool::ControlBytes, "reading"),
     (Pool::ReserveBytes, "reading"),
@@ -93,6 +98,9 @@ const BUFFERS: [(Pool, &str); 12] = [
     (Pool::GroupBytes, "groups"),
     (Pool::ReceivedBytes, "reading"),
     (Pool::UnsentBytes, "delivering"),
+    (Pool::PeekBytes, "delivering"),
+    (Pool::RelayedPeekBytes, "delivering"),
+    (Pool::AnswerBytes, "delivering"),
 ];
 
 /// Something that a client opens, and that takes memory until it is closed.
@@ -215,6 +223,9 @@ impl Shares {
                 limits.broker_bytes_max / 4,
                 limits.dispatch_bytes_max / 2,
                 0,
+                limits.dispatch_bytes_max / 4 * 3,
+                limits.dispatch_bytes_max / 4 * 3,
+                limits.dispatch_bytes_max / 2,
                 CALLS_MAX,
                 CHANGES_MAX,
                 LOOKUPS_MAX,
@@ -350,6 +361,11 @@ impl Tenant {
     /// The same tenant with no limits but that for objects, which would otherwise exhaust the memory.
     pub(crate) fn only_for_objects(self) -> Self {
         Self { only_for_objects: true, ..self }
+    }
+
+    /// The same tenant with all limits, also without authentication.
+    pub(crate) fn in_every_mode(self) -> Self {
+        Self { only_for_objects: false, ..self }
     }
 
     fn limited(&self) -> Option<&Arc<Holder>> {

@@ -47,10 +47,8 @@ impl UnsentBytes {
         other
     }
 
-    /// Whether the connection's client has yet to read a chargeable amount.
     pub(super) fn is_client_behind(&self) -> bool {
-        let state = self.account.as_ref().map(|account| account.0.lock());
-        state.is_some_and(|state| !state.is_of_broker && state.charge.bytes() > 0)
+        self.account.as_ref().is_some_and(|account| account.is_client_behind())
     }
 
     pub fn resize(&mut self, bytes: usize) {
@@ -84,6 +82,12 @@ impl UnsentAccount {
         if !self.0.lock().charge.is_for(tenant) {
             self.count_for(&shares.of(tenant));
         }
+    }
+
+    /// Whether the connection's client has yet to read a chargeable amount.
+    pub(crate) fn is_client_behind(&self) -> bool {
+        let state = self.0.lock();
+        !state.is_of_broker && state.charge.bytes() > 0
     }
 
     pub(super) fn note_broker(&self) {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! send.rs     parts.rs: a batch for each segment ─► publish
-//! receive.rs  pull ─► messages, each with one id
+//! receive.rs  pull.rs ─► messages, each with one id
 //! done.rs     ids ─► a settle for each delivery and verb
 //! unsent.rs   a dropped call ─► done.rs
 //! recall.rs   a signed handle ─► a record on the segment's owner
@@ -14,6 +14,7 @@ mod batches;
 mod done;
 mod fields;
 mod parts;
+mod pull;
 mod recall;
 mod receive;
 mod received_id;
@@ -30,8 +31,11 @@ pub use self::{
     seen::{Delivered, Seen, Undecodable, each as each_seen, given_back, within},
     unsent::UnsentMessages,
 };
-pub(crate) use self::{done::done, recall::recall, receive::receive, request::request, send::send};
+pub(crate) use self::{
+    done::done, pull::pull, recall::recall, receive::receive, request::request, send::send,
+};
 use crate::errors::Refusal;
+pub use crate::subscription::Charged;
 
 /// Most messages that one call sends, receives or settles.
 pub const MESSAGES_MAX: usize = 1_000;

@@ -15,7 +15,6 @@ use crate::{
     errors::Refusal,
     listener::Connection,
     messages::{Outgoing, Seen, UnsentMessages, each_seen, given_back, within},
-    subscription,
 };
 
 /// A gRPC client with default limits would refuse a larger answer every time, until its messages became dead letters.
@@ -45,7 +44,7 @@ pub(crate) async fn receive(
         consumer_name,
         ..PullRequest::default()
     };
-    let pulled = subscription::pull_admitted(shared, connection, pull).await?;
+    let pulled = super::pull(shared, connection, pull).await?;
     let messages = take_apart(&pulled, &mut rest);
     if !(rest.release.is_empty() && rest.reject.is_empty()) {
         // A dropped call cannot know which releases took effect. It makes all of them again: a repeat is better than a stall.

@@ -25,6 +25,7 @@ use geminga_runtime::boxed;
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
+    answer_memory::{AnswerMemory, Charged, reserve_read},
     barrier::{ParentLink, name_blocker},
     peek::peek_here,
     reader, start,
@@ -360,7 +361,7 @@ pub(crate) async fn peek(
     shared: &SharedContext,
     connection: &Connection,
     request: PeekRequest,
-) -> Result<PeekResponse, Refusal> {
+) -> Result<Charged<PeekResponse>, Refusal> {
     shared.admit(connection, &request)?;
     peek_admitted(shared, connection, request).await
 }
@@ -371,19 +372,27 @@ pub(crate) async fn peek_admitted(
     shared: &SharedContext,
     connection: &Connection,
     request: PeekRequest,
-) -> Result<PeekResponse, Refusal> {
+) -> Result<Charged<PeekResponse>, Refusal> {
     let topic =
         lifecycle::topic_for(shared, connection, &TopicName::parse(&request.topic)?, false).await?;
     let id = topic.segment(request.segment)?;
     match shared.ownership.find(id).await? {
         Found::Here(segment) => {
-            let peeked = peek_here(shared, &segment, request);
+            let peeked = peek_here(shared, connection, &segment, request);
             match timeout(shared.config.limits.unary_deadline, peeked).await {
                 Ok(peeked) => peeked,
                 Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the read timed out")),
             }
         }
         Found::Elsewhere(owner) if connection.is_relayed() => Err(elsewhere(&topic, id, owner)),
-        Found::Elsewhere(owner) => relay::peek(shared, connection, (id, owner), request).await,
+        Found::Elsewhere(owner) => {
+            let _reading = match request.locate {
+                Some(_) => None,
+                None => Some(reserve_read(shared, connection, Pool::RelayedPeekBytes).await?),
+            };
+            let peeked = relay::peek(shared, connection, (id, owner), request).await?;
+            let memory = AnswerMemory::for_peek(shared, connection, &peeked.deliveries).await?;
+            Ok(memory.holding(peeked))
+        }
     }
 }

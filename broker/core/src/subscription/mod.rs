@@ -15,6 +15,7 @@
 
 mod abandoned;
 mod always_on;
+mod answer_memory;
 mod barrier;
 pub(crate) mod by_offset;
 mod calls;
@@ -54,6 +55,8 @@ pub(crate) use always_on::{
     follow as follow_settings, has_changed as has_later_settings, keep_running,
     reread as reread_settings,
 };
+pub(crate) use answer_memory::AnswerMemory;
+pub use answer_memory::Charged;
 pub(crate) use barrier::{await_cut_here, skip_barrier, skip_barrier_here};
 pub(crate) use calls::{
     explain, explain_here, peek, peek_admitted, seek, seek_here, settle, settle_admitted,
@@ -68,7 +71,7 @@ pub(crate) use due::{count_due, count_due_here};
 pub use forwarder::{Forwarder, MessageKind, QueueWriter, Verdict};
 pub(crate) use inboxes::publish_anywhere;
 pub(crate) use leased_pull::pull_leased_here;
-pub(crate) use pull::{await_any, await_messages_here, pull, pull_admitted};
+pub(crate) use pull::{await_any, await_messages_here, pull_admitted};
 pub(crate) use reader::offset_of;
 pub(crate) use recall::recall_here;
 pub(crate) use service::serve as serve_stream;

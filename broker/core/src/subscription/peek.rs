@@ -1,5 +1,6 @@
 //! A single read without a subscription. It moves no cursor, settles nothing and delays no consumer.
 
+use futures::future::OptionFuture;
 use geminga_managed_ledger::StoredBatch;
 use geminga_proto::{
     ids::Offset,
@@ -11,10 +12,17 @@ use tokio::{
     time::{Duration, Instant},
 };
 
-use super::reader::{as_stored, compacted_from, cut, offset_of};
+use super::{
+    answer_memory::{AnswerMemory, Charged, reserve_read},
+    reader::{as_stored, compacted_from, cut, offset_of},
+};
 use crate::{
-    context::Context, errors::Refusal, ownership::Segment, storage_errors,
-    subscription::read_budget,
+    context::Context,
+    errors::Refusal,
+    limits::{Pool, is_large},
+    listener::Connection,
+    ownership::Segment,
+    storage_errors,
 };
 
 /// Most messages, and payload bytes, of one peek; a single batch may exceed them.
@@ -26,24 +34,44 @@ const PEEK_SKIP_MAX: Duration = Duration::from_secs(2);
 /// Reads committed messages, or finds the position of one.
 ///
 /// # Errors
-/// INVALID_REQUEST; a read error.
+/// INVALID_REQUEST; BUSY; a read error.
 pub(super) async fn peek_here(
     context: &Context,
+    connection: &Connection,
     segment: &Segment,
     request: PeekRequest,
+) -> Result<Charged<PeekResponse>, Refusal> {
+    let ledger = segment.ledger();
+    let reserve = |needs_memory: bool| {
+        OptionFuture::from(needs_memory.then(|| reserve_read(context, connection, Pool::PeekBytes)))
+    };
+    let _reading;
+    let peeked = if let Some(wanted) = &request.locate {
+        // Consumers locate often, and keep no batch.
+        let last = Offset(ledger.next_offset().0.saturating_sub(1));
+        _reading = reserve(is_large(ledger.uncached_batch_bytes(last))).await.transpose()?;
+        Box::pin(locate(segment, wanted, request.from)).await?
+    } else {
+        let from = offset_of(segment, request.from).await?;
+        _reading = reserve(from < ledger.stable_offset().0).await.transpose()?;
+        read(context, segment, &request, from).await?
+    };
+    let memory = AnswerMemory::for_peek(context, connection, &peeked.deliveries).await?;
+    Ok(memory.holding(peeked))
+}
+
+async fn read(
+    context: &Context,
+    segment: &Segment,
+    request: &PeekRequest,
+    from: u64,
 ) -> Result<PeekResponse, Refusal> {
-    if let Some(wanted) = &request.locate {
-        return Box::pin(locate(segment, wanted, request.from)).await;
-    }
-    let from = offset_of(segment, request.from).await?;
     let (ledger, format) = (segment.ledger(), request.stored_format());
     let most = u64::from(request.messages_max.max(1)).min(PEEK_MESSAGES_MAX);
     let (first_offset, stable) = (ledger.first_offset_with_view().0, ledger.stable_offset().0);
     // One read covers only one location, in memory or in a ledger, so several may be needed.
     let mut bytes = PEEK_BYTES_MAX.min(context.config.limits.outbox_bytes_max);
     let (mut deliveries, mut at, mut left, mut skipped) = (Vec::new(), from, most, 0);
-    let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
-    let turn = context.large_reads.turn(read_budget::reader_of(segment, None), batch_bytes).await;
     let skip_until = Instant::now() + PEEK_SKIP_MAX;
     while left > 0 && bytes > 0 && at < stable && (skipped == 0 || Instant::now() < skip_until) {
         let read = ledger.read_for(format, Offset(at), bytes, (left + skipped) as usize).await;
@@ -62,8 +90,7 @@ pub(super) async fn peek_here(
                 (at, skipped) = (stored.end().0, skipped + u64::from(stored.header.count));
                 continue;
             }
-            let mut delivery = cut(as_stored(stored), at, left);
-            turn.attach(&mut delivery.payload);
+            let delivery = cut(as_stored(stored), at, left);
             left -= delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
             bytes = bytes.saturating_sub(stored.payload.len() + delivery.schedule_bytes());
             let last = delivery.deliver.last().filter(|_| left == 0);

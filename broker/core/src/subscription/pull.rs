@@ -44,16 +44,6 @@ const LATE_MAX: Duration = Duration::from_secs(2);
 /// The pause before a pull calls its only segment again, if that was unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Returns the messages of one pull.
-pub(crate) async fn pull(
-    shared: &SharedContext,
-    connection: &Connection,
-    request: PullRequest,
-) -> Result<PullResponse, Refusal> {
-    shared.admit(connection, &request)?;
-    pull_admitted(shared, connection, request).await
-}
-
 /// A pull that passed the permission check.
 pub(crate) async fn pull_admitted(
     shared: &SharedContext,

@@ -69,7 +69,7 @@ impl<'a> Log<'a> {
 
     /// The entry that begins at this offset.
     pub(super) async fn show(&self, offset: u64) -> Answer {
-        let peeked = self.session.peek(self.request(Some(Place::Offset(offset)))).await?;
+        let peeked = self.session.peek_charged(self.request(Some(Place::Offset(offset)))).await?;
         let delivery = peeked.deliveries.first().ok_or_else(missing)?;
         // Messages of other protocols are shown with their bytes unchanged.
         let entry = pulsar::entries(delivery, FRAME_BYTES_MAX, |_, _| None).into_iter().next();

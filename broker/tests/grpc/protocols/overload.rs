@@ -8,6 +8,7 @@ use geminga_proto::v1::BacklogAction;
 use super::{
     grpc::Grpc,
     limits::{QUIET, quiet_tenant, set_publish_rate},
+    rest::Rest,
     *,
 };
 use crate::harness::eventually;
@@ -129,6 +130,57 @@ pub(super) async fn stalled_consumers_are_charged_and_are_closed_during_the_alar
     })
     .await;
     assert_eq!(quiet.publish(QUIET, "x").await, Ok(1));
+}
+
+#[tokio::test]
+async fn during_the_alarm_an_unread_answer_holds_back_the_large_answers_of_its_tenant_only() {
+    let alarm = MemoryAlarm::default();
+    let cluster = one_broker::<Rest>(|config| {
+        small_parts(config, &alarm);
+        config.limits.parts.stall_max = 3 * TIMEOUT;
+    })
+    .await;
+    let (broker, quiet) = (cluster.broker(), quiet_tenant(&cluster).await);
+    // Its JSON has six times the size, which is more than the sockets buffer.
+    let (value, answer_bytes) = ("\0".repeat(1 << 20), 6 << 20);
+    let mut producer = admin::<Grpc>(broker).await;
+    producer.publish(FIRST, &value).await.expect("stored");
+    producer.publish(FIRST, "small").await.expect("stored");
+    let to = Subscription { topic: TOPIC, name: "s".into(), is_typed: false };
+    to.create_shared(&cluster).await.expect("created");
+    alarm.set(true);
+    // The first answer takes the tenant beyond its share, and the second one is its only one from then on.
+    let mut stalled = Vec::new();
+    for charged in [answer_bytes, 2 * answer_bytes] {
+        let mut client = admin::<Rest>(broker).await;
+        client.stall(&cluster, &to).await.expect("sent");
+        client.until_response().await;
+        stalled.push(client);
+        assert!(unsent_bytes(&cluster) >= charged);
+    }
+
+    let waits = metric(&cluster, "shares_reached_total");
+    let others = async {
+        eventually("the peek waits", async || metric(&cluster, "shares_reached_total") > waits)
+            .await;
+        let mut same = admin::<Rest>(broker).await;
+        assert_eq!(same.receive(&to).await.err(), Some(Refused::Retriable));
+        assert_eq!(same.read(FIRST, 1).await, Ok("small".to_owned()));
+        let mut other = connected::<Grpc>(broker, &quiet).await;
+        other.publish(QUIET, &value).await.expect("stored");
+        let mut other = connected::<Rest>(broker, ADMIN_TOKEN).await;
+        assert!(other.read(QUIET, 0).await.as_ref() == Ok(&value));
+        drop(stalled);
+    };
+    let mut reader = admin::<Rest>(broker).await;
+    let peek = async { while reader.read(FIRST, 0).await.as_ref() != Ok(&value) {} };
+    let both = futures::future::join(peek, Box::pin(others));
+    timeout(TIMEOUT, both).await.expect("the peek is answered");
+    until("the refused pull has given its messages back", async || {
+        let received = admin::<Rest>(broker).await.receive(&to).await.ok()?;
+        received.iter().any(|seen| seen.value.len() >= value.len()).then_some(())
+    })
+    .await;
 }
 
 pub(super) async fn publishers_at_a_backlog_quota_leave_the_budget_to_other_topics<A: Adapter>() {

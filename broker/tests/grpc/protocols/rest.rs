@@ -41,6 +41,11 @@ impl Rest {
         }
     }
 
+    /// Waits for the first bytes of a response, and leaves the rest unread.
+    pub(super) async fn until_response(&mut self) {
+        timeout(TIMEOUT, self.stream.fill_buf()).await.expect("in time").expect("open");
+    }
+
     async fn post(&mut self, path: &str, body: Value) -> Result<Value, Refused> {
         self.request("POST", path, &body.to_string()).await?;
         self.response().await

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | objects | may only replace those that it has |
 //! | publishes | has one read at a time. Those that HTTP/2 has already buffered are refused |
-//! | deliveries | gets small reads, for connections that have caught up. Those that have stopped reading are closed |
+//! | deliveries | gets small reads, for connections that have caught up, and one large answer at a time. Those that have stopped reading are closed |
 //!
 //! A share is never zero, so an alarm that never ends stops nobody.
 
@@ -79,6 +79,7 @@ impl Holder {
     pub(super) fn is_held_back(&self, pool: Pool) -> bool {
         match pool {
             Pool::ReadingBytes => self.exceeds(Part::Publishes, 0),
+            Pool::AnswerBytes => self.exceeds(Part::Deliveries, 0),
             Pool::ObjectBytes => {
                 // A new stream may open before the one that it replaces has ended.
                 let before = self.objects_at_alarm.load(SeqCst);

@@ -25,7 +25,8 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     listener::{Inbound, OutboxStream},
-    messages, relay, subscription,
+    messages, relay,
+    subscription::{self, Charged},
 };
 
 /// The request that authorizes a call for which the caller must be allowed to consume a subscription.
@@ -66,8 +67,18 @@ impl Session {
     /// Leases batches without a stream.
     #[boxed]
     pub async fn pull(&self, request: PullRequest) -> Result<PullResponse, Refusal> {
+        self.pull_charged(request).await.map(Charged::into_inner)
+    }
+
+    /// As [`Self::pull`], for a caller that converts the batches.
+    #[boxed]
+    pub async fn pull_charged(
+        &self,
+        request: PullRequest,
+    ) -> Result<Charged<PullResponse>, Refusal> {
         let connection = self.connection.for_request();
-        self.counted(subscription::pull(&self.shared, &connection, request).await)
+        self.counted(self.shared.admit(&connection, &request))?;
+        self.counted(messages::pull(&self.shared, &connection, request).await)
     }
 
     /// Settles messages outside a stream, with the handle that their delivery carried.
@@ -162,6 +173,11 @@ impl Session {
 
     /// Reads stored messages without a subscription.
     pub fn peek(&self, request: PeekRequest) -> Call<'_, PeekResponse> {
+        Box::pin(async move { self.peek_charged(request).await.map(Charged::into_inner) })
+    }
+
+    /// As [`Self::peek`], for a caller that converts the batches.
+    pub fn peek_charged(&self, request: PeekRequest) -> Call<'_, Charged<PeekResponse>> {
         Box::pin(async move {
             let connection = self.connection.for_request();
             self.counted(subscription::peek(&self.shared, &connection, request).await)

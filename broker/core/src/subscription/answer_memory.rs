@@ -1,0 +1,168 @@
+//! The memory of the answers of peeks and pulls, and so of searches, dead-letter lists and receives. It counts for the caller's tenant:
+//!
+//! ```text
+//! read: a peek's share, or the dispatcher's budget ─► converted: a share for all copies ─► written: the connection's unsent bytes
+//! ```
+//! An answer leaves a stage only when the next one has it. A tenant with too much unsent converts one answer at a time, and the next
+//! only when that one is written.
+
+use std::{ops::Deref, time::Duration};
+
+use geminga_proto::{reason::Reason, v1::Delivery};
+use geminga_runtime::tasks::Tasks;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    context::Context,
+    errors::Refusal,
+    limits::{Pool, Share, Tenant, is_large},
+    listener::Connection,
+};
+
+/// The decoded messages, their text, and the response's body.
+const COPIES: u64 = 3;
+/// The size of a message's position, handle and field names in an answer.
+const MESSAGE_BYTES: u64 = 256;
+/// The interval at which an answer checks whether it is written.
+const WRITTEN_CHECK: Duration = Duration::from_millis(10);
+
+/// An answer with the memory to convert it. Drop it once the response is built, and before the next read, which may need that memory.
+pub struct Charged<T> {
+    answer: T,
+    _memory: AnswerMemory,
+}
+
+impl<T> Charged<T> {
+    /// For a caller that passes the batches on without waiting.
+    pub(crate) fn into_inner(self) -> T {
+        self.answer
+    }
+}
+
+impl<T> Deref for Charged<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.answer
+    }
+}
+
+/// A small answer needs none.
+pub(crate) struct AnswerMemory(Option<(Share, Connection, Tasks)>);
+
+/// Waits until a peek may read. It does not know the size of its batch yet, so it reserves the largest.
+///
+/// # Errors
+/// BUSY.
+pub(super) async fn reserve_read(
+    context: &Context,
+    connection: &Connection,
+    pool: Pool,
+) -> Result<Share, Refusal> {
+    let (tenant, limits) = (connection.tenant().in_every_mode(), &context.config.limits);
+    let share = tenant.take(pool, limits.batch_bytes_max);
+    timeout(peek_wait_max(context), share).await.map_err(|_| busy(&tenant))
+}
+
+/// A peek waits twice, and its read needs time too.
+fn peek_wait_max(context: &Context) -> Duration {
+    context.config.limits.unary_deadline / 3
+}
+
+impl AnswerMemory {
+    /// # Errors
+    /// BUSY.
+    pub(super) async fn for_peek(
+        context: &Context,
+        connection: &Connection,
+        deliveries: &[Delivery],
+    ) -> Result<Self, Refusal> {
+        let give_up = async { sleep(peek_wait_max(context)).await };
+        Self::take(context, connection, deliveries, give_up).await
+    }
+
+    /// A pull may wait long for messages, so it has reserved nothing. Its batches count as unsent while it waits here, and it gives
+    /// up if its tenant has too much of those.
+    ///
+    /// # Errors
+    /// BUSY.
+    pub(crate) async fn for_pull(
+        context: &Context,
+        connection: &Connection,
+        deliveries: &[Delivery],
+    ) -> Result<Self, Refusal> {
+        let give_up = async {
+            let bytes = deliveries.iter().map(|delivery| delivery.payload.len() as u64).sum();
+            let tenant = connection.tenant();
+            let _waiting = tenant.charge_bytes(Pool::UnsentBytes, bytes);
+            let has_too_much = async {
+                sleep(2 * WRITTEN_CHECK).await;
+                while !tenant.has_too_much_unsent() {
+                    sleep(WRITTEN_CHECK).await;
+                }
+            };
+            let _either = timeout(context.config.limits.busy_after, has_too_much).await;
+        };
+        Self::take(context, connection, deliveries, give_up).await
+    }
+
+    async fn take(
+        context: &Context,
+        connection: &Connection,
+        deliveries: &[Delivery],
+        give_up: impl Future<Output = ()>,
+    ) -> Result<Self, Refusal> {
+        let bytes: u64 = deliveries.iter().map(converted_bytes).sum();
+        if bytes == 0 || !(is_large(bytes) || must_catch_up(connection)) {
+            return Ok(Self(None));
+        }
+        // Callers decode only as many batches as fit one response.
+        let bytes = COPIES * bytes.min(context.config.limits.frame_bytes_max() as u64);
+        let tenant = connection.tenant().in_every_mode();
+        tokio::select! {
+            biased;
+            share = tenant.take(Pool::AnswerBytes, bytes) => {
+                Ok(Self(Some((share, connection.clone(), context.tasks.clone()))))
+            }
+            () = give_up => Err(busy(&tenant)),
+        }
+    }
+
+    pub(crate) fn holding<T>(self, answer: T) -> Charged<T> {
+        Charged { answer, _memory: self }
+    }
+}
+
+impl Drop for AnswerMemory {
+    fn drop(&mut self) {
+        if let Some((share, connection, tasks)) = self.0.take()
+            && share.tenant().has_too_much_unsent()
+        {
+            tasks.spawn("unwritten answer", async move {
+                let _share = share;
+                sleep(WRITTEN_CHECK).await;
+                while must_catch_up(&connection) {
+                    sleep(WRITTEN_CHECK).await;
+                }
+            });
+        }
+    }
+}
+
+fn must_catch_up(connection: &Connection) -> bool {
+    connection.tenant().has_too_much_unsent() && connection.unsent().is_client_behind()
+}
+
+fn converted_bytes(delivery: &Delivery) -> u64 {
+    let messages: u64 = delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum();
+    u64::from(delivery.uncompressed_size).max(delivery.payload.len() as u64)
+        + messages * MESSAGE_BYTES
+}
+
+fn busy(tenant: &Tenant) -> Refusal {
+    let message = format!(
+        "{} has its fair share of this broker's memory for answers; read the pending ones and retry, or raise memory.limit_bytes",
+        tenant.name()
+    );
+    Refusal::new(Reason::Busy, message)
+}
