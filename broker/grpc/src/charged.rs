@@ -3,6 +3,10 @@
 use std::{
     io::IoSlice,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll},
 };
 
@@ -98,12 +102,29 @@ impl Body for PublishBody {
 pub(crate) struct ChargedAnswer {
     pub(crate) answer: Answer,
     pub(crate) unsent: UnsentBytes,
+    /// Only a consume stream has it.
+    pub(crate) progress: Option<Arc<Progress>>,
+}
+
+/// The bytes of a response that the connection has taken, and those that it has written.
+#[derive(Default)]
+pub(crate) struct Progress {
+    taken: AtomicU64,
+    written: AtomicU64,
+}
+
+impl Progress {
+    /// The written bytes, while more of them wait.
+    pub(crate) fn position(&self) -> Option<u64> {
+        Some(self.written.load(Relaxed)).filter(|written| *written < self.taken.load(Relaxed))
+    }
 }
 
 /// A frame of it, which the connection drops once it is written.
 pub(crate) struct ChargedFrame {
     pieces: Pieces,
     _unsent: UnsentBytes,
+    progress: Option<Arc<Progress>>,
 }
 
 impl Body for ChargedAnswer {
@@ -114,9 +135,14 @@ impl Body for ChargedAnswer {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<ChargedFrame>, Status>>> {
-        let Self { answer, unsent } = self.get_mut();
-        let charged =
-            |pieces: Pieces| ChargedFrame { _unsent: unsent.another(pieces.remaining()), pieces };
+        let Self { answer, unsent, progress } = self.get_mut();
+        let charged = |pieces: Pieces| {
+            let (bytes, progress) = (pieces.remaining(), progress.clone());
+            if let Some(progress) = &progress {
+                progress.taken.fetch_add(bytes as u64, Relaxed);
+            }
+            ChargedFrame { _unsent: unsent.another(bytes), pieces, progress }
+        };
         Pin::new(answer).poll_frame(context).map_ok(|frame| frame.map_data(charged))
     }
 
@@ -144,6 +170,9 @@ impl Buf for ChargedFrame {
 
     fn advance(&mut self, count: usize) {
         self.pieces.advance(count);
+        if let Some(progress) = &self.progress {
+            progress.written.fetch_add(count as u64, Relaxed);
+        }
     }
 }
 

@@ -5,14 +5,11 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     pin::{Pin, pin},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     task::{Poll, ready},
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, future::select};
 use geminga_core::{Socket, config::Limits};
 use geminga_runtime::{tasks::Tasks, waits::PollOnWake};
 use hyper::{rt::Executor, service::service_fn};
@@ -20,12 +17,13 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::conn::auto::Builder,
 };
+use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     calls::{BatchCall, Calls},
-    charged::ChargedAnswer,
+    charged::{ChargedAnswer, Progress},
     corked::Corked,
     group::{Group, GroupHandle},
     timer::AlarmTimer,
@@ -39,17 +37,34 @@ const SPARE_STREAMS: u32 = 64;
 /// Starts the future of each HTTP/2 request. hyper passes it in right after it has called the service with that request.
 #[derive(Clone)]
 struct Starter {
-    is_stream: Arc<AtomicBool>,
+    next: Arc<Mutex<Kind>>,
     group: GroupHandle,
     tasks: Tasks,
 }
 
+/// The kind of a request.
+#[derive(Default)]
+enum Kind {
+    #[default]
+    Call,
+    PublishStream,
+    Consume {
+        stalled: PollOnWake<'static, ()>,
+    },
+}
+
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Starter {
     fn execute(&self, request: F) {
-        if self.is_stream.swap(false, Ordering::Relaxed) {
-            self.group.add(Box::pin(request));
-        } else {
-            self.tasks.spawn("request", request);
+        let kind = std::mem::take(&mut *self.next.lock());
+        match kind {
+            Kind::Call => {
+                self.tasks.spawn("request", request);
+            }
+            Kind::PublishStream => self.group.add(Box::pin(request)),
+            // HTTP/2 resets a stream whose future is dropped, and frees its frames.
+            Kind::Consume { stalled } => {
+                self.group.add(select(request.boxed(), stalled).map(drop).boxed())
+            }
         }
     }
 }
@@ -68,16 +83,26 @@ pub(crate) async fn open(calls: Arc<Calls>, mut socket: Socket, closing: Cancell
 
 /// Serves HTTP. After `closing` it ends once its last response is sent.
 fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group {
-    let (mut group, is_stream) = (Group::default(), Arc::new(AtomicBool::new(false)));
+    let (mut group, next) = (Group::default(), Arc::<Mutex<Kind>>::default());
     let (handle, tasks) = (group.handle(), Tasks::new("grpc connection"));
-    let starter = Starter { is_stream: Arc::clone(&is_stream), group: handle, tasks };
+    let starter = Starter { next: Arc::clone(&next), group: handle, tasks };
     let builder = builder(starter, &calls.limits);
     let (accepted, socket) = (socket.accepted(), Corked::new(socket));
     let service = service_fn(move |request| {
         let call = BatchCall::of(&request);
-        is_stream.store(call.is_some_and(BatchCall::is_stream), Ordering::Relaxed);
+        let mut progress = None;
+        *next.lock() = match call {
+            Some(BatchCall::PublishStream) => Kind::PublishStream,
+            Some(BatchCall::Consume) => {
+                let own = Arc::<Progress>::default();
+                progress = Some(Arc::clone(&own));
+                let stalled = accepted.clone().relayed_stream_stalled(move || own.position());
+                Kind::Consume { stalled: PollOnWake::new(stalled) }
+            }
+            _ => Kind::Call,
+        };
         let unsent = accepted.charge_unsent(0);
-        let charged = |answer| ChargedAnswer { answer, unsent };
+        let charged = |answer| ChargedAnswer { answer, unsent, progress };
         let response = Arc::clone(&calls).answer(accepted.clone(), call, request);
         response.map(|response| Ok::<_, Infallible>(response.map(charged))).boxed()
     });

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::stream;
+use geminga_broker::config::MemoryAlarm;
 use geminga_proto::{
     CLUSTER_HEADER, CLUSTER_HEADER_SINCE,
     admin::v1::{
@@ -204,6 +205,53 @@ async fn stalled_relayed_consumers_and_a_throttled_relayed_producer_stall_no_oth
     let mut consumer = client.open_consumer(open("eager".into())).await.expect("relayed");
     consumer.credit(60, 1 << 40).await;
     assert_eq!(consumer.deliveries(60).await, Vec::from_iter(0..60));
+}
+
+#[tokio::test]
+async fn an_owner_that_is_short_of_memory_ends_only_the_relayed_streams_that_have_stalled() {
+    let alarm = MemoryAlarm::default();
+    let pair = Pair::start(|config| {
+        config.lease_ttl = TIMEOUT;
+        if config.id == "broker-0" {
+            let parts = &mut config.limits.parts;
+            (parts.alarm, parts.deliveries_bytes) = (alarm.clone(), 0);
+            parts.stall_max = Duration::from_millis(200);
+        }
+    })
+    .await;
+    let (cluster, client) = (&pair.cluster, pair.cluster.client().await);
+    client.topic(TOPIC, 16).await;
+    let placed = client.placed(TOPIC).await;
+    let segment = placed.iter().position(|id| id == "broker-0").expect("it has a share") as u32;
+    let mut producer =
+        client.open_producer(publish_on(segment, Route::Relay)).await.expect("opened");
+    // More than the other broker and the client buffer.
+    for _ in 0..16 {
+        producer.publish(1, vec![1; 1 << 20]).await;
+    }
+    let open = async |name: &str| {
+        let open = OpenConsume { subscription: name.into(), ..consume_on(segment, Route::Relay) };
+        Client::of(&pair.other).await.open_consumer(open).await.expect("relayed")
+    };
+    let (mut stalled, mut idle) = (open("stalled").await, open("idle").await);
+    stalled.credit(1 << 40, 1 << 40).await;
+    alarm.set(true);
+    let unsent = r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="delivering""#;
+    eventually("the owner has freed its bytes", async || {
+        cluster.metric("geminga_broker_memory_evictions_total") == 1 && cluster.metric(unsent) == 0
+    })
+    .await;
+    alarm.set(false);
+
+    let status = loop {
+        match stalled.reply().await {
+            Ok(reply) => assert!(reply.is_some()),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(reason(&status), Reason::SegmentFenced, "clients open the stream again");
+    idle.credit(16, 1 << 40).await;
+    assert_eq!(idle.deliveries(16).await, Vec::from_iter(0..16));
 }
 
 #[tokio::test]

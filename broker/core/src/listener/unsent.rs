@@ -115,6 +115,24 @@ impl UnsentAccount {
             }
         }
     }
+
+    /// As [`Self::stalled`], for one stream of another broker. `position` is the stream's written bytes, while more of them wait.
+    pub(crate) async fn stream_stalled(
+        &self,
+        parts: &MemoryParts,
+        position: impl Fn() -> Option<u64>,
+    ) -> Tenant {
+        loop {
+            parts.alarm.raised().await;
+            let before = position();
+            sleep(parts.stall_max).await;
+            let has_stalled = before.is_some() && position() == before;
+            let state = self.0.lock();
+            if has_stalled && state.is_of_broker && state.charge.tenant().has_too_much_unsent() {
+                return state.charge.tenant();
+            }
+        }
+    }
 }
 
 #[cfg(test)]

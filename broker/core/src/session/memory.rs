@@ -9,6 +9,15 @@ impl Accepted {
     pub fn charge_unsent(&self, bytes: usize) -> UnsentBytes {
         self.connection.charge_unsent(bytes)
     }
+
+    /// Resolves when the caller must reset a consume stream that another broker relays, since memory is short and its client does not
+    /// read. `position` is the stream's written bytes, while more of them wait.
+    pub async fn relayed_stream_stalled(self, position: impl Fn() -> Option<u64>) {
+        let parts = &self.shared.config.limits.parts;
+        let tenant = self.connection.unsent().stream_stalled(parts, position).await;
+        tracing::warn!(broker = %self.peer(), tenant = tenant.name(), "memory is short: ending a relayed stream whose client has stopped reading; lower its prefetch");
+        self.shared.metrics.memory.evictions.inc();
+    }
 }
 
 impl Session {
