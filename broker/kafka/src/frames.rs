@@ -24,7 +24,7 @@ pub(super) const CALL_BYTES_MAX: usize = 8 << 20;
 /// Once a request has begun, it must deliver this many bytes in each step's time, or its connection ends.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_MAX: Duration = Duration::from_secs(10);
-/// A request above [`CALL_BYTES_MAX`] may hold memory that other tenants wait for, so it must arrive within Kafka's default request timeout.
+/// A request above [`CALL_BYTES_MAX`] holds much memory, so it must arrive within Kafka's default request timeout.
 const OVERSIZED_MAX: Duration = Duration::from_secs(30);
 /// The longest time that a request waits for memory.
 const RESERVATION_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -104,7 +104,14 @@ impl Beginning {
         let reading =
             timeout(RESERVATION_WAIT_MAX, session.reserve_request(KAFKA, kind, bytes)).await?;
         let limit = if self.bytes > CALL_BYTES_MAX { OVERSIZED_MAX } else { Duration::MAX };
-        let frame = timeout(limit, self.rest(from)).await??;
+        let frame = tokio::select! {
+            biased;
+            () = reading.revoked() => {
+                let why = format!("memory is short for a request of {bytes} bytes; lower the client's max.request.size, or raise memory.limit_bytes");
+                return Err(unreadable(why));
+            }
+            frame = timeout(limit, self.rest(from)) => frame??,
+        };
         let storing = match self.is_produce() {
             true => Some(timeout(RESERVATION_WAIT_MAX, session.reserve_storing(bytes)).await?),
             false => None,

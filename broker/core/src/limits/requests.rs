@@ -46,8 +46,15 @@ enum Source {
 
 #[derive(Debug)]
 struct Overdraft {
+    oversized: Option<Oversized>,
     _of_tenant: Share,
-    _of_broker: Option<(Permit, ByteCharge)>,
+}
+
+/// An oversized publish borrows free memory. Its client decides how long that takes, so no other tenant waits for it.
+#[derive(Debug)]
+struct Oversized {
+    bytes: ByteCharge,
+    _counted: ByteCharge,
 }
 
 impl RequestBudget {
@@ -81,7 +88,7 @@ impl RequestBudget {
         Some(RequestMemory(Source::Pool { _share: share }))
     }
 
-    /// Waits for memory, behind other tenants only if it is oversized. A caller that `has_unfinished` requests may hold the memory that
+    /// Waits for memory, never behind other tenants. A caller that `has_unfinished` requests may hold the memory that
     /// it waits for, so it accepts the overdraft too. It must then finish them with [`RequestMemory::share_overdraft`]. Cancel-safe.
     pub fn reserve(
         &self,
@@ -94,12 +101,12 @@ impl RequestBudget {
             let pooled = OptionFuture::from(pool.map(|pool| tenant.take(pool, bytes)));
             let beyond_pool = async {
                 if has_unfinished || pool.is_none() {
-                    let oversized =
-                        OptionFuture::from(pool.is_none().then(|| tenant.take_oversized(bytes)));
-                    return Source::Overdraft(Arc::new(Overdraft {
-                        _of_tenant: tenant.take(Pool::Overdraft, 1).await,
-                        _of_broker: oversized.await.flatten(),
-                    }));
+                    let _of_tenant = tenant.take(Pool::Overdraft, 1).await;
+                    let oversized = pool.is_none().then(|| Oversized {
+                        bytes: tenant.charge_bytes(Pool::ReceivedBytes, bytes),
+                        _counted: tenant.charge_bytes(Pool::Oversized, 1),
+                    });
+                    return Source::Overdraft(Arc::new(Overdraft { oversized, _of_tenant }));
                 }
                 // With the whole allowance, so that a connection has one request in the reserve at a time.
                 Source::Reserve {
@@ -125,6 +132,16 @@ impl RequestBudget {
 }
 
 impl RequestMemory {
+    /// Resolves when the alarm takes back the memory that an oversized publish has borrowed. Cancel-safe.
+    pub(crate) async fn revoked(&self) {
+        if let Source::Overdraft(overdraft) = &self.0
+            && let Some(Oversized { bytes, .. }) = &overdraft.oversized
+        {
+            return bytes.tenant().oversized_must_yield(bytes.bytes()).await;
+        }
+        std::future::pending().await
+    }
+
     /// If this is the tenant's overdraft, another handle to it. The caller limits the bytes that it covers.
     #[must_use]
     pub fn share_overdraft(&self) -> Option<Self> {
@@ -174,14 +191,20 @@ mod tests {
         assert!(large(&same).is_some());
     }
 
-    #[test]
-    fn the_oversized_requests_of_all_tenants_take_a_quarter_of_the_memory_or_pass_alone() {
-        let [one, _, other] = connections();
-        let held = one.reserve(Publish, Limits::default().memory_bytes, false).now_or_never();
-        let mut second = other.reserve(Publish, 100 << 20, false);
-        assert!(held.is_some() && (&mut second).now_or_never().is_none());
-        drop(held);
-        assert!(second.now_or_never().is_some());
+    #[tokio::test(start_paused = true)]
+    async fn the_alarm_revokes_an_oversized_request_beyond_its_share_unless_it_is_alone() {
+        let limits = Limits { memory_bytes: 256 << 20, reading_bytes_max: 1, ..Limits::default() };
+        let shares = Shares::new(&limits, &Metrics::default());
+        let [large, small] = [("a", 100 << 20), ("b", 32 << 20)].map(|(name, bytes)| {
+            let budget = RequestBudget::new(shares.of(name), &limits);
+            budget.reserve(Publish, bytes, false).now_or_never().expect("nobody waits")
+        });
+        let is_revoked = |memory: &RequestMemory| memory.revoked().now_or_never().is_some();
+        assert!(!is_revoked(&large));
+        limits.parts.alarm.set(true);
+        assert!(is_revoked(&large) && !is_revoked(&small));
+        drop(small);
+        assert!(!is_revoked(&large));
     }
 
     #[test]

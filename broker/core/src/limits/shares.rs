@@ -18,7 +18,6 @@ use std::{
 };
 
 use geminga_proto::reason::Reason;
-use geminga_runtime::budget::{ByteBudget, Permit};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{sync::Notify, time::Instant};
@@ -55,6 +54,8 @@ pub(crate) enum Pool {
     ReserveBytes,
     /// The permit to read beyond the budget. Its total is 0, so each tenant gets one at a time.
     Overdraft,
+    /// Counts the overdrafts that cover an oversized publish.
+    Oversized,
     UncommittedBytes,
     RoutingBytes,
     RoutedBatchBytes,
@@ -157,8 +158,8 @@ struct Common {
     parts: MemoryParts,
     /// By [`Part`], for each unit of weight.
     fair_shares: [AtomicU64; Part::ALL.len()],
-    /// The overdrafts of all tenants for oversized publishes.
-    oversized: ByteBudget,
+    /// The bytes that oversized publishes divide during the alarm.
+    oversized_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -211,6 +212,7 @@ impl Shares {
                 limits.reading_bytes_max / 4,
                 limits.reading_bytes_max / 4,
                 0,
+                0,
                 limits.uncommitted_bytes_max,
                 limits.routing_bytes_max,
                 limits.routing_bytes_max / 3,
@@ -240,7 +242,7 @@ impl Shares {
             metrics: metrics.memory.clone(),
             parts: limits.parts.clone(),
             fair_shares: Part::ALL.map(|part| part.bytes(&limits.parts).into()),
-            oversized: ByteBudget::new(limits.memory_bytes / 4),
+            oversized_bytes: limits.memory_bytes / 4,
         };
         let known = Arc::new(Mutex::new(Known::default()));
         let (memory, reported) = (&metrics.memory, Arc::clone(&known));
@@ -449,12 +451,6 @@ impl Tenant {
             }
         }
         Share { of: self.clone(), pool, amount }
-    }
-
-    /// Waits for the memory of an oversized publish. Each tenant has one at most in this queue, with its [`Pool::Overdraft`].
-    pub(crate) async fn take_oversized(&self, bytes: u64) -> Option<(Permit, ByteCharge)> {
-        let permit = self.limited()?.common.oversized.acquire(bytes).await;
-        Some((permit, self.charge_bytes(Pool::ReceivedBytes, bytes)))
     }
 
     /// Whether the tenant has so many bytes in the bookies' queues that other publishing tenants would wait behind them.

@@ -140,6 +140,21 @@ impl Tenant {
         self.holder.as_ref().is_some_and(|holder| holder.exceeds(Part::Publishes, 0))
     }
 
+    /// Resolves during the alarm, when its oversized publish is not the only one, and is larger than an equal share.
+    pub(crate) async fn oversized_must_yield(&self, bytes: u64) {
+        let Some(holder) = &self.holder else { return std::future::pending().await };
+        let common = &holder.common;
+        loop {
+            common.parts.alarm.raised().await;
+            let count = common.used[Pool::Oversized as usize].load(SeqCst);
+            if count > 1 && bytes > common.oversized_bytes / count {
+                common.metrics.refused_publishes.inc();
+                return;
+            }
+            sleep(ALARM_TICK).await;
+        }
+    }
+
     /// Whether it has borrowed as much again as the part for deliveries.
     pub(crate) fn borrows_for_unsent(&self) -> bool {
         self.holder

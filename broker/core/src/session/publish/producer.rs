@@ -101,7 +101,14 @@ pub struct Appended {
 #[derive(Debug)]
 pub struct RequestBytes {
     _of_connection: Permit,
-    _reading: RequestMemory,
+    reading: RequestMemory,
+}
+
+impl RequestBytes {
+    /// Resolves when an oversized request that is still arriving must be dropped, since memory is short. Cancel-safe.
+    pub async fn revoked(&self) {
+        self.reading.revoked().await;
+    }
 }
 
 /// The source of one protocol's producer ids, which are unique in the cluster.
@@ -156,7 +163,7 @@ impl Session {
             Some(reading) => reading,
             None => budget.reserve(kind, bytes, false).await,
         };
-        RequestBytes { _of_connection: of_connection, _reading: reading }
+        RequestBytes { _of_connection: of_connection, reading }
     }
 
     /// Waits for the tenant's share of the bytes that are being stored, for all batches of a request that has been read.
