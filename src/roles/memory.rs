@@ -189,6 +189,8 @@ impl Memory {
             // Maintenance holds at least one whole journal file in memory.
             journal_file_bytes: self.share(8, 16, 64),
             move_bytes: self.share(8, 16, 128),
+            // Index rows stay in memory until a checkpoint: one for each KiB.
+            checkpoint_rows_max: self.share_usize(1024, 0, 1),
             ..BookieConfig::default()
         }
     }
@@ -196,6 +198,7 @@ impl Memory {
     pub(crate) fn bookie_listener(self, cluster: &str) -> ServeConfig {
         ServeConfig {
             total_bytes_max: self.share_usize(4, 32, 512),
+            answers_bytes_max: self.bookie().read_buffer_bytes,
             buffer_bytes: self.share_usize(4, 32, 512),
             connection_bytes_max: self.share_usize(8, 32, 64),
             ..ServeConfig::new(cluster)
@@ -230,7 +233,7 @@ mod tests {
         "cache for the end of the log | evicts",
         "cache and read-ahead for catch-up reads | evicts",
         "a bookie's requests | they wait, or are answered as busy",
-        "a bookie's read buffers | further ones are freed after use",
+        "a bookie's read buffers | each connection reads one answer at a time",
         "a bookie's maintenance | works in steps",
         "the rest: schemas, uploads, compaction, indexes, the program | not enforced as a whole",
     ];

@@ -17,11 +17,14 @@ use tokio::{
 };
 
 use super::{Held, Server};
-use crate::bookie_rpc::{
-    Adds, ReadRequest,
-    frame::{Frame, FrameError, Inbox, Kind, Outbox, PRELUDE_BYTES},
-    transfer::{ping, transfer},
-    wire::{Reply, Request},
+use crate::{
+    bookie_rpc::{
+        Adds, ReadRequest,
+        frame::{Frame, FrameError, Inbox, Kind, Outbox, PRELUDE_BYTES},
+        transfer::{ping, transfer},
+        wire::{Reply, Request},
+    },
+    entry::ENTRY_PAYLOAD_BYTES_MAX,
 };
 
 /// The bytes that a request is charged besides its own size.
@@ -68,9 +71,12 @@ pub(super) struct Connection<'a> {
     outbox: Outbox,
     /// Requests that are not answered.
     held: Held,
-    /// Reads may use half of the capacity. Further reads wait here, without blocking the adds behind them.
+    /// Reads may use half of the capacity. Further reads wait here, fencing ones first, without blocking the adds behind them.
     reads_waiting: VecDeque<(u64, ReadRequest)>,
     reads_held: usize,
+    reads_running: usize,
+    /// The outbox and the running reads. A read may return one entry more than it asks for, whose size only the bookie knows.
+    of_answers: Held,
 }
 
 impl<'a> Connection<'a> {
@@ -83,6 +89,8 @@ impl<'a> Connection<'a> {
             held: Held::new(&shared.memory),
             reads_waiting: VecDeque::new(),
             reads_held: 0,
+            reads_running: 0,
+            of_answers: Held::new(&shared.answers),
         }
     }
 
@@ -107,6 +115,7 @@ impl<'a> Connection<'a> {
         let mut stalled: Option<Instant> = None;
         let mut timer = pin!(sleep_until(Instant::now()));
         loop {
+            self.begin_reads()?;
             let here = self.held.bytes + self.outbox.remaining() < config.connection_bytes_max
                 && self.reads_waiting.len() < READS_WAITING_MAX;
             let reads = here && memory.has_capacity();
@@ -172,11 +181,14 @@ impl<'a> Connection<'a> {
                 let _ = bookie.write_lac(to, ledger, lac).now_or_never();
                 return Ok(());
             }
-            Request::Read(read) if !read.fence && self.reads_are_many(&read) => {
-                self.reads_waiting.push_back((id, read));
-                return Ok(());
+            Request::Read(read) => {
+                let place = match read.fence {
+                    true => self.reads_waiting.partition_point(|(_, earlier)| earlier.fence),
+                    false => self.reads_waiting.len(),
+                };
+                self.reads_waiting.insert(place, (id, read));
+                return self.begin_reads();
             }
-            Request::Read(read) => return self.read(id, read),
             Request::Add(add) => match add.entry.verify() {
                 Ok(()) => {
                     self.held.take(bytes);
@@ -204,16 +216,27 @@ impl<'a> Connection<'a> {
         self.await_answer(id, answer, bytes, false)
     }
 
-    fn reads_are_many(&self, next: &ReadRequest) -> bool {
-        let capacity = self.shared.config.connection_bytes_max / 2;
-        !self.reads_waiting.is_empty()
-            || (self.reads_held > 0 && self.reads_held + read_charge(next) > capacity)
+    /// Begins the waiting reads that have memory. One that has none waits only for the reads and writes of its own connection.
+    fn begin_reads(&mut self) -> Result<(), End> {
+        loop {
+            let own = self.reads_held + self.outbox.remaining();
+            self.of_answers.resize(own + self.reads_running * ENTRY_PAYLOAD_BYTES_MAX);
+            let Some((_, next)) = self.reads_waiting.front() else { return Ok(()) };
+            let capacity = self.shared.config.connection_bytes_max / 2;
+            let fits = next.fence || own + read_charge(next) <= capacity;
+            if own > 0 && !(fits && self.shared.answers.has_capacity()) {
+                return Ok(());
+            }
+            let (id, read) = self.reads_waiting.pop_front().expect("it is the first");
+            self.read(id, read)?;
+        }
     }
 
     fn read(&mut self, id: u64, mut read: ReadRequest) -> Result<(), End> {
         let charge = read_charge(&read);
         read.bytes_max = read.bytes_max.min(READ_BYTES_MAX);
         self.reads_held += charge;
+        self.reads_running += 1;
         let answer = self.shared.bookie.read(read).map(Reply::Read).boxed();
         self.await_answer(id, answer, charge, true)
     }
@@ -241,14 +264,6 @@ impl<'a> Connection<'a> {
             let Some(answered) = next.now_or_never() else { break };
             self.answer(answered)?;
         }
-        while let Some((_, next)) = self.reads_waiting.front() {
-            let capacity = self.shared.config.connection_bytes_max / 2;
-            if self.reads_held > 0 && self.reads_held + read_charge(next) > capacity {
-                break;
-            }
-            let Some((id, read)) = self.reads_waiting.pop_front() else { break };
-            self.read(id, read)?;
-        }
         Ok(())
     }
 
@@ -257,6 +272,7 @@ impl<'a> Connection<'a> {
         self.held.give_back(charge);
         if read {
             self.reads_held -= charge;
+            self.reads_running -= 1;
         }
         self.shared.metrics.frames_out.inc();
         Ok(reply.encode(id, &mut self.outbox)?)
@@ -277,7 +293,7 @@ fn poll_answer(
     adds.poll_next(context).map(answered)
 }
 
-/// The maximum size of the read's answer, in bytes.
+/// The maximum size of the read's answer without its last entry, in bytes.
 fn read_charge(read: &ReadRequest) -> usize {
     read.bytes_max.min(READ_BYTES_MAX) + REQUEST_BYTES
 }

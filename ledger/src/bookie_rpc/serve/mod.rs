@@ -50,6 +50,9 @@ pub struct ServeConfig {
     pub connection_bytes_max: usize,
     /// The same for all connections together; exceeded by one frame per connection at most.
     pub total_bytes_max: usize,
+    /// Bytes of running reads and of answers that are not in their sockets yet, of all connections. Beyond it, a connection begins
+    /// a read only when it has none of either.
+    pub answers_bytes_max: usize,
     /// The size of the pool for large requests of all connections. Requests beyond it use new memory.
     pub buffer_bytes: usize,
     /// The time that a peer may take to identify itself.
@@ -70,6 +73,7 @@ impl ServeConfig {
             connections_max: 1_024,
             connection_bytes_max: 64 * 1024 * 1024,
             total_bytes_max: 512 * 1024 * 1024,
+            answers_bytes_max: 1024 * 1024 * 1024,
             buffer_bytes: 64 * 1024 * 1024,
             handshake_timeout: Duration::from_secs(10),
             write_stall: Duration::from_secs(10),
@@ -86,9 +90,26 @@ struct Server {
     metrics: RpcMetrics,
     /// Bytes of requests that are not answered yet, of all connections.
     memory: Arc<InFlight>,
+    /// See [`ServeConfig::answers_bytes_max`].
+    answers: Arc<InFlight>,
     connections: Arc<AtomicUsize>,
     closing: CancellationToken,
     buffers: Buffers,
+}
+
+impl Server {
+    fn new(
+        bookie: Arc<dyn BookieRpc>,
+        config: ServeConfig,
+        metrics: RpcMetrics,
+        closing: CancellationToken,
+    ) -> Self {
+        let memory =
+            Arc::new(InFlight::new(config.total_bytes_max, metrics.in_flight_bytes.clone()));
+        let answers = Arc::new(InFlight::new(config.answers_bytes_max, Default::default()));
+        let (buffers, connections) = (Buffers::new(config.buffer_bytes), Arc::default());
+        Self { bookie, config, metrics, memory, answers, connections, closing, buffers }
+    }
 }
 
 /// Pause after the operating system refused to accept, as when file descriptors run out.
@@ -105,11 +126,7 @@ pub async fn serve(
     tasks: &Tasks,
     closing: CancellationToken,
 ) {
-    let memory = InFlight::new(config.total_bytes_max, metrics.in_flight_bytes.clone());
-    let (memory, connections) = (Arc::new(memory), Arc::default());
-    let buffers = Buffers::new(config.buffer_bytes);
-    let shared =
-        Arc::new(Server { bookie, config, metrics, memory, connections, closing, buffers });
+    let shared = Arc::new(Server::new(bookie, config, metrics, closing));
     let mut refused = false;
     loop {
         let accepted = tokio::select! {
@@ -217,6 +234,14 @@ impl Held {
     fn take(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.memory.take(bytes);
+    }
+
+    fn resize(&mut self, bytes: usize) {
+        match bytes.checked_sub(self.bytes) {
+            Some(0) => {}
+            Some(more) => self.take(more),
+            None => self.give_back(self.bytes - bytes),
+        }
     }
 
     fn give_back(&mut self, bytes: usize) {

@@ -26,12 +26,7 @@ const ME: Incarnation = Incarnation(5);
 fn shared(bookie: Arc<dyn BookieRpc>, change: impl FnOnce(&mut ServeConfig)) -> Arc<Server> {
     let mut config = ServeConfig::new("c1");
     change(&mut config);
-    let metrics = RpcMetrics::default();
-    let memory = InFlight::new(config.total_bytes_max, metrics.in_flight_bytes.clone());
-    let (memory, connections) = (Arc::new(memory), Arc::default());
-    let closing = CancellationToken::new();
-    let buffers = geminga_runtime::disk::Buffers::new(config.buffer_bytes);
-    Arc::new(Server { bookie, config, metrics, memory, connections, closing, buffers })
+    Arc::new(Server::new(bookie, config, RpcMetrics::default(), CancellationToken::new()))
 }
 
 /// A connection past its handshake over a pipe; its task tells why it ended.
@@ -209,6 +204,36 @@ async fn reads_beyond_their_capacity_wait_and_adds_pass_them() {
         arrived = settle(&mut calls).await;
     }
     assert_eq!(answered, 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unwritten_answers_stop_further_reads_but_not_those_of_another_connection() {
+    for fence in [false, true] {
+        let bookie = Arc::new(MemoryBookie::new(ME));
+        let shared = shared(bookie, |config| config.answers_bytes_max = 250_000);
+        let [(mut slow, _), (mut other, _)] = [(); 2].map(|()| connect(&shared, 10_000));
+        other.write_all(&bytes([add(0, 100_000)])).await.expect("open");
+        next_reply(&mut other, &mut Inbox::default()).await;
+        slow.write_all(&bytes((0..50).map(|_| read(0, 0, fence, 1)))).await.expect("open");
+        sleep(shared.config.write_stall / 2).await;
+        assert_eq!(shared.metrics.frames_out.get(), 1 + 3);
+        other.write_all(&bytes([read(0, 0, false, 1)])).await.expect("open");
+        next_reply(&mut other, &mut Inbox::default()).await;
+        let mut inbox = Inbox::default();
+        for id in 0..50 {
+            assert_eq!(next_reply(&mut slow, &mut inbox).await.0, id);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_read_counts_with_the_largest_entry_however_little_it_asks_for() {
+    let (silent, mut calls) = ScriptedBookies::new();
+    let three = 3 * crate::entry::ENTRY_PAYLOAD_BYTES_MAX;
+    let shared = shared(silent.bookie(ME), |config| config.answers_bytes_max = three);
+    let (mut stream, _ended) = connect(&shared, 1 << 20);
+    stream.write_all(&bytes((0..50).map(|n| read(n, n, false, 1)))).await.expect("open");
+    assert_eq!(settle(&mut calls).await.len(), 3);
 }
 
 /// Panics at the first add.
