@@ -1,6 +1,8 @@
 //! Exchanges the use of rate limits and of tenants' totals with the other brokers, so that these hold for the whole cluster. A broker
 //! asks only while such a limit applies, and needs no leader or metadata store for it.
 
+mod stored;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -9,18 +11,14 @@ use std::{
 use futures::future::join_all;
 use geminga_proto::{
     admin::v1::TenantTotal,
-    ids::TopicId,
     internal::v1::{ReportRequest, Usage, usage::Total},
     names::TenantName,
     v1::Policies,
 };
-use tokio::{
-    task::coop::consume_budget,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    catalog::{ConfiguredPolicies, Scope, Topic, totals},
+    catalog::{ConfiguredPolicies, Scope, totals},
     context::{Context, SharedContext},
     errors::Refusal,
     limits::Brokers,
@@ -34,6 +32,8 @@ const ROUNDS: u32 = 5;
 const BROKERS_PER_PAUSE: usize = 20;
 /// A broker that takes longer counts as silent.
 const REPORT_DEADLINE: Duration = Duration::from_secs(2);
+/// After this time from the broker's start, publishes no longer wait for the first count of their tenant's bytes.
+const FIRST_COUNT_MAX: Duration = Duration::from_secs(10);
 
 /// The totals that are set for a tenant, each with its use.
 ///
@@ -69,9 +69,12 @@ fn totals_of(
 
 /// Runs until it is dropped.
 pub(crate) async fn run(context: SharedContext) {
-    let mut exchange = Exchange::default();
+    let (mut exchange, began) = (Exchange::default(), Instant::now());
     loop {
         let brokers = exchange.round(&context).await;
+        if began.elapsed() >= FIRST_COUNT_MAX {
+            context.services.totals.stop_awaiting_counts();
+        }
         let pause =
             context.config.sample_interval / ROUNDS * (1 + brokers / BROKERS_PER_PAUSE) as u32;
         sleep(pause_after_sample(pause, context.ownership.rates().count())).await;
@@ -84,7 +87,7 @@ struct Exchange {
     tenants: Vec<LimitedTenant>,
     version: u64,
     /// The bytes of this broker's segments, and when they were counted.
-    stored: BTreeMap<TenantName, u64>,
+    stored: stored::StoredBytes,
     stored_at: Option<Instant>,
     /// The last totals of each other broker. A silent one keeps them while it is registered.
     others: BTreeMap<String, Vec<Total>>,
@@ -105,9 +108,9 @@ impl Exchange {
         let (demands, mut usage) = context.ownership.rates().sample(brokers.all).await;
         self.read_policies(context);
         self.count_stored(context).await;
-        usage.totals.extend(
-            self.totals(totals::STORED_BYTES, |it| self.stored.get(it).copied().unwrap_or(0)),
-        );
+        usage.totals.extend(self.totals(totals::STORED_BYTES, |it| {
+            self.stored.by_tenant.get(it).copied().unwrap_or(0)
+        }));
         let own = usage.totals.clone();
         usage.totals.extend(self.totals(totals::CONNECTIONS, |it| known.local_connections(it)));
         usage.totals.retain(|total| total.used > 0);
@@ -149,32 +152,15 @@ impl Exchange {
 
     /// This visits every segment, so it is done less often than a round.
     async fn count_stored(&mut self, context: &Context) {
-        if self.stored_at.is_some_and(|at| at.elapsed() < context.ownership.sample_pause())
-            || self.tenants.iter().all(|it| it.set.policies.tenant_stored_bytes_max.is_none())
-        {
+        let limited =
+            self.tenants.iter().filter(|it| it.set.policies.tenant_stored_bytes_max.is_some());
+        let limited: BTreeSet<_> = limited.map(|it| it.name.clone()).collect();
+        let is_due =
+            self.stored_at.is_none_or(|at| at.elapsed() >= context.ownership.sample_pause());
+        if !limited.iter().any(|it| is_due || context.services.totals.awaits_count(it)) {
             return;
         }
-        self.stored.clear();
-        let served = context.ownership.served();
-        let mut add = |id: TopicId, bytes: u64| {
-            let tenant_of = |topic: &Topic| topic.name.namespace().tenant().clone();
-            if let Some(tenant) = context.metadata_cache.with_topic(id.visible(), tenant_of) {
-                *self.stored.entry(tenant).or_default() += bytes;
-            }
-        };
-        context
-            .ownership
-            .visit_summaries(&served, |id, _, it| add(id.topic, it.stored_bytes))
-            .await;
-        for segment in served {
-            consume_budget().await;
-            add(segment.id().topic, segment.ledger().stats().stored_bytes);
-            // No publish fills the open ledgers of a full tenant, so nothing else would close them soon.
-            if context.services.totals.check_storage(segment.topic().namespace().tenant()).is_err()
-            {
-                segment.ledger().free_space();
-            }
-        }
+        self.stored = stored::count(context, limited).await;
         self.stored_at = Some(Instant::now());
     }
 
@@ -197,6 +183,7 @@ impl Exchange {
         known.limit_storage(
             tenants().filter_map(|it| Some((&it.name, it.set.limit(totals::STORED_BYTES)?))),
         );
+        known.note_counted(&self.stored.complete);
         context.metrics.totals.set(
             &mut self.series,
             tenants().map(|it| {

@@ -205,6 +205,19 @@ async fn a_full_tenant_publishes_again_when_retention_has_freed_its_open_ledger(
 }
 
 #[tokio::test]
+async fn a_full_tenant_is_refused_from_the_first_publish_after_a_crash() {
+    let (mut cluster, client) =
+        one_broker(Policies { tenant_stored_bytes_max: Some(500), ..Policies::default() }, 1).await;
+    client.topic(OTHER, 1).await;
+    publish(&client, TOPIC, 0, 1_000).await.expect("stored");
+    cluster.kill().await;
+    cluster.start_broker(|settings| quick(&mut settings.broker)).await;
+    let client = cluster.client().await;
+    assert_eq!(refused(publish(&client, OTHER, 0, 1).await), Reason::StorageQuota);
+    assert!(used(&client).await >= 1_000);
+}
+
+#[tokio::test]
 async fn consumers_and_dead_letters_go_on_at_a_tenants_totals() {
     let (_cluster, client) =
         one_broker(Policies { tenant_segments_max: Some(1), ..Policies::default() }, 1).await;

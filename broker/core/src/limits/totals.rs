@@ -1,6 +1,12 @@
 //! Each tenant's use in the whole cluster, as the brokers last reported it, and the refusals at its totals.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use geminga_proto::{
     internal::v1::{Usage, usage::Total},
@@ -22,6 +28,9 @@ pub(crate) struct Totals {
     reported: Mutex<BTreeMap<(String, String), u64>>,
     /// The tenants at their limit of stored bytes, each with the refusal of its publishes.
     full: RwLock<BTreeMap<TenantName, Refusal>>,
+    /// The tenants whose stored bytes were counted in full while the broker started, or needed no count.
+    counted: RwLock<BTreeSet<TenantName>>,
+    has_started: AtomicBool,
     /// Each local connection holds a clone of its tenant's entry.
     connections: Mutex<BTreeMap<TenantName, Arc<()>>>,
     growing: Mutex<BTreeMap<TenantName, Arc<tokio::sync::Mutex<()>>>>,
@@ -69,6 +78,21 @@ impl Totals {
         for tenant in before.keys().filter(|tenant| !now.contains_key(tenant)) {
             tracing::info!(%tenant, "tenant is below its limit of stored bytes again");
         }
+    }
+
+    /// Whether the broker has just started, and does not know yet what this tenant stores.
+    pub(crate) fn awaits_count(&self, tenant: &TenantName) -> bool {
+        !self.has_started.load(Relaxed) && !self.counted.read().contains(tenant)
+    }
+
+    pub(crate) fn note_counted<'a>(&self, tenants: impl IntoIterator<Item = &'a TenantName>) {
+        if !self.has_started.load(Relaxed) {
+            self.counted.write().extend(tenants.into_iter().cloned());
+        }
+    }
+
+    pub(crate) fn stop_awaiting_counts(&self) {
+        self.has_started.store(true, Relaxed);
     }
 
     /// # Errors

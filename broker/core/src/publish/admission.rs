@@ -26,6 +26,8 @@ use crate::{
 const BATCH_OVERHEAD_BYTES: u64 = 256;
 /// Pause before the retry where the rate is 0.
 const RATE_DELAY: Duration = Duration::from_secs(5);
+/// The interval at which a publish checks whether its tenant's stored bytes are counted.
+const COUNT_CHECK: Duration = Duration::from_millis(20);
 
 /// The interval at which a batch that waits outside its segment checks the backlog quota.
 const QUOTA_CHECK: Duration = Duration::from_millis(50);
@@ -122,6 +124,9 @@ impl Admission {
         segment: &Segment,
         sender: &Connection,
     ) -> Option<Reserved> {
+        if awaits_count(shared, segment) {
+            return None;
+        }
         check_storage(shared, segment).ok()?;
         for rate in segment.rates().publish() {
             if rate.is_some_and(|rate| !rate.try_pass(self.messages.into(), self.payload_bytes)) {
@@ -187,6 +192,9 @@ impl Admission {
         overload: Overload,
     ) -> Result<Duration, Refusal> {
         if !self.is_of_dead_letters {
+            while awaits_count(shared, segment) {
+                tokio::time::sleep(COUNT_CHECK).await;
+            }
             check_storage(shared, segment)?;
         }
         let (rates, mut longest) = (segment.rates().publish(), Duration::ZERO);
@@ -332,6 +340,21 @@ pub(super) fn needs_narrow_window(segment: &Segment, sender: &Connection) -> boo
 pub(crate) fn stops_pipelining(shared: &Context, tenant: &Tenant) -> bool {
     let budget = shared.config.limits.broker_bytes_max;
     shared.publish_bytes.in_use() > budget - budget / 4 || tenant.is_ahead()
+}
+
+/// Whether the tenant has a limit of stored bytes that cannot be checked yet.
+fn awaits_count(shared: &Context, segment: &Segment) -> bool {
+    let (services, tenant) = (&shared.services, segment.topic().namespace().tenant());
+    if !services.totals.awaits_count(tenant) {
+        return false;
+    }
+    let Some(set) = services.policies.of_tenant(tenant) else { return false };
+    let has_limit = set.policies.tenant_stored_bytes_max.is_some();
+    if !has_limit {
+        // Its next publishes need not merge the policies again.
+        services.totals.note_counted([tenant]);
+    }
+    has_limit
 }
 
 /// # Errors

@@ -1,0 +1,97 @@
+//! Counts the bytes that tenants with a limit store in this broker's segments, whether those are loaded or not.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use geminga_managed_ledger::StoredSummary;
+use geminga_proto::{ids::SegmentId, names::TenantName};
+use geminga_runtime::boxed;
+use tokio::{task::coop::consume_budget, time::timeout};
+
+use crate::{catalog::Topic, context::Context};
+
+/// A count looks up segments for this long, and the next one goes on.
+const LOOK_UP_MAX: Duration = Duration::from_secs(2);
+const LOOK_UPS_AT_ONCE: usize = 8;
+
+#[derive(Default)]
+pub(super) struct StoredBytes {
+    pub by_tenant: BTreeMap<TenantName, u64>,
+    /// The tenants of which no segment is missing.
+    pub complete: BTreeSet<TenantName>,
+}
+
+#[boxed]
+pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> StoredBytes {
+    let (cache, ownership) = (&context.metadata_cache, &context.ownership);
+    let is_ready = *ownership.ready().borrow();
+    let may_load = is_ready && cache.is_loaded() && context.lease_status.confirmed();
+    let mut missing = BTreeMap::new();
+    for topic in cache.topic_ids() {
+        consume_budget().await;
+        let tenant_of = |topic: &Topic| limited.get(topic.name.namespace().tenant());
+        if let Some(tenant) = cache.with_topic(topic, tenant_of).flatten() {
+            missing.extend(cache.segment_ids(topic).into_iter().map(|id| (id, tenant)));
+        }
+    }
+    let mut tally = Tally { missing, by_tenant: BTreeMap::new() };
+    let served = ownership.served();
+    ownership.visit_summaries(&served, |id, _, it| tally.add(id, it.stored_bytes)).await;
+    for segment in served {
+        consume_budget().await;
+        tally.add(segment.id(), segment.ledger().stats().stored_bytes);
+        // No publish fills the open ledgers of a full tenant, so nothing else would close them soon.
+        if context.services.totals.check_storage(segment.topic().namespace().tenant()).is_err() {
+            segment.ledger().free_space();
+        }
+    }
+    if !may_load {
+        return StoredBytes { by_tenant: tally.by_tenant, complete: BTreeSet::new() };
+    }
+    let mut are_ours = BTreeMap::new();
+    tally.missing.retain(|id, _| {
+        let bundle = id.bundle(context.catalog.bundles());
+        *are_ours.entry(bundle).or_insert_with(|| ownership.is_ours(*id))
+    });
+    let ids: Vec<SegmentId> = tally.missing.keys().copied().collect();
+    let looking = async {
+        let look_ups = stream::iter(ids).map(|id| look_up(context, id));
+        let mut found = look_ups.buffer_unordered(LOOK_UPS_AT_ONCE);
+        while let Some(found) = found.next().await {
+            if let Some((id, bytes)) = found {
+                tally.add(id, bytes);
+            }
+        }
+    };
+    let _or_some_are_missing = timeout(LOOK_UP_MAX, looking).await;
+    let incomplete: BTreeSet<TenantName> = tally.missing.into_values().cloned().collect();
+    StoredBytes { by_tenant: tally.by_tenant, complete: &limited - &incomplete }
+}
+
+struct Tally<'a> {
+    /// The segments that are not counted yet.
+    missing: BTreeMap<SegmentId, &'a TenantName>,
+    by_tenant: BTreeMap<TenantName, u64>,
+}
+
+impl Tally<'_> {
+    fn add(&mut self, id: SegmentId, bytes: u64) {
+        if let Some(tenant) = self.missing.remove(&id) {
+            *self.by_tenant.entry(tenant.clone()).or_default() += bytes;
+        }
+    }
+}
+
+/// After a crash, only a load finds the size of the last ledger. A failed load logs its own error.
+#[boxed]
+async fn look_up(context: &Context, id: SegmentId) -> Option<(SegmentId, u64)> {
+    let stored = context.ownership.managed().summaries(&[id]).await.ok()?.pop()?;
+    if let StoredSummary::Unloaded(summary) | StoredSummary::Empty(summary) = stored {
+        return Some((id, summary.stored_bytes));
+    }
+    let segment = context.ownership.segment(id).await.ok()?;
+    Some((id, segment.ledger().stats().stored_bytes))
+}
