@@ -46,7 +46,8 @@ pub(super) struct Consumers<S> {
     /// The last consumer that asked to be the only one.
     alone: Option<u64>,
     /// The arrival of each `Take` that is not answered yet, by consumer.
-    takes: BTreeMap<u64, Instant>,
+    /// None while the rate limit holds its message.
+    takes: BTreeMap<u64, Option<Instant>>,
     /// A consumer has asked for deliveries as from a classic queue.
     any_as_queue: bool,
 }
@@ -282,13 +283,20 @@ impl<S: ConsumerStream> Consumers<S> {
         if !consumer.stream.is_ending() {
             core.set_credit(id, 1, u64::MAX);
         }
-        self.takes.insert(id, now);
+        self.takes.insert(id, Some(now));
         true
+    }
+
+    /// A `Take` waits as long as the rate limit holds its message, and counts as arrived when that ends.
+    pub(super) fn hold_takes(&mut self, is_held: bool, now: Instant) {
+        for arrived in self.takes.values_mut() {
+            *arrived = (!is_held).then_some(arrived.unwrap_or(now));
+        }
     }
 
     /// The arrival of the oldest `Take` that is not answered yet.
     pub(super) fn oldest_take(&self) -> Option<Instant> {
-        self.takes.values().min().copied()
+        self.takes.values().flatten().min().copied()
     }
 
     /// Answers each `Take` that has its message, will get none, or may not wait, given its arrival. Returns whether any has ended.
@@ -301,7 +309,7 @@ impl<S: ConsumerStream> Consumers<S> {
         let (waiting, expects_more) = (core.length().messages, core.expects_more());
         self.takes.retain(|id, arrived| {
             let Some(consumer) = self.by_id.get(id) else { return false };
-            if core.has_credit(*id) && expects_more && may_wait(*arrived) {
+            if core.has_credit(*id) && arrived.is_none_or(|at| expects_more && may_wait(at)) {
                 return true;
             }
             core.set_credit(*id, 0, 0);

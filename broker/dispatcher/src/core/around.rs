@@ -58,6 +58,12 @@ impl<B: Batch> Core<B> {
         self.rate.set(wait_ms);
     }
 
+    /// Whether a message that a consumer has credit for waits for the rate limit.
+    #[must_use]
+    pub fn waits_for_rate(&self) -> bool {
+        self.rate.is_awaited()
+    }
+
     /// Sets the current time of the clock that rate limits use.
     pub fn on_rate_time(&mut self, now_ms: u64) {
         let waited = self.rate.time_goes_on(now_ms);

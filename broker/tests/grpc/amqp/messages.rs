@@ -315,3 +315,16 @@ async fn a_native_priority_and_ttl_arrive_as_properties() {
         assert_eq!((properties.priority, properties.expiration), expected);
     }
 }
+
+#[tokio::test]
+async fn a_get_waits_for_a_delivery_rate_and_finds_nothing_only_in_an_empty_queue() {
+    let (cluster, mut wire) = start().await;
+    let rate = v1::Policies { deliver_messages_per_s: Some(4), ..v1::Policies::default() };
+    crate::limits::set(&cluster.client().await, "public", rate, &[]).await;
+    wire.ok(1, &queue("q")).await;
+    wire.publish(1, "q", &["x"; 8]).await;
+    for tag in 1..=8 {
+        assert_eq!(wire.get(2, "q").await, Ok(format!("{tag}:x")));
+    }
+    assert_eq!(wire.get(2, "q").await.as_deref(), Ok(""));
+}

@@ -68,6 +68,7 @@ impl Dispatcher {
 
     pub(super) fn answer_waiters(&mut self) {
         let now = self.now;
+        self.members.hold_takes(self.core.waits_for_rate(), now);
         self.members.answer_takes(&mut self.core, |arrived| now < arrived + TAKE_MAX);
         let Some((deadline, _)) = self.counts.first() else { return };
         if !self.core.is_counting() || *deadline <= now {

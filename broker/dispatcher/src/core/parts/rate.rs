@@ -43,6 +43,10 @@ impl Throttled {
         self.wait_ms() != Some(0)
     }
 
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.holds_since.is_some()
+    }
+
     /// Whether something deliverable waits for the rate from now on.
     pub(crate) fn set_waits(&mut self, waits: bool) {
         self.waited |= waits;
