@@ -5,7 +5,7 @@
 mod delays;
 mod stored;
 
-use std::io;
+use std::{convert::Infallible, io, time::Duration};
 
 use clap::ValueEnum;
 use futures::FutureExt;
@@ -14,7 +14,7 @@ use geminga_client::{
 };
 use geminga_runtime::units::Period;
 use serde_json::{Value, json};
-use tokio::{signal::ctrl_c, sync::mpsc};
+use tokio::{signal::ctrl_c, sync::mpsc, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::stored::{Place, Stored};
@@ -27,6 +27,8 @@ use super::{
 
 /// Receipts that are waited for at a time; the producer's own budget bounds their bytes.
 const AWAITED_MAX: usize = 100_000;
+/// The interval at which retries are looked for.
+const RETRY_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct ProduceArgs {
@@ -182,6 +184,7 @@ pub(crate) async fn run(args: ProduceArgs, global: &Global) -> Result<(), Failur
     };
     let (sent, (mut stored, printed)) = tokio::select! {
         done = load => done,
+        never = note_retries(&producer, args.timeout.0) => match never {},
         () = twice(&stop) => return Err(interrupted()),
     };
     if let Err((place, failure)) = sent {
@@ -191,6 +194,19 @@ pub(crate) async fn run(args: ProduceArgs, global: &Global) -> Result<(), Failur
     producer.close().await?;
     output::note(&format!("{} to {}", stored.words(), producer.topic()));
     Ok(printed?)
+}
+
+/// Says why the load stands still, whenever that changes.
+async fn note_retries(producer: &Producer, timeout: Duration) -> Infallible {
+    let mut noted = None;
+    loop {
+        sleep(RETRY_CHECK).await;
+        let reason = producer.retry_reason();
+        if let Some(why) = reason.as_ref().filter(|_| reason != noted) {
+            output::note(&format!("retrying for up to {timeout:?} (--timeout): {why}"));
+        }
+        noted = reason;
+    }
 }
 
 /// Resolves with the second interrupt. The first one ends the input, and what was sent is still waited for.

@@ -1,5 +1,10 @@
 //! Policies, compaction and patterns by the command line.
 
+use std::{
+    io::{BufRead, BufReader, Write},
+    process::Stdio,
+};
+
 use serde_json::Value;
 
 use crate::harness::{Standalone, json_lines, text};
@@ -168,4 +173,20 @@ fn a_check_lists_the_topics_that_keep_less_or_more_with_commands_that_end_it() {
         server.ok(&Vec::from_iter(command.split(' ').skip(1)));
     }
     assert_eq!(check(), Value::Array(Vec::new()));
+}
+
+#[test]
+fn produce_says_why_it_waits_at_the_storage_total_and_goes_on_when_that_is_raised() {
+    let (_data, server) = server();
+    server.ok(&["topic", "create", "orders"]);
+    server.ok(&["policy", "set", "public", "--tenant-stored-bytes-max", "0"]);
+    server.logs("has reached its limit of stored bytes");
+    let mut command = server.client(&["produce", "orders"]);
+    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("started");
+    child.stdin.take().expect("piped").write_all(b"one\n").expect("written");
+    let mut notes = BufReader::new(child.stderr.take().expect("piped")).lines();
+    let note = notes.next().expect("a line").expect("text");
+    server.ok(&["policy", "set", "public", "--tenant-stored-bytes-max", "1GiB"]);
+    assert!(child.wait().expect("it ends").success(), "{note}");
+    assert!(note.starts_with("retrying") && note.contains("STORAGE_QUOTA"), "{note}");
 }

@@ -39,6 +39,8 @@ pub(super) struct State {
     pub(super) ended: Option<Error>,
     /// Messages have sequences of their own.
     pub(super) numbered: bool,
+    /// A copy of the last refusal or stream failure since the last receipt.
+    pub(super) trouble: Option<String>,
     sender_waits: bool,
 }
 
@@ -78,6 +80,7 @@ impl Lane {
             over: false,
             ended: None,
             numbered: false,
+            trouble: None,
             sender_waits: false,
         };
         let (wake, turn, drained) = (Signal::default(), Semaphore::new(1), Notify::new());

@@ -585,6 +585,12 @@ impl Producer {
         &self.0.topic
     }
 
+    /// The reason why receipts are late: a refusal or a failure that the producer retries. It lasts until that segment's next receipt.
+    #[must_use]
+    pub fn retry_reason(&self) -> Option<String> {
+        self.0.lanes.lock().streams.values().find_map(|lane| lane.lock().trouble.clone())
+    }
+
     async fn flush_all(&self, closes: bool) -> Result<(), Error> {
         loop {
             let (flushes, reroutes): (Vec<_>, _) = {

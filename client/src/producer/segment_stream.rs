@@ -230,7 +230,7 @@ impl SegmentStream {
         );
         for stored in self.chain.on_opened(answer.last_persisted_sequence) {
             // Stored before the stream broke; the exact position was in the lost receipt.
-            self.trouble = None;
+            self.set_trouble(None);
             stored.content.stored(self.segment, None);
         }
         let mut lane = self.lane.lock();
@@ -255,7 +255,7 @@ impl SegmentStream {
             Some(Reply::Receipt(receipt)) => {
                 self.backoff.reset();
                 if let Some(link) = self.chain.on_stored(receipt.hi_sequence) {
-                    self.trouble = None;
+                    self.set_trouble(None);
                     link.content.stored(self.segment, Some(&receipt));
                 }
             }
@@ -290,7 +290,7 @@ impl SegmentStream {
             self.on_left_out(&error);
         } else if refusal == Refusal::Again && self.hold_until.is_none_or(|until| until <= now) {
             // A sequence error after a refused batch needs no pause of its own, but a repeated one does.
-            self.trouble = Some(error.to_string());
+            self.set_trouble(Some(error.to_string()));
             self.hold_until = Some(now + self.backoff.pause(None));
         }
     }
@@ -329,7 +329,7 @@ impl SegmentStream {
                 let pause =
                     if moved { Duration::ZERO } else { self.backoff.pause(error.retry_after()) };
                 tracing::debug!(topic = %self.topic, segment = self.segment, %error, ?pause, "publish stream broken");
-                self.trouble = Some(error.to_string());
+                self.set_trouble(Some(error.to_string()));
                 self.line = Line::Waiting { until: now + pause };
             }
         }
@@ -364,6 +364,13 @@ impl SegmentStream {
         drop(lane);
         self.chain.take_unsent().into_iter().for_each(|link| fail_link(link, &error));
         fail(unsent, &error);
+    }
+
+    fn set_trouble(&mut self, trouble: Option<String>) {
+        if self.trouble != trouble {
+            self.lane.lock().trouble.clone_from(&trouble);
+            self.trouble = trouble;
+        }
     }
 
     fn not_sent(&self) -> Error {
