@@ -237,8 +237,15 @@ async fn an_owner_that_is_short_of_memory_ends_only_the_relayed_streams_that_hav
     stalled.credit(1 << 40, 1 << 40).await;
     alarm.set(true);
     let unsent = r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="delivering""#;
+    let has_unsent = || {
+        // Both brokers are on the page, and the owner comes first.
+        let page = cluster.registry.encode();
+        let of_owner =
+            page.split("# TYPE geminga_broker_tenant_memory_bytes").nth(1).expect("listed");
+        of_owner.lines().any(|line| line.starts_with(unsent) && !line.ends_with(" 0"))
+    };
     eventually("the owner has freed its bytes", async || {
-        cluster.metric("geminga_broker_memory_evictions_total") == 1 && cluster.metric(unsent) == 0
+        cluster.metric("geminga_broker_memory_evictions_total") == 1 && !has_unsent()
     })
     .await;
     alarm.set(false);

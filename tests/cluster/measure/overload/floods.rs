@@ -1,4 +1,4 @@
-//! Loads by many misbehaving clients, over AMQP and gRPC at once. The server may slow them down or refuse them.
+//! Loads by many misbehaving clients, over AMQP and gRPC at once, or over REST. The server may slow them down or refuse them.
 
 use std::{
     future::pending,
@@ -65,6 +65,26 @@ pub(super) async fn stalled_consumers(load: &mut Load) {
     }
     sleep(DURATION).await;
     println!("{} of {} consumers were opened", opened.load(Relaxed), 2 * count);
+}
+
+/// REST clients peek at large messages or pull them, and do not read the answers.
+pub(super) async fn unread_answers(load: &mut Load) {
+    let count = load.scaled(8);
+    load.tenant.declare(QUEUE, &[]).await;
+    fill(load, count, |number| Record::new(body(number, LARGE_BYTES))).await;
+    for offset in 0..count {
+        for (method, path) in [
+            ("GET", format!("{QUEUE}/messages?segment=0&offset={offset}")),
+            ("POST", format!("{QUEUE}/subscriptions/amqp/pull?wait_ms=20000&lease_ms=20000")),
+        ] {
+            let tenant = load.tenant.clone();
+            spawn(load, async move {
+                let _unread = tenant.unread_rest(method, &path).await?;
+                pending().await
+            });
+        }
+    }
+    sleep(DURATION).await;
 }
 
 pub(super) async fn leaked_objects(load: &mut Load) {

@@ -9,6 +9,7 @@ mod acknowledged;
 #[allow(dead_code, reason = "the broker's tests use the rest")]
 #[path = "../../../../broker/tests/grpc/amqp/client.rs"]
 mod amqp;
+mod cluster;
 mod floods;
 mod neighbour;
 mod retries;
@@ -71,6 +72,7 @@ macro_rules! loads {
 loads! {
     floods::throttled_publishers leaves Flood;
     floods::stalled_consumers leaves Flood;
+    floods::unread_answers leaves Flood;
     floods::leaked_objects leaves Flood;
     floods::large_messages leaves Flood;
     stored::delayed_messages leaves DelayedMessages;

@@ -7,7 +7,10 @@ use geminga_broker::amqp::{
     codec::{ConfirmSelect, QueueDeclare},
 };
 use geminga_client::{Client, ClientBuilder};
-use tokio::net::TcpSocket;
+use tokio::{
+    io::AsyncWriteExt,
+    net::{TcpSocket, TcpStream},
+};
 
 use super::amqp::{Answer, DISCONNECTED, Login, Wire, queue, table};
 use crate::harness::geminga;
@@ -74,6 +77,18 @@ impl Tenant {
         wire.open_host(self.namespace).await?;
         wire.call(1, &ConfirmSelect::default()).await?;
         Ok(wire)
+    }
+
+    /// Sends a REST request for a path below a topic three times, and reads no answer.
+    pub(super) async fn unread_rest(&self, method: &str, path: &str) -> Option<TcpStream> {
+        let (host, token) = (self.server.url.trim_start_matches("http://"), &self.token);
+        let request = format!(
+            "{method} /v1/topics/{} HTTP/1.1\r\nhost: {host}\r\nauthorization: Bearer {token}\r\n\r\n",
+            self.topic(path)
+        );
+        let mut socket = TcpStream::connect(host).await.ok()?;
+        socket.write_all(request.repeat(3).as_bytes()).await.ok()?;
+        Some(socket)
     }
 
     pub(super) async fn declare(&self, name: &str, arguments: &[(&str, Value)]) {
