@@ -161,6 +161,14 @@ pub(crate) fn header(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// `NAME` or `NAME=VALUE`.
+pub(crate) fn header_condition(text: &str) -> Result<(String, Option<String>), String> {
+    match text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value))) {
+        ("", _) => Err("expected NAME or NAME=VALUE, such as kind=order".to_owned()),
+        (name, value) => Ok((name.to_owned(), value.map(str::to_owned))),
+    }
+}
+
 /// Pauses between deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Backoff {

@@ -29,6 +29,7 @@ mod half;
 mod kube;
 mod lines;
 mod listing;
+mod message;
 pub mod output;
 mod policy;
 mod produce;
@@ -101,6 +102,9 @@ pub enum Command {
     /// Manage subscriptions.
     #[command(subcommand, visible_alias = "subscription")]
     Sub(sub::SubCommand),
+    /// Find messages, and show their state in each subscription.
+    #[command(subcommand)]
+    Message(message::MessageCommand),
     /// List, describe and abort transactions.
     #[command(subcommand, visible_alias = "transaction")]
     Txn(txn::TxnCommand),
@@ -159,6 +163,7 @@ async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Namespace(command) => admin::namespace(command, global).await,
         Command::Topic(command) => admin::topic(command, global).await,
         Command::Sub(command) => Box::pin(sub::run(command, global)).await,
+        Command::Message(command) => Box::pin(message::run(command, global)).await,
         Command::Txn(command) => Box::pin(txn::run(command, global)).await,
         Command::Schema(args) => Box::pin(schema::run(args, global)).await,
         Command::Amqp(command) => Box::pin(amqp::run(command, global)).await,

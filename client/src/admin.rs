@@ -121,6 +121,7 @@ mod cluster;
 mod dead_letters;
 mod doctor;
 mod half_messages;
+mod history;
 mod transactions;
 
 pub use cluster::TierWalk;

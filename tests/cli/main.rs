@@ -11,6 +11,7 @@ mod filters;
 mod footprint;
 mod half;
 mod harness;
+mod history;
 mod kafka;
 mod loads;
 mod misuse;

@@ -31,6 +31,9 @@ pub trait Extension: Send + Sync + 'static {
     /// error the same letters come again.
     fn route_letters(&self, letters: Letters) -> BoxFuture<'_, Result<Routes, Refusal>>;
 
+    /// As [`Self::route_letters`], for letters that will not be stored. Nothing is counted.
+    fn preview_routes(&self, letters: Letters) -> BoxFuture<'_, Result<Routes, Refusal>>;
+
     /// Whether this subscription's letters wait for a queue that refuses them or is gone. Otherwise that queue does not get them.
     fn keeps_letters(&self, subscription: &Subscription) -> bool;
 

@@ -85,6 +85,7 @@ geminga_runtime::metrics! {
             seconds();
         pub redeliveries: Counter = "geminga_broker_dispatch_redeliveries", "Messages redelivered to a consumer";
         pub dead_letters: Counter = "geminga_broker_dispatch_dead_letters", "Messages dead-lettered";
+        pub searched_bytes: Counter = "geminga_broker_searched_bytes", "Uncompressed bytes that searches for messages have scanned";
         pub dead_letters_replayed: Counter = "geminga_broker_dead_letters_replayed", "Dead letters that were replayed";
         pub dead_letters_discarded: Counter = "geminga_broker_dead_letters_discarded", "Dead letters that were discarded";
         pub dead_letters_dropped: Counter = "geminga_broker_dead_letters_dropped",

@@ -154,6 +154,7 @@ async fn performed(
         },
         PreviewSeek => Box::pin(preview_here(segment, *call)).await?,
         Explain => Some(subscription::explain_here(context, segment, &call.name).await?),
+        InspectMessage => Box::pin(subscription::inspect_here(context, segment, call)).await?,
         CountDue => Box::pin(subscription::count_due_here(context, segment, &call.name)).await?,
         Purge => Box::pin(subscription::purge_here(context, segment, &call.name)).await?,
         AwaitCut => Box::pin(subscription::await_cut_here(context, segment, call)).await?,

@@ -36,8 +36,8 @@ mod runs;
 pub use self::core::{
     Action, AttachRefused, Attached, Batch, Blocker, Cause, Change, Chunk, Claimed, ConsumerSeen,
     Core, CoreLimits, DeadLetter, Decision, Delivery, Explained, HeldBy, HeldUp, Kind, Lease,
-    Length, Owner, Policy, Presented, Question, ReadOf, RecordFailed, Redelivery, Restored, Rules,
-    SettleRefused, Suspect, TIMER_BYTES, Tally, Verb, name_for_call,
+    Length, MessageExplained, Owner, Policy, Presented, Question, ReadOf, RecordFailed, Redelivery,
+    Restored, Rules, SettleRefused, Suspect, TIMER_BYTES, Tally, Verb, name_for_call,
 };
 pub use affinity::Affinity;
 pub use due_index::DueIndex;

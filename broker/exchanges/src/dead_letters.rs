@@ -30,9 +30,23 @@ fn reason_of(text: &str) -> &'static str {
 
 /// The letters wait while the caller that declared the queue may not publish to the exchange (S1).
 pub(crate) async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refusal> {
+    let topic = letters.topic.clone();
+    let (routes, dropped) = choose_queues(shared, letters).await?;
+    if dropped > 0 {
+        tracing::debug!(%topic, dropped, "dead letters reached no queue, or would go round for ever; they are dropped");
+        shared.metrics.count_routed("dead_letter_dropped", dropped);
+    }
+    Ok(routes)
+}
+
+/// The copies for each queue, and the number of letters that reach none.
+pub(crate) async fn choose_queues(
+    shared: &SharedContext,
+    letters: Letters,
+) -> Result<(Routes, u64), Refusal> {
     let Letters { topic, subscription, letters, .. } = letters;
     let definition = Definition::of_attributes(&subscription.attributes).unwrap_or_default();
-    let Some(exchange) = definition.dead_letter_exchange() else { return Ok(Vec::new()) };
+    let Some(exchange) = definition.dead_letter_exchange() else { return Ok((Vec::new(), 0)) };
     let declarer = Declarer::of(&subscription)?;
     // The attributes of an inbox were fixed before it had its address.
     let (named, generated) = (definition.declared.name.as_str(), generated_name(&topic));
@@ -85,9 +99,5 @@ pub(crate) async fn route(shared: &SharedContext, letters: Letters) -> Result<Ro
             routes.entry(to.topic.clone()).or_default().push(copy);
         }
     }
-    if dropped > 0 {
-        tracing::debug!(%topic, exchange, dropped, "dead letters reached no queue, or would go round for ever; they are dropped");
-        shared.metrics.count_routed("dead_letter_dropped", dropped);
-    }
-    Ok(routes.into_iter().collect())
+    Ok((routes.into_iter().collect(), dropped))
 }

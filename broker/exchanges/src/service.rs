@@ -91,6 +91,10 @@ impl Extension for Exchanges {
         Box::pin(dead_letters::route(&self.0, letters))
     }
 
+    fn preview_routes(&self, letters: Letters) -> Call<'_, Routes> {
+        Box::pin(async move { Ok(dead_letters::choose_queues(&self.0, letters).await?.0) })
+    }
+
     fn keeps_letters(&self, subscription: &Subscription) -> bool {
         Definition::of_attributes(&subscription.attributes)
             .is_some_and(|is| is.keeps_dead_letters())

@@ -165,6 +165,8 @@ resources! {
     GET "/v1/console/lag" list_lag("geminga.admin.v1" ListLagRequest) -> ListLagResponse [];
     GET "/v1/console/memory" list_memory_usage("geminga.admin.v1" ListMemoryUsageRequest) -> ListMemoryUsageResponse [];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/search" search_messages("geminga.admin.v1" SearchMessagesRequest) -> SearchMessagesResponse [OF_TOPIC];
+    POST "/v1/namespaces/{tenant}/{namespace}/search" find_messages("geminga.admin.v1" FindMessagesRequest) -> FindMessagesResponse [OF_NAMESPACE];
+    GET "/v1/topics/{tenant}/{namespace}/{topic}/message" describe_message("geminga.admin.v1" DescribeMessageRequest) -> DescribeMessageResponse [OF_TOPIC];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/seek/preview" preview_seek("geminga.admin.v1" PreviewSeekRequest) -> PreviewSeekResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/replay" replay_dead_letters("geminga.admin.v1" ReplayDeadLettersRequest) -> ReplayDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/search" list_dead_letters("geminga.admin.v1" ListDeadLettersRequest) -> ListDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];

@@ -298,6 +298,8 @@ service! {
         list_lag(ListLagRequest) -> ListLagResponse;
         list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse;
         search_messages(SearchMessagesRequest) -> SearchMessagesResponse;
+        find_messages(FindMessagesRequest) -> FindMessagesResponse;
+        describe_message(DescribeMessageRequest) -> DescribeMessageResponse;
         preview_seek(PreviewSeekRequest) -> PreviewSeekResponse;
         list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse;
         discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse;

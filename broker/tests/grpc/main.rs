@@ -17,6 +17,7 @@ mod exchanges;
 mod failures;
 mod half;
 mod harness;
+mod history;
 mod inboxes;
 mod kafka;
 mod lease_status;

@@ -68,7 +68,7 @@ pub struct Letters {
     #[arg(long)]
     key: Option<String>,
     /// Only dead letters with this header.
-    #[arg(long, value_name = "NAME[=VALUE]", value_parser = header)]
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = args::header_condition)]
     header: Option<(String, Option<String>)>,
     /// Only dead letters whose reason contains this text.
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -79,13 +79,6 @@ pub struct Letters {
     /// Only messages that became dead letters before this time.
     #[arg(long, value_name = "TIME", value_parser = args::past_ms)]
     until: Option<u64>,
-}
-
-fn header(text: &str) -> Result<(String, Option<String>), String> {
-    match text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value))) {
-        ("", _) => Err("expected NAME or NAME=VALUE, such as kind=order".to_owned()),
-        (name, value) => Ok((name.to_owned(), value.map(str::to_owned))),
-    }
 }
 
 /// The dead letters of a subscription.

@@ -9,12 +9,12 @@ use geminga_proto::{
         CreateSubscriptionRequest, CreateTenantRequest, CreateTokenRequest, CreateTopicRequest,
         DeleteNamespaceRequest, DeletePrincipalRequest, DeleteSubscriptionRequest,
         DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest, DescribeLedgerRequest,
-        DescribeNamespaceRequest, DescribeSubscriptionRequest, DescribeTenantRequest,
-        DescribeTopicRequest, DiagnoseRequest, DiscardDeadLettersRequest, DrainBookieRequest,
-        DrainBrokerRequest, GetPoliciesRequest, ListActionsRequest, ListBookiesRequest,
-        ListBrokersRequest, ListDeadLettersRequest, ListDelayedRequest, ListGrantsRequest,
-        ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest,
-        ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
+        DescribeMessageRequest, DescribeNamespaceRequest, DescribeSubscriptionRequest,
+        DescribeTenantRequest, DescribeTopicRequest, DiagnoseRequest, DiscardDeadLettersRequest,
+        DrainBookieRequest, DrainBrokerRequest, GetPoliciesRequest, ListActionsRequest,
+        ListBookiesRequest, ListBrokersRequest, ListDeadLettersRequest, ListDelayedRequest,
+        ListGrantsRequest, ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest,
+        ListNamespacesRequest, ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
         ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
         PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest, ReplayDeadLettersRequest,
         RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest, SkipBarrierRequest,
@@ -136,6 +136,7 @@ table! {
     ReceiveRequest              => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     PeekRequest                 => |r| Consume,  peeked(r)?;
     SearchMessagesRequest       => |r| Consume,  topic(&r.topic)?;
+    DescribeMessageRequest      => |r| Consume,  topic(&r.topic)?;
     CheckHalfRequest            => |r| Publish,  topic(&r.topic)?;
     ListHalfRequest             => |r| Publish,  topic(&r.topic)?;
 }

@@ -5,12 +5,14 @@
 //!               clients.rs  the producers and consumers that are connected to it
 //!               memory.rs   its memory, by tenant
 //! called broker snapshot.rs a short-lived snapshot of all names and brokers' reports ─► lists.rs: filtered, sorted, paged
-//!               search.rs, preview.rs, letters/: on the segments' owners, as the calls of any client
+//!               search.rs, find.rs, history/, preview.rs, letters/: on the segments' owners, as the calls of any client
 //! ```
 
 mod actions;
 mod clients;
 mod filter;
+mod find;
+mod history;
 mod letters;
 mod lists;
 mod memory;
@@ -24,6 +26,8 @@ pub use self::clients::Announced;
 pub(crate) use self::{
     actions::actions,
     clients::Clients,
+    find::{FindCall, find},
+    history::describe as describe_message,
     letters::{discard, list as dead_letters, read_producers_here, replay, take_off_here},
     lists::{lag, memory_usage, topics},
     preview::{preview, preview_here, unsettled_here},

@@ -6,9 +6,13 @@ use bytes::Bytes;
 use geminga_proto::{
     admin::v1::{FoundMessage, SearchMessagesRequest, SearchMessagesResponse},
     names::TopicName,
+    reason::Reason,
     v1::{Decoded, DecodedRecord, Header, PeekRequest, ReadFrom, read_from::From},
 };
-use tokio::{task::yield_now, time::Instant};
+use tokio::{
+    task::yield_now,
+    time::{Instant, timeout},
+};
 
 use crate::{
     console::filter::Filter,
@@ -21,9 +25,9 @@ use crate::{
 };
 
 /// No further batch is begun after this time.
-const TIME_MAX: Duration = Duration::from_secs(2);
+pub(super) const TIME_MAX: Duration = Duration::from_secs(2);
 /// No further message is added after this many bytes.
-const ANSWER_BYTES_MAX: usize = 2 << 20;
+pub(super) const ANSWER_BYTES_MAX: usize = 2 << 20;
 /// The cost of a header in addition to its name and value.
 const HEADER_BYTES: usize = 8;
 const PEEK_MESSAGES: u32 = 1_000;
@@ -33,71 +37,134 @@ pub(crate) async fn search(
     connection: &Connection,
     request: SearchMessagesRequest,
 ) -> Result<SearchMessagesResponse, Refusal> {
-    let filter = Filter::new(&request).map_err(Refusal::request)?;
-    let messages_max = within("messages_max", request.messages_max.into(), 50, 200)? as usize;
-    let budget = within("budget_bytes", request.budget_bytes, 8 << 20, 64 << 20)?;
-    let shown_max =
-        within("shown_bytes_max", request.shown_bytes_max.into(), 4_096, 65_536)? as usize;
-    let (deadline, mut from) = (Instant::now() + TIME_MAX, request.from);
-    let (mut found, mut bytes) = (SearchMessagesResponse::default(), 0);
-    let mut schemas = SchemaReader::new(shared, &TopicName::parse(&request.topic)?);
-    loop {
-        let peek = PeekRequest {
-            topic: request.topic.clone(),
-            segment: request.segment,
-            from,
-            messages_max: if filter.takes_all() { messages_max as u32 } else { PEEK_MESSAGES },
-            ..PeekRequest::default()
-        };
-        let peeked = match subscription::peek_admitted(shared, connection, peek).await {
-            Ok(peeked) => peeked,
-            Err(_) if found.searched_messages > 0 => return Ok(found), // the next call reports the error
-            Err(refusal) => return Err(refusal),
-        };
-        // The search ends at the oldest open transaction.
-        let end = peeked.stable_offset.unwrap_or(peeked.next_offset);
-        (found.first_offset, found.next_offset) = (peeked.first_offset, end);
-        let resume = peeked.resume_offset;
-        if peeked.deliveries.is_empty() {
-            return Ok(SearchMessagesResponse { go_on_offset: resume.unwrap_or(end), ..found });
-        }
-        // A batch at a time, since each may be inflated to megabytes.
-        for delivery in &peeked.deliveries {
-            found.searched_bytes += u64::from(delivery.uncompressed_size);
-            for seen in Delivered::of(request.segment, delivery) {
-                (found.go_on_offset, found.searched_messages) =
-                    (seen.offset + 1, found.searched_messages + 1);
-                let decoded = match &seen.content {
-                    Ok(record) => schemas.decode_record(record).await,
-                    Err(_) => DecodedRecord::default(),
-                };
-                let has_schema = decoded.key.is_some() || decoded.value.is_some();
-                let record = seen.content.as_ref();
-                if record.map_or(filter.takes_all(), |record| filter.matches(record, &decoded)) {
-                    let mut message = shown(seen, shown_max);
-                    add_decoded(&mut message, decoded, shown_max);
-                    bytes += prost::Message::encoded_len(&message);
-                    found.messages.push(message);
+    let takes_all = Filter::new(&request).map_err(Refusal::request)?.takes_all();
+    Scan::new(shared, connection, TIME_MAX).run(&request, takes_all, |_| Choice::Test).await
+}
+
+/// A caller's decision about a message, before the request's conditions are tested.
+pub(super) enum Choice {
+    Test,
+    Skip,
+    /// Ends the search as the end of the segment would.
+    Stop,
+}
+
+/// The scans of one call.
+pub(super) struct Scan<'a> {
+    pub(super) shared: &'a SharedContext,
+    pub(super) connection: &'a Connection,
+    pub(super) deadline: Instant,
+    /// The last scan's end is an open transaction.
+    pub(super) ends_at_transaction: bool,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(
+        shared: &'a SharedContext,
+        connection: &'a Connection,
+        time: Duration,
+    ) -> Self {
+        Self { shared, connection, deadline: Instant::now() + time, ends_at_transaction: false }
+    }
+
+    /// Searches one of several segments. One that does not answer fails early enough for the call to report that.
+    pub(super) async fn select(
+        &mut self,
+        request: &SearchMessagesRequest,
+        choose: impl FnMut(&Seen<'_>) -> Choice + Send,
+    ) -> Result<SearchMessagesResponse, Refusal> {
+        let time = self.shared.config.limits.unary_deadline / 2;
+        let found = timeout(time, Box::pin(self.run(request, false, choose))).await;
+        found.map_err(|_| {
+            Refusal::new(Reason::DeadlineExceeded, "a segment did not answer in time")
+        })?
+    }
+
+    /// `takes_all`: every message will match, so no more are read than the request asks for.
+    async fn run(
+        &mut self,
+        request: &SearchMessagesRequest,
+        takes_all: bool,
+        mut choose: impl FnMut(&Seen<'_>) -> Choice + Send,
+    ) -> Result<SearchMessagesResponse, Refusal> {
+        let (shared, connection) = (self.shared, self.connection);
+        let filter = Filter::new(request).map_err(Refusal::request)?;
+        let messages_max = within("messages_max", request.messages_max.into(), 50, 200)? as usize;
+        let budget = within("budget_bytes", request.budget_bytes, 8 << 20, 64 << 20)?;
+        let shown_max =
+            within("shown_bytes_max", request.shown_bytes_max.into(), 4_096, 65_536)? as usize;
+        let (deadline, mut from) = (self.deadline, request.from);
+        let (mut found, mut bytes) = (SearchMessagesResponse::default(), 0);
+        let mut schemas = SchemaReader::new(shared, &TopicName::parse(&request.topic)?);
+        loop {
+            let peek = PeekRequest {
+                topic: request.topic.clone(),
+                segment: request.segment,
+                from,
+                messages_max: if takes_all { messages_max as u32 } else { PEEK_MESSAGES },
+                ..PeekRequest::default()
+            };
+            let peeked = match subscription::peek_admitted(shared, connection, peek).await {
+                Ok(peeked) => peeked,
+                Err(_) if found.searched_messages > 0 => return Ok(found), // the next call reports the error
+                Err(refusal) => return Err(refusal),
+            };
+            // The search ends at the oldest open transaction.
+            let end = peeked.stable_offset.unwrap_or(peeked.next_offset);
+            (found.first_offset, found.next_offset) = (peeked.first_offset, end);
+            self.ends_at_transaction = end < peeked.next_offset;
+            let resume = peeked.resume_offset;
+            if peeked.deliveries.is_empty() {
+                return Ok(SearchMessagesResponse { go_on_offset: resume.unwrap_or(end), ..found });
+            }
+            // A batch at a time, since each may be inflated to megabytes.
+            for delivery in &peeked.deliveries {
+                found.searched_bytes += u64::from(delivery.uncompressed_size);
+                shared.metrics.searched_bytes.inc_by(u64::from(delivery.uncompressed_size));
+                for seen in Delivered::of(request.segment, delivery) {
+                    (found.go_on_offset, found.searched_messages) =
+                        (seen.offset + 1, found.searched_messages + 1);
+                    match choose(&seen) {
+                        Choice::Test => {}
+                        Choice::Skip => continue,
+                        Choice::Stop => {
+                            self.ends_at_transaction = false;
+                            return Ok(SearchMessagesResponse { go_on_offset: end, ..found });
+                        }
+                    }
+                    let decoded = match &seen.content {
+                        Ok(record) => schemas.decode_record(record).await,
+                        Err(_) => DecodedRecord::default(),
+                    };
+                    let has_schema = decoded.key.is_some() || decoded.value.is_some();
+                    let record = seen.content.as_ref();
+                    if record.map_or(filter.takes_all(), |record| filter.matches(record, &decoded))
+                    {
+                        let mut message = shown(seen, shown_max);
+                        add_decoded(&mut message, decoded, shown_max);
+                        bytes += prost::Message::encoded_len(&message);
+                        found.messages.push(message);
+                    }
+                    let is_full = found.messages.len() >= messages_max || bytes >= ANSWER_BYTES_MAX;
+                    // A few bytes can be megabytes of JSON.
+                    if is_full || (has_schema && Instant::now() >= deadline) {
+                        return Ok(found);
+                    }
+                    if has_schema {
+                        yield_now().await;
+                    }
                 }
-                let is_full = found.messages.len() >= messages_max || bytes >= ANSWER_BYTES_MAX;
-                // A few bytes can be megabytes of JSON.
-                if is_full || (has_schema && Instant::now() >= deadline) {
+                if found.searched_bytes >= budget || Instant::now() >= deadline {
                     return Ok(found);
                 }
-                if has_schema {
-                    yield_now().await;
-                }
+                yield_now().await;
             }
-            if found.searched_bytes >= budget || Instant::now() >= deadline {
+            found.go_on_offset = resume.unwrap_or(found.go_on_offset);
+            if found.go_on_offset >= found.next_offset {
                 return Ok(found);
             }
-            yield_now().await;
+            from = Some(ReadFrom { from: Some(From::Offset(found.go_on_offset)) });
         }
-        found.go_on_offset = resume.unwrap_or(found.go_on_offset);
-        if found.go_on_offset >= found.next_offset {
-            return Ok(found);
-        }
-        from = Some(ReadFrom { from: Some(From::Offset(found.go_on_offset)) });
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 use futures::stream::BoxStream;
 use geminga_metadata::Revision;
 use geminga_proto::{
-    admin::v1::KafkaGroup,
+    admin::v1::{KafkaGroup, MessageStatus},
     ids::SubscriptionId,
     internal::v1::{Waiting, segment_request::Attend},
     names::SubscriptionName,
@@ -156,6 +156,8 @@ pub(crate) enum Command {
     /// Starts the subscription's idle time again.
     NoteUse,
     Explain(Answer<SegmentExplained>),
+    /// The state of the message with this offset and delivery time; none if it is settled.
+    Inspect(u64, u64, Answer<Option<MessageStatus>>),
     Delayed(DelayedAsked, Answer<DelayedFound>),
     /// Settle the messages in these runs that wait for a time; and these offsets, which the caller found waiting in the log.
     Cancel(Vec<(u64, u64)>, Vec<(u64, u64)>, Answer<u64>),

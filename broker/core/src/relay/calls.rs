@@ -58,6 +58,7 @@ owner_calls! {
         Explain(ExplainSegment) => Option<SegmentExplained> = explained;
         FindNativeKeys(FindNativeKeys) => internal::FoundKeys = found_keys.unwrap_or_default();
         Half(HalfCall) => internal::HalfReply = half.unwrap_or_default();
+        InspectMessage(InspectMessage) => Vec<internal::InspectedMessage> = inspected;
         ListDelayed(ListDelayed) => admin::ListDelayedResponse = delayed.unwrap_or_default();
         ListUnsettled(ListUnsettled) => Vec<OffsetRange> = unsettled;
         PreviewSeek(PreviewSeek) => admin::SeekEffect = seek_effect.unwrap_or_default();

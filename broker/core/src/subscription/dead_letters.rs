@@ -77,16 +77,10 @@ impl DeadLetters {
     pub(super) fn new(segment: &Segment, subscription: &Subscription) -> Self {
         let default_topic =
             segment.topic().of_dead_letters(&subscription.name, subscription.id.0).to_string();
-        let (name, id) = (part(subscription.name.as_str()), subscription.id.0);
-        // A new cursor numbers its dead letters from 1, and under the old name they would be dropped as repeats.
-        let name = match subscription.coverage.generation(segment.id().segment) {
-            0 => name.to_string(),
-            generation => format!("{name}.{generation}"),
-        };
         let this = Self {
             topic: Arc::default(),
             default_topic,
-            producer: format!("{name}~{id}~{}~dlq", segment.id().segment),
+            producer: producer(segment, subscription),
             id: subscription.id,
             subscription: subscription.name.clone(),
             routed: subscription.flags.routes_dead_letters.then(|| Arc::new(subscription.clone())),
@@ -340,9 +334,20 @@ impl DeadLetters {
     }
 }
 
+/// The producer name of a cursor's copies.
+pub(super) fn producer(segment: &Segment, subscription: &Subscription) -> String {
+    let (name, id) = (part(subscription.name.as_str()), subscription.id.0);
+    // A new cursor numbers its dead letters from 1, and under the old name they would be dropped as repeats.
+    let name = match subscription.coverage.generation(segment.id().segment) {
+        0 => name.to_string(),
+        generation => format!("{name}.{generation}"),
+    };
+    format!("{name}~{id}~{}~dlq", segment.id().segment)
+}
+
 /// The batch that has a message; none when the message was trimmed, aborted or compacted away, and there is nothing to copy. The same
 /// holds for the earlier chunks of a message, which the copy of its last one includes.
-async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Refusal> {
+pub(super) async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Refusal> {
     let (ledger, offset) = (segment.ledger(), Offset(offset));
     let stable = ledger.stable_offset();
     let has_it = |batch: &StoredBatch| {

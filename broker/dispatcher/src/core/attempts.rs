@@ -50,6 +50,9 @@ impl<B: Batch> Core<B> {
             if failed > 0 && policy.attempts_max > 0 && next > policy.attempts_max {
                 dead.extend((start..end).map(|offset| (offset, next - 1)));
             } else {
+                if failed > 0 {
+                    self.last_errors.note(start, end, reason.trim_end_matches(OUT_OF_ATTEMPTS));
+                }
                 let backoff = if failed > 0 && backs_off { policy.backoff(next - 1) } else { 0 };
                 let pause = suspect.map_or(0, |suspect| self.pause_after_abort(start, suspect));
                 let due_ms = self.terms.delayed_by(backoff.max(pause));

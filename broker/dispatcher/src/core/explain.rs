@@ -1,5 +1,7 @@
 //! Explains why messages are not delivered. Every unsettled message is in one class, and the classes add up to the backlog.
 
+pub(super) mod message;
+
 use std::collections::BTreeMap;
 
 use geminga_proto::txn::TxnId;

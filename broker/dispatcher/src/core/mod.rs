@@ -89,7 +89,7 @@ mod whole_batches;
 mod without_handle;
 
 pub use coming::{AttachRefused, name_for_call};
-pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp};
+pub use explain::{ConsumerSeen, Explained, HeldBy, HeldUp, message::MessageExplained};
 pub use parts::TIMER_BYTES;
 pub use settings::{CoreLimits, Kind, Owner, Policy, Rules};
 pub use splits::{Blocker, Question};
@@ -100,9 +100,9 @@ pub use types::{
 };
 
 use parts::{
-    Assignment, Chunks, DeadLetters, Drops, Expiry, Joined, Keys, Levels, Members, Offsets,
-    Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled, Timers,
-    Unawaited, Undecided,
+    Assignment, Chunks, DeadLetters, Drops, Expiry, Joined, Keys, LastErrors, Levels, Members,
+    Offsets, Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled,
+    Timers, Unawaited, Undecided,
 };
 use splits::SplitBarrier;
 
@@ -124,6 +124,7 @@ pub struct Core<B> {
     records: Records,
     unawaited: Unawaited,
     dead_letters: DeadLetters,
+    last_errors: LastErrors,
     scout: Scout,
     levels: Levels,
     sizes: Sizes,
@@ -173,6 +174,7 @@ impl<B: Batch> Core<B> {
             records: Records::new(),
             unawaited: Unawaited::default(),
             dead_letters: DeadLetters::new(restored.dead_letters),
+            last_errors: LastErrors::default(),
             scout: Scout::default(),
             levels: Levels::default(),
             sizes: Sizes::default(),

@@ -2,7 +2,7 @@
 
 use super::{
     Batch, Change, Core, State,
-    parts::{Drops, Expiry, Joined, What},
+    parts::{Drops, Expiry, Joined, LastErrors, What},
 };
 
 impl<B: Batch> Core<B> {
@@ -32,6 +32,7 @@ impl<B: Batch> Core<B> {
         self.undecided.was_reset();
         self.pending_acks.was_reset();
         self.dead_letters.was_reset();
+        self.last_errors = LastErrors::default();
         self.restart_scout();
         self.expiry = Expiry::new(self.offsets.end(), self.terms.now());
         self.drops = Drops::default();

@@ -10,6 +10,7 @@ mod collector;
 mod drain;
 mod grants;
 mod grpc;
+mod history;
 mod limits;
 mod matrix;
 mod model;

@@ -22,13 +22,14 @@ use geminga_proto::{
 };
 use prost::Message;
 
+pub(super) use self::selection::note;
 pub(crate) use self::{
     owner::{read_producers_here, take_off_here},
     replay::replay,
 };
 use self::{
     queue::{Queue, Use},
-    selection::{note, token},
+    selection::token,
 };
 use super::search::{add_decoded, shown, within};
 use crate::{

@@ -78,7 +78,7 @@ impl Selection {
 }
 
 /// A header of a dead letter; empty if it is missing.
-pub(super) fn note<'a>(letter: &'a Seen<'_>, name: &str) -> &'a str {
+pub(in crate::console) fn note<'a>(letter: &'a Seen<'_>, name: &str) -> &'a str {
     let record = letter.content.as_ref().ok();
     record.and_then(|record| record.headers.get(name)).map_or("", String::as_str)
 }

@@ -1,9 +1,10 @@
 //! Statistics, search and dead letters for the console. Each method is the RPC of its name in the service `Console`.
 
 use geminga_proto::admin::v1::{
-    DiscardDeadLettersRequest, DiscardDeadLettersResponse, ListActionsRequest, ListActionsResponse,
-    ListDeadLettersRequest, ListDeadLettersResponse, ListLagRequest, ListLagResponse,
-    ListMemoryUsageRequest, ListMemoryUsageResponse, ListTopicActivityRequest,
+    DescribeMessageRequest, DescribeMessageResponse, DiscardDeadLettersRequest,
+    DiscardDeadLettersResponse, FindMessagesRequest, FindMessagesResponse, ListActionsRequest,
+    ListActionsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListLagRequest,
+    ListLagResponse, ListMemoryUsageRequest, ListMemoryUsageResponse, ListTopicActivityRequest,
     ListTopicActivityResponse, PreviewSeekRequest, PreviewSeekResponse, ReplayDeadLettersRequest,
     ReplayDeadLettersResponse, SearchMessagesRequest, SearchMessagesResponse,
 };
@@ -20,6 +21,7 @@ impl Session {
         list_lag(ListLagRequest) -> ListLagResponse = console::lag;
         list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse = console::memory_usage;
         search_messages(SearchMessagesRequest) -> SearchMessagesResponse = console::search;
+        describe_message(DescribeMessageRequest) -> DescribeMessageResponse = console::describe_message;
         list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = console::dead_letters;
         discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse = console::discard;
         replay_dead_letters(ReplayDeadLettersRequest) -> ReplayDeadLettersResponse = console::replay;
@@ -27,6 +29,11 @@ impl Session {
 
     pub fn list_actions(&self, request: ListActionsRequest) -> Call<'_, ListActionsResponse> {
         self.call_with(request, |s, by, r| async move { console::actions(&s, by.pass(), &r.scope) })
+    }
+
+    pub fn find_messages(&self, request: FindMessagesRequest) -> Call<'_, FindMessagesResponse> {
+        let call = console::FindCall::new(&self.shared, &self.connection.pass().caller, request);
+        self.call_with(call, |s, by, call| async move { console::find(&s, &by, call).await })
     }
 
     pub fn preview_seek(&self, request: PreviewSeekRequest) -> Call<'_, PreviewSeekResponse> {

@@ -1,5 +1,7 @@
 //! Explains to callers why messages are not delivered.
 
+mod message;
+
 use geminga_dispatcher::{HeldBy, HeldUp};
 use geminga_proto::v1::{ConsumerState, Held, HeldBy as HeldByProto, SegmentExplained};
 

@@ -194,6 +194,9 @@ impl Dispatcher {
             Command::SkipBarrier(answer) => self.skip_barrier(answer),
             Command::CountWaiting(answer) => self.count_waiting(answer),
             Command::Explain(answer) => drop(answer.send(Ok(self.explained()))),
+            Command::Inspect(offset, due_ms, answer) => {
+                drop(answer.send(Ok(self.message_status(offset, due_ms))))
+            }
             Command::Delayed(asked, answer) => {
                 let found = self.core.delayed(asked.after, asked.most);
                 let found = found.into_iter().map(|(due_ms, start, end, attempt)| Redelivery {

@@ -652,6 +652,7 @@ pub(super) fn refuse(command: Command, why: &Refusal) {
         Command::CountWaiting(answer) => drop(answer.send(Err(why.clone()))),
         Command::AwaitCut(_, _, answer) => drop(answer.send(Err(why.clone()))),
         Command::Explain(answer) => drop(answer.send(Err(why.clone()))),
+        Command::Inspect(_, _, answer) => drop(answer.send(Err(why.clone()))),
         Command::Delayed(_, answer) => drop(answer.send(Err(why.clone()))),
         Command::Stop(done) => drop(done.send(())),
         Command::Resume | Command::NoteUse => {}

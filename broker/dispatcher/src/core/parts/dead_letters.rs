@@ -131,6 +131,11 @@ impl DeadLetters {
             .map(|first| first.remove())
     }
 
+    /// The dead letter of a message, until its copy is stored.
+    pub(crate) fn of(&self, offset: u64) -> Option<&DeadLetter> {
+        self.decided.values().find(|letter| letter.offset == offset)
+    }
+
     /// Forgets the dead letters below this offset, whose messages were settled in another way.
     pub(crate) fn forget_below(&mut self, offset: u64) {
         self.decided.retain(|_, letter| letter.offset >= offset);
