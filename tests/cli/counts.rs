@@ -1,4 +1,4 @@
-//! The limits on a standalone's work that docs/reference/performance.md states, as far as they need no valgrind.
+//! The limits on a standalone's work that docs/internals/profiles.md states, as far as they need no valgrind.
 
 use geminga_rocketmq::{SERVICE_NAME, pb};
 use tonic::{Request, client::Grpc, transport::Channel};

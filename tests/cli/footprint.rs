@@ -1,4 +1,4 @@
-//! A topic's size in the metadata store, as docs/reference/limits.md states it.
+//! A topic's size in the metadata store, as docs/internals/segments.md states it.
 
 use std::path::Path;
 

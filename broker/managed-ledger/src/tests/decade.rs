@@ -1,5 +1,5 @@
 //! Ten years of a topic: its metadata and the cost of a takeover stay small. Every time span is a 2,400th of the real one. Ledgers
-//! roll once a day here; `ROLLS_A_DAY=6` corresponds to every 4 hours. `SEED` chooses the faults. docs/reference/limits.md has the
+//! roll once a day here; `ROLLS_A_DAY=6` corresponds to every 4 hours. `SEED` chooses the faults. docs/internals/segments.md has the
 //! bounds.
 
 mod counted;
