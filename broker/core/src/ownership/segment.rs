@@ -46,7 +46,7 @@ pub(crate) struct Segment {
     /// The time for which each subscription that expires had been unused at the load.
     idle_at_load: Mutex<BTreeMap<SubscriptionId, Duration>>,
     policy_version: Mutex<PolicyVersion>,
-    _memory: Option<MemoryCharge>,
+    pub(crate) memory: Option<MemoryCharge>,
     dispatchers: Dispatchers,
     subscriptions: Mutex<BTreeMap<SubscriptionId, Known>>,
     /// Those among them that are deleted when they have no consumers.
@@ -147,7 +147,7 @@ impl Segment {
             delivered_below: AtomicU64::new(0),
             idle_at_load: Mutex::new(idle.collect()),
             policy_version: Mutex::default(),
-            _memory: memory,
+            memory,
             ledger,
             dispatchers: Dispatchers::default(),
             subscriptions: Mutex::new(BTreeMap::new()),
