@@ -4,6 +4,7 @@ import { Empty } from '../ui/Problem';
 import { Access } from './access/Access';
 import { Amqp, VirtualHost } from './amqp/Amqp';
 import { ClusterPage } from './cluster/Cluster';
+import { DoctorPage } from './cluster/Doctor';
 import { LedgerPage, LedgersPage } from './cluster/Ledgers';
 import { Memory } from './Memory';
 import { Overview } from './Overview';
@@ -41,6 +42,7 @@ export const Routes = () => (
     <Route path="/transactions" component={Transactions} />
     <Route path="/transactions/:txn">{(at) => <TransactionPage txn={at.txn} />}</Route>
     <Route path="/cluster" component={ClusterPage} />
+    <Route path="/cluster/doctor" component={DoctorPage} />
     <Route path="/ledgers" component={LedgersPage} />
     <Route path="/ledgers/:id">{(at) => <LedgerPage id={at.id} />}</Route>
     <Route path="/access" component={Access} />
