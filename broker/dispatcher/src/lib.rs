@@ -19,14 +19,12 @@
 //!
 //! - `core`: the decisions; its module comment describes the flow of an event and the parts of the state;
 //! - `ranges`, `runs`: sets and maps of offsets, as runs;
-//! - `due_index`: the due times that the subscriptions of a segment share; the only state behind a lock;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
 //! - `affinity`: segment affinity, which decides which of very many consumers have a stream on every segment;
 //! - `looked`: counts the cost of an event, for tests.
 
 mod affinity;
 mod core;
-mod due_index;
 mod failover;
 mod key_table;
 mod looked;
@@ -40,7 +38,6 @@ pub use self::core::{
     Restored, Rules, SettleRefused, Suspect, TIMER_BYTES, Tally, Verb, name_for_call,
 };
 pub use affinity::Affinity;
-pub use due_index::DueIndex;
 pub use failover::active_on;
 pub use key_table::{KeyRange, hash_owner, rebalanced};
 pub use ranges::RangeSet;

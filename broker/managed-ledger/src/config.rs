@@ -73,7 +73,8 @@ pub struct ManagedLedgerConfig {
     pub compaction_bytes_per_s: u64,
     /// Memory for the keys of one round of a compaction, bytes; more keys make more rounds.
     pub compaction_table_bytes: u64,
-    /// Memory for the due times of delayed messages in statistics and policies, all segments together. With less they are coarser.
+    /// Memory for the due times of delayed messages of all segments: half for the indexes that spare reads (L6), and half for
+    /// statistics and policies, which are coarser with less.
     pub due_times_bytes: u64,
     /// The compacted view keeps a deleted key's tombstone for this long, and at most twice as long. This must exceed the time that
     /// a reader needs for a view.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use geminga_proto::{
+    due_index::DueBlock,
     ids::{Offset, SubscriptionId},
     offset_set::OffsetSet,
     storage::v1::{
@@ -15,7 +16,7 @@ use prost::Message;
 
 use crate::{
     cursor::{self, Cursor},
-    recalls,
+    due_blocks, recalls,
 };
 
 const FORMAT: u32 = 1;
@@ -25,18 +26,19 @@ const SNAPSHOT_ENTRY_BYTES: usize = 1 << 20;
 /// Producers, and open transactions, in one record of a snapshot.
 const DEDUP_PART_PRODUCERS: usize = 1_000;
 
-/// The state in the log: every subscription's cursor, the recalls, and the deduplication state.
+/// The state in the log: every subscription's cursor, the recalls, the index of due times, and the deduplication state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LogState {
     pub(crate) cursors: BTreeMap<SubscriptionId, Cursor>,
     pub(crate) recalled: OffsetSet,
+    pub(crate) due_blocks: BTreeMap<u64, DueBlock>,
     pub(crate) dedup: DedupSnapshot,
     /// Entries lost to damage since the last complete snapshot.
     pub(crate) lost: u64,
 }
 
 impl LogState {
-    /// The offset after the last one that a cursor has settled or may settle, that is recalled, or that the deduplication state covers.
+    /// The offset after the last one that a cursor has settled or may settle, that is recalled or indexed, or that the deduplication state covers.
     /// The segment reached at least this offset.
     pub(crate) fn offsets_used(&self) -> Offset {
         let used = self.cursors.values().map(|cursor| {
@@ -46,7 +48,8 @@ impl LogState {
             settled.max(cursor.pending_acks().end()).max(Offset(began_at))
         });
         let recalled = self.recalled.last().map(|(_, end)| Offset(end));
-        used.chain(recalled).fold(Offset(self.dedup.next_offset), Offset::max)
+        let indexed = Offset(due_blocks::end(&self.due_blocks));
+        used.chain(recalled).chain([indexed]).fold(Offset(self.dedup.next_offset), Offset::max)
     }
 }
 
@@ -87,7 +90,7 @@ pub(crate) fn birth(entry: &[u8]) -> Option<Birth> {
     }
 }
 
-/// A full snapshot as log entries: begin, every cursor, the recalls and the deduplication state (both in parts), end.
+/// A full snapshot as log entries: begin, every cursor, the due times, the recalls and the deduplication state (all in parts), end.
 /// Each entry is encoded when it is asked for, because ack holes take several times as much space there as in memory.
 pub(crate) fn snapshot_entries(
     id: u64,
@@ -98,7 +101,8 @@ pub(crate) fn snapshot_entries(
     let rest: Vec<Record> = recalled.chain(dedup_parts(&state.dedup).map(Record::Dedup)).collect();
     let cursors = state.cursors.into_iter().flat_map(|(id, cursor)| cursor.encode(id));
     let begin = Record::Begin(SnapshotBegin { snapshot: id });
-    let mut records = [begin].into_iter().chain(cursors).chain(rest).chain([end]);
+    let blocks = due_blocks::records(state.due_blocks).map(Record::DueBlocks);
+    let mut records = [begin].into_iter().chain(cursors).chain(blocks).chain(rest).chain([end]);
     std::iter::from_fn(move || {
         let (mut entry, mut bytes) = (Vec::new(), 0);
         while bytes < SNAPSHOT_ENTRY_BYTES
@@ -191,6 +195,7 @@ impl Fold {
                 drop(target.cursors.remove(&SubscriptionId(subscription)))
             }
             Record::Recalled(record) => recalls::apply(&mut target.recalled, &record),
+            Record::DueBlocks(record) => due_blocks::apply(&mut target.due_blocks, &record),
             Record::Dedup(dedup) => match &mut self.staged {
                 Some((_, staged)) => {
                     let mut producers = std::mem::take(&mut staged.dedup.producers);
@@ -243,6 +248,7 @@ mod tests {
             state.cursors.insert(SubscriptionId(id), Cursor::starting_at(Offset(id * 10), 0));
         }
         state.recalled.insert(40, 42);
+        state.due_blocks.insert(0, DueBlock { offsets: 3 << 40, due_ms: 7 });
         state.dedup.next_offset = 99;
         state.dedup.delayed.push(DelayedSpan { first_offset: 40, end_offset: 50, due_ms: 7 });
         state
@@ -263,6 +269,13 @@ mod tests {
         entries.push(acked(1, 14));
         expected.cursors.insert(SubscriptionId(1), Cursor::starting_at(Offset(15), 0));
         assert_eq!(fold(&entries).into_state(), expected);
+    }
+
+    #[test]
+    fn no_new_message_gets_an_offset_that_the_index_of_due_times_has() {
+        let mut state = two_cursors();
+        state.due_blocks.insert(10, DueBlock { offsets: 0b101, due_ms: 7 });
+        assert_eq!(state.offsets_used(), Offset(643));
     }
 
     #[test]

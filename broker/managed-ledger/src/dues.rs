@@ -10,6 +10,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use geminga_proto::{
+    due_index::DueIndex,
     ids::{Offset, SubscriptionId},
     offset_set::OffsetSet,
     storage::v1::{EntryHeader, dedup_snapshot::DelayedSpan, entry_header::control::Kind},
@@ -20,6 +21,7 @@ use prost::Message as _;
 use crate::{
     addressed::{Addressed, NOBODY, Run},
     delayed_spans::DelayedSpans,
+    due_blocks::near_ranges,
     run_map::RunMap,
 };
 
@@ -50,6 +52,8 @@ pub(crate) struct Dues {
     spans_max: Option<usize>,
     /// Offsets of batches that have not been inspected since the segment was loaded.
     unseen: RunMap<()>,
+    /// It tells which of those are not due.
+    pub(crate) index: DueIndex,
     /// The batches of open transactions, by transaction and first offset.
     undecided: BTreeMap<(TxnId, u64), Run>,
     /// Unlike `spans`, these also cover what has not been inspected.
@@ -252,7 +256,8 @@ impl Dues {
     }
 
     /// The unsettled runs of these offsets, for questions about the messages that are due at this time. Messages that come due in
-    /// random order leave millions of runs. If it is cheaper, those that are known not to be due are left out.
+    /// random order leave millions of runs. If it is cheaper, those that are known not to be due are left out. Those that
+    /// only the index knows are always left out.
     pub(crate) fn maybe_due<'a>(
         &self,
         settled: &'a OffsetSet,
@@ -263,11 +268,38 @@ impl Dues {
         let later = later.into_iter().chain([(offsets.end, offsets.end)]);
         let between =
             later.scan(offsets.start, |at, run| Some((std::mem::replace(at, run.1), run.0)));
-        between.flat_map(|(first, end)| settled.gaps(first, end))
+        // Each range, and whether it is unseen.
+        let mut ranges: Vec<(u64, u64, bool)> = Vec::new();
+        let has_index = self.has_unseen_in_index(&offsets);
+        for (mut at, end) in between.filter(|range| range.0 < range.1) {
+            for (first, until, ()) in self.unseen.within(at, end).take_while(|_| has_index) {
+                ranges.extend([(at, first, false), (first, until, true)]);
+                at = until;
+            }
+            ranges.push((at, end, false));
+        }
+        let index = self.index.clone();
+        let ranges = ranges.into_iter().flat_map(move |(first, end, is_unseen)| {
+            let near = is_unseen.then(|| near_ranges(index.clone(), settled, (first, end), now_ms));
+            near.into_iter().flatten().chain((!is_unseen).then_some((first, end)))
+        });
+        ranges.flat_map(|(first, end)| settled.gaps(first, end))
+    }
+
+    /// Whether the index may know any of these offsets that were not inspected.
+    fn has_unseen_in_index(&self, offsets: &Range<u64>) -> bool {
+        let first = self.index.next_in_page(offsets.start).filter(|first| *first < offsets.end);
+        first.is_some_and(|first| self.first_unseen(&[(first, offsets.end)]).is_some())
     }
 
     /// As [`Self::not_due`], for the unsettled messages of these offsets.
     pub(crate) fn not_due_of(&self, settled: &OffsetSet, offsets: Range<u64>, now_ms: u64) -> u64 {
+        if self.has_unseen_in_index(&offsets) {
+            let unsettled = offsets.end - offsets.start - settled.count(offsets.start, offsets.end);
+            let parts = self.parts(self.maybe_due(settled, offsets, now_ms));
+            let due = parts.filter(|part| part.2.is_none_or(|due_ms| due_ms <= now_ms));
+            return unsettled - due.map(|part| part.1 - part.0).sum::<u64>();
+        }
         match self.later_if_fewer(settled, &offsets, now_ms) {
             Some(later) => {
                 later.iter().map(|run| run.1 - run.0 - settled.count(run.0, run.1)).sum()

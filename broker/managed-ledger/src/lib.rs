@@ -22,6 +22,7 @@ mod addressed;
 mod config;
 pub mod dedup;
 mod delayed_spans;
+mod due_blocks;
 mod length;
 mod metrics;
 mod moment;

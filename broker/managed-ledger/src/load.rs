@@ -6,6 +6,7 @@ mod overrun;
 use std::sync::Arc;
 
 use geminga_proto::{
+    due_index::DueIndex,
     ids::{EntryId, LedgerId, Offset, SegmentId},
     storage::v1::entry_header::control::Kind,
     txn::{TxnId, TxnOutcome},
@@ -17,6 +18,7 @@ use crate::{
     change::Current,
     cursor_log::{Fold, LogState},
     dedup::{ProducerId, Window, wraps},
+    due_blocks,
     dues::{self, Dues},
     error::LoadError,
     list::{List, Listed},
@@ -50,7 +52,7 @@ pub(crate) async fn load(
     let first = view.first_offset_with_view();
     state.cursors.values_mut().for_each(|cursor| cursor.settle_trimmed(first));
     let Replayed { mut window, dues, transactions, bytes } =
-        replay(&view, &taken.list, &state).await?;
+        replay(resources, &view, &taken.list, &state).await?;
     // An idle segment had no streams, so its producers were last seen when the log says.
     if taken.summary.is_none() {
         window.begin_absences(view.moment().now_ms);
@@ -136,7 +138,12 @@ struct Replayed {
 }
 
 /// Replays every entry after the snapshot of the deduplication state into that state (DD2, TX10).
-async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, LoadError> {
+async fn replay(
+    resources: &Resources,
+    view: &View,
+    list: &List,
+    state: &LogState,
+) -> Result<Replayed, LoadError> {
     let mut bytes = 0;
     let mut transactions = Transactions::restore(&state.dedup, list.first_offset);
     view.restore_aborts(&state.dedup);
@@ -144,6 +151,8 @@ async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, 
     let mut window = Window::restore(&state.dedup, from);
     let mut dues = Dues::unseen_below(from, &state.dedup.delayed);
     dues.forget_below(list.first_offset);
+    let now_ms = view.moment().now_ms;
+    dues.index = DueIndex::new(Arc::clone(&resources.due_indexes), &state.due_blocks, now_ms);
     let ledgers = view.ledgers(list, move |listed| listed.end() >= from).await?;
     for listed in &ledgers {
         // A ledger that ends where the snapshot does may hold grants and markers from after it.
@@ -159,6 +168,7 @@ async fn replay(view: &View, list: &List, state: &LogState) -> Result<Replayed, 
             next = next.max(batch.end());
             bytes += batch.payload.len() as u64;
             dues::of(&batch.header, batch.payload.len()).into_iter().for_each(|due| dues.note(due));
+            due_blocks::note(&dues.index, &batch, now_ms);
             let control = batch.header.control.as_ref().and_then(|control| control.kind.as_ref());
             if let Some(Kind::Grant(grant)) = control {
                 window.replay_grant(grant, batch.header.publish_time_ms);

@@ -7,7 +7,10 @@ use std::sync::{
 
 use geminga_ledger::LedgerClient;
 use geminga_metadata::{IdBlocks, SharedStore, keys};
-use geminga_proto::ids::{LedgerId, generation_base_64};
+use geminga_proto::{
+    due_index::DueIndexBudget,
+    ids::{LedgerId, generation_base_64},
+};
 use geminga_runtime::{budget::ByteBudget, clock::SharedClock, random::Random, tasks::Tasks};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -75,6 +78,7 @@ pub(crate) struct Resources {
     pub(crate) time: Timekeeper,
     /// Each segment that takes a part of `due_times_bytes` holds a clone.
     pub(crate) due_times_users: Arc<()>,
+    pub(crate) due_indexes: Arc<DueIndexBudget>,
     /// One compaction at a time.
     compaction: Arc<Semaphore>,
     /// Published and read so far, bytes; it wraps.
@@ -112,6 +116,7 @@ impl Resources {
             chapters: Lru::new(CHAPTERS_BYTES),
             time: Timekeeper::new(clock, config.clock_proven),
             due_times_users: Arc::default(),
+            due_indexes: DueIndexBudget::new(config.due_times_bytes / 2),
             compaction: Arc::new(Semaphore::new(1)),
             traffic: AtomicU64::new(0),
             client,

@@ -1,4 +1,4 @@
-//! The timers of all subscriptions share one budget.
+//! The timers of all subscriptions share one budget, and a load leaves distant messages in storage.
 
 use std::time::UNIX_EPOCH;
 
@@ -68,4 +68,24 @@ async fn distant_messages_of_many_subscriptions_stay_within_one_budget_also_afte
     let mut after = consumers(&client).await;
     pass_a_near_message(&client, &mut after).await;
     assert!(within.contains(&cluster.metric(MEMORY)), "{}", cluster.metric(MEMORY));
+}
+
+#[tokio::test]
+async fn after_a_crash_due_messages_arrive_without_a_read_of_the_distant_ones_before_them() {
+    let mut cluster = Cluster::start_with(|_| {}).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    drop(consumers(&client).await);
+    for _ in 0..50 {
+        publish_batch(&client, delayed(&[DAY_MS; 2_000])).await;
+    }
+    cluster.kill().await;
+    cluster.start_broker(|_| {}).await;
+    let client = cluster.client().await;
+    let read_batches = || cluster.metric("geminga_managed_ledger_cache_misses_total");
+    let before = read_batches();
+    let mut after = consumers(&client).await;
+    pass_a_near_message(&client, &mut after).await;
+    // Each of the four subscriptions would read all 50.
+    assert!(read_batches() - before < 20, "{}", read_batches() - before);
 }

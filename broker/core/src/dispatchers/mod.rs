@@ -38,7 +38,7 @@ use crate::{
     errors::Refusal,
     listener::{Life, Outbox},
 };
-use geminga_dispatcher::{Blocker, DueIndex, Redelivery};
+use geminga_dispatcher::{Blocker, Redelivery};
 pub(crate) use timer_budget::{TimerBudget, TimerShare};
 pub use wanted::offset_ranges;
 pub(crate) use wanted::{SettleWanted, TxnAck, policy, rules, runs};
@@ -242,7 +242,6 @@ struct Entry {
 /// The dispatchers of one segment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dispatchers {
-    pub due_index: DueIndex,
     entries: Arc<Mutex<BTreeMap<SubscriptionId, Entry>>>,
     external_consumers: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
     /// These outlive the dispatchers.

@@ -48,9 +48,7 @@ impl<B: Batch> Core<B> {
     /// An estimate of the memory of timers and deferred messages.
     #[must_use]
     pub fn timer_bytes(&self) -> u64 {
-        TIMER_BYTES * self.timers_in_use()
-            + self.offsets.deferred().bytes()
-            + self.timers.index_bytes()
+        TIMER_BYTES * self.timers_in_use() + self.offsets.deferred().bytes()
     }
 
     /// Whether other tasks should run before the next read. Delayed messages use no credit, so nothing else interrupts their reads.
@@ -167,6 +165,7 @@ impl<B: Batch> Core<B> {
         }
         if !runs.is_empty() {
             self.come_due();
+            self.index_neighbours([batch.base(), batch.end() - 1]);
         }
         if self.terms.is_shared() && batch.has_delays() {
             self.reading.timed_mut().offer(batch, self.terms.now(), &self.offsets);

@@ -22,8 +22,8 @@ impl<B: Batch> Core<B> {
             if self.waits_for_parent() {
                 return None;
             }
+            self.pass_distant();
             if !self.offsets.deferred().offsets().is_empty() {
-                self.pass_distant();
                 self.take_up_cached();
             }
             let before = (self.offsets.frontier(), self.offsets.dropped());

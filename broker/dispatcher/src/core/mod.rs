@@ -218,7 +218,6 @@ impl<B: Batch> Core<B> {
         if let Some(action) = self.out.next() {
             return Some(action);
         }
-        self.choose_due_index();
         self.shed_timers();
         self.retry_records();
         self.record_decision();

@@ -1,9 +1,6 @@
 //! Plans the reads that consumers need, within their credit, and handles the results.
 
-use super::{
-    Action, Batch, Core, Kind, ReadOf, State,
-    parts::{READ_AHEAD_MS, TURN_MESSAGES},
-};
+use super::{Action, Batch, Core, Kind, ReadOf, State, parts::READ_AHEAD_MS};
 use crate::RangeSet;
 
 /// The most runs that one read for redeliveries and timers looks for.
@@ -51,7 +48,7 @@ impl<B: Batch> Core<B> {
         if self.reading.skip_to(next) >= end.min(self.fresh_until()) {
             return None;
         }
-        let messages_max = if self.timers.are_expected() { TURN_MESSAGES } else { u64::MAX };
+        let messages_max = self.fresh_messages_max(next);
         self.reading.read_fresh(self.wanted(), (messages_max, bytes_max), generation)
     }
 

@@ -88,11 +88,16 @@ impl<B: Batch> Core<B> {
     }
 
     pub(super) fn come_due(&mut self) {
-        while let Some((start, end, State::Waiting { attempt, .. })) =
+        let mut delayed = Vec::new();
+        while let Some((start, end, State::Waiting { attempt, given, .. })) =
             self.offsets.first_due(self.terms.now())
         {
             self.put(start, end, Some(State::Ready { attempt }));
+            if given {
+                delayed.extend([start, end - 1]);
+            }
         }
+        self.index_neighbours(delayed);
     }
 
     fn expire_leases(&mut self) {

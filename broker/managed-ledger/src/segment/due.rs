@@ -2,6 +2,7 @@
 //! so it comes from the cursor and needs no dispatcher.
 
 use geminga_proto::{
+    due_index::DueIndex,
     ids::{Offset, SubscriptionId},
     offset_set::OffsetSet,
 };
@@ -23,8 +24,14 @@ pub struct DeliveryRules {
 }
 
 impl ManagedLedger {
+    /// The index of due times, which the segment's dispatchers use and keep current (L6).
+    #[must_use]
+    pub fn due_index(&self) -> &DueIndex {
+        &self.shared.due_index
+    }
+
     /// The number of unsettled messages that are deliverable or with a consumer; none without the cursor. Expired messages are
-    /// settled. A message that was not inspected since the load counts as due.
+    /// settled. A message that was not inspected since the load counts as due, unless the index of due times has it.
     #[boxed]
     pub async fn due_messages(&self, id: SubscriptionId, rules: DeliveryRules) -> Option<u64> {
         self.inspect_unsettled(id).await;

@@ -55,7 +55,7 @@ impl Expiry {
         let (resources, mut dues) = (&self.shared.resources, self.shared.dues.lock());
         self.due_times_user = dues.has_many_spans().then(|| Arc::clone(&resources.due_times_users));
         let users = Arc::strong_count(&resources.due_times_users) as u64 - 1;
-        dues.limit_spans(resources.config.due_times_bytes / users.max(1));
+        dues.limit_spans(resources.config.due_times_bytes / 2 / users.max(1));
     }
 
     /// Waits for the search to finish. Cancel-safe.
@@ -99,6 +99,14 @@ impl Owner {
         self.check_backlog();
     }
 
+    /// Drops the outdated part of the index of due times, and stores changes that no other record has taken along.
+    pub(super) fn maintain_due_index(&mut self) {
+        self.shared.due_index.shrink(self.shared.view.first_offset().0, self.shared.now_ms());
+        if self.shared.has_unsaved_due_times() && self.refusal_to_settle().is_none() {
+            self.replay.want();
+        }
+    }
+
     fn check_backlog(&mut self) {
         self.expiry.limit_due_times();
         self.settle_below_log_start();
@@ -111,14 +119,14 @@ impl Owner {
     /// Inspects the oldest messages of subscriptions whose consumer lag is unknown, up to the first one without a delay.
     pub(super) fn look_for_delays(&mut self, asked: Option<SubscriptionId>) {
         self.expiry.lag_unknown.extend(asked);
-        let end = self.shared.stable_offset();
+        let (end, now_ms) = (self.shared.stable_offset(), self.shared.now_ms());
         while self.expiry.search.is_none()
             && let Some(id) = self.expiry.lag_unknown.pop_first()
         {
             let unseen = {
                 let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
                 let open = cursors.get(&id).map(|cursor| {
-                    dues.maybe_due(cursor.settled_above(), cursor.offsets_below(end), 0)
+                    dues.maybe_due(cursor.settled_above(), cursor.offsets_below(end), now_ms)
                 });
                 open.and_then(|open| dues.oldest_ms(open, 0, |_| None).err())
             };

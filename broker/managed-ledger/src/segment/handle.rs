@@ -292,8 +292,8 @@ impl ManagedLedger {
     }
 
     /// Like [`Self::backlog_of`], for a subscription that honours delays: the age is that of the oldest due message, counted from
-    /// its due time. Also returns the number of messages that are not due. After a load the owner first has to read the
-    /// subscription's oldest messages; messages that it has not seen count as due.
+    /// its due time. Also returns the number of messages that are not due. After a load, messages that the index of due times
+    /// lacks count as due, and the owner reads the oldest of them.
     #[must_use]
     pub fn due_backlog_of(&self, subscription: SubscriptionId) -> Option<(Backlog, u64)> {
         let end = self.shared.end.borrow().0;
@@ -314,11 +314,11 @@ impl ManagedLedger {
         Some((Backlog { oldest_publish_ms, ..backlog }, not_due))
     }
 
-    /// The number of stored messages that are not due, of those that this owner has seen.
+    /// The number of stored messages that are not due, of those that this owner has seen or the index of due times has.
     #[must_use]
     pub fn not_due(&self) -> u64 {
-        let (stored, now_ms) = ((self.first_offset().0, u64::MAX), self.shared.now_ms());
-        self.shared.dues.lock().not_due([stored].into_iter(), now_ms)
+        let (stored, now_ms) = (self.first_offset().0..self.next_offset().0, self.shared.now_ms());
+        self.shared.dues.lock().not_due_of(&OffsetSet::default(), stored, now_ms)
     }
 
     /// The backlog from `from` to the end, for metrics: bytes and age are estimates.

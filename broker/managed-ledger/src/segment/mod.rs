@@ -57,6 +57,7 @@ use std::{
 
 use geminga_ledger::ensemble::Available;
 use geminga_proto::{
+    due_index::DueIndex,
     ids::{Epoch, LedgerId, Offset, SegmentId, SubscriptionId},
     storage::v1::SegmentSummary,
 };
@@ -137,6 +138,8 @@ pub(crate) struct Shared {
     recalls: Recalls,
     /// Delayed messages. If both locks are needed, this one is taken before `cursors`.
     dues: Mutex<Dues>,
+    /// The index in `dues`, without their lock.
+    due_index: DueIndex,
     /// The number of messages that the policy settled, by cursor.
     evicted: Mutex<BTreeMap<SubscriptionId, u64>>,
     lengths: lengths::Lengths,
@@ -285,6 +288,7 @@ pub(crate) fn start(
         cursors: Mutex::new(cursors),
         recalls: Recalls::new(recalled),
         dues: Mutex::default(),
+        due_index: loaded.dues.index.clone(),
         evicted: Mutex::default(),
         lengths: lengths::Lengths::default(),
         handovers: overdue::Handovers::default(),

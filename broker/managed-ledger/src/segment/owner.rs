@@ -397,6 +397,7 @@ impl Owner {
     fn check_ages_and_sizes(&mut self) {
         self.look_again();
         self.shared.view.expire_caches();
+        self.maintain_due_index();
         self.watch_backlog();
         self.look_for_log_start(false);
         self.publishing.note_ended_streams();

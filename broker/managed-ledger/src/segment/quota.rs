@@ -184,7 +184,7 @@ impl Owner {
                 true => cursor.backlog(end),
                 false => own().map(|(first, end)| end - first).sum(),
             };
-            let at_most = messages - dues.not_due(own(), now.now_ms);
+            let at_most = messages.saturating_sub(dues.not_due(own(), now.now_ms));
             let at_least = at_most.saturating_sub(dues.unseen_in(own()));
             let is_too_much = |most: u64| all.part(at_most).bytes > most;
             if at_least < at_most && policy.backlog_quota_bytes.is_some_and(is_too_much) {

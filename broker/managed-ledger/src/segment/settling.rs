@@ -10,6 +10,8 @@ use std::{
 
 use geminga_ledger::LedgerWriter;
 use geminga_proto::{
+    DUE_INDEX_SINCE,
+    due_index::DueIndex,
     ids::{EntryId, Offset, SubscriptionId},
     storage::v1::{DedupSnapshot, DueStart, PendingAck, Recalled, cursor_record::Record},
 };
@@ -19,6 +21,7 @@ use super::{CursorChange, Shared, lane::Lane, publishing::Answer};
 use crate::{
     cursor::{Bounds, Cursor, CursorError, Decided, LOST_DECISIONS},
     cursor_log::LogState,
+    due_blocks::UNSAVED_BLOCKS_MAX,
     error::SettleError,
     recalls,
     types::{LeaseRecord, Settlement, Start},
@@ -39,6 +42,17 @@ impl Shared {
         let level = self.resources.feature_level.load(Ordering::Relaxed);
         let holes_max = self.config().holes_max;
         if level >= MANY_HOLES_SINCE { holes_max } else { holes_max.min(HOLES_MAX_BEFORE) }
+    }
+
+    /// The index of due times, if every version in the cluster reads its records (U2).
+    fn due_index_to_store(&self) -> Option<&DueIndex> {
+        let level = self.resources.feature_level.load(Ordering::Relaxed);
+        (level >= DUE_INDEX_SINCE).then_some(&self.due_index)
+    }
+
+    /// Whether that index has changed enough for a write of its own.
+    pub(super) fn has_unsaved_due_times(&self) -> bool {
+        self.due_index_to_store().is_some_and(|index| index.unsaved() >= UNSAVED_BLOCKS_MAX)
     }
 }
 
@@ -170,7 +184,15 @@ impl Settling {
         let view = &self.shared.view;
         let recalled =
             self.shared.recalls.keep_from(view.kept_from().min(view.first_offset_with_view()));
-        LogState { cursors: self.shared.cursors.lock().clone(), recalled, dedup, lost: 0 }
+        let index = self.shared.due_index_to_store();
+        let due_blocks = index.map(|index| index.blocks(self.shared.now_ms())).unwrap_or_default();
+        LogState {
+            cursors: self.shared.cursors.lock().clone(),
+            recalled,
+            due_blocks,
+            dedup,
+            lost: 0,
+        }
     }
 
     /// The first offset that some cursor has not settled, including a cursor that is about to be created, a seek in progress and

@@ -121,6 +121,8 @@ impl ManagedLedger {
         let mut state = state.await.map_err(|_| TierError::Fenced)?;
         // A position in a ledger is meaningless once the bookies are gone.
         (state.dedup.ledger, state.dedup.entries) = (0, 0);
+        // They may be about offsets that a restored log gives to other messages.
+        state.due_blocks.clear();
         let written = copies.write(cold, *segment, *epoch, state).await;
         Ok(written?)
     }

@@ -4,7 +4,9 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use geminga_metadata::{Compare, Op, StoreError, Txn, keys};
-use geminga_proto::{SUMMARIES_SINCE, policies::TIME_MAX_MS, storage::v1::SegmentSummary};
+use geminga_proto::{
+    SUMMARIES_SINCE, offset_set::OffsetSet, policies::TIME_MAX_MS, storage::v1::SegmentSummary,
+};
 use geminga_runtime::boxed;
 use tokio::sync::oneshot;
 
@@ -108,8 +110,9 @@ impl Owner {
 
     /// The delayed messages from the slowest cursor on.
     fn not_due_at(&self, now: Moment) -> u64 {
-        let backlog = self.settling.slowest_cursor().map(|slowest| (slowest.0, u64::MAX));
-        self.shared.dues.lock().not_due(backlog.into_iter(), now.now_ms)
+        let end = self.shared.end.borrow().0;
+        let backlog = self.settling.slowest_cursor().map_or(end, |slowest| slowest.0)..end;
+        self.shared.dues.lock().not_due_of(&OffsetSet::default(), backlog, now.now_ms)
     }
 
     /// For a closed segment. A later moment never turns a yes into a no.

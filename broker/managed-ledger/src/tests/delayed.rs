@@ -1,7 +1,9 @@
-//! Recalls (L12), and cursors that begin with the delayed messages that are not due (C8).
+//! Recalls (L12), the stored index of due times (L6), and cursors that begin with the delayed messages that are not due (C8).
+
+use std::sync::atomic::Ordering;
 
 use geminga_ledger::bookie_rpc::memory::AddMode;
-use geminga_proto::ids::SubscriptionId;
+use geminga_proto::{DUE_INDEX_SINCE, ids::SubscriptionId};
 use geminga_runtime::clock::Clock;
 
 use super::{harness::*, limits::mixed};
@@ -167,4 +169,58 @@ async fn a_recall_is_decided_before_its_record_is_written_and_a_late_one_has_no_
     let log = world.node().load().await;
     assert_eq!(log.recall(offset(1), due_ms).await, Ok(()), "a repeat learns the outcome");
     assert_eq!(log.recalls().within(0, 9), [(1, 2)]);
+}
+
+/// A node whose loads replay nothing.
+fn node_at(world: &World, level: u32) -> Node {
+    let node = world.node_with(|config| config.dedup_snapshot_bytes = 1);
+    node.ledgers.feature_level().store(level, Ordering::Relaxed);
+    node
+}
+
+/// A message without a delay, and 20,000 that are due in an hour.
+async fn fill_with_delays(world: &World, log: &ManagedLedger) {
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    let mut producer = Producer::named(log, "p", 1).await;
+    log.publish(mixed(world, &mut producer, &[0])).await.expect("stored");
+    for _ in 0..20 {
+        log.publish(mixed(world, &mut producer, &[HOUR_MS; 1_000])).await.expect("stored");
+    }
+    pass(1.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_messages_behind_a_due_one_are_no_lag_right_after_a_crash_a_takeover_and_a_close() {
+    let world = World::new().await;
+    let not_due = |log: &ManagedLedger| log.due_backlog_of(SUB).expect("there").1;
+    let node = node_at(&world, DUE_INDEX_SINCE);
+    let log = node.load().await;
+    fill_with_delays(&world, &log).await;
+    node.kill();
+    let log = node_at(&world, DUE_INDEX_SINCE).load().await;
+    assert_eq!(not_due(&log), 20_000);
+    // It begins a ledger with a snapshot.
+    log.settle(SUB, Settlement::Accept(vec![(offset(7), offset(7))])).await.expect("settled");
+    let log = node_at(&world, DUE_INDEX_SINCE).load().await;
+    assert_eq!(not_due(&log), 19_999);
+    let idle_for = log.unload().await.expect("closed").maintenance_in.expect("they come due");
+    assert!((3_500..=3_600).contains(&idle_for.as_secs()), "{idle_for:?}");
+    let log = node_at(&world, DUE_INDEX_SINCE).load().await;
+    assert_eq!(not_due(&log), 19_999);
+    pass(3_700.0).await;
+    assert_eq!((not_due(&log), log.due_index().bytes()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_index_of_due_times_is_stored_only_once_the_feature_level_allows_it() {
+    for (level, not_due) in [(DUE_INDEX_SINCE - 1, 0), (DUE_INDEX_SINCE, 20_000)] {
+        let world = World::new().await;
+        let node = node_at(&world, DUE_INDEX_SINCE - 1);
+        let log = node.load().await;
+        fill_with_delays(&world, &log).await;
+        node.ledgers.feature_level().store(level, Ordering::Relaxed);
+        pass(30.0).await;
+        node.kill();
+        assert_eq!(node_at(&world, level).load().await.not_due(), not_due);
+    }
 }

@@ -214,7 +214,7 @@ impl Dispatcher {
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits(limits), owner, restored, (end, now));
         core.on_window(true);
-        core.on_due_index(segment.dispatchers().due_index.clone());
+        core.on_due_index(ledger.due_index().clone());
         if segment.split().is_some() {
             core.on_parent(ledger.is_barrier_open(subscription.id));
         }

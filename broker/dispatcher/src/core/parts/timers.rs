@@ -1,6 +1,6 @@
 //! A subscription's limit on timers in memory, and its work on delayed messages since the last break.
 
-use crate::DueIndex;
+use geminga_proto::{due_index::DueIndex, offset_set::OffsetSet};
 
 /// The estimated memory of a timer with its index entries, before or after it has fired.
 pub const TIMER_BYTES: u64 = 200;
@@ -10,9 +10,9 @@ pub(crate) const TURN_MESSAGES: u64 = 8_192;
 #[derive(Debug)]
 pub(crate) struct Timers {
     share: u64,
-    index: DueIndex,
-    /// The timers of the share whose memory the index has.
-    lent: u64,
+    pub(crate) index: DueIndex,
+    /// The delayed chunks that were read, which stay out of the index.
+    pub(crate) chunks: OffsetSet,
     /// A batch had delayed messages, so more are likely to follow.
     are_expected: bool,
     /// Messages of such batches that were read since the last break.
@@ -29,7 +29,7 @@ impl Timers {
         Self {
             share,
             index: DueIndex::default(),
-            lent: 0,
+            chunks: OffsetSet::default(),
             examined: 0,
             are_expected: false,
             read: 0,
@@ -40,39 +40,11 @@ impl Timers {
 
     /// At least one, so that deferred messages that are due can always be read.
     pub(crate) fn max(&self) -> u64 {
-        self.share.saturating_sub(self.lent).max(1)
-    }
-
-    pub(crate) fn share(&self) -> u64 {
-        self.share
+        self.share.max(1)
     }
 
     pub(crate) fn set_share(&mut self, share: u64) {
         self.share = share;
-    }
-
-    pub(crate) fn set_index(&mut self, index: DueIndex) {
-        self.use_index(false);
-        self.index = index;
-    }
-
-    /// Lends half of the share to the index, or takes it back.
-    pub(crate) fn use_index(&mut self, is_used: bool) {
-        let lent = if is_used { self.share / 2 } else { 0 };
-        if lent != self.lent {
-            self.index.lend(self.lent * TIMER_BYTES, lent * TIMER_BYTES);
-            self.lent = lent;
-        }
-    }
-
-    /// The index, while this subscription uses it.
-    pub(crate) fn index(&self) -> Option<&DueIndex> {
-        (self.lent > 0).then_some(&self.index)
-    }
-
-    /// This subscription's part of the index's memory.
-    pub(crate) fn index_bytes(&self) -> u64 {
-        self.index().map_or(0, |index| index.used_of(self.lent * TIMER_BYTES))
     }
 
     /// Whether more may be examined without a read. Only a read lets other tasks run.
@@ -81,6 +53,7 @@ impl Timers {
     }
 
     pub(crate) fn note_examined(&mut self, count: u64) {
+        self.are_expected = true;
         self.examined += count;
     }
 
@@ -119,11 +92,5 @@ impl Timers {
             (self.read, self.examined) = (0, 0);
         }
         is_due
-    }
-}
-
-impl Drop for Timers {
-    fn drop(&mut self) {
-        self.use_index(false);
     }
 }

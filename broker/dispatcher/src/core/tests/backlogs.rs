@@ -1,10 +1,14 @@
 //! The reads and the memory that very many delayed or waiting messages cost.
 
-use geminga_proto::offset_set::OffsetSet;
+use std::collections::BTreeMap;
+
+use geminga_proto::{
+    due_index::{BLOCK_OFFSETS, DueBlock, DueIndex, DueIndexBudget, NEAR_MS, PAGE_OFFSETS},
+    offset_set::OffsetSet,
+};
 use proptest::prelude::*;
 
 use super::*;
-use crate::DueIndex;
 
 const MANY: u64 = 1 << 40;
 const DAY_MS: u64 = 86_400_000;
@@ -15,6 +19,10 @@ struct RandomLog {
     end: u64,
     batch_messages: u64,
     spread_ms: u64,
+    /// A third of the messages is due within a minute instead, and another third has no delay.
+    is_mixed: bool,
+    /// No message from this offset on has a delay.
+    plain_from: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -28,9 +36,30 @@ fn random(offset: u64) -> u64 {
     mix(mix(offset + 1)) >> 16
 }
 
+fn index_of(stored: &BTreeMap<u64, DueBlock>, now_ms: u64) -> DueIndex {
+    DueIndex::new(DueIndexBudget::new(MANY), stored, now_ms)
+}
+
 impl RandomLog {
+    fn new(end: u64, batch_messages: u64, spread_ms: u64) -> Self {
+        Self { end, batch_messages, spread_ms, is_mixed: false, plain_from: end }
+    }
+
     fn due_of(self, offset: u64) -> u64 {
-        random(offset).checked_rem(self.spread_ms).unwrap_or(0)
+        let spread_ms = match offset % 3 {
+            _ if offset >= self.plain_from => 0,
+            0 if self.is_mixed => 0,
+            1 if self.is_mixed => 60_000,
+            _ => self.spread_ms,
+        };
+        random(offset).checked_rem(spread_ms).unwrap_or(0)
+    }
+
+    /// The index after all messages were published at time 0.
+    fn published_index(self) -> DueIndex {
+        let index = index_of(&BTreeMap::new(), 0);
+        index.note((0..self.end).map(|at| (at, self.due_of(at))), NEAR_MS);
+        index
     }
 
     fn due_by(self, time_ms: u64) -> OffsetSet {
@@ -142,8 +171,8 @@ fn run_until(all: &mut [Subscriber], until_ms: u64, late_ms: u64) -> u64 {
 
 /// Loads 20 subscriptions on the 15th of 30 days, when they have the most ack holes, and runs them for some time.
 fn restart_halfway(messages: u64, run_ms: u64) {
-    let log = RandomLog { end: messages, batch_messages: 16, spread_ms: 30 * DAY_MS };
-    let (now_ms, index, timers) = (15 * DAY_MS, DueIndex::default(), messages / 1_000);
+    let log = RandomLog::new(messages, 16, 30 * DAY_MS);
+    let (now_ms, index, timers) = (15 * DAY_MS, index_of(&BTreeMap::new(), 0), messages / 1_000);
     let settled = log.due_by(now_ms);
     let subscribe = |kind| {
         let mut one = Subscriber::new(kind, log, settled.clone(), now_ms);
@@ -178,9 +207,54 @@ fn ten_million_delayed_messages_on_twenty_subscriptions() {
     restart_halfway(10_000_000, DAY_MS / 24);
 }
 
+/// Consumes for a day, and loads the stored index ten minutes later, behind a new message without a delay. Returns the messages
+/// that are read then, and those that are delivered.
+fn reads_after_load(kind: Kind, log: RandomLog, timers: u64) -> (u64, u64) {
+    let subscribe = |log: RandomLog, settled: OffsetSet, now_ms: u64, index: DueIndex| {
+        let mut one = Subscriber::new(kind, log, settled, now_ms);
+        one.core.on_due_index(index);
+        one.core.on_timers_max(timers);
+        one
+    };
+    let index = log.published_index();
+    let mut before = subscribe(log, OffsetSet::default(), 1, index.clone());
+    for now_ms in [1, 20_000, 40_000, 70_000, DAY_MS / 2, DAY_MS] {
+        before.core.on_time(now_ms);
+        before.take();
+    }
+    let (longer, now_ms) = (RandomLog { end: log.end + 1, ..log }, DAY_MS + 600_000);
+    let (mut acked, loaded) =
+        (log.due_by(DAY_MS), index_of(&index.take_unsaved(usize::MAX), now_ms));
+    let mut after = subscribe(longer, acked.clone(), now_ms, loaded);
+    let given = after.take();
+    acked.extend(given.iter().map(|at| (*at, at + 1)));
+    assert!(acked == longer.due_by(now_ms), "all that is due, and nothing else");
+    (after.read_messages, given.len() as u64)
+}
+
+#[test]
+fn a_load_reads_a_block_for_each_due_message_however_many_are_distant() {
+    for (kind, messages, batch_messages, is_mixed, timers) in [
+        (Kind::Shared, 20_000, 16, false, 100),
+        (Kind::Shared, 400_000, 16, false, 100),
+        (Kind::KeyShared, 100_000, 16, false, MANY),
+        (Kind::Shared, 30_000, 1, true, MANY),
+        (Kind::Shared, 30_000, 4, true, 5_000),
+        (Kind::KeyShared, 30_000, 4, true, 100),
+    ] {
+        // About one message in five minutes, at each size.
+        let log = RandomLog::new(messages, batch_messages, messages * 300_000);
+        let (read, delivered) = reads_after_load(kind, RandomLog { is_mixed, ..log }, timers);
+        let counts = format!("{kind:?}, {messages} stored: {read} read for {delivered}");
+        println!("{counts}");
+        // The last page is always read.
+        assert!(read <= PAGE_OFFSETS + 2 * BLOCK_OFFSETS * delivered, "{counts}");
+    }
+}
+
 #[test]
 fn a_key_shared_subscription_without_free_timers_reads_a_message_less_than_twice_a_second() {
-    let log = RandomLog { end: 2_000, batch_messages: 4, spread_ms: 20_000 };
+    let log = RandomLog::new(2_000, 4, 20_000);
     let mut all = [Subscriber::new(Kind::KeyShared, log, OffsetSet::default(), 1)];
     all[0].core.on_timers_max(4);
     let at_once = all[0].take().len() as u64;
@@ -190,7 +264,7 @@ fn a_key_shared_subscription_without_free_timers_reads_a_message_less_than_twice
 
 /// Delivers a tenth of a backlog with ten priorities, a TTL and a limit on bytes.
 fn serve_backlog(messages: u64) {
-    let log = RandomLog { end: messages, batch_messages: 100, spread_ms: 0 };
+    let log = RandomLog::new(messages, 100, 0);
     let mut one = Subscriber::new(Kind::Shared, log, OffsetSet::default(), 1);
     let (ttl_ms, bytes_max) = (Some(DAY_MS), Some(MANY));
     one.core.on_rules(Rules { priority_max: 9, ttl_ms, bytes_max, ..Rules::default() });
@@ -221,13 +295,24 @@ proptest! {
     #[test]
     fn subscriptions_that_share_an_index_get_all_that_is_due_whenever_they_start_or_pause(
         batch_messages in 1u64..200,
-        turns in prop::collection::vec((0usize..3, 0u64..40, any::<bool>(), 0u32..18), 1..25),
+        (is_mixed, was_indexed) in any::<(bool, bool)>(),
+        turns in prop::collection::vec((0usize..3, 0u64..40, any::<bool>(), 0u32..18, 0u8..8), 1..25),
     ) {
-        let log = RandomLog { end: 9_000, batch_messages, spread_ms: 3_000_000 };
-        let (index, mut now_ms) = (DueIndex::default(), 1);
+        let log = RandomLog { is_mixed, ..RandomLog::new(9_000, batch_messages, 3_000_000) };
+        let (mut stored, mut now_ms) = (BTreeMap::new(), 1);
+        let mut index = if was_indexed { log.published_index() } else { index_of(&stored, 0) };
         let mut all: [(Option<Subscriber>, OffsetSet); 3] = Default::default();
-        for (who, timers, restarts, wait) in turns {
+        for (who, timers, restarts, wait, event) in turns {
             now_ms += 1 << wait;
+            match event {
+                // A crash, which loses the changes that were not stored.
+                0 => {
+                    index = index_of(&stored, now_ms);
+                    all.iter_mut().for_each(|one| one.0 = None);
+                }
+                1 => index.shrink(0, now_ms),
+                _ => stored.extend(index.take_unsaved(100)),
+            }
             let (one, acked) = &mut all[who];
             one.take_if(|_| restarts);
             let one = one.get_or_insert_with(|| {
@@ -244,6 +329,10 @@ proptest! {
             }
             let owed = log.due_by(if who == 0 { now_ms } else { now_ms.saturating_sub(1_000) });
             prop_assert!(owed.iter().all(|run| acked.next_outside(run.0) >= run.1));
+            for (number, block) in index.blocks(0) {
+                let mut bits = (0..BLOCK_OFFSETS).filter(|bit| (block.offsets >> bit) & 1 == 1);
+                prop_assert!(bits.all(|bit| log.due_of(number * BLOCK_OFFSETS + bit) >= block.due_ms));
+            }
             let explained: u64 = one.core.explain().held.iter().map(|held| held.messages).sum();
             prop_assert_eq!(explained, log.end - acked.len());
         }

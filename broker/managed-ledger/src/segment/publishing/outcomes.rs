@@ -10,6 +10,7 @@ use geminga_proto::{
 
 use super::{super::lane::Appended, Answer, Item, Publishing, streams::Opening};
 use crate::{
+    due_blocks,
     dues::{self, Due},
     error::{ProducerError, PublishError},
     list::Counts,
@@ -136,9 +137,10 @@ impl Publishing {
         metrics.appends.inc();
         metrics.append_duration.observe((self.lane.now() - batch.taken_at).as_secs_f64());
         let publish_time_ms = Some(batch.header.publish_time_ms);
+        let stored =
+            StoredBatch { base_offset: base, header: batch.header, payload: batch.payload };
+        due_blocks::note(&self.shared.due_index, &stored, stored.header.publish_time_ms);
         if keep {
-            let stored =
-                StoredBatch { base_offset: base, header: batch.header, payload: batch.payload };
             self.shared.view.keep_at_tail(stored);
         }
         let stored = Stored { base_offset: Some(base), count, duplicate: false, publish_time_ms };

@@ -15,6 +15,7 @@ use super::{Resolved, Settling, Waiting};
 use crate::{
     cursor::{self, Cursor, Decided},
     cursor_log,
+    due_blocks::{self, RECORD_BLOCKS_MAX},
     error::SettleError,
     recalls,
 };
@@ -120,6 +121,10 @@ impl Settling {
             return true;
         }
         self.restate_cursors(&mut records);
+        if let Some(index) = self.shared.due_index_to_store() {
+            let changed = due_blocks::records(index.take_unsaved(RECORD_BLOCKS_MAX));
+            records.extend(changed.map(Record::DueBlocks));
+        }
         let changes = self.take_changes(&mut records);
         if !records.is_empty() || !changes.is_empty() {
             let entry = cursor_log::encode(records);

@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use geminga_proto::offset_set::OffsetSet;
-
-use crate::due_index::PAGE_OFFSETS;
+use geminga_proto::{due_index::PAGE_OFFSETS, offset_set::OffsetSet};
 
 /// The estimated memory of a page's timer.
 const PAGE_BYTES: u64 = 64;
@@ -150,9 +148,24 @@ impl Deferred {
         let first = self.offsets.iter().find_map(|(start, end)| {
             Some(self.to_read.next_outside(start)).filter(|first| *first < end)
         })?;
-        let page = first / PAGE_OFFSETS;
+        Some((first, self.page_due_ms(first)))
+    }
+
+    fn page_due_ms(&self, offset: u64) -> u64 {
+        let page = offset / PAGE_OFFSETS;
         let times = [false, true].map(|is_urgent| self.pages.get(&PageTimer { page, is_urgent }));
-        Some((first, times.into_iter().flatten().map(|times| times.1).min().unwrap_or(0)))
+        times.into_iter().flatten().map(|times| times.1).min().unwrap_or(0)
+    }
+
+    /// The runs in this part of a page that wait for its timer, each with a time before which it is not due.
+    pub(crate) fn waiting(
+        &self,
+        start: u64,
+        end: u64,
+    ) -> impl Iterator<Item = (u64, u64, u64)> + '_ {
+        let due_ms = self.page_due_ms(start);
+        let runs = self.to_read.gaps(start, end).flat_map(|gap| self.offsets.within(gap.0, gap.1));
+        runs.map(move |run| (run.0, run.1, due_ms))
     }
 
     /// The first offset of the next read: the lowest, or else the next one of the sweep.

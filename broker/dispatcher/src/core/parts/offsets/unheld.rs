@@ -63,6 +63,11 @@ impl Offsets {
         self.settled.gaps(from, until)
     }
 
+    /// The same for the 64 offsets from `from` on, as bits.
+    pub(crate) fn unsettled_word(&self, from: u64) -> u64 {
+        !self.settled.word(from)
+    }
+
     /// Advances the frontier past offsets that are settled or dropped.
     pub(crate) fn skip_dropped(&mut self) {
         self.skip_settled();
