@@ -2,13 +2,16 @@
 
 use std::time::UNIX_EPOCH;
 
-use geminga_proto::v1::{OpenConsume, SubscriptionType};
+use geminga_proto::{
+    admin::v1::CancelDelayedRequest,
+    v1::{HeldBy, OpenConsume, SubscriptionType},
+};
 
 use crate::{
     harness::{Client, Cluster, Consumer, SHORT_DEADLINE_MS, eventually},
     types::{
-        TOPIC, accept, delays::delayed, delivery, offsets, open, publish_batch, reopened, settings,
-        settle,
+        TOPIC, accept, delays::delayed, delivery, explain, held, offsets, one, open, publish,
+        publish_batch, release, reopened, settings, settle,
     },
 };
 
@@ -88,4 +91,33 @@ async fn after_a_crash_due_messages_arrive_without_a_read_of_the_distant_ones_be
     pass_a_near_message(&client, &mut after).await;
     // Each of the four subscriptions would read all 50.
     assert!(read_batches() - before < 20, "{}", read_batches() - before);
+}
+
+#[tokio::test]
+async fn retries_keep_to_the_budget_of_timers_and_are_charged_with_the_ack_holes() {
+    const SEGMENTS: &str = r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="segments"}"#;
+    // Of 64 timers, 56 are divided, and half of a share is for retries.
+    const RETRIES: u64 = 28;
+    let cluster = Cluster::start_with(|config| config.limits.timers_bytes_max = 64 * 200).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut consumer = reopened(&client, open("one", &settings(SubscriptionType::Shared))).await;
+    let idle_bytes = cluster.metric(SEGMENTS);
+    for _ in 0..RETRIES {
+        publish(&client, 2, 1).await;
+        let (good, bad) = (delivery(&mut consumer).await, delivery(&mut consumer).await);
+        settle(&mut consumer, accept(&good)).await.expect("settled");
+        settle(&mut consumer, release(&bad, true, Some(3_600_000))).await.expect("released");
+    }
+    publish(&client, 1, 1).await;
+    eventually("it waits", async || held(&explain(&client).await, HeldBy::HolesLimit) == 1).await;
+    eventually("they are charged", async || cluster.metric(SEGMENTS) > idle_bytes).await;
+    let cancel = CancelDelayedRequest {
+        topic: TOPIC.into(),
+        subscription: "s".into(),
+        segment: 0,
+        ranges: one(1),
+    };
+    client.admin().cancel_delayed(cancel).await.expect("cancelled");
+    assert_eq!(offsets(&delivery(&mut consumer).await), [2 * RETRIES]);
 }

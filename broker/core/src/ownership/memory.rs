@@ -1,7 +1,14 @@
 //! Charges loaded segments and their dispatchers to tenants. While that memory is full, the loads of the largest tenants wait for idle
 //! segments to be unloaded. No load is refused, since what a broker has accepted it must serve.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use geminga_proto::names::TenantName;
 use geminga_runtime::watch;
@@ -43,6 +50,8 @@ struct TenantUsage {
 pub(crate) struct MemoryCharge {
     memory: SegmentMemory,
     tenant: TenantName,
+    /// Beyond [`CHARGE_BYTES`].
+    backlog_bytes: AtomicU64,
 }
 
 impl Usage {
@@ -108,7 +117,11 @@ impl SegmentMemory {
             usage.bytes += CHARGE_BYTES;
             usage.of(tenant).bytes += CHARGE_BYTES;
         });
-        MemoryCharge { memory: self.clone(), tenant: tenant.clone() }
+        MemoryCharge {
+            memory: self.clone(),
+            tenant: tenant.clone(),
+            backlog_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Whether a segment that nothing needs yet may be loaded.
@@ -148,8 +161,23 @@ impl SegmentMemory {
     }
 }
 
+impl MemoryCharge {
+    /// Sets the memory of a segment's ack holes, retries and due times.
+    pub(crate) fn set_backlog_bytes(&self, bytes: u64) {
+        let before = self.backlog_bytes.swap(bytes, Ordering::Relaxed);
+        if bytes != before {
+            self.memory.0.send_modify(|usage| {
+                usage.bytes = usage.bytes + bytes - before;
+                let own = usage.of(&self.tenant);
+                own.bytes = own.bytes + bytes - before;
+            });
+        }
+    }
+}
+
 impl Drop for MemoryCharge {
     fn drop(&mut self) {
+        self.set_backlog_bytes(0);
         self.memory.0.send_modify(|usage| {
             usage.bytes -= CHARGE_BYTES;
             let own = usage.of(&self.tenant);

@@ -15,12 +15,13 @@ use super::{
 use crate::{
     context::{Context, SharedContext},
     ownership::CHARGE_BYTES,
-    store_watch::pause_after_pass,
+    store_watch::{pause_after_pass, pause_after_sample},
 };
 
 /// A segment stays for this long after a request, however full the memory is.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 const UNLOADS_AT_ONCE: usize = 32;
+const CHARGE_EVERY: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
 pub(super) async fn run(shared: SharedContext) {
@@ -51,6 +52,18 @@ pub(super) async fn run(shared: SharedContext) {
     }
 }
 
+/// Keeps the charge for the memory that grows with each segment's backlog current. Runs until it is dropped.
+pub(super) async fn charge_backlogs(shared: SharedContext) {
+    loop {
+        for segment in shared.ownership.served() {
+            if let Some(memory) = &segment.memory {
+                memory.set_backlog_bytes(segment.ledger().backlog_memory_bytes());
+            }
+        }
+        sleep(pause_after_sample(CHARGE_EVERY, shared.ownership.segment_count())).await;
+    }
+}
+
 /// Also tells the waiting loads whether there are any.
 async fn candidates(context: &Context) -> Vec<Candidate> {
     let ownership = &context.ownership;
@@ -60,7 +73,8 @@ async fn candidates(context: &Context) -> Vec<Candidate> {
         consume_budget().await;
         let Some((segment, used_at)) = ownership.unheld(id) else { continue };
         let tenant = segment.topic().namespace().tenant().clone();
-        let bytes = CHARGE_BYTES * (1 + segment.dispatchers().count() as u64);
+        let bytes = CHARGE_BYTES * (1 + segment.dispatchers().count() as u64)
+            + segment.ledger().backlog_memory_bytes();
         *unheld.entry(tenant.clone()).or_default() += bytes;
         found.push(Candidate {
             id,

@@ -30,6 +30,7 @@ pub(crate) fn start(shared: &SharedContext, tasks: &Tasks) {
     if !shared.config.unload_after.is_zero() {
         tasks.spawn("segment eviction", evict::run(shared.clone()));
     }
+    tasks.spawn("backlog memory", evict::charge_backlogs(shared.clone()));
     for topics in [scan::Topics::WithTimers, scan::Topics::Others] {
         tasks.spawn("segment scan", scan::run(shared.clone(), topics));
     }

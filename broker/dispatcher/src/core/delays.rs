@@ -20,6 +20,17 @@ impl<B: Batch> Core<B> {
         self.timers.set_share(timers_max.min(self.terms.limits().parked_messages_max));
     }
 
+    /// The retries in memory: runs of messages, or single ones on a key-shared subscription.
+    #[must_use]
+    pub fn retries(&self) -> u64 {
+        self.offsets.retries()
+    }
+
+    /// Sets the number of [`Self::retries`] at which new messages wait, as they do at the limit of ack holes.
+    pub fn on_retries_max(&mut self, retries_max: u64) {
+        self.offsets.set_retries_max(retries_max);
+    }
+
     /// The timers in memory. One that has fired counts until its messages are delivered.
     #[must_use]
     pub fn timers_in_use(&self) -> u64 {
@@ -202,6 +213,9 @@ impl<B: Batch> Core<B> {
 
     /// The number of deferred messages that may become ready.
     fn capacity_for_deferred(&self) -> u64 {
+        if self.offsets.retries_are_full() {
+            return 0;
+        }
         // A consumer with credit looks past blocked keys as far as it does for fresh messages.
         if self.terms.by_key()
             && self.members.free().next().is_some()

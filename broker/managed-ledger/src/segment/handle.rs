@@ -209,6 +209,18 @@ impl ManagedLedger {
         Some((waiting, holes_max))
     }
 
+    /// An estimate of the memory that grows with the backlog: the index of due times, and each cursor's retries and ack holes. The
+    /// holes count twice, because a dispatcher has a copy.
+    #[must_use]
+    pub fn backlog_memory_bytes(&self) -> u64 {
+        const RETRY_BYTES: u64 = 96;
+        let of_cursor = |cursor: &Cursor| {
+            2 * cursor.settled_above().bytes() + RETRY_BYTES * cursor.pending_runs() as u64
+        };
+        let of_cursors: u64 = self.shared.cursors.lock().values().map(of_cursor).sum();
+        of_cursors + self.shared.due_index.bytes()
+    }
+
     /// The subscriptions that have a cursor here.
     #[must_use]
     pub fn subscriptions(&self) -> Vec<SubscriptionId> {

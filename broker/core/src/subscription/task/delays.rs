@@ -1,18 +1,20 @@
-//! Delayed messages: the memory for their timers and for those that are due soon, and the report that a type of subscription
-//! ignores delays.
+//! The memory for the timers of delayed messages and retries, and for messages that are due soon; the report that a type of
+//! subscription ignores delays.
 
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 
-use super::Dispatcher;
+use super::{Dispatcher, look_at_runs};
 use crate::{context::Context, dispatchers::TimerShare, ownership::Segment};
 
 /// Batches in memory for messages that are due soon, of one dispatcher, bytes.
 const TIMER_BYTES_MAX: u64 = 64 << 20;
 /// The timers that each dispatcher may have outside the broker's budget.
 const TIMERS_MIN: u64 = 16;
+/// A retry cannot be deferred, so retries may take only one in this many timers of a share.
+const TIMERS_PER_RETRY: u64 = 2;
 /// The interval at which a share of timers follows the demands of other dispatchers.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A smaller share does so only when its dispatcher wakes for another reason.
@@ -24,6 +26,8 @@ const SHED_TIMERS_MAX: u64 = 32_768;
 pub(super) struct Timers {
     share: TimerShare,
     ask_at: Instant,
+    /// New messages wait for a larger share, or for fewer retries.
+    is_full_of_retries: bool,
     memory: Gauge,
 }
 
@@ -32,12 +36,14 @@ impl Timers {
         Self {
             share: shared.timers.share(segment.topic().namespace().tenant().as_str()),
             ask_at: now,
+            is_full_of_retries: false,
             memory: shared.metrics.timers_memory.clone(),
         }
     }
 
     pub(super) fn next_time(&self) -> Option<Instant> {
-        (self.share.granted() >= WAKES_FROM_TIMERS).then_some(self.ask_at)
+        (self.share.granted() >= WAKES_FROM_TIMERS || self.is_full_of_retries)
+            .then_some(self.ask_at)
     }
 }
 
@@ -50,14 +56,25 @@ impl Drop for Timers {
 impl Dispatcher {
     /// Asks for a share of the broker's timers: at once when the demand has grown, and otherwise at intervals.
     pub(super) fn limit_timers(&mut self) {
-        let Some(wanted) = self.core.timers_wanted() else { return };
+        if self.timers.is_full_of_retries && self.timers.ask_at <= self.now {
+            // A policy may have settled them.
+            look_at_runs(&mut self.core, self.segment.ledger(), self.id);
+        }
+        let (for_delays, retries) = (self.core.timers_wanted(), self.core.retries());
+        if for_delays.is_none() && retries == 0 && self.timers.share.wanted() == 0 {
+            return;
+        }
+        let wanted = for_delays.unwrap_or(0).max(TIMERS_PER_RETRY * (retries + 1));
         let wanted = if wanted <= TIMERS_MIN { 0 } else { wanted.next_power_of_two() };
-        let Timers { share, ask_at, .. } = &mut self.timers;
+        let Timers { share, ask_at, is_full_of_retries, .. } = &mut self.timers;
         if wanted > share.wanted() || *ask_at <= self.now {
             share.ask(wanted, self.core.timers_in_use().saturating_sub(SHED_TIMERS_MAX));
             *ask_at = self.now + ASK_EVERY;
         }
-        self.core.on_timers_max(share.granted().max(TIMERS_MIN));
+        let granted = share.granted().max(TIMERS_MIN);
+        self.core.on_timers_max(granted);
+        self.core.on_retries_max(granted / TIMERS_PER_RETRY);
+        *is_full_of_retries = retries >= granted / TIMERS_PER_RETRY;
     }
 
     pub(super) fn count_timers(&mut self) {

@@ -139,7 +139,19 @@ impl Offsets {
             Kind::KeyShared => (self.timers() / 2).max(self.ready()),
             Kind::Exclusive | Kind::Failover => self.counts.parked,
         };
-        parked.max(self.cursor_pending_runs as u64) >= parked_max || self.cursor_is_full()
+        parked.max(self.cursor_pending_runs as u64) >= parked_max
+            || self.cursor_is_full()
+            || self.retries_are_full()
+    }
+
+    /// The runs whose attempts ended, or the paused messages where each has its key in memory.
+    pub(crate) fn retries(&self) -> u64 {
+        let with_key = if self.kind == Kind::KeyShared { self.counts.paused } else { 0 };
+        with_key.max(self.cursor_pending_runs as u64)
+    }
+
+    pub(crate) fn retries_are_full(&self) -> bool {
+        self.retries() >= self.retries_max
     }
 
     /// Whether the cursor has reached its limit of runs.

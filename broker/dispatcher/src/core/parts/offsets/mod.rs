@@ -58,6 +58,8 @@ pub(crate) struct Offsets {
     cursor_runs_max: usize,
     /// Runs of ended attempts that the cursor has.
     cursor_pending_runs: usize,
+    /// The limit on [`Self::retries`].
+    retries_max: u64,
 }
 
 /// The number of messages in each state.
@@ -71,6 +73,8 @@ struct Counts {
     unacked: u64,
     /// The number of messages, in any state, whose attempt is ending.
     ending: u64,
+    /// The parked messages that wait for the end of a pause.
+    paused: u64,
 }
 
 impl Counts {
@@ -135,6 +139,7 @@ impl Offsets {
             repeats: RunMap::default(),
             cursor_runs_max: usize::MAX,
             cursor_pending_runs: 0,
+            retries_max: u64::MAX,
         }
     }
 
@@ -144,6 +149,10 @@ impl Offsets {
 
     pub(crate) fn cursor_takes(&mut self, runs: usize) {
         self.cursor_runs_max = runs.max(1);
+    }
+
+    pub(crate) fn set_retries_max(&mut self, retries_max: u64) {
+        self.retries_max = retries_max.max(1);
     }
 
     pub(crate) fn cursor_has_pending(&mut self, runs: usize) {
@@ -233,6 +242,9 @@ impl Offsets {
 
     fn leave(&mut self, (start, end, old): StateRun) {
         *self.counts.of(old) -= end - start;
+        if matches!(old, State::Waiting { given: false, .. }) {
+            self.counts.paused -= end - start;
+        }
         if old.is_ending() {
             self.counts.ending -= end - start;
         }
@@ -253,6 +265,9 @@ impl Offsets {
 
     fn enter(&mut self, (start, end, new): StateRun, orphaned: bool) {
         *self.counts.of(new) += end - start;
+        if matches!(new, State::Waiting { given: false, .. }) {
+            self.counts.paused += end - start;
+        }
         if new.is_ending() {
             self.counts.ending += end - start;
         }
