@@ -19,6 +19,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/admin/v1/access.proto",
         "proto/geminga/admin/v1/console.proto",
         "proto/geminga/admin/v1/amqp.proto",
+        "proto/geminga/admin/v1/clients.proto",
+        "proto/geminga/admin/v1/disk_usage.proto",
         "proto/geminga/admin/v1/history.proto",
         "proto/geminga/internal/v1/segments.proto",
         "proto/geminga/internal/v1/kafka.proto",

@@ -15,11 +15,13 @@ mod archive;
 pub mod args;
 mod balance;
 mod check;
+mod clients;
 pub mod cluster;
 mod confirm;
 mod consume;
 mod context;
 pub mod credentials;
+mod disk_usage;
 mod doctor;
 pub mod exit;
 mod explain;
@@ -130,6 +132,11 @@ pub enum Command {
     Tls(tls::TlsCommand),
     /// Watch the message rates and backlogs of topics and subscriptions.
     Top(top::TopArgs),
+    /// List and disconnect the connected clients of all protocols.
+    #[command(subcommand, alias = "clients")]
+    Client(clients::ClientCommand),
+    /// Show disk usage by tenant and topic, and what keeps the messages.
+    Du(disk_usage::DiskUsageArgs),
     /// Manage saved server connections.
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -173,6 +180,8 @@ async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Principal(command) => Box::pin(access::principal(command, global)).await,
         Command::Tls(command) => tls::run(command, global),
         Command::Top(args) => Box::pin(top::run(args, global)).await,
+        Command::Client(command) => Box::pin(clients::run(command, global)).await,
+        Command::Du(args) => Box::pin(disk_usage::run(args, global)).await,
         Command::Context(command) => context::run(command, global),
         Command::Explain(args) => explain::run(&args, global.output),
     }

@@ -123,6 +123,7 @@ mod doctor;
 mod half_messages;
 mod history;
 mod transactions;
+mod usage;
 
 pub use cluster::TierWalk;
 

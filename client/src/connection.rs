@@ -534,6 +534,8 @@ fn endpoint(dialer: &Dialer) -> Endpoint {
     // The dialer has the addresses and does TLS; at an address with https tonic would begin its own.
     Endpoint::from_static("http://dialer")
         .origin(dialer.url().parse().expect("the address was parsed"))
+        .user_agent(concat!("geminga-rust/", env!("CARGO_PKG_VERSION")))
+        .expect("it is printable ASCII")
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(if dialer.is_owner() { KEEPALIVE } else { PING_AFTER })
         .keep_alive_timeout(KEEPALIVE)

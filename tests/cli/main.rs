@@ -25,4 +25,5 @@ mod size;
 mod survival;
 mod topics;
 mod transactions;
+mod usage;
 mod work;

@@ -71,6 +71,7 @@ impl Handshake<'_> {
             return Err(out_of_turn());
         };
         let library = library(&start.client_properties);
+        introduce(self.accepted, &start.client_properties);
         let (user, token, session) = match authenticate(self.accepted, &start).await {
             Ok(known) => known,
             Err(failure) if library.reads_refused_login => {
@@ -186,6 +187,11 @@ fn out_of_turn() -> End {
 /// Ends the connection without `connection.close`.
 fn refused(why: String) -> End {
     End::Lost(io::Error::new(io::ErrorKind::PermissionDenied, why))
+}
+
+fn introduce(accepted: &Accepted, properties: &Table) {
+    let text = |name: &str| properties.get(name).and_then(Value::as_str).unwrap_or_default();
+    accepted.introduce("amqp", [text("product"), text("version")], text("connection_name"));
 }
 
 fn library(properties: &Table) -> Library {

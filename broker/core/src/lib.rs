@@ -113,7 +113,7 @@ pub use self::{
         ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, RequestBudget, RequestKind,
         RequestMemory, Share,
     },
-    listener::{Inbound, OutboxStream, UnsentBytes},
+    listener::{Activity, Inbound, OutboxStream, UnsentBytes},
     metrics::Metrics,
     ownership::ExternalRead,
     relay::Steps,

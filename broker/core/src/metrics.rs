@@ -58,6 +58,7 @@ geminga_runtime::metrics! {
     pub struct Metrics {
         pub connections: Gauge = "geminga_broker_connections", "Open connections";
         pub connections_refused: Counter = "geminga_broker_connections_refused", "Connections refused because of a connection limit";
+        pub clients_disconnected: Counter = "geminga_broker_clients_disconnected", "Connections closed at an admin's request";
         /// `kind`: publish, consume, watch or tier.
         pub streams: Family<StreamKind, Gauge> = "geminga_broker_streams", "Open streams";
         pub refused: Family<RefusedFor, Counter> = "geminga_broker_refused", "Refused calls, batches and settles";

@@ -26,7 +26,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     admin::{describe, doctor, splits},
     catalog::State,
-    console::{preview_here, read_producers_here, take_off_here, unsettled_here},
+    console::{connected, preview_here, read_producers_here, take_off_here, unsettled_here},
     context::SharedContext,
     errors::Refusal,
     limits::Tenant,
@@ -275,6 +275,15 @@ impl Segments for SegmentsService {
         if request.get_ref().usage {
             let usage = Some(shared.services.totals.report.lock().clone());
             return Ok(Response::new(ReportReply { usage, ..ReportReply::default() }));
+        }
+        if let Some(query) = &request.get_ref().connected {
+            let answer = connected::answer(shared, query).await;
+            let connected = Some(answer.map_err(|refusal| shared.refused(refusal))?);
+            return Ok(Response::new(ReportReply { connected, ..ReportReply::default() }));
+        }
+        if request.get_ref().disk_usage {
+            let disk_usage = Some(tier::usage::of_loaded(shared).await);
+            return Ok(Response::new(ReportReply { disk_usage, ..ReportReply::default() }));
         }
         let of_load = shared.services.balancer.report(shared, request.get_ref()).await;
         match of_load.map_err(|refusal| shared.refused(refusal))? {

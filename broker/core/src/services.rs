@@ -4,8 +4,8 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    balancer, catalog, config::BrokerConfig, console, limits, metrics::Metrics, schemas, session,
-    subscription, transactions,
+    balancer, catalog, config::BrokerConfig, console, limits, listener, metrics::Metrics, schemas,
+    session, subscription, tier, transactions,
 };
 
 pub(crate) struct Services {
@@ -16,6 +16,8 @@ pub(crate) struct Services {
     pub inboxes: subscription::inboxes::Inboxes,
     pub give_backs: subscription::GiveBacks,
     pub clients: console::Clients,
+    pub connected: listener::ClientRegistry,
+    pub disk_usage: tier::usage::LastCount,
     pub snapshots: Arc<console::Snapshots>,
     pub tracker: console::Tracker,
     pub balancer: balancer::Balancer,
@@ -33,6 +35,8 @@ impl Services {
             inboxes: subscription::inboxes::Inboxes::new(config, metrics.inboxes.spilled.clone()),
             give_backs: subscription::GiveBacks::default(),
             clients: console::Clients::default(),
+            connected: listener::ClientRegistry::default(),
+            disk_usage: tier::usage::LastCount::default(),
             snapshots: Arc::new(console::Snapshots::new(tracker.clone())),
             tracker,
             balancer: balancer::Balancer::new(),

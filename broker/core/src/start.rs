@@ -304,6 +304,7 @@ impl Core {
         let server = tasks.child("server");
         let listeners = ListenerParts {
             open: OpenConnections::new(&limits),
+            clients: shared.services.connected.clone(),
             absences,
             outlasts_partitions: false,
             limits,

@@ -163,6 +163,9 @@ resources! {
     GET "/v1/console/actions" list_actions("geminga.admin.v1" ListActionsRequest) -> ListActionsResponse [];
     GET "/v1/console/topics" list_topic_activity("geminga.admin.v1" ListTopicActivityRequest) -> ListTopicActivityResponse [];
     GET "/v1/console/lag" list_lag("geminga.admin.v1" ListLagRequest) -> ListLagResponse [];
+    GET "/v1/console/clients" list_clients("geminga.admin.v1" ListClientsRequest) -> ListClientsResponse [];
+    POST "/v1/console/clients/disconnect" disconnect_client("geminga.admin.v1" DisconnectClientRequest) -> DisconnectClientResponse [];
+    GET "/v1/console/disk" list_disk_usage("geminga.admin.v1" ListDiskUsageRequest) -> ListDiskUsageResponse [];
     GET "/v1/console/memory" list_memory_usage("geminga.admin.v1" ListMemoryUsageRequest) -> ListMemoryUsageResponse [];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/search" search_messages("geminga.admin.v1" SearchMessagesRequest) -> SearchMessagesResponse [OF_TOPIC];
     POST "/v1/namespaces/{tenant}/{namespace}/search" find_messages("geminga.admin.v1" FindMessagesRequest) -> FindMessagesResponse [OF_NAMESPACE];

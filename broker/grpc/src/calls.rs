@@ -139,6 +139,11 @@ impl Calls {
             && request.version() == Version::HTTP_2
             && path.split('/').nth(1) == Some(self.foreign.service);
         let headers = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
+        if !is_foreign {
+            let agent = headers.get("user-agent").and_then(|value| value.to_str().ok());
+            let protocol = if is_grpc { "grpc" } else { "rest" };
+            accepted.introduce(protocol, [agent.unwrap_or_default(), ""], "");
+        }
         let session = match accepted.authenticate(Credentials::Headers(&headers)).await {
             Ok(session) => session,
             Err(refusal) if is_foreign => {

@@ -296,6 +296,9 @@ service! {
         diagnose(DiagnoseRequest) -> DiagnoseResponse;
         list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse;
         list_lag(ListLagRequest) -> ListLagResponse;
+        list_clients(ListClientsRequest) -> ListClientsResponse;
+        disconnect_client(DisconnectClientRequest) -> DisconnectClientResponse;
+        list_disk_usage(ListDiskUsageRequest) -> ListDiskUsageResponse;
         list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse;
         search_messages(SearchMessagesRequest) -> SearchMessagesResponse;
         find_messages(FindMessagesRequest) -> FindMessagesResponse;

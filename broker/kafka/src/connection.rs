@@ -10,7 +10,7 @@ use futures::{
 };
 use geminga_kafka_protocol::{
     Code, Kind, RequestHeader,
-    messages::{ApiVersion, ApiVersionsResponse, ProduceRequest},
+    messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, ProduceRequest},
     wire::Encoded,
 };
 use tokio::{
@@ -28,7 +28,7 @@ use super::{
     requests::{self, Answer},
     transactions,
 };
-use geminga_core::Accepted;
+use geminga_core::{Accepted, config::KAFKA};
 use geminga_runtime::metrics::Counted;
 
 /// Requests of a connection that wait for their answer.
@@ -220,11 +220,16 @@ impl Reading {
             };
         };
         self.kafka.metrics.request(kind);
+        self.accepted.introduce(KAFKA, [""; 2], &header.client_id);
         let malformed = move |why| {
             unreadable(format!("version {version} of {} cannot be read: {why}", kind.name()))
         };
         let answer = match kind {
             Kind::ApiVersions => {
+                let ApiVersionsRequest { client_software_name, client_software_version, .. } =
+                    kind.decode(body, version).unwrap_or_default();
+                let library = [client_software_name.as_str(), client_software_version.as_str()];
+                self.accepted.introduce(KAFKA, library, "");
                 let response = transactions::announce(&self.kafka, versions(Code::NONE));
                 return now(kind.encode(&response, version), Code::NONE);
             }

@@ -27,7 +27,7 @@ use super::{
     in_turns, records, relay,
     transactions::Added,
 };
-use geminga_core::{BatchRelay, Holder, Publisher, RelayedBatch, Routed, config::KAFKA};
+use geminga_core::{Activity, BatchRelay, Holder, Publisher, RelayedBatch, Routed, config::KAFKA};
 
 /// Older versions carry older formats of batches.
 const VERSION_MIN: i16 = 3;
@@ -213,6 +213,8 @@ impl Producing {
         let kept = Kept::of(topic);
         append::check_size(client, kept, &batch)?;
         let holder = append::holder_of(&client.namespace, transactional_id, &batch)?;
+        let messages = Batch::of(&batch).map_or(0, Batch::count).into();
+        client.session.note_activity(Activity::producer(&topic.name), messages, batch.len() as u64);
         match publisher.producer(KAFKA, segment).await? {
             Routed::Local(producer) => {
                 let (appending, pause) =

@@ -96,7 +96,8 @@ impl TierPolicy {
     }
 
     /// Whether nothing is trimmed before it is compacted, on a segment with this compaction horizon.
-    pub(crate) fn compacts_first(&self, compacted_to: Offset) -> bool {
+    #[must_use]
+    pub fn compacts_first(&self, compacted_to: Offset) -> bool {
         self.compact_after_bytes.is_some()
             || (self.compaction.holds_dirty && compacted_to > Offset(0))
     }

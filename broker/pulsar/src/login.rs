@@ -57,6 +57,7 @@ pub(crate) async fn greet(
     }
     pulsar.metrics.command(Kind::Connect);
     let connect: pb::Connect = frame.decode()?;
+    accepted.introduce("pulsar", [connect.client_version.as_str(), ""], "");
     let session = match admit(pulsar, &accepted, &connect).await {
         Ok(session) => session,
         Err(refusal) => {

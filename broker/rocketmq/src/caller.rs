@@ -39,6 +39,11 @@ impl Caller {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
+    pub(crate) fn introduce(&self) {
+        let library = [self.header("x-mq-language"), self.header("x-mq-client-version")];
+        self.session.introduce("rocketmq", library, self.header("x-mq-client-id"));
+    }
+
     pub(crate) fn id(&self) -> ClientId {
         ClientId::new(self.session.principal().as_str(), self.header("x-mq-client-id"))
     }

@@ -80,7 +80,9 @@ impl Service {
         self.0.metrics.request(call);
         let (headers, extensions, request) = request.into_parts();
         let session = self.0.core.session_of(&extensions);
-        (Caller { shared: Arc::clone(&self.0), session, headers }, request)
+        let caller = Caller { shared: Arc::clone(&self.0), session, headers };
+        caller.introduce();
+        (caller, request)
     }
 }
 

@@ -72,6 +72,9 @@ fn notes(segments: &[SegmentExplained]) -> Vec<String> {
             notes.push(format!("segment {number}: messages since it was loaded: {removed}"));
         }
     }
+    if segments.iter().flat_map(|segment| &segment.held).any(|held| !held.consumer.is_empty()) {
+        notes.push("for a consumer's address: geminga client ls --consumer NAME".to_owned());
+    }
     let ignored: u64 = segments.iter().map(|segment| segment.delays_ignored).sum();
     if ignored > 0 {
         notes.push(format!(

@@ -11,10 +11,11 @@ use geminga_proto::{
         DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest, DescribeLedgerRequest,
         DescribeMessageRequest, DescribeNamespaceRequest, DescribeSubscriptionRequest,
         DescribeTenantRequest, DescribeTopicRequest, DiagnoseRequest, DiscardDeadLettersRequest,
-        DrainBookieRequest, DrainBrokerRequest, GetPoliciesRequest, ListActionsRequest,
-        ListBookiesRequest, ListBrokersRequest, ListDeadLettersRequest, ListDelayedRequest,
-        ListGrantsRequest, ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest,
-        ListNamespacesRequest, ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
+        DisconnectClientRequest, DrainBookieRequest, DrainBrokerRequest, GetPoliciesRequest,
+        ListActionsRequest, ListBookiesRequest, ListBrokersRequest, ListClientsRequest,
+        ListDeadLettersRequest, ListDelayedRequest, ListDiskUsageRequest, ListGrantsRequest,
+        ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest,
+        ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
         ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
         PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest, ReplayDeadLettersRequest,
         RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest, SkipBarrierRequest,
@@ -398,6 +399,9 @@ macro_rules! own {
 
 own!(
     WhoAmIRequest,
+    ListClientsRequest,
+    DisconnectClientRequest, // finds the client; closing it is a `DisconnectClient`
+    ListDiskUsageRequest,
     ListActionsRequest,
     ListTopicActivityRequest,
     ListLagRequest,

@@ -18,7 +18,11 @@ use super::{
     snapshot::{LagRow, Snapshot, TOPICS_A_TURN, TopicRow},
     time_series::KEPT_MS,
 };
-use crate::{context::SharedContext, errors::Refusal, listener::Connection};
+use crate::{
+    context::{Context, SharedContext},
+    errors::Refusal,
+    listener::Connection,
+};
 
 const PAGE_SIZE: u64 = 100;
 const PAGE_SIZE_MAX: u64 = 500;
@@ -154,22 +158,32 @@ fn unknown_order(order: i32) -> Refusal {
     Refusal::request(format!("order {order} is unknown"))
 }
 
-/// The snapshot, and the scopes that the caller may describe. A caller with no such scope triggers no snapshot, and its connection
-/// is not marked as admitted.
+/// The scopes that the caller may describe. Without any, its connection is not marked as admitted.
+pub(crate) fn describable(
+    context: &Context,
+    connection: &Connection,
+) -> Result<Vec<Scope>, Refusal> {
+    let scopes = context.authorizer.scopes(&connection.pass().caller, Action::Describe);
+    if !scopes.is_empty() {
+        connection.count_for(context.tenant(connection.pass(), None))?;
+    }
+    Ok(scopes)
+}
+
+/// The snapshot, and the scopes that the caller may describe. A caller with no such scope triggers no snapshot.
 async fn snapshot_for(
     context: &SharedContext,
     connection: &Connection,
 ) -> Result<(Arc<Snapshot>, Vec<Scope>), Refusal> {
-    let scopes = context.authorizer.scopes(&connection.pass().caller, Action::Describe);
+    let scopes = describable(context, connection)?;
     if scopes.is_empty() {
         return Ok((Arc::default(), scopes));
     }
-    connection.count_for(context.tenant(connection.pass(), None))?;
     Ok((context.services.snapshots.current(context).await?, scopes))
 }
 
 /// The rows that match, within these scopes (S17).
-async fn visible<'a, R>(
+pub(crate) async fn visible<'a, R>(
     scopes: &[Scope],
     rows: &'a [R],
     matches: impl Fn(&R) -> bool,
@@ -194,7 +208,12 @@ async fn visible<'a, R>(
 }
 
 /// Sorts by descending weight, and keeps the order of equal rows. Only the page itself is sorted.
-fn page<'a, R>(rows: &[&'a R], weight: impl Fn(&R) -> u64, skip: usize, size: usize) -> Vec<&'a R> {
+pub(crate) fn page<'a, R>(
+    rows: &[&'a R],
+    weight: impl Fn(&R) -> u64,
+    skip: usize,
+    size: usize,
+) -> Vec<&'a R> {
     if skip >= rows.len() {
         return Vec::new();
     }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! each broker   tracker.rs  rates of its own segments, and the time series of each lag (`time_series.rs`)
-//!               clients.rs  the producers and consumers that are connected to it
+//!               clients.rs  the producers and consumers that protocols announce for their own admin APIs
+//!               connected/  its connections, merged with those of the other brokers
 //!               memory.rs   its memory, by tenant
 //! called broker snapshot.rs a short-lived snapshot of all names and brokers' reports ─► lists.rs: filtered, sorted, paged
 //!               search.rs, find.rs, history/, preview.rs, letters/: on the segments' owners, as the calls of any client
@@ -10,6 +11,7 @@
 
 mod actions;
 mod clients;
+pub(crate) mod connected;
 mod filter;
 mod find;
 mod history;
@@ -29,9 +31,9 @@ pub(crate) use self::{
     find::{FindCall, find},
     history::describe as describe_message,
     letters::{discard, list as dead_letters, read_producers_here, replay, take_off_here},
-    lists::{lag, memory_usage, topics},
+    lists::{describable, lag, memory_usage, page, topics, visible},
     preview::{preview, preview_here, unsettled_here},
-    search::search,
-    snapshot::Snapshots,
+    search::{search, within},
+    snapshot::{Snapshots, ask_others},
     tracker::Tracker,
 };

@@ -169,7 +169,7 @@ impl<'a> Scan<'a> {
 }
 
 /// Validates a number in the request; 0 means the default.
-pub(super) fn within(name: &str, asked: u64, usual: u64, most: u64) -> Result<u64, Refusal> {
+pub(crate) fn within(name: &str, asked: u64, usual: u64, most: u64) -> Result<u64, Refusal> {
     match asked {
         0 => Ok(usual),
         _ if asked <= most => Ok(asked),

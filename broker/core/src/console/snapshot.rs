@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use geminga_proto::{
     admin::v1::{BrokerMemory, CoursePoint, Lag, SubscriptionLag, TenantMemory, TopicActivity},
     dead_letter,
@@ -162,6 +166,29 @@ impl Snapshots {
         }
         (reports, silent)
     }
+}
+
+/// The replies of the other brokers, or of only one of them, as they arrive. That of a silent or an older broker is empty.
+pub(crate) fn ask_others<'a>(
+    context: &'a Context,
+    request: ReportRequest,
+    only: Option<&str>,
+) -> FuturesUnordered<BoxFuture<'a, (String, ReportReply)>> {
+    let replies = FuturesUnordered::new();
+    for (id, member) in context.ownership.members().view().brokers {
+        if id == context.config.id || only.is_some_and(|only| only != id) {
+            continue;
+        }
+        // An older broker then answers with no clients, instead of the statistics of all its segments.
+        let request = ReportRequest { clients_of: Some(u64::MAX), ..request.clone() };
+        let reply = async move {
+            let reply =
+                timeout(REPORT_DEADLINE, context.peers.report(&member.address, request)).await;
+            (id, reply.ok().and_then(Result::ok).unwrap_or_default())
+        };
+        replies.push(reply.boxed());
+    }
+    replies
 }
 
 async fn take(context: &Context, mut reports: Vec<ReportReply>) -> Snapshot {

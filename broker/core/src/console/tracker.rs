@@ -52,9 +52,11 @@ struct TrackedCursor {
 impl Tracker {
     /// Runs until it is dropped.
     pub(crate) async fn keep(self, shared: SharedContext) {
+        let mut began = Instant::now();
         loop {
             sleep(shared.ownership.sample_pause()).await;
-            let began = Instant::now();
+            let elapsed = std::mem::replace(&mut began, Instant::now()).elapsed();
+            shared.services.connected.sample(elapsed).await;
             for segment in shared.ownership.served() {
                 consume_budget().await;
                 let mut all = self.0.lock();

@@ -13,7 +13,9 @@ use geminga_proto::{access::Principal, names::TenantName, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
 
-use super::{Lifetime, UnsentBytes, absences::poll_unless, unsent::UnsentAccount};
+use super::{
+    Lifetime, UnsentBytes, absences::poll_unless, clients::ClientRecord, unsent::UnsentAccount,
+};
 use crate::{
     auth::{Caller, Pass},
     config::Limits,
@@ -55,6 +57,7 @@ struct Inner {
     unsent: Arc<UnsentAccount>,
     /// The charge for its HTTP/2 window, which its backed-up streams share.
     window: Mutex<Weak<ByteCharge>>,
+    client: ClientRecord,
 }
 
 #[derive(Debug)]
@@ -103,6 +106,7 @@ impl Connection {
             requests: OnceLock::new(),
             unsent: Arc::default(),
             window: Mutex::default(),
+            client: ClientRecord::default(),
         };
         Self {
             inner: Arc::new(inner),
@@ -163,6 +167,10 @@ impl Connection {
 
     pub(crate) fn peer(&self) -> SocketAddr {
         self.inner.peer
+    }
+
+    pub(crate) fn client(&self) -> &ClientRecord {
+        &self.inner.client
     }
 
     pub(crate) fn lifetime(&self) -> Option<&Lifetime> {

@@ -30,7 +30,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Absences, Connection, Lifetime, unreachable::close_when_unreachable};
+use super::{
+    Absences, ClientRegistry, Connection, Lifetime, clients::Registered,
+    unreachable::close_when_unreachable,
+};
 use crate::{
     auth::{Authorizer, unauthenticated},
     config::{Limits, Mode},
@@ -50,6 +53,7 @@ pub(crate) struct ListenerParts {
     /// Bounds.
     pub limits: Limits,
     pub open: OpenConnections,
+    pub clients: ClientRegistry,
     pub absences: Arc<Absences>,
     /// The protocol decides how long a client may be unreachable.
     pub outlasts_partitions: bool,
@@ -185,6 +189,7 @@ pub(crate) struct Incoming {
     is_flushing: bool,
     is_extended: bool,
     _places: Places,
+    _registered: Registered,
 }
 
 /// A connection's slot in the per-address limit and in the total limit.
@@ -201,6 +206,7 @@ impl Incoming {
         parts.metrics.connections.inc();
         let (stream, handshake) = tls::Stream::accept(stream, parts.tls.as_ref());
         let (closed, killed) = (lifetime.closed.clone(), parts.killed.clone());
+        let number = lifetime.number;
         let connection = Connection::new(peer, handshake, Some(lifetime), &parts.limits);
         let (unsent, memory) = (Arc::clone(connection.unsent()), parts.limits.parts.clone());
         let evictions = parts.metrics.memory.evictions.clone();
@@ -219,6 +225,7 @@ impl Incoming {
         Self {
             stream,
             authorizer: Arc::clone(&parts.authorizer),
+            _registered: parts.clients.register(number, &connection),
             connection,
             metrics: parts.metrics.clone(),
             killed: PollOnWake::new(killed).fuse(),

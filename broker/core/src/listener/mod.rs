@@ -1,6 +1,8 @@
 //! Ports, connections and their limits for every protocol, and the incoming frames and outgoing buffers of streams.
 
 mod absences;
+mod activities;
+mod clients;
 mod connection;
 mod first_frame;
 mod incoming;
@@ -12,6 +14,9 @@ mod unreachable;
 mod unsent;
 
 pub(crate) use absences::{Absences, Lifetime, Period};
+pub use activities::Activity;
+pub(crate) use activities::{Meter, delivered};
+pub(crate) use clients::ClientRegistry;
 pub(crate) use connection::NOWHERE;
 pub(crate) use connection::{Connection, StreamSlot, stale};
 pub use first_frame::Inbound;

@@ -13,12 +13,15 @@ use std::{
 };
 
 use futures::Stream;
-use geminga_proto::reason::Reason;
+use geminga_proto::{
+    reason::Reason,
+    v1::{ConsumeReply, consume_reply::Reply},
+};
 use geminga_runtime::budget::Permit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Traffic, UnsentBytes, inline::Transport};
+use super::{Meter, Traffic, UnsentBytes, delivered, inline::Transport};
 use crate::errors::Refusal;
 
 /// The cost of a reply in addition to its payload.
@@ -41,12 +44,16 @@ struct Buffer<T> {
     drained: Notify,
 }
 
+/// The messages and the bytes of a reply.
+type Size<T> = fn(&T) -> (u64, u64);
+
 #[derive(Debug)]
 struct State<T> {
     replies: VecDeque<Waiting<T>>,
     bytes: usize,
     unsent: UnsentBytes,
     traffic: Traffic,
+    meter: Option<(Meter, Size<T>)>,
     end: Option<Result<(), Box<Refusal>>>,
     /// The transport has taken the end of the stream.
     ended: bool,
@@ -87,6 +94,7 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
         bytes: 0,
         unsent: UnsentBytes::default(),
         traffic: Traffic::default(),
+        meter: None,
         end: None,
         ended: false,
         updates: None,
@@ -99,6 +107,17 @@ pub(crate) fn outbox<T>(bytes_max: usize) -> (Outbox<T>, OutboxStream<T>) {
     let shared =
         Arc::new(Buffer { bytes_max, state, changed: Notify::new(), drained: Notify::new() });
     (Outbox(Arc::clone(&shared)), OutboxStream(shared, None))
+}
+
+impl Outbox<ConsumeReply> {
+    /// From now on the deliveries that the transport takes are counted, until the client leaves.
+    pub(crate) fn count_in(&self, meter: Option<Meter>) {
+        let size: Size<ConsumeReply> = |reply| match &reply.reply {
+            Some(Reply::Delivery(delivery)) => delivered(std::slice::from_ref(delivery)),
+            _ => (0, 0),
+        };
+        self.0.state.lock().meter = meter.map(|meter| (meter, size));
+    }
 }
 
 impl<T> Outbox<T> {
@@ -273,6 +292,9 @@ impl<T> Buffer<T> {
             let was_full = state.bytes >= self.bytes_max;
             state.count(0, bytes);
             state.traffic.taken += 1;
+            if let Some((meter, size)) = &state.meter {
+                meter.count(size(&reply));
+            }
             if was_full && state.bytes < self.bytes_max {
                 self.changed.notify_one();
                 state.tell();
@@ -334,6 +356,7 @@ impl<T> Buffer<T> {
     fn leave(&self) {
         let mut state = self.state.lock();
         state.gone = true;
+        state.meter = None;
         // Replies that the transport did not take stay for `take_back`, but hold no budget.
         for waiting in &mut state.replies {
             (waiting.bytes, waiting.held) = (0, None);

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use geminga_managed_ledger::{Access, ProducerIdentity, ProducerOpen};
 use geminga_proto::{
     KAFKA_SINCE, SPLITS_SINCE,
@@ -34,7 +34,8 @@ use crate::{
     lifecycle,
     limits::limits_of,
     listener::{
-        Connection, Inbound, Outbox, check_heartbeat, first_frame, known_frames, not_opened,
+        Activity, Connection, Inbound, Meter, Outbox, check_heartbeat, first_frame, known_frames,
+        not_opened,
     },
     ownership::{Found, Segment, UnorderedClients},
     relay, storage_errors,
@@ -65,12 +66,13 @@ pub(crate) async fn serve(
         if !open.unique_name.is_empty() || open.access() == AccessMode::WaitForExclusive {
             shared.require(Feature::Pulsar).await?;
         }
-        let inbound = known_frames(inbound, open.feature_level);
         let name = TopicName::parse(&open.topic)?;
         let topic =
             lifecycle::topic_for(shared, &connection, &name, !open.topic_must_exist).await?;
         check_layout(&topic, open.layout_epoch)?;
         let id = topic.segment(open.segment)?;
+        let meter = connection.client().stream(Activity::producer(&name));
+        let inbound = metered(inbound, open.feature_level, meter);
         default_retention::note_use_by(shared, &connection, &topic).await;
         let keys = match (open.feature_level >= KAFKA_SINCE, topic.is_placed_by_ranges()) {
             (true, _) => KeyPlacement::Right,
@@ -106,6 +108,22 @@ pub(crate) async fn serve(
     });
     let Some(stream) = opening.instrument(span).await? else { return Ok(()) };
     stream.run(outbox).await
+}
+
+/// The frames after the open one, whose batches count for their client.
+fn metered(
+    inbound: Inbound<PublishFrame>,
+    feature_level: u32,
+    meter: Option<Meter>,
+) -> impl Stream<Item = Result<PublishFrame, Refusal>> + Send + Unpin {
+    known_frames(inbound, feature_level).map(move |frame| {
+        if let (Some(meter), Ok(PublishFrame { frame: Some(Frame::Batch(batch)) })) =
+            (&meter, &frame)
+        {
+            meter.count((batch.count.into(), batch.payload.len() as u64));
+        }
+        frame
+    })
 }
 
 /// The content of a validated open frame.

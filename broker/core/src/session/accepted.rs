@@ -206,7 +206,11 @@ impl Accepted {
                 Box::pin(authorizer.identify_by(Some(sasl_credentials), peer, self.peer())).await
             }
         };
-        pass.inspect(|pass| authorizer.audit_login(pass))
+        pass.inspect(|pass| {
+            authorizer.audit_login(pass);
+            let now_ms = || self.shared.catalog.now_ms();
+            self.connection.client().identify(pass, &self.shared.services.connected, now_ms);
+        })
     }
 
     /// Counts and audits a failed authentication.

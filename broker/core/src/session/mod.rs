@@ -20,6 +20,7 @@ mod accepted;
 mod admin;
 mod call;
 mod caller;
+mod clients;
 mod consume;
 mod coordinator;
 mod half;

@@ -23,7 +23,7 @@ use crate::{
     context::SharedContext,
     dispatchers::{Command, PullAsked, policy},
     errors::Refusal,
-    listener::Connection,
+    listener::{Activity, Connection, delivered},
     ownership::{Found, Segment},
     relay,
 };
@@ -80,9 +80,17 @@ async fn pull_anywhere(
     let (topic, subscription) =
         subscription_on(shared, connection, &request.topic, &request.subscription, segments)
             .await?;
+    let name = request.consumer_name.clone();
+    let activity = Activity::consumer(&topic.name, subscription.name.as_str(), &name);
+    // It is listed while it waits.
+    connection.client().call(activity, (0, 0));
+    let counted = |answer: PullResponse| {
+        connection.client().call(activity, delivered(&answer.deliveries));
+        answer
+    };
     if let Some(segment) = request.segment {
         let id = topic.segment(segment)?;
-        return pull_over_move(shared, connection, (id, &subscription), request).await;
+        return pull_over_move(shared, connection, (id, &subscription), request).await.map(counted);
     }
     let mut ids: Vec<SegmentId> = topic.segment_ids().collect();
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
@@ -104,7 +112,7 @@ async fn pull_anywhere(
             let late_max =
                 if request.wait_ms == 0 { shared.config.limits.unary_deadline } else { LATE_MAX };
             match timeout_at(due + late_max, polled).await {
-                Ok(Ok(answer)) if !answer.deliveries.is_empty() => return Ok(answer),
+                Ok(Ok(answer)) if !answer.deliveries.is_empty() => return Ok(counted(answer)),
                 Ok(Ok(empty)) => pulled = empty,
                 Ok(Err(refusal)) if is_outage(&refusal) => refusals.push(refusal),
                 Ok(Err(refusal)) => return Err(refusal),
@@ -259,6 +267,7 @@ async fn pull_at(
         lease_ms: request.lease_ms,
         is_native: true,
         has_lasting_leases: true,
+        caller: Some(connection.pass().address),
     };
     let deliveries = pull.here(&segment, asked).await?;
     Ok(PullResponse { segment: id.segment, deliveries })

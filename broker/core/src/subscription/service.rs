@@ -34,7 +34,9 @@ use crate::{
     feature_level::Feature,
     lifecycle,
     limits::Pool,
-    listener::{Connection, Outbox, check_heartbeat, first_frame, known_frames, not_opened},
+    listener::{
+        Activity, Connection, Outbox, check_heartbeat, first_frame, known_frames, not_opened,
+    },
     ownership::{Found, UnorderedStream, open_cursor},
     publish::{check_layout, check_route, elsewhere, relays},
     relay,
@@ -101,6 +103,10 @@ async fn open_stream(
     let turn = connection.tenant().take(Pool::Lookups, 1).await;
     let (topic, id, source) = parse(shared, &open).await?;
     drop(turn);
+    if let Some(outbox) = outbox.as_ref() {
+        let activity = Activity::consumer(&topic.name, &open.subscription, &open.consumer_name);
+        outbox.count_in(connection.client().stream(activity));
+    }
     if let Source::Subscription(..) = source {
         default_retention::note_use_by(shared, connection, &topic).await;
     }

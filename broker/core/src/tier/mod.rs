@@ -3,6 +3,7 @@
 //! - `policies`: sends every served segment the policies of its cluster, tenant, namespace and topic. A segment without any such
 //!   policy is neither trimmed nor offloaded.
 //! - `check`: reports what policies keep, and what a change of them would delete; `notes` has its remarks on single topics.
+//! - `usage`: lists the stored bytes by tenant and topic, and the reasons why they are kept.
 //! - `abandoned`: deletes the topics of deleted queues, once they are empty and unused.
 //! - `sweep`: the janitor's rounds over cold storage (X4), which the brokers of a cluster share.
 
@@ -11,6 +12,7 @@ pub(crate) mod check;
 mod notes;
 mod policies;
 mod sweep;
+pub(crate) mod usage;
 
 use geminga_metadata::SharedStore;
 use geminga_runtime::tasks::Tasks;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use geminga_core::{Refusal, Session, extension::Caller};
+use geminga_core::{Activity, Refusal, Session, extension::Caller};
 
 use super::VirtualHost;
 use crate::{
@@ -30,6 +30,9 @@ impl VirtualHost {
         let (session, shared) = (self.session(), &self.0.shared);
         let (copies, routed) = shared.counted(self.route(&session, message).await)?;
         self.take_redeclared(&message.exchange);
+        for queue in &routed.0 {
+            session.note_activity(Activity::producer(&queue.topic), 1, message.body.len() as u64);
+        }
         let sender = Sender(&session, &self.0.quota);
         shared
             .counted(lanes::enqueue(shared, sender, (message, &copies, is_answered), routed).await)

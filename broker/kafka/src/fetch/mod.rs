@@ -12,11 +12,12 @@ use geminga_kafka_protocol::{
     messages::{FetchRequest, FetchResponse, FetchTopic, FetchedPartition, FetchedTopic},
 };
 use geminga_proto::access::{Action, Scope};
+use geminga_records::kafka::Batch;
 use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, timeout_at};
 
 use super::{client::Client, configs::Kept, in_turns, relay};
-use geminga_core::{Isolation, Routed, config::KAFKA};
+use geminga_core::{Activity, Isolation, Routed, config::KAFKA};
 
 /// Records of one answer, beside a first batch that is larger.
 const BYTES_MAX: i32 = 16 << 20;
@@ -134,6 +135,7 @@ async fn ask(
     part.max_bytes = client.session.delivery_bytes_free().clamp(1, part.max_bytes as u64) as i32;
     match relay::call(client, owner, &part, header).await {
         Ok(response) => {
+            note_relayed(client, &response);
             let bytes = response
                 .responses
                 .iter()
@@ -143,6 +145,21 @@ async fn ask(
             (response, held.into_iter().collect())
         }
         Err(failure) => (answered_with(&part, client.tell(failure.of_read()).0), Vec::new()),
+    }
+}
+
+/// Counts an owner's answer for the client, whose connection is here.
+fn note_relayed(client: &Client, response: &FetchResponse) {
+    for FetchedTopic { topic, partitions } in &response.responses {
+        let Ok(topic) = client.name_of(topic) else { continue };
+        for read in partitions.iter().filter(|read| read.error_code == Code::NONE) {
+            let messages = read.records.0.iter().cloned().map(Batch::count_all).sum();
+            client.session.note_activity(
+                Activity::reader(&topic),
+                messages,
+                read.records.bytes() as u64,
+            );
+        }
     }
 }
 

@@ -15,9 +15,9 @@ use geminga_proto::access::{Action, Scope};
 use regex::{Regex, RegexBuilder};
 use tokio::sync::oneshot;
 
-use super::{Coordinated, Turn, not_coordinator, turn};
+use super::{Coordinated, Turn, not_coordinator, subscription_of, turn};
 use crate::{client::Client, distinct, failure::Failure};
-use geminga_core::Topic;
+use geminga_core::{Activity, Topic};
 
 /// The memory of a member in addition to its metadata, in bytes.
 const MEMBER_BYTES: usize = 1_024;
@@ -51,6 +51,16 @@ impl Coordinated<'_> {
         };
         self.flush().await?;
         Ok(answer)
+    }
+}
+
+/// Lists the member for its connection, if its coordinator has accepted the heartbeat.
+fn note_member(client: &Client, (group, member): (&str, &str), code: Code) {
+    if code == Code::NONE
+        && let Ok(subscription) = subscription_of(group)
+    {
+        let activity = Activity::member(&client.namespace, subscription.as_str(), member);
+        client.session.note_activity(activity, 0, 0);
     }
 }
 
@@ -141,10 +151,12 @@ pub(crate) async fn heartbeat(
             .with(&group.key, 0, |members, now_ms| members.heartbeat(&request, now_ms))?;
         Ok(HeartbeatResponse { error_code, throttle_time_ms: 0 })
     };
-    heard.await.unwrap_or_else(|failure| HeartbeatResponse {
+    let response = heard.await.unwrap_or_else(|failure| HeartbeatResponse {
         error_code: code_of(client, failure),
         throttle_time_ms: 0,
-    })
+    });
+    note_member(client, (&request.group_id, &request.member_id), response.error_code);
+    response
 }
 
 pub(crate) async fn leave(
@@ -173,6 +185,7 @@ pub(crate) async fn consumer_heartbeat(
     request: ConsumerGroupHeartbeatRequest,
     header: &RequestHeader,
 ) -> ConsumerGroupHeartbeatResponse {
+    let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
     let heard = async {
         let group = here!(client, request, header);
         let (named, leaves) =
@@ -202,10 +215,12 @@ pub(crate) async fn consumer_heartbeat(
         }
         Ok(response)
     };
-    heard.await.unwrap_or_else(|failure: Failure| {
+    let response = heard.await.unwrap_or_else(|failure: Failure| {
         let (error_code, error_message) = client.tell(failure.of_group());
         ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
-    })
+    });
+    note_member(client, (&group_id, &member_id), response.error_code);
+    response
 }
 
 /// The topics that a member's names and pattern stand for, as last seen.

@@ -44,7 +44,8 @@ impl List {
     }
 
     /// The summary in a stored value, which [`Self::decode`] leaves out.
-    pub(crate) fn summary_in(bytes: &[u8]) -> Option<wire::SegmentSummary> {
+    #[must_use]
+    pub fn summary_in(bytes: &[u8]) -> Option<wire::SegmentSummary> {
         wire::ListValue::decode(bytes).ok()?.summary
     }
 

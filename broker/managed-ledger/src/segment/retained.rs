@@ -12,6 +12,7 @@ use crate::{
     backlog::{self, Backlog},
     error::ReadError,
     limits,
+    list::List,
     policy::{BacklogAction, TierPolicy},
 };
 
@@ -41,6 +42,16 @@ pub enum KeptBy {
 }
 
 impl ManagedLedger {
+    /// A copy of the ledger list, in which the open ledger has its counts so far.
+    #[must_use]
+    pub fn list_with_open_counts(&self) -> List {
+        let mut list = List::clone(&self.shared.view.list());
+        if let Some(open) = list.data.last_mut().filter(|row| row.is_open()) {
+            open.counts = *self.shared.open_counts.lock();
+        }
+        list
+    }
+
     /// # Errors
     /// [`ReadError`], from the search for the first message that an age or a size covers.
     #[boxed]

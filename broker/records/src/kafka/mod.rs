@@ -199,6 +199,18 @@ impl<'a> Batch<'a> {
         u32::from_be_bytes(self.field(COUNT_AT))
     }
 
+    /// The records in consecutive batches.
+    #[must_use]
+    pub fn count_all(mut batches: Bytes) -> u64 {
+        let mut count = 0;
+        while let Ok(batch) = Batch::of(&batches) {
+            count += u64::from(batch.count());
+            let length = u32::from_be_bytes(batch.field(LENGTH_AT)) as usize;
+            batches = batches.slice(length.saturating_add(UNCOUNTED_BYTES).min(batches.len())..);
+        }
+        count
+    }
+
     /// Its offsets.
     fn span(self) -> u64 {
         u64::from(u32::from_be_bytes(self.field(LAST_DELTA_AT))) + 1

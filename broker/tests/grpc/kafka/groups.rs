@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_metadata::{Fault, KeyValue, MetadataStore, Op, Txn, keys};
 use geminga_proto::{
-    admin::v1::{CreateSubscriptionRequest, DescribeSubscriptionRequest},
+    admin::v1::{CreateSubscriptionRequest, DescribeSubscriptionRequest, ListClientsRequest},
     names::NamespaceName,
     storage::v1::KafkaGroupValue,
     v1::{PullRequest, SubscriptionSettings, SubscriptionType},
@@ -130,6 +130,16 @@ async fn the_subscription_of_a_group_with_members_is_not_deleted() {
     assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, 2));
     wire.leave(&member).await;
     eventually("an empty group is deleted", async || delete().await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_member_s_connection_is_found_by_its_subscription_and_id() {
+    let (cluster, mut wire) = started().await;
+    let member = wire.lead(joining("a", "", &[])).await;
+    assert_eq!(wire.beat(&member).await, Code::NONE);
+    let (topic, subscription, consumer) = (TOPIC.into(), "g".into(), member.id);
+    let request = ListClientsRequest { topic, subscription, consumer, ..Default::default() };
+    assert_eq!(crate::connected::listed(&cluster.client().await, request).await.len(), 1);
 }
 
 /// The first offset that a native consumer of partition 0 has not settled, if it asks for the latest message as SDKs do by default.

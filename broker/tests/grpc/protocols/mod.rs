@@ -6,6 +6,7 @@
 
 mod absence;
 pub(crate) mod application;
+mod clients;
 mod collector;
 mod drain;
 mod grants;
@@ -69,6 +70,8 @@ macro_rules! suite {
             absence::a_broker_without_the_store_steps_aside_for_another_and_returns,
             relay::every_broker_serves_every_segment,
             relay::the_owner_checks_the_grants_of_the_caller,
+            clients::a_client_is_listed_once_where_it_is_connected_until_an_admin_ends_it,
+            clients::the_holder_of_a_message_is_found_behind_a_relay,
             spans::a_sampled_publish_has_one_span_and_is_counted_once_also_when_relayed,
             totals::a_tenant_at_its_totals_is_refused_and_still_reads,
         }

@@ -3,15 +3,17 @@
 use geminga_proto::admin::v1::{
     DescribeMessageRequest, DescribeMessageResponse, DiscardDeadLettersRequest,
     DiscardDeadLettersResponse, FindMessagesRequest, FindMessagesResponse, ListActionsRequest,
-    ListActionsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListLagRequest,
-    ListLagResponse, ListMemoryUsageRequest, ListMemoryUsageResponse, ListTopicActivityRequest,
-    ListTopicActivityResponse, PreviewSeekRequest, PreviewSeekResponse, ReplayDeadLettersRequest,
-    ReplayDeadLettersResponse, SearchMessagesRequest, SearchMessagesResponse,
+    ListActionsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListDiskUsageRequest,
+    ListDiskUsageResponse, ListLagRequest, ListLagResponse, ListMemoryUsageRequest,
+    ListMemoryUsageResponse, ListTopicActivityRequest, ListTopicActivityResponse,
+    PreviewSeekRequest, PreviewSeekResponse, ReplayDeadLettersRequest, ReplayDeadLettersResponse,
+    SearchMessagesRequest, SearchMessagesResponse,
 };
 
 use crate::{
     console,
     session::{Call, Session, call::admin_calls},
+    tier,
 };
 
 impl Session {
@@ -19,6 +21,7 @@ impl Session {
         with caller:
         list_topic_activity(ListTopicActivityRequest) -> ListTopicActivityResponse = console::topics;
         list_lag(ListLagRequest) -> ListLagResponse = console::lag;
+        list_disk_usage(ListDiskUsageRequest) -> ListDiskUsageResponse = tier::usage::list;
         list_memory_usage(ListMemoryUsageRequest) -> ListMemoryUsageResponse = console::memory_usage;
         search_messages(SearchMessagesRequest) -> SearchMessagesResponse = console::search;
         describe_message(DescribeMessageRequest) -> DescribeMessageResponse = console::describe_message;

@@ -9,7 +9,7 @@ use geminga_proto::{
 
 use crate::{
     errors::Refusal,
-    listener::Connection,
+    listener::{Activity, Connection},
     messages,
     session::{Call, Inbox, NewQueue, Session},
     subscription::inboxes::{self, NewInbox},
@@ -51,6 +51,8 @@ impl Session {
                 let is_stopping = refusal.reason == Reason::ShuttingDown;
                 if is_stopping { refusal.with("not_sent", true) } else { refusal }
             })?;
+            let bytes = prost::Message::encoded_len(&call) as u64;
+            self.note_activity(Activity::producer_to(&call.topic), 1, bytes);
             self.counted(messages::request(&self.shared, &connection, call).await)
         })
     }

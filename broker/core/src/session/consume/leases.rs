@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::{
     catalog::{Subscription, Topic},
     errors::Refusal,
+    listener::{Activity, delivered},
     relay,
     session::{Session, offsets::external::SEGMENTS_AT_ONCE},
     subscription::{self, SegmentPull},
@@ -69,7 +70,7 @@ impl Session {
         let call = PullForKafka {
             name: subscription.name.to_string(),
             subscription: subscription.id.0,
-            consumer,
+            consumer: consumer.clone(),
             messages_max,
             bytes_max: (budget.total() - budget.in_use()).min(bytes_max).max(1),
         };
@@ -80,7 +81,12 @@ impl Session {
         };
         let pull =
             SegmentPull { shared: &self.shared, connection: &self.connection, id, subscription };
-        pull.at_owner(call.boxed(), Instant::now(), |leased: Leased| leased.deliveries).await
+        let leased =
+            pull.at_owner(call.boxed(), Instant::now(), |leased: Leased| leased.deliveries).await?;
+        let activity = Activity::consumer(&topic.name, subscription.name.as_str(), &consumer);
+        let bytes: usize = leased.batches.iter().map(Bytes::len).sum();
+        self.note_activity(activity, delivered(&leased.deliveries).0, bytes as u64);
+        Ok(leased)
     }
 
     /// Counts bytes that are on their way to the caller against the broker's delivery budget, as far as that is free.

@@ -28,6 +28,7 @@ use crate::{
     default_retention,
     errors::Refusal,
     limits::Pool,
+    listener::Activity,
     ownership::Segment,
     relay,
     session::{Routed, Session},
@@ -258,6 +259,7 @@ impl<'a> ReadableTopic<'a> {
 
     /// Notes that a consumer without a cursor reads the topic. It relies on the retention, so a default of 0 rises.
     pub async fn note_consumer(&self) {
+        self.session.note_activity(Activity::reader(&self.topic.name), 0, 0);
         default_retention::note_use(&self.session.shared, &self.topic).await;
     }
 }
@@ -504,6 +506,7 @@ impl Reader<'_> {
         let metrics = &self.session.shared.metrics;
         metrics.dispatch_messages.inc_by(messages);
         metrics.dispatch_bytes.inc_by(bytes);
+        self.session.note_activity(Activity::reader(self.segment.topic()), messages, bytes);
         let client = self.session.connection.pass().address;
         self.segment.rates().with_reader(client, |throttle| throttle.take(messages, bytes));
     }

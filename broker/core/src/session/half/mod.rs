@@ -39,6 +39,7 @@ use crate::{
     errors::Refusal,
     half::{HalfId, batch_of, first_check_ms},
     lifecycle,
+    listener::Activity,
     messages::{self, MESSAGES_MAX, Outgoing},
     publish, relay,
     transactions::principal_of,
@@ -143,6 +144,7 @@ impl Session {
         let words = "half messages are not available until every node is upgraded";
         shared.feature_level.check(HALF_MESSAGES_SINCE, words, shared.catalog.store()).await?;
         let topic = self.half_topic(&request.topic, true).await?;
+        self.note_activity(Activity::producer(&topic.name), 1, sent.payload.len() as u64);
         publish::check_rules_ahead(shared, &topic, &sent)?;
         let (nonce, traceparent) = (shared.random.u64(), sent.traceparent.clone());
         let limits = self.transaction_limits(topic.name.namespace()).await?;

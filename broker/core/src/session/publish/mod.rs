@@ -14,7 +14,7 @@ use super::Session;
 use crate::{
     auth::Authorized,
     errors::Refusal,
-    listener::{Connection, Inbound, OutboxStream, inline},
+    listener::{Activity, Connection, Inbound, OutboxStream, inline},
     messages::{self, Outgoing},
     metrics::CallOf,
     publish,
@@ -52,6 +52,10 @@ impl Session {
             Some(address) => self.admit_to_inbox(&connection, &address),
             None => self.shared.admit(&connection, &request),
         })?;
+        if let Some(batch) = &request.batch {
+            let activity = Activity::producer_to(&request.topic);
+            self.note_activity(activity, batch.count.into(), batch.payload.len() as u64);
+        }
         self.counted(publish_anywhere(&self.shared, &connection, request).await)
     }
 
@@ -79,6 +83,12 @@ impl Session {
         };
         let sent = match admitted {
             Ok(connection) => {
+                let bytes = messages.iter().map(Outgoing::bytes).sum();
+                self.note_activity(
+                    Activity::producer_to(&request.topic),
+                    messages.len() as u64,
+                    bytes,
+                );
                 self.counted(messages::send(&self.shared, &connection, request, messages).await)
             }
             Err(refusal) => Err(refusal),

@@ -28,8 +28,8 @@ use crate::{
     errors::Refusal,
     limits::Pool,
     listener::{
-        Connection, Due, Hearing, Life, Outbox, OutboxStream, check_heartbeat, known_frames,
-        outbox, silent,
+        Activity, Connection, Due, Hearing, Life, Outbox, OutboxStream, check_heartbeat,
+        known_frames, outbox, silent,
     },
 };
 
@@ -67,6 +67,7 @@ pub(in crate::subscription) async fn serve(
         }
     };
     let Some(outbox) = slot.take().map(Arc::new) else { return Ok(()) };
+    outbox.count_in(connection.client().stream(Activity::inbox_consumer(&namespace)));
     let frames = known_frames(frames, open.feature_level).boxed();
     // Another stream lasts as long as its client's connection, which has its own way to drain.
     let stops = async {

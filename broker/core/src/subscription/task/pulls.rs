@@ -49,9 +49,10 @@ impl Dispatcher {
             self.core.on_segments(u32::try_from(segments).unwrap_or(u32::MAX));
         }
         let instance = self.shared.random.u64();
-        let name = match asked.consumer_name.as_str() {
-            "" => name_for_call(instance),
-            name => name.to_owned(),
+        let name = match (asked.consumer_name.as_str(), asked.caller) {
+            ("", Some(address)) => format!("{}@{address}", name_for_call(instance)),
+            ("", None) => name_for_call(instance),
+            (name, _) => name.to_owned(),
         };
         if let Some(known) = self.core.named(&name)
             && let Some(earlier) = self.pulls.get(&known)

@@ -1,0 +1,111 @@
+//! `geminga du`: the stored bytes by tenant and topic, and the reasons why they are kept.
+
+use clap::Args;
+use geminga_proto::admin::v1::{DiskUsage, Keeper, KeeperKind, ListDiskUsageRequest};
+use serde_json::{Value, json};
+
+use super::{Failure, Format, Global, output};
+
+const KEEPERS_SHOWN: usize = 3;
+
+#[derive(Debug, Args)]
+pub struct DiskUsageArgs {
+    /// TENANT, TENANT/NAMESPACE or TENANT/NAMESPACE/TOPIC. Default: all that you may describe.
+    scope: Option<String>,
+    /// Sort by the bytes in object storage instead of those on bookies.
+    #[arg(long)]
+    objects: bool,
+    /// The most topics to list.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
+    limit: u32,
+    /// Leave out this many of the largest topics.
+    #[arg(long, default_value_t = 0)]
+    skip: u32,
+}
+
+pub(crate) async fn run(args: DiskUsageArgs, global: &Global) -> Result<(), Failure> {
+    let request = ListDiskUsageRequest {
+        scope: args.scope.unwrap_or_default(),
+        by_object_bytes: args.objects,
+        page_size: args.limit,
+        skip: args.skip,
+        ..ListDiskUsageRequest::default()
+    };
+    let listed = global.client().await?.admin().disk_usage(request).await?;
+    for broker in &listed.silent_brokers {
+        output::note(&format!(
+            "broker {broker} did not answer, so its newest messages are missing"
+        ));
+    }
+    let tenants: Vec<Value> = listed.tenants.iter().map(|one| sizes("tenant", one)).collect();
+    let topics: Vec<Value> = listed.topics.iter().map(|one| topic(one, global.output)).collect();
+    if global.output != Format::Table {
+        let sum = listed.sum.unwrap_or_default();
+        let all = json!({
+            "bookie_bytes": sum.bookie_bytes,
+            "object_bytes": sum.object_bytes,
+            "counted": output::time_or_none(listed.counted_at_ms),
+            "topic_count": listed.total,
+            "tenants": tenants,
+            "topics": topics,
+        });
+        return output::document(global.output, &all);
+    }
+    output::list(Format::Table, &["tenant", "bookie_bytes", "object_bytes"], tenants)?;
+    output::section("", &["topic", "bookie_bytes", "object_bytes", "kept_by"], &topics)?;
+    if listed.total == 0 {
+        output::note(
+            "no topic in this scope and within your grants stores messages; name a topic as TENANT/NAMESPACE/TOPIC",
+        );
+    } else if listed.total > topics.len() as u64 {
+        output::note(&format!(
+            "{} of {} topics; see --limit and --skip",
+            topics.len(),
+            listed.total
+        ));
+    }
+    let Some(largest) = listed.topics.first() else { return Ok(()) };
+    output::note(&format!("\n{} is kept by:", largest.name));
+    for keeper in &largest.keepers {
+        let line = format!("  {}: {}\n    {}", label(keeper), keeper.advice, keeper.command);
+        output::note(line.trim_end());
+    }
+    Ok(())
+}
+
+fn sizes(key: &str, usage: &DiskUsage) -> Value {
+    json!({key: usage.name, "bookie_bytes": usage.bookie_bytes, "object_bytes": usage.object_bytes})
+}
+
+fn topic(usage: &DiskUsage, format: Format) -> Value {
+    let whole = |keeper: &Keeper| {
+        json!({
+            "kind": kind(keeper),
+            "subscription": keeper.subscription,
+            "bytes": keeper.bytes,
+            "advice": keeper.advice,
+            "command": keeper.command,
+        })
+    };
+    let mut row = sizes("topic", usage);
+    row["kept_by"] = match format {
+        Format::Table => usage.keepers.iter().take(KEEPERS_SHOWN).map(label).collect(),
+        _ => usage.keepers.iter().map(whole).collect(),
+    };
+    row
+}
+
+fn kind(keeper: &Keeper) -> String {
+    match keeper.kind() {
+        KeeperKind::Unspecified => "unknown".to_owned(),
+        kind => kind.as_str_name().replace("KEEPER_KIND_", "").replace('_', "-").to_lowercase(),
+    }
+}
+
+fn label(keeper: &Keeper) -> String {
+    let size = output::size(keeper.bytes);
+    match keeper.kind() {
+        KeeperKind::Subscription => format!("subscription {} ({size})", keeper.subscription),
+        _ => format!("{} ({size})", kind(keeper)),
+    }
+}
