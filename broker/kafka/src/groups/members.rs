@@ -54,7 +54,7 @@ impl Coordinated<'_> {
     }
 }
 
-/// Lists the member for its connection, if its coordinator has accepted the heartbeat.
+/// Lists the member for its connection, if its coordinator has accepted the request.
 fn note_member(client: &Client, (group, member): (&str, &str), code: Code) {
     if code == Code::NONE
         && let Ok(subscription) = subscription_of(group)
@@ -117,6 +117,7 @@ pub(crate) async fn sync(
     request: SyncGroupRequest,
     header: &RequestHeader,
 ) -> SyncGroupResponse {
+    let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
     let synced = async {
         let group = here!(client, request, header);
         group.check([].iter())?;
@@ -131,10 +132,12 @@ pub(crate) async fn sync(
             Answer::Join(_) => Err(not_coordinator()),
         }
     };
-    synced.await.unwrap_or_else(|failure| SyncGroupResponse {
+    let response = synced.await.unwrap_or_else(|failure| SyncGroupResponse {
         error_code: code_of(client, failure),
         ..Default::default()
-    })
+    });
+    note_member(client, (&group_id, &member_id), response.error_code);
+    response
 }
 
 pub(crate) async fn heartbeat(
