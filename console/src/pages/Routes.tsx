@@ -3,9 +3,12 @@ import { Page } from '../ui/Page';
 import { Empty } from '../ui/Problem';
 import { Access } from './access/Access';
 import { Amqp, VirtualHost } from './amqp/Amqp';
+import { ClientPage } from './clients/Client';
+import { Clients } from './clients/Clients';
 import { ClusterPage } from './cluster/Cluster';
 import { DoctorPage } from './cluster/Doctor';
 import { LedgerPage, LedgersPage } from './cluster/Ledgers';
+import { Disk } from './Disk';
 import { Memory } from './Memory';
 import { Overview } from './Overview';
 import { NamespaceSchemas, Schemas } from './schemas/Schemas';
@@ -25,6 +28,9 @@ export const Routes = () => (
     <Route path="/" component={Overview} />
     <Route path="/tenants" component={Tenants} />
     <Route path="/memory" component={Memory} />
+    <Route path="/disk" component={Disk} />
+    <Route path="/clients" component={Clients} />
+    <Route path="/clients/:id">{(at) => <ClientPage key={at.id} id={decodeURIComponent(at.id)} />}</Route>
     <Route path="/topics" component={Topics} />
     <Route path="/subscriptions" component={Subscriptions} />
     <Route path="/topics/:tenant/:namespace/:topic/subscriptions/:name/:part?">

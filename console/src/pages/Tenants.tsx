@@ -23,6 +23,7 @@ const NamespacePage = createContext(scopePath);
 export const TABS = [
   { label: 'Namespaces', href: '/tenants' },
   { label: 'Memory', href: '/memory' },
+  { label: 'Disk usage', href: '/disk' },
 ];
 
 export const Tenants = () => (

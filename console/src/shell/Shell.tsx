@@ -53,10 +53,11 @@ function Frame() {
             {part('Overview', '/', path === '/')}
             {part('Topics', '/topics', path.startsWith('/topics') && !inSubscription)}
             {part('Subscriptions', '/subscriptions', path === '/subscriptions' || inSubscription)}
+            {part('Clients', '/clients')}
             {part('Exchanges', '/amqp')}
             {part('Schemas', '/schemas')}
             {part('Transactions', '/transactions')}
-            {part('Tenants', '/tenants', /^\/(tenants|memory)/.test(path))}
+            {part('Tenants', '/tenants', /^\/(tenants|memory|disk)/.test(path))}
             {cluster.may('list') && part('Cluster', '/cluster', /^\/(cluster|ledgers)/.test(path))}
             {part('Access', '/access')}
           </nav>

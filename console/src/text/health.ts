@@ -44,7 +44,7 @@ export function findings({ activity, oldest, dead, cluster, bookies = [] }: Fact
     if (bookie.drain?.blocked) add('warn', `the drain of bookie ${bookie.id} is blocked: ${bookie.drain.blocked}`, '/cluster');
     else if (tone !== 'good' && !bookie.draining) add(tone, `bookie ${bookie.id} is ${word}`, '/cluster');
     if (diskUsed(bookie) >= DISK_FULL)
-      add('warn', `the disk of bookie ${bookie.id} is ${Math.floor(diskUsed(bookie) * 100)} % full`, '/cluster');
+      add('warn', `the disk of bookie ${bookie.id} is ${Math.floor(diskUsed(bookie) * 100)} % full`, '/disk');
   }
   const lacking = cluster?.ledgers_under_replicated;
   if (lacking) add('warn', `${plural(lacking, 'ledger is', 'ledgers are')} under-replicated`, '/ledgers?lacking=true');

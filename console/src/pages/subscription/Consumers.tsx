@@ -1,14 +1,15 @@
-import type { Consumer, Explained } from '../../api/types';
+import type { Consumer, Explained, Subscription } from '../../api/types';
 import { count, sum } from '../../text/format';
 import { Badge } from '../../ui/stats';
 import { Pager } from '../../ui/lists';
 import { useQuery } from '../../ui/query';
 import { Table } from '../../ui/Table';
+import { ConsumerLink } from '../clients/links';
 
 const SIZE = 50;
 
 /** One row for a consumer, over all its segments; sorted by the number of messages held. */
-export function Consumers({ segments, failover }: { segments: Explained[]; failover: boolean }) {
+export function Consumers({ sub, segments, failover }: { sub: Subscription; segments: Explained[]; failover: boolean }) {
   const at = useQuery().number('at');
   const byName = new Map<string, Consumer[]>();
   for (const one of segments.flatMap((segment) => segment.consumers))
@@ -28,7 +29,7 @@ export function Consumers({ segments, failover }: { segments: Explained[]; failo
         id={(c) => c.name}
         empty="No consumers are connected."
         columns={[
-          { title: 'Consumer', look: 'words', cell: (c) => c.name },
+          { title: 'Consumer', look: 'words', cell: (c) => <ConsumerLink of={sub} name={c.name} /> },
           { title: 'State', cell: (c) => state(c.all) },
           { title: 'Segments', look: 'number minor', cell: (c) => count(c.all.length) },
           { title: 'Credit', look: 'number minor', cell: (c) => count(sum(c.all, (one) => one.credit_messages)) },

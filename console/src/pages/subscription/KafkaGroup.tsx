@@ -1,14 +1,15 @@
-import type { KafkaGroup } from '../../api/types';
+import type { KafkaGroup, Subscription } from '../../api/types';
 import { count } from '../../text/format';
 import { Badge, Facts } from '../../ui/stats';
 import { Pager } from '../../ui/lists';
 import { useQuery } from '../../ui/query';
 import { Table } from '../../ui/Table';
+import { ConsumerLink } from '../clients/links';
 
 const SIZE = 50;
 
 /** The state of the Kafka group that uses a subscription, and its members on this topic. */
-export function KafkaGroupPart({ group }: { group: KafkaGroup }) {
+export function KafkaGroupPart({ sub, group }: { sub: Subscription; group: KafkaGroup }) {
   const at = useQuery().number('at');
   const { state, members, member_count } = group;
   const empty = state === 'Empty';
@@ -35,7 +36,7 @@ export function KafkaGroupPart({ group }: { group: KafkaGroup }) {
           { title: 'Host', cell: (m) => m.host },
           { title: 'Partitions', look: 'words', cell: (m) => m.segments.join(', ') || 'none' },
           members.some((m) => m.instance_id) && { title: 'Instance', look: 'minor words', cell: (m) => m.instance_id },
-          { title: 'Member', look: 'least words', cell: (m) => m.id },
+          { title: 'Member', look: 'least words', cell: (m) => <ConsumerLink of={sub} name={m.id} /> },
         ]}
       />
       <Pager total={members.length} size={SIZE} />

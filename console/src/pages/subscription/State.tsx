@@ -10,6 +10,8 @@ import { Badge, Facts, Stats, flow, known, Time, Unknown } from '../../ui/stats'
 import { Section } from '../../ui/Page';
 import { Problem, Shown } from '../../ui/Problem';
 import { Table } from '../../ui/Table';
+import { clientsPage } from '../clients/api';
+import { ConsumerLink } from '../clients/links';
 import { Consumers } from './Consumers';
 import { KafkaGroupPart } from './KafkaGroup';
 
@@ -50,15 +52,15 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
         {({ segments }) => (
           <>
             <Section title="Delivery blockers">
-              <HeldUp topic={sub.topic} segments={segments} reads={reads} />
+              <HeldUp sub={sub} segments={segments} reads={reads} />
             </Section>
             {sub.kafka_group ? (
               <Section title="Kafka group">
-                <KafkaGroupPart group={sub.kafka_group} />
+                <KafkaGroupPart sub={sub} group={sub.kafka_group} />
               </Section>
             ) : (
-              <Section title="Consumers">
-                <Consumers segments={segments} failover={type === 'SUBSCRIPTION_TYPE_FAILOVER'} />
+              <Section title="Consumers" actions={<Link href={clientsPage(sub.topic, sub.name)}>Their clients</Link>}>
+                <Consumers sub={sub} segments={segments} failover={type === 'SUBSCRIPTION_TYPE_FAILOVER'} />
               </Section>
             )}
           </>
@@ -99,7 +101,8 @@ export function State({ sub, lags, spanChoice, reads }: Props) {
   );
 }
 
-function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained[]; reads: boolean }) {
+function HeldUp({ sub, segments, reads }: { sub: Subscription; segments: Explained[]; reads: boolean }) {
+  const { topic } = sub;
   const backlog = (s: Explained) => sum(s.held, (held) => held.messages);
   const words = (s: Explained) =>
     s.summary ? withTime(s.summary) : backlog(s) ? 'nothing blocks delivery' : 'all messages are acknowledged';
@@ -158,7 +161,11 @@ function HeldUp({ topic, segments, reads }: { topic: string; segments: Explained
                   `${h.segment}:${h.first_offset}`
                 ),
             },
-            held.some((h) => h.consumer) && { title: 'Consumer', look: 'minor words', cell: (h) => h.consumer },
+            held.some((h) => h.consumer) && {
+              title: 'Consumer',
+              look: 'minor words',
+              cell: (h) => h.consumer && <ConsumerLink of={sub} name={h.consumer} />,
+            },
             held.some((h) => h.blocker) && {
               title: 'Waits for',
               cell: ({ blocker }) =>

@@ -10,6 +10,7 @@ import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
 import { LedgerList } from '../cluster/Ledgers';
+import { Keepers, useDiskUsage } from '../Disk';
 import { useActivity } from './useActivity';
 
 const COLUMNS: Columns<SegmentTier> = [
@@ -18,7 +19,7 @@ const COLUMNS: Columns<SegmentTier> = [
   { title: 'Uploading', look: 'number minor', cell: (s) => count(s.ledgers_uploading) },
   { title: 'In both tiers', look: 'number minor', cell: (s) => count(s.ledgers_uploaded) },
   { title: 'Objects only', look: 'number minor', cell: (s) => count(s.ledgers_object_only) },
-  { title: 'On bookies', look: 'number', cell: (s) => bytes(s.bytes_bookies) },
+  { title: 'Closed, on bookies', look: 'number', cell: (s) => bytes(s.bytes_bookies) },
   { title: 'In objects', look: 'number', cell: (s) => bytes(s.bytes_objects) },
 ];
 
@@ -27,6 +28,7 @@ export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
   const activity = useActivity(topic);
   const stored = activity ? known(activity, activity.stored_bytes, bytes) : <Unknown />;
   const tier = usePoll<{ segments: SegmentTier[] }>(`${topicPath(topic)}/tier`);
+  const usage = useDiskUsage({ scope: topic }).data;
   const commands = () => ({
     'Show the storage tiers': command('tier status', [topic]),
     'List the ledgers': command('ledger ls', [], { topic }),
@@ -38,8 +40,8 @@ export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
           <>
             <Stats
               of={[
-                { label: 'Stored', value: stored, note: 'open ledgers too' },
-                { label: 'On bookies', value: bytes(sum(segments, (s) => s.bytes_bookies)), note: 'closed ledgers, one copy' },
+                { label: 'Stored', value: stored, note: 'in both tiers' },
+                { label: 'On bookies', value: usage?.sum ? bytes(usage.sum.bookie_bytes) : <Unknown />, note: 'one copy' },
                 {
                   label: 'In object storage',
                   value: bytes(sum(segments, (s) => s.bytes_objects)),
@@ -55,6 +57,7 @@ export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
                   </p>
                 ),
             )}
+            {usage?.topics[0] && <Keepers of={usage.topics[0]} />}
             <Section title="Tiers by segment" actions={<CopyAs of={commands} small />}>
               <Table label="Tiers by segment" rows={segments} id={(s) => s.segment} columns={COLUMNS} />
             </Section>

@@ -12,6 +12,7 @@ import { CopyAs } from '../../ui/Copy';
 import { Page } from '../../ui/Page';
 import { Empty, NotGranted, Shown } from '../../ui/Problem';
 import { Badge } from '../../ui/stats';
+import { ClientTable } from '../clients/Clients';
 import { MessagePage } from '../messages/Message';
 import { Messages } from '../messages/Messages';
 import { Publish } from '../messages/Publish';
@@ -64,6 +65,8 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
             <StrictPublish topic={found} rights={rights} />
           </>
         );
+      case 'clients':
+        return <ClientTable topic={topic} />;
       case 'storage':
         return found ? <Storage found={found} rights={rights} /> : <NotGranted role="view" scope={topic} />;
       default:
@@ -88,6 +91,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
         tab('Schemas', describes),
         tab('Policies', describes),
         tab('Storage', describes),
+        tab('Clients', describes),
       ]}
     >
       <Shown of={rights}>{() => (describes ? <Shown of={described}>{body}</Shown> : body())}</Shown>
