@@ -44,7 +44,8 @@ def start() -> subprocess.Popen[bytes]:
     config.write_text('version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]\n')
     log = WORK / "containerd.log"
     with log.open("w") as file:
-        daemon = subprocess.Popen(["containerd", "--config", config, "--root", WORK / "root", *CTR[1:]], stderr=file)
+        # In memory, because its overlay file systems cannot lie on another one, such as that of a CI job.
+        daemon = subprocess.Popen(["containerd", "--config", config, "--root", "/run/images", *CTR[1:]], stderr=file)
     until("containerd listens", lambda: Path(CTR[2]).exists() or daemon.poll() is not None)
     assert daemon.poll() is None, log.read_text()
     return daemon
