@@ -7,7 +7,7 @@ import { Server } from './server';
 const address = async () => `127.0.0.1:${await freePort()}`;
 
 /** An etcd, two brokers and three bookies; `bookie` starts one more. */
-export async function cluster(sandbox: Sandbox, brokerFlags: string[] = []) {
+export async function cluster(sandbox: Sandbox, brokerFlags: string[] | ((index: 0 | 1) => string[]) = []) {
   const [clients, peers] = [`http://${await address()}`, `http://${await address()}`];
   sandbox.spawn(
     [
@@ -33,19 +33,19 @@ export async function cluster(sandbox: Sandbox, brokerFlags: string[] = []) {
       '--bookie-lost-after-ms=3s',
       '--bookie-scan-ms=1s',
     ]);
-  async function broker(id: string) {
+  async function broker(index: 0 | 1) {
     const [port, health] = [await freePort(), await freePort()];
     return new Server(sandbox, port, health, [
       'broker',
       etcd,
-      `--broker-id=${id}`,
+      `--broker-id=broker-${index + 1}`,
       `--broker-listen=127.0.0.1:${port}`,
       `--broker-health-listen=127.0.0.1:${health}`,
-      ...brokerFlags,
+      ...(Array.isArray(brokerFlags) ? brokerFlags : brokerFlags(index)),
     ]).start();
   }
   const bookies = await Promise.all([bookie('bookie-1'), bookie('bookie-2'), bookie('bookie-3')]);
-  const brokers = await Promise.all([broker('broker-1'), broker('broker-2')]);
+  const brokers = await Promise.all([broker(0), broker(1)]);
   await expect.poll(() => brokers[0].get('/cluster')).toMatchObject({ brokers: 2, bookies_writable: 3 });
   return { brokers, bookies, bookie };
 }

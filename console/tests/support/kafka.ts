@@ -1,38 +1,35 @@
 // Enough of Kafka's protocol, in its first versions, to be a member of a group.
-import { once } from 'node:events';
-import { connect, type Socket } from 'node:net';
 import { expect } from '@playwright/test';
+import { int, sized, Wire } from './wire';
 
-const [OFFSET_COMMIT, JOIN_GROUP, SYNC_GROUP] = [8, 11, 14];
+const [OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP] = [8, 10, 11, 14];
 
-function int(value: number, bytes: 2 | 4 = 4): Buffer {
-  const buffer = Buffer.alloc(bytes);
-  buffer.writeIntBE(value, 0, bytes);
-  return buffer;
-}
 const text = (value: string): Buffer => Buffer.concat([int(value.length, 2), Buffer.from(value)]);
-const sized = (...parts: Buffer[]): Buffer => Buffer.concat([int(Buffer.concat(parts).length), ...parts]);
 const one = (...item: Buffer[]): Buffer => Buffer.concat([int(1), ...item]);
 
 export class KafkaClient {
-  private readonly socket: Socket;
+  readonly wire: Wire;
 
   constructor(
     port: number,
     private readonly clientId: string,
   ) {
-    this.socket = connect(port, '127.0.0.1');
-    // The server is killed at the end of the test.
-    this.socket.on('error', () => {});
+    this.wire = new Wire(port);
+  }
+
+  /** Connects to the broker that coordinates a group. */
+  static async atCoordinator(port: number, clientId: string, group: string): Promise<KafkaClient> {
+    const first = new KafkaClient(port, clientId);
+    let found!: Buffer;
+    await expect.poll(async () => (found = await first.ask(FIND_COORDINATOR, 0, text(group))).readInt16BE()).toBe(0);
+    first.wire.socket.end();
+    return new KafkaClient(found.subarray(-4).readInt32BE(), clientId);
   }
 
   /** Gives the answer behind its correlation id. */
   private async ask(key: number, version: number, ...body: Buffer[]): Promise<Buffer> {
-    this.socket.write(sized(int(key, 2), int(version, 2), int(0), text(this.clientId), ...body));
-    let answer = Buffer.alloc(0);
-    while (answer.length < 4 || answer.length < 4 + answer.readInt32BE())
-      answer = Buffer.concat([answer, (await once(this.socket, 'data'))[0]]);
-    return answer.subarray(8);
+    this.wire.socket.write(sized(int(key, 2), int(version, 2), int(0), text(this.clientId), ...body));
+    return (await this.wire.read((await this.wire.read(4)).readInt32BE())).subarray(4);
   }
 
   /** Commits offset 0 of partition 0 without being a member, which creates the group's subscription. */
