@@ -194,15 +194,24 @@ async fn describe(admin: &Admin, asked: DescribeArgs, format: Format) -> Result<
         "state",
         "summary",
         "consumer",
+        "client",
         "until",
         "attempts",
         "last_error",
         "dead_letters",
         "replayed_as",
     ];
-    for one in &states {
+    for mut one in states {
+        if let (Some(name), Some(consumer)) =
+            (one["subscription"].as_str(), one["consumer"].as_str())
+        {
+            let (topic, consumer) = (&request.topic, consumer.replace('\'', r"'\''"));
+            let command =
+                format!("geminga client ls --topic={topic} --sub={name} --consumer='{consumer}'");
+            one["client"] = Value::from(command);
+        }
         output::line("\n")?;
-        output::page(format, &fields, one)?;
+        output::page(format, &fields, &one)?;
     }
     Ok(())
 }

@@ -17,6 +17,9 @@ export const subscriptionPath = (topic: string, name: string) => `${topicPath(to
 export const messagePath = (topic: string, segment: number | string, offset: number | string) =>
   `${topicPath(topic)}/messages/${encodeURIComponent(segment)}/${encodeURIComponent(offset)}`;
 export const transactionPath = (txn: string) => `/transactions/${encodeURIComponent(txn)}`;
+/** The API of a namespace's search, and its page. */
+export const searchPath = (namespace: string) => `/namespaces/${encoded(namespace)}/search`;
+export const findPage = (namespace: string) => `/find/${encoded(namespace)}`;
 /** The API of a namespace's schema registry, and its page. */
 export const registryPath = (namespace: string) => `/namespaces/${encoded(namespace)}/schemas`;
 export const schemasPage = (namespace: string, query: Query = {}) => withQuery(`/schemas/${encoded(namespace)}`, query);

@@ -10,6 +10,7 @@ import { DoctorPage } from './cluster/Doctor';
 import { LedgerPage, LedgersPage } from './cluster/Ledgers';
 import { Disk } from './Disk';
 import { Memory } from './Memory';
+import { Find, FindInNamespace } from './messages/Find';
 import { Overview } from './Overview';
 import { NamespaceSchemas, Schemas } from './schemas/Schemas';
 import { SubscriptionPage } from './subscription/Subscription';
@@ -39,6 +40,8 @@ export const Routes = () => (
     <Route<Names> path="/topics/:tenant/:namespace/:topic/:part?/:segment?/:offset?">
       {(at) => <TopicPage key={full(at)} topic={full(at)} part={at.part} segment={at.segment} offset={at.offset} />}
     </Route>
+    <Route path="/find" component={Find} />
+    <Route path="/find/:tenant/:namespace">{(at) => <FindInNamespace namespace={`${at.tenant}/${at.namespace}`} />}</Route>
     <Route path="/amqp" component={Amqp} />
     <Route path="/amqp/:tenant/:namespace/:part?">
       {(at) => <VirtualHost namespace={`${at.tenant}/${at.namespace}`} part={at.part} />}

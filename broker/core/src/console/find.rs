@@ -275,6 +275,13 @@ impl<'a> Search<'a> {
         }
         let end = end.min(page.next_offset);
         if page.go_on_offset < end {
+            if from == From::Offset(page.go_on_offset) {
+                self.note_gap(
+                    at,
+                    format!("nothing could be read from offset {} on", page.go_on_offset),
+                );
+                return None;
+            }
             return Some((page.go_on_offset, end));
         }
         if self.scan.ends_at_transaction {

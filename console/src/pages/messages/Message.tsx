@@ -15,6 +15,7 @@ import { Facts, Time } from '../../ui/stats';
 import { Section } from '../../ui/Page';
 import { Problem, Shown } from '../../ui/Problem';
 import { useWork } from '../../ui/work';
+import { History } from './History';
 import type { Message } from './reader';
 
 const SHOWN_MAX = 65_536;
@@ -68,18 +69,21 @@ export function MessagePage({
   }
   const message = useAsk(`${segment}:${offset}`, ask, { everyMs: 0 });
   return (
-    <Section
-      title={`Message ${segment}:${offset}`}
-      actions={<Link href={withQuery(`${topicPath(topic)}/messages`, { from: offset, segment })}>Browse from here</Link>}
-    >
-      <Shown of={message}>
-        {(message) => (
-          <div class="messages">
-            <MessageDetail topic={topic} message={message} rights={rights} />
-          </div>
-        )}
-      </Shown>
-    </Section>
+    <>
+      <Section
+        title={`Message ${segment}:${offset}`}
+        actions={<Link href={withQuery(`${topicPath(topic)}/messages`, { from: offset, segment })}>Browse from here</Link>}
+      >
+        <Shown of={message}>
+          {(message) => (
+            <div class="messages">
+              <MessageDetail topic={topic} message={message} rights={rights} />
+            </div>
+          )}
+        </Shown>
+      </Section>
+      {message.data && <History topic={topic} segment={segment} offset={offset} />}
+    </>
   );
 }
 
@@ -163,7 +167,7 @@ export function MessageDetail({
               }),
             })}
           />
-          {linked && <Link href={messagePath(topic, segment, offset)}>Permalink</Link>}
+          {linked && <Link href={messagePath(topic, segment, offset)}>State in each subscription</Link>}
         </div>
         <Problem failure={work.failure} />
       </div>
