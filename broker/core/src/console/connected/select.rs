@@ -33,10 +33,10 @@ pub(super) fn select(
         activities.first()?;
     }
     let ConnectedClient { id, protocol, address, principal, library, name, .. } = &client;
-    let mut texts = [id, protocol, address, principal, library, name]
+    let has_text = [id, protocol, address, principal, library, name]
         .into_iter()
-        .chain(activities.iter().map(|one| &one.topic));
-    let has_text = texts.any(|text| text.contains(&request.contains));
+        .chain(activities.iter().map(|one| &one.topic))
+        .any(|text| text.contains(&request.contains));
     let is_match = |one: &ClientActivity| matches(one, address, request);
     // A request without conditions on activities also matches a client that has none.
     let has_activity = is_match(&ClientActivity::default()) || activities.iter().any(is_match);
