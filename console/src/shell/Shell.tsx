@@ -53,6 +53,7 @@ function Frame() {
             {part('Overview', '/', path === '/')}
             {part('Topics', '/topics', path.startsWith('/topics') && !inSubscription)}
             {part('Subscriptions', '/subscriptions', path === '/subscriptions' || inSubscription)}
+            {part('Find a message', '/find')}
             {part('Clients', '/clients')}
             {part('Exchanges', '/amqp')}
             {part('Schemas', '/schemas')}
