@@ -13,7 +13,7 @@ COPY --from=build /out/geminga.debug /
 FROM scratch
 COPY --from=build /out/image /
 USER 65532:65532
-VOLUME /var/lib/geminga
+VOLUME /geminga-data
 EXPOSE 5672 6650 8650 8651 9092
 HEALTHCHECK --interval=5s --timeout=5s --start-period=300s CMD ["geminga", "health"]
 ENTRYPOINT ["/usr/bin/geminga"]

@@ -12,7 +12,7 @@ services:
       - 127.0.0.1:6650:6650 # Pulsar
       - 127.0.0.1:5672:5672 # AMQP
     volumes:
-      - data:/var/lib/geminga
+      - data:/geminga-data
       - ./resources.yaml:/etc/geminga/resources.yaml:ro
 volumes:
   data:

@@ -21,8 +21,8 @@ const DRAIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StandaloneArgs {
-    /// Run as a development container, as the image does: listen on all addresses without authentication, keep the data in
-    /// /var/lib/geminga, and serve the clients of the host and of other containers. Other settings override these defaults.
+    /// Run as a development container, as the image does: listen on all addresses without authentication, and serve the clients
+    /// of the host and of other containers. Other settings override these defaults.
     #[arg(long, env = "GEMINGA_DEV_CONTAINER")]
     dev_container: bool,
     /// Files with topics, subscriptions and queues to create before the standalone reports ready, separated by commas; see geminga
@@ -32,7 +32,6 @@ pub(crate) struct StandaloneArgs {
     apply: Vec<PathBuf>,
     /// The data directory; created if it is missing.
     #[arg(long, env = "GEMINGA_DATA_DIR", default_value = "./geminga-data", value_name = "DIR", value_parser = path)]
-    #[arg(default_value_if("dev_container", "true", "/var/lib/geminga"))]
     data_dir: PathBuf,
     /// Number of bookies in this process. With 1, a receipt means one synced copy; with 3, two of three. Default: as many as the
     /// data directory has, or 1.

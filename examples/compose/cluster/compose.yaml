@@ -15,7 +15,7 @@ x-bookie: &bookie
   <<: *node
   environment:
     <<: *settings
-    GEMINGA_BOOKIE_DATA_DIR: /var/lib/geminga
+    GEMINGA_BOOKIE_DATA_DIR: /geminga-data
     GEMINGA_BOOKIE_LISTEN: 0.0.0.0:8660
     GEMINGA_BOOKIE_HEALTH_LISTEN: 0.0.0.0:8651
 
@@ -31,7 +31,7 @@ x-broker: &broker
     GEMINGA_KAFKA_ADDRESSING: front
     GEMINGA_PULSAR_LISTEN: 0.0.0.0:6650
     GEMINGA_AMQP_LISTEN: 0.0.0.0:5672
-    GEMINGA_AMQP_SPILL_DIR: /var/lib/geminga
+    GEMINGA_AMQP_SPILL_DIR: /geminga-data
     GEMINGA_TIER_URL: s3://geminga/cold
     AWS_ENDPOINT: http://s3:7070
     AWS_ALLOW_HTTP: "true"
@@ -62,15 +62,15 @@ services:
   bookie-1:
     <<: *bookie
     command: bookie --bookie-id bookie-1 --bookie-advertise bookie-1:8660
-    volumes: ["bookie-1:/var/lib/geminga"]
+    volumes: ["bookie-1:/geminga-data"]
   bookie-2:
     <<: *bookie
     command: bookie --bookie-id bookie-2 --bookie-advertise bookie-2:8660
-    volumes: ["bookie-2:/var/lib/geminga"]
+    volumes: ["bookie-2:/geminga-data"]
   bookie-3:
     <<: *bookie
     command: bookie --bookie-id bookie-3 --bookie-advertise bookie-3:8660
-    volumes: ["bookie-3:/var/lib/geminga"]
+    volumes: ["bookie-3:/geminga-data"]
 
   # For clients on the host.
   broker-1:
