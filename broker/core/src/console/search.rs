@@ -7,11 +7,11 @@ use geminga_proto::{
     admin::v1::{FoundMessage, SearchMessagesRequest, SearchMessagesResponse},
     names::TopicName,
     reason::Reason,
-    v1::{Decoded, DecodedRecord, Header, PeekRequest, ReadFrom, read_from::From},
+    v1::{Decoded, DecodedRecord, Header, PeekRequest, PeekResponse, ReadFrom, read_from::From},
 };
 use tokio::{
     task::yield_now,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     listener::Connection,
     messages::{Delivered, Seen},
     schemas::SchemaReader,
-    subscription,
+    subscription::{Charged, peek_admitted},
 };
 
 /// No further batch is begun after this time.
@@ -31,6 +31,7 @@ pub(super) const ANSWER_BYTES_MAX: usize = 2 << 20;
 /// The cost of a header in addition to its name and value.
 const HEADER_BYTES: usize = 8;
 const PEEK_MESSAGES: u32 = 1_000;
+const LOAD_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn search(
     shared: &SharedContext,
@@ -104,7 +105,7 @@ impl<'a> Scan<'a> {
                 messages_max: if takes_all { messages_max as u32 } else { PEEK_MESSAGES },
                 ..PeekRequest::default()
             };
-            let peeked = match subscription::peek_admitted(shared, connection, peek).await {
+            let peeked = match peek_when_loaded(shared, connection, peek).await {
                 Ok(peeked) => peeked,
                 Err(_) if found.searched_messages > 0 => return Ok(found), // the next call reports the error
                 Err(refusal) => return Err(refusal),
@@ -165,6 +166,23 @@ impl<'a> Scan<'a> {
             }
             from = Some(ReadFrom { from: Some(From::Offset(found.go_on_offset)) });
         }
+    }
+}
+
+/// A peek that waits while its segment is moved or recovered, so that a search does not leave that segment out.
+pub(super) async fn peek_when_loaded(
+    shared: &SharedContext,
+    connection: &Connection,
+    peek: PeekRequest,
+) -> Result<Charged<PeekResponse>, Refusal> {
+    let deadline = Instant::now() + shared.config.limits.load_deadline;
+    loop {
+        match peek_admitted(shared, connection, peek.clone()).await {
+            Err(Refusal { reason: Reason::SegmentLoading | Reason::SegmentFenced, .. })
+                if Instant::now() < deadline => {}
+            done => return done,
+        }
+        sleep(LOAD_PAUSE).await;
     }
 }
 

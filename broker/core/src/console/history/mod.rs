@@ -18,10 +18,10 @@ use geminga_proto::{
 };
 
 use self::copies::{CopySearch, Original};
-use super::search::{add_decoded, shown, within};
+use super::search::{add_decoded, peek_when_loaded, shown, within};
 use crate::{
     catalog::PageRequest, context::SharedContext, errors::Refusal, listener::Connection,
-    messages::Delivered, relay, schemas::SchemaReader, subscription::peek_admitted,
+    messages::Delivered, relay, schemas::SchemaReader,
 };
 
 const PAGE_SUBSCRIPTIONS: usize = 100;
@@ -77,7 +77,7 @@ async fn read(
     let from = Some(ReadFrom { from: Some(From::Offset(offset)) });
     let peek =
         PeekRequest { topic: request.topic.clone(), segment, from, ..PeekRequest::default() };
-    let peeked = peek_admitted(shared, connection, peek).await?;
+    let peeked = peek_when_loaded(shared, connection, peek).await?;
     let seen = peeked.deliveries.first().and_then(|first| Delivered::of(segment, first).next());
     let Some(seen) = seen.filter(|seen| seen.offset == offset) else {
         let why = why_missing(offset, &peeked);
