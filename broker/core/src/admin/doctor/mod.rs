@@ -4,31 +4,26 @@ mod checks;
 #[cfg(test)]
 mod tests;
 
-use std::{env::consts, time::Duration};
+use std::env::consts;
 
-use futures::future::join_all;
+use futures::StreamExt;
 use geminga_proto::{
     admin::v1::{
-        Broker, BrokerSetup, ClusterFacts, DescribeClusterRequest, DiagnoseRequest,
-        DiagnoseResponse, GetPoliciesRequest, ListBookiesRequest, ListBrokersRequest,
+        BrokerSetup, ClusterFacts, DescribeClusterRequest, DiagnoseRequest, DiagnoseResponse,
+        GetPoliciesRequest, ListBookiesRequest, ListBrokersRequest,
     },
     internal::v1::ReportRequest,
 };
 use geminga_runtime::limits::{anonymous_memory, open_files};
-use tokio::time::timeout;
 
 use super::{bookies, cluster, policies};
-use crate::{context::Context, errors::Refusal};
-
-const REPORT_DEADLINE: Duration = Duration::from_secs(3);
+use crate::{console::ask_others, context::Context, errors::Refusal};
 
 pub(crate) async fn diagnose(
     context: &Context,
     _: DiagnoseRequest,
 ) -> Result<DiagnoseResponse, Refusal> {
     let brokers = cluster::list_brokers(context, ListBrokersRequest {}).await?.brokers;
-    let asked: Vec<_> = brokers.iter().map(|broker| ask(context, broker)).collect();
-    let setups: Vec<BrokerSetup> = join_all(asked).await.into_iter().flatten().collect();
     let etcd_members = match context.catalog.store().member_count().await {
         Ok(count) => u32::try_from(count.unwrap_or(0)).ok(),
         Err(error) => {
@@ -40,7 +35,7 @@ pub(crate) async fn diagnose(
         at_ms: context.catalog.now_ms(),
         cluster: Some(cluster::describe(context, DescribeClusterRequest {}).await?),
         brokers,
-        setups,
+        setups: setups(context).await,
         bookies: bookies::list(context, ListBookiesRequest {}).await?.bookies,
         policies: policies::get(context, GetPoliciesRequest::default()).await?.own,
         etcd_members,
@@ -48,18 +43,19 @@ pub(crate) async fn diagnose(
     Ok(DiagnoseResponse { checks: checks::run(&facts), facts: Some(facts) })
 }
 
-async fn ask(context: &Context, broker: &Broker) -> Option<BrokerSetup> {
-    if broker.id == context.config.id {
-        return Some(own_setup(context));
+/// The setups of the brokers that report one, by id.
+async fn setups(context: &Context) -> Vec<BrokerSetup> {
+    let (mut setups, sent_ms) = (vec![own_setup(context)], context.catalog.now_ms());
+    let request = ReportRequest { setup: true, ..ReportRequest::default() };
+    let mut others = ask_others(context, request, None);
+    while let Some((id, reply)) = others.next().await {
+        // Behind a shared address another broker may answer.
+        let Some(setup) = reply.setup.filter(|setup| setup.id == id) else { continue };
+        let clock_skew_ms = skew_ms(setup.clock_ms, sent_ms, context.catalog.now_ms());
+        setups.push(BrokerSetup { clock_skew_ms, ..setup });
     }
-    // An older broker then answers with no clients, instead of the statistics of all its segments.
-    let request =
-        ReportRequest { setup: true, clients_of: Some(u64::MAX), ..ReportRequest::default() };
-    let sent_ms = context.catalog.now_ms();
-    let reply = timeout(REPORT_DEADLINE, context.peers.report(&broker.address, request)).await;
-    let setup = reply.ok()?.ok()?.setup.filter(|setup| setup.id == broker.id)?;
-    let clock_skew_ms = skew_ms(setup.clock_ms, sent_ms, context.catalog.now_ms());
-    Some(BrokerSetup { clock_skew_ms, ..setup })
+    setups.sort_by(|a, b| a.id.cmp(&b.id));
+    setups
 }
 
 /// The least skew that explains a clock's reading, so that a slow answer is not taken for a wrong clock.
