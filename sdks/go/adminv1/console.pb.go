@@ -1633,6 +1633,231 @@ func (x *FoundMessage) GetDeliverAtMs() uint64 {
 	return 0
 }
 
+type FindMessagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By topic and segment, the oldest first. A page may be empty although more pages follow.
+	Messages      []*MatchedMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	NextPageToken string            `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// On the first page: the number of topics to search.
+	Topics uint64 `protobuf:"varint,3,opt,name=topics,proto3" json:"topics,omitempty"`
+	// The work of this call. A topic counts when it is finished.
+	SearchedTopics   uint64       `protobuf:"varint,4,opt,name=searched_topics,json=searchedTopics,proto3" json:"searched_topics,omitempty"`
+	SearchedMessages uint64       `protobuf:"varint,5,opt,name=searched_messages,json=searchedMessages,proto3" json:"searched_messages,omitempty"`
+	SearchedBytes    uint64       `protobuf:"varint,6,opt,name=searched_bytes,json=searchedBytes,proto3" json:"searched_bytes,omitempty"`
+	Gaps             []*SearchGap `protobuf:"bytes,7,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *FindMessagesResponse) Reset() {
+	*x = FindMessagesResponse{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindMessagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindMessagesResponse) ProtoMessage() {}
+
+func (x *FindMessagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindMessagesResponse.ProtoReflect.Descriptor instead.
+func (*FindMessagesResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *FindMessagesResponse) GetMessages() []*MatchedMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *FindMessagesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *FindMessagesResponse) GetTopics() uint64 {
+	if x != nil {
+		return x.Topics
+	}
+	return 0
+}
+
+func (x *FindMessagesResponse) GetSearchedTopics() uint64 {
+	if x != nil {
+		return x.SearchedTopics
+	}
+	return 0
+}
+
+func (x *FindMessagesResponse) GetSearchedMessages() uint64 {
+	if x != nil {
+		return x.SearchedMessages
+	}
+	return 0
+}
+
+func (x *FindMessagesResponse) GetSearchedBytes() uint64 {
+	if x != nil {
+		return x.SearchedBytes
+	}
+	return 0
+}
+
+func (x *FindMessagesResponse) GetGaps() []*SearchGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+type MatchedMessage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Segment       uint32                 `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
+	Message       *FoundMessage          `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"` // key, value and headers are cut to 4,096 bytes each
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MatchedMessage) Reset() {
+	*x = MatchedMessage{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MatchedMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MatchedMessage) ProtoMessage() {}
+
+func (x *MatchedMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MatchedMessage.ProtoReflect.Descriptor instead.
+func (*MatchedMessage) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *MatchedMessage) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *MatchedMessage) GetSegment() uint32 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *MatchedMessage) GetMessage() *FoundMessage {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+type DescribeMessageResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Message *FoundMessage          `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"` // cut in the same way
+	// Of a dead letter or a replayed message: the original, as its headers name it.
+	Origin *MessagePosition `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
+	// By name, at most 100 on a page.
+	Subscriptions []*MessageStatus `protobuf:"bytes,3,rep,name=subscriptions,proto3" json:"subscriptions,omitempty"`
+	NextPageToken string           `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeMessageResponse) Reset() {
+	*x = DescribeMessageResponse{}
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeMessageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeMessageResponse) ProtoMessage() {}
+
+func (x *DescribeMessageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeMessageResponse.ProtoReflect.Descriptor instead.
+func (*DescribeMessageResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *DescribeMessageResponse) GetMessage() *FoundMessage {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *DescribeMessageResponse) GetOrigin() *MessagePosition {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+func (x *DescribeMessageResponse) GetSubscriptions() []*MessageStatus {
+	if x != nil {
+		return x.Subscriptions
+	}
+	return nil
+}
+
+func (x *DescribeMessageResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
 type PreviewSeekRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -1645,7 +1870,7 @@ type PreviewSeekRequest struct {
 
 func (x *PreviewSeekRequest) Reset() {
 	*x = PreviewSeekRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1882,7 @@ func (x *PreviewSeekRequest) String() string {
 func (*PreviewSeekRequest) ProtoMessage() {}
 
 func (x *PreviewSeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1895,7 @@ func (x *PreviewSeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewSeekRequest.ProtoReflect.Descriptor instead.
 func (*PreviewSeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{18}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreviewSeekRequest) GetTopic() string {
@@ -1710,7 +1935,7 @@ type PreviewSeekResponse struct {
 
 func (x *PreviewSeekResponse) Reset() {
 	*x = PreviewSeekResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1947,7 @@ func (x *PreviewSeekResponse) String() string {
 func (*PreviewSeekResponse) ProtoMessage() {}
 
 func (x *PreviewSeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1960,7 @@ func (x *PreviewSeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewSeekResponse.ProtoReflect.Descriptor instead.
 func (*PreviewSeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{19}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PreviewSeekResponse) GetSegments() []*SeekEffect {
@@ -1762,7 +1987,7 @@ type SeekEffect struct {
 
 func (x *SeekEffect) Reset() {
 	*x = SeekEffect{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1999,7 @@ func (x *SeekEffect) String() string {
 func (*SeekEffect) ProtoMessage() {}
 
 func (x *SeekEffect) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +2012,7 @@ func (x *SeekEffect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekEffect.ProtoReflect.Descriptor instead.
 func (*SeekEffect) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{20}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SeekEffect) GetSegment() uint32 {
@@ -1850,7 +2075,7 @@ type DeadLetterFilter struct {
 
 func (x *DeadLetterFilter) Reset() {
 	*x = DeadLetterFilter{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +2087,7 @@ func (x *DeadLetterFilter) String() string {
 func (*DeadLetterFilter) ProtoMessage() {}
 
 func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +2100,7 @@ func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterFilter.ProtoReflect.Descriptor instead.
 func (*DeadLetterFilter) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{21}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeadLetterFilter) GetIds() []string {
@@ -1941,7 +2166,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2178,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2191,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{22}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListDeadLettersRequest) GetTopic() string {
@@ -2022,7 +2247,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2034,7 +2259,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2047,7 +2272,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{23}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListDeadLettersResponse) GetLetters() []*DeadLetter {
@@ -2084,7 +2309,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[24]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2321,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[24]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2334,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{24}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeadLetter) GetSegment() uint32 {
@@ -2183,7 +2408,7 @@ type ReplayDeadLettersRequest struct {
 
 func (x *ReplayDeadLettersRequest) Reset() {
 	*x = ReplayDeadLettersRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[25]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2420,7 @@ func (x *ReplayDeadLettersRequest) String() string {
 func (*ReplayDeadLettersRequest) ProtoMessage() {}
 
 func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[25]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2433,7 @@ func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{25}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReplayDeadLettersRequest) GetTopic() string {
@@ -2260,7 +2485,7 @@ type ReplayDeadLettersResponse struct {
 
 func (x *ReplayDeadLettersResponse) Reset() {
 	*x = ReplayDeadLettersResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[26]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2497,7 @@ func (x *ReplayDeadLettersResponse) String() string {
 func (*ReplayDeadLettersResponse) ProtoMessage() {}
 
 func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[26]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2510,7 @@ func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{26}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReplayDeadLettersResponse) GetReplayed() uint64 {
@@ -2330,7 +2555,7 @@ type DiscardDeadLettersRequest struct {
 
 func (x *DiscardDeadLettersRequest) Reset() {
 	*x = DiscardDeadLettersRequest{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[27]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2567,7 @@ func (x *DiscardDeadLettersRequest) String() string {
 func (*DiscardDeadLettersRequest) ProtoMessage() {}
 
 func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[27]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2580,7 @@ func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{27}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DiscardDeadLettersRequest) GetTopic() string {
@@ -2404,7 +2629,7 @@ type DiscardDeadLettersResponse struct {
 
 func (x *DiscardDeadLettersResponse) Reset() {
 	*x = DiscardDeadLettersResponse{}
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[28]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2641,7 @@ func (x *DiscardDeadLettersResponse) String() string {
 func (*DiscardDeadLettersResponse) ProtoMessage() {}
 
 func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_console_proto_msgTypes[28]
+	mi := &file_geminga_admin_v1_console_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2654,7 @@ func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{28}
+	return file_geminga_admin_v1_console_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DiscardDeadLettersResponse) GetDiscarded() uint64 {
@@ -2457,7 +2682,7 @@ var File_geminga_admin_v1_console_proto protoreflect.FileDescriptor
 
 const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\n" +
-	"\x1egeminga/admin/v1/console.proto\x12\x10geminga.admin.v1\x1a\x17geminga/v1/common.proto\x1a\x18geminga/v1/schemas.proto\x1a\x1bgeminga/v1/subscriber.proto\"*\n" +
+	"\x1egeminga/admin/v1/console.proto\x12\x10geminga.admin.v1\x1a\x1egeminga/admin/v1/clients.proto\x1a!geminga/admin/v1/disk_usage.proto\x1a\x1dgeminga/admin/v1/doctor.proto\x1a\x1egeminga/admin/v1/history.proto\x1a\x17geminga/v1/common.proto\x1a\x18geminga/v1/schemas.proto\x1a\x1bgeminga/v1/subscriber.proto\"*\n" +
 	"\x12ListActionsRequest\x12\x14\n" +
 	"\x05scope\x18\x01 \x01(\tR\x05scope\"L\n" +
 	"\x13ListActionsResponse\x12\x18\n" +
@@ -2601,7 +2826,24 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\x04_keyB\b\n" +
 	"\x06_valueB\t\n" +
 	"\a_ttl_msB\x10\n" +
-	"\x0e_deliver_at_ms\"\x9f\x01\n" +
+	"\x0e_deliver_at_ms\"\xc2\x02\n" +
+	"\x14FindMessagesResponse\x12<\n" +
+	"\bmessages\x18\x01 \x03(\v2 .geminga.admin.v1.MatchedMessageR\bmessages\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
+	"\x06topics\x18\x03 \x01(\x04R\x06topics\x12'\n" +
+	"\x0fsearched_topics\x18\x04 \x01(\x04R\x0esearchedTopics\x12+\n" +
+	"\x11searched_messages\x18\x05 \x01(\x04R\x10searchedMessages\x12%\n" +
+	"\x0esearched_bytes\x18\x06 \x01(\x04R\rsearchedBytes\x12/\n" +
+	"\x04gaps\x18\a \x03(\v2\x1b.geminga.admin.v1.SearchGapR\x04gaps\"z\n" +
+	"\x0eMatchedMessage\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
+	"\asegment\x18\x02 \x01(\rR\asegment\x128\n" +
+	"\amessage\x18\x03 \x01(\v2\x1e.geminga.admin.v1.FoundMessageR\amessage\"\xfd\x01\n" +
+	"\x17DescribeMessageResponse\x128\n" +
+	"\amessage\x18\x01 \x01(\v2\x1e.geminga.admin.v1.FoundMessageR\amessage\x129\n" +
+	"\x06origin\x18\x02 \x01(\v2!.geminga.admin.v1.MessagePositionR\x06origin\x12E\n" +
+	"\rsubscriptions\x18\x03 \x03(\v2\x1f.geminga.admin.v1.MessageStatusR\rsubscriptions\x12&\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x9f\x01\n" +
 	"\x12PreviewSeekRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1d\n" +
 	"\asegment\x18\x02 \x01(\rH\x00R\asegment\x88\x01\x01\x12\"\n" +
@@ -2690,13 +2932,19 @@ const file_geminga_admin_v1_console_proto_rawDesc = "" +
 	"\x12LAG_ORDER_MESSAGES\x10\x01\x12\x13\n" +
 	"\x0fLAG_ORDER_BYTES\x10\x02\x12\x11\n" +
 	"\rLAG_ORDER_AGE\x10\x03\x12\x1a\n" +
-	"\x16LAG_ORDER_DEAD_LETTERS\x10\x042\x93\a\n" +
+	"\x16LAG_ORDER_DEAD_LETTERS\x10\x042\xd6\v\n" +
 	"\aConsole\x12Z\n" +
-	"\vListActions\x12$.geminga.admin.v1.ListActionsRequest\x1a%.geminga.admin.v1.ListActionsResponse\x12l\n" +
+	"\vListActions\x12$.geminga.admin.v1.ListActionsRequest\x1a%.geminga.admin.v1.ListActionsResponse\x12Q\n" +
+	"\bDiagnose\x12!.geminga.admin.v1.DiagnoseRequest\x1a\".geminga.admin.v1.DiagnoseResponse\x12l\n" +
 	"\x11ListTopicActivity\x12*.geminga.admin.v1.ListTopicActivityRequest\x1a+.geminga.admin.v1.ListTopicActivityResponse\x12N\n" +
-	"\aListLag\x12 .geminga.admin.v1.ListLagRequest\x1a!.geminga.admin.v1.ListLagResponse\x12f\n" +
+	"\aListLag\x12 .geminga.admin.v1.ListLagRequest\x1a!.geminga.admin.v1.ListLagResponse\x12Z\n" +
+	"\vListClients\x12$.geminga.admin.v1.ListClientsRequest\x1a%.geminga.admin.v1.ListClientsResponse\x12i\n" +
+	"\x10DisconnectClient\x12).geminga.admin.v1.DisconnectClientRequest\x1a*.geminga.admin.v1.DisconnectClientResponse\x12`\n" +
+	"\rListDiskUsage\x12&.geminga.admin.v1.ListDiskUsageRequest\x1a'.geminga.admin.v1.ListDiskUsageResponse\x12f\n" +
 	"\x0fListMemoryUsage\x12(.geminga.admin.v1.ListMemoryUsageRequest\x1a).geminga.admin.v1.ListMemoryUsageResponse\x12c\n" +
-	"\x0eSearchMessages\x12'.geminga.admin.v1.SearchMessagesRequest\x1a(.geminga.admin.v1.SearchMessagesResponse\x12Z\n" +
+	"\x0eSearchMessages\x12'.geminga.admin.v1.SearchMessagesRequest\x1a(.geminga.admin.v1.SearchMessagesResponse\x12]\n" +
+	"\fFindMessages\x12%.geminga.admin.v1.FindMessagesRequest\x1a&.geminga.admin.v1.FindMessagesResponse\x12f\n" +
+	"\x0fDescribeMessage\x12(.geminga.admin.v1.DescribeMessageRequest\x1a).geminga.admin.v1.DescribeMessageResponse\x12Z\n" +
 	"\vPreviewSeek\x12$.geminga.admin.v1.PreviewSeekRequest\x1a%.geminga.admin.v1.PreviewSeekResponse\x12f\n" +
 	"\x0fListDeadLetters\x12(.geminga.admin.v1.ListDeadLettersRequest\x1a).geminga.admin.v1.ListDeadLettersResponse\x12l\n" +
 	"\x11ReplayDeadLetters\x12*.geminga.admin.v1.ReplayDeadLettersRequest\x1a+.geminga.admin.v1.ReplayDeadLettersResponse\x12o\n" +
@@ -2715,7 +2963,7 @@ func file_geminga_admin_v1_console_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_admin_v1_console_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_geminga_admin_v1_console_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_geminga_admin_v1_console_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_geminga_admin_v1_console_proto_goTypes = []any{
 	(TopicOrder)(0),                    // 0: geminga.admin.v1.TopicOrder
 	(LagOrder)(0),                      // 1: geminga.admin.v1.LagOrder
@@ -2737,21 +2985,37 @@ var file_geminga_admin_v1_console_proto_goTypes = []any{
 	(*SearchMessagesRequest)(nil),      // 17: geminga.admin.v1.SearchMessagesRequest
 	(*SearchMessagesResponse)(nil),     // 18: geminga.admin.v1.SearchMessagesResponse
 	(*FoundMessage)(nil),               // 19: geminga.admin.v1.FoundMessage
-	(*PreviewSeekRequest)(nil),         // 20: geminga.admin.v1.PreviewSeekRequest
-	(*PreviewSeekResponse)(nil),        // 21: geminga.admin.v1.PreviewSeekResponse
-	(*SeekEffect)(nil),                 // 22: geminga.admin.v1.SeekEffect
-	(*DeadLetterFilter)(nil),           // 23: geminga.admin.v1.DeadLetterFilter
-	(*ListDeadLettersRequest)(nil),     // 24: geminga.admin.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),    // 25: geminga.admin.v1.ListDeadLettersResponse
-	(*DeadLetter)(nil),                 // 26: geminga.admin.v1.DeadLetter
-	(*ReplayDeadLettersRequest)(nil),   // 27: geminga.admin.v1.ReplayDeadLettersRequest
-	(*ReplayDeadLettersResponse)(nil),  // 28: geminga.admin.v1.ReplayDeadLettersResponse
-	(*DiscardDeadLettersRequest)(nil),  // 29: geminga.admin.v1.DiscardDeadLettersRequest
-	(*DiscardDeadLettersResponse)(nil), // 30: geminga.admin.v1.DiscardDeadLettersResponse
-	(gemingav1.SubscriptionType)(0),    // 31: geminga.v1.SubscriptionType
-	(*gemingav1.ReadFrom)(nil),         // 32: geminga.v1.ReadFrom
-	(*gemingav1.Header)(nil),           // 33: geminga.v1.Header
-	(*gemingav1.Decoded)(nil),          // 34: geminga.v1.Decoded
+	(*FindMessagesResponse)(nil),       // 20: geminga.admin.v1.FindMessagesResponse
+	(*MatchedMessage)(nil),             // 21: geminga.admin.v1.MatchedMessage
+	(*DescribeMessageResponse)(nil),    // 22: geminga.admin.v1.DescribeMessageResponse
+	(*PreviewSeekRequest)(nil),         // 23: geminga.admin.v1.PreviewSeekRequest
+	(*PreviewSeekResponse)(nil),        // 24: geminga.admin.v1.PreviewSeekResponse
+	(*SeekEffect)(nil),                 // 25: geminga.admin.v1.SeekEffect
+	(*DeadLetterFilter)(nil),           // 26: geminga.admin.v1.DeadLetterFilter
+	(*ListDeadLettersRequest)(nil),     // 27: geminga.admin.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),    // 28: geminga.admin.v1.ListDeadLettersResponse
+	(*DeadLetter)(nil),                 // 29: geminga.admin.v1.DeadLetter
+	(*ReplayDeadLettersRequest)(nil),   // 30: geminga.admin.v1.ReplayDeadLettersRequest
+	(*ReplayDeadLettersResponse)(nil),  // 31: geminga.admin.v1.ReplayDeadLettersResponse
+	(*DiscardDeadLettersRequest)(nil),  // 32: geminga.admin.v1.DiscardDeadLettersRequest
+	(*DiscardDeadLettersResponse)(nil), // 33: geminga.admin.v1.DiscardDeadLettersResponse
+	(gemingav1.SubscriptionType)(0),    // 34: geminga.v1.SubscriptionType
+	(*gemingav1.ReadFrom)(nil),         // 35: geminga.v1.ReadFrom
+	(*gemingav1.Header)(nil),           // 36: geminga.v1.Header
+	(*gemingav1.Decoded)(nil),          // 37: geminga.v1.Decoded
+	(*SearchGap)(nil),                  // 38: geminga.admin.v1.SearchGap
+	(*MessagePosition)(nil),            // 39: geminga.admin.v1.MessagePosition
+	(*MessageStatus)(nil),              // 40: geminga.admin.v1.MessageStatus
+	(*DiagnoseRequest)(nil),            // 41: geminga.admin.v1.DiagnoseRequest
+	(*ListClientsRequest)(nil),         // 42: geminga.admin.v1.ListClientsRequest
+	(*DisconnectClientRequest)(nil),    // 43: geminga.admin.v1.DisconnectClientRequest
+	(*ListDiskUsageRequest)(nil),       // 44: geminga.admin.v1.ListDiskUsageRequest
+	(*FindMessagesRequest)(nil),        // 45: geminga.admin.v1.FindMessagesRequest
+	(*DescribeMessageRequest)(nil),     // 46: geminga.admin.v1.DescribeMessageRequest
+	(*DiagnoseResponse)(nil),           // 47: geminga.admin.v1.DiagnoseResponse
+	(*ListClientsResponse)(nil),        // 48: geminga.admin.v1.ListClientsResponse
+	(*DisconnectClientResponse)(nil),   // 49: geminga.admin.v1.DisconnectClientResponse
+	(*ListDiskUsageResponse)(nil),      // 50: geminga.admin.v1.ListDiskUsageResponse
 }
 var file_geminga_admin_v1_console_proto_depIdxs = []int32{
 	0,  // 0: geminga.admin.v1.ListTopicActivityRequest.order:type_name -> geminga.admin.v1.TopicOrder
@@ -2759,48 +3023,66 @@ var file_geminga_admin_v1_console_proto_depIdxs = []int32{
 	6,  // 2: geminga.admin.v1.ListTopicActivityResponse.sum:type_name -> geminga.admin.v1.TopicActivity
 	1,  // 3: geminga.admin.v1.ListLagRequest.order:type_name -> geminga.admin.v1.LagOrder
 	9,  // 4: geminga.admin.v1.ListLagResponse.subscriptions:type_name -> geminga.admin.v1.SubscriptionLag
-	31, // 5: geminga.admin.v1.SubscriptionLag.type:type_name -> geminga.v1.SubscriptionType
+	34, // 5: geminga.admin.v1.SubscriptionLag.type:type_name -> geminga.v1.SubscriptionType
 	10, // 6: geminga.admin.v1.SubscriptionLag.lag:type_name -> geminga.admin.v1.Lag
 	11, // 7: geminga.admin.v1.SubscriptionLag.course:type_name -> geminga.admin.v1.CoursePoint
 	10, // 8: geminga.admin.v1.CoursePoint.lag:type_name -> geminga.admin.v1.Lag
 	14, // 9: geminga.admin.v1.ListMemoryUsageResponse.tenants:type_name -> geminga.admin.v1.TenantMemory
 	16, // 10: geminga.admin.v1.ListMemoryUsageResponse.brokers:type_name -> geminga.admin.v1.BrokerMemory
 	15, // 11: geminga.admin.v1.TenantMemory.parts:type_name -> geminga.admin.v1.MemoryPart
-	32, // 12: geminga.admin.v1.SearchMessagesRequest.from:type_name -> geminga.v1.ReadFrom
+	35, // 12: geminga.admin.v1.SearchMessagesRequest.from:type_name -> geminga.v1.ReadFrom
 	19, // 13: geminga.admin.v1.SearchMessagesResponse.messages:type_name -> geminga.admin.v1.FoundMessage
-	33, // 14: geminga.admin.v1.FoundMessage.headers:type_name -> geminga.v1.Header
-	34, // 15: geminga.admin.v1.FoundMessage.decoded_key:type_name -> geminga.v1.Decoded
-	34, // 16: geminga.admin.v1.FoundMessage.decoded_value:type_name -> geminga.v1.Decoded
-	32, // 17: geminga.admin.v1.PreviewSeekRequest.to:type_name -> geminga.v1.ReadFrom
-	22, // 18: geminga.admin.v1.PreviewSeekResponse.segments:type_name -> geminga.admin.v1.SeekEffect
-	23, // 19: geminga.admin.v1.ListDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	26, // 20: geminga.admin.v1.ListDeadLettersResponse.letters:type_name -> geminga.admin.v1.DeadLetter
-	19, // 21: geminga.admin.v1.DeadLetter.message:type_name -> geminga.admin.v1.FoundMessage
-	23, // 22: geminga.admin.v1.ReplayDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	23, // 23: geminga.admin.v1.DiscardDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
-	2,  // 24: geminga.admin.v1.Console.ListActions:input_type -> geminga.admin.v1.ListActionsRequest
-	4,  // 25: geminga.admin.v1.Console.ListTopicActivity:input_type -> geminga.admin.v1.ListTopicActivityRequest
-	7,  // 26: geminga.admin.v1.Console.ListLag:input_type -> geminga.admin.v1.ListLagRequest
-	12, // 27: geminga.admin.v1.Console.ListMemoryUsage:input_type -> geminga.admin.v1.ListMemoryUsageRequest
-	17, // 28: geminga.admin.v1.Console.SearchMessages:input_type -> geminga.admin.v1.SearchMessagesRequest
-	20, // 29: geminga.admin.v1.Console.PreviewSeek:input_type -> geminga.admin.v1.PreviewSeekRequest
-	24, // 30: geminga.admin.v1.Console.ListDeadLetters:input_type -> geminga.admin.v1.ListDeadLettersRequest
-	27, // 31: geminga.admin.v1.Console.ReplayDeadLetters:input_type -> geminga.admin.v1.ReplayDeadLettersRequest
-	29, // 32: geminga.admin.v1.Console.DiscardDeadLetters:input_type -> geminga.admin.v1.DiscardDeadLettersRequest
-	3,  // 33: geminga.admin.v1.Console.ListActions:output_type -> geminga.admin.v1.ListActionsResponse
-	5,  // 34: geminga.admin.v1.Console.ListTopicActivity:output_type -> geminga.admin.v1.ListTopicActivityResponse
-	8,  // 35: geminga.admin.v1.Console.ListLag:output_type -> geminga.admin.v1.ListLagResponse
-	13, // 36: geminga.admin.v1.Console.ListMemoryUsage:output_type -> geminga.admin.v1.ListMemoryUsageResponse
-	18, // 37: geminga.admin.v1.Console.SearchMessages:output_type -> geminga.admin.v1.SearchMessagesResponse
-	21, // 38: geminga.admin.v1.Console.PreviewSeek:output_type -> geminga.admin.v1.PreviewSeekResponse
-	25, // 39: geminga.admin.v1.Console.ListDeadLetters:output_type -> geminga.admin.v1.ListDeadLettersResponse
-	28, // 40: geminga.admin.v1.Console.ReplayDeadLetters:output_type -> geminga.admin.v1.ReplayDeadLettersResponse
-	30, // 41: geminga.admin.v1.Console.DiscardDeadLetters:output_type -> geminga.admin.v1.DiscardDeadLettersResponse
-	33, // [33:42] is the sub-list for method output_type
-	24, // [24:33] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	36, // 14: geminga.admin.v1.FoundMessage.headers:type_name -> geminga.v1.Header
+	37, // 15: geminga.admin.v1.FoundMessage.decoded_key:type_name -> geminga.v1.Decoded
+	37, // 16: geminga.admin.v1.FoundMessage.decoded_value:type_name -> geminga.v1.Decoded
+	21, // 17: geminga.admin.v1.FindMessagesResponse.messages:type_name -> geminga.admin.v1.MatchedMessage
+	38, // 18: geminga.admin.v1.FindMessagesResponse.gaps:type_name -> geminga.admin.v1.SearchGap
+	19, // 19: geminga.admin.v1.MatchedMessage.message:type_name -> geminga.admin.v1.FoundMessage
+	19, // 20: geminga.admin.v1.DescribeMessageResponse.message:type_name -> geminga.admin.v1.FoundMessage
+	39, // 21: geminga.admin.v1.DescribeMessageResponse.origin:type_name -> geminga.admin.v1.MessagePosition
+	40, // 22: geminga.admin.v1.DescribeMessageResponse.subscriptions:type_name -> geminga.admin.v1.MessageStatus
+	35, // 23: geminga.admin.v1.PreviewSeekRequest.to:type_name -> geminga.v1.ReadFrom
+	25, // 24: geminga.admin.v1.PreviewSeekResponse.segments:type_name -> geminga.admin.v1.SeekEffect
+	26, // 25: geminga.admin.v1.ListDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	29, // 26: geminga.admin.v1.ListDeadLettersResponse.letters:type_name -> geminga.admin.v1.DeadLetter
+	19, // 27: geminga.admin.v1.DeadLetter.message:type_name -> geminga.admin.v1.FoundMessage
+	26, // 28: geminga.admin.v1.ReplayDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	26, // 29: geminga.admin.v1.DiscardDeadLettersRequest.filter:type_name -> geminga.admin.v1.DeadLetterFilter
+	2,  // 30: geminga.admin.v1.Console.ListActions:input_type -> geminga.admin.v1.ListActionsRequest
+	41, // 31: geminga.admin.v1.Console.Diagnose:input_type -> geminga.admin.v1.DiagnoseRequest
+	4,  // 32: geminga.admin.v1.Console.ListTopicActivity:input_type -> geminga.admin.v1.ListTopicActivityRequest
+	7,  // 33: geminga.admin.v1.Console.ListLag:input_type -> geminga.admin.v1.ListLagRequest
+	42, // 34: geminga.admin.v1.Console.ListClients:input_type -> geminga.admin.v1.ListClientsRequest
+	43, // 35: geminga.admin.v1.Console.DisconnectClient:input_type -> geminga.admin.v1.DisconnectClientRequest
+	44, // 36: geminga.admin.v1.Console.ListDiskUsage:input_type -> geminga.admin.v1.ListDiskUsageRequest
+	12, // 37: geminga.admin.v1.Console.ListMemoryUsage:input_type -> geminga.admin.v1.ListMemoryUsageRequest
+	17, // 38: geminga.admin.v1.Console.SearchMessages:input_type -> geminga.admin.v1.SearchMessagesRequest
+	45, // 39: geminga.admin.v1.Console.FindMessages:input_type -> geminga.admin.v1.FindMessagesRequest
+	46, // 40: geminga.admin.v1.Console.DescribeMessage:input_type -> geminga.admin.v1.DescribeMessageRequest
+	23, // 41: geminga.admin.v1.Console.PreviewSeek:input_type -> geminga.admin.v1.PreviewSeekRequest
+	27, // 42: geminga.admin.v1.Console.ListDeadLetters:input_type -> geminga.admin.v1.ListDeadLettersRequest
+	30, // 43: geminga.admin.v1.Console.ReplayDeadLetters:input_type -> geminga.admin.v1.ReplayDeadLettersRequest
+	32, // 44: geminga.admin.v1.Console.DiscardDeadLetters:input_type -> geminga.admin.v1.DiscardDeadLettersRequest
+	3,  // 45: geminga.admin.v1.Console.ListActions:output_type -> geminga.admin.v1.ListActionsResponse
+	47, // 46: geminga.admin.v1.Console.Diagnose:output_type -> geminga.admin.v1.DiagnoseResponse
+	5,  // 47: geminga.admin.v1.Console.ListTopicActivity:output_type -> geminga.admin.v1.ListTopicActivityResponse
+	8,  // 48: geminga.admin.v1.Console.ListLag:output_type -> geminga.admin.v1.ListLagResponse
+	48, // 49: geminga.admin.v1.Console.ListClients:output_type -> geminga.admin.v1.ListClientsResponse
+	49, // 50: geminga.admin.v1.Console.DisconnectClient:output_type -> geminga.admin.v1.DisconnectClientResponse
+	50, // 51: geminga.admin.v1.Console.ListDiskUsage:output_type -> geminga.admin.v1.ListDiskUsageResponse
+	13, // 52: geminga.admin.v1.Console.ListMemoryUsage:output_type -> geminga.admin.v1.ListMemoryUsageResponse
+	18, // 53: geminga.admin.v1.Console.SearchMessages:output_type -> geminga.admin.v1.SearchMessagesResponse
+	20, // 54: geminga.admin.v1.Console.FindMessages:output_type -> geminga.admin.v1.FindMessagesResponse
+	22, // 55: geminga.admin.v1.Console.DescribeMessage:output_type -> geminga.admin.v1.DescribeMessageResponse
+	24, // 56: geminga.admin.v1.Console.PreviewSeek:output_type -> geminga.admin.v1.PreviewSeekResponse
+	28, // 57: geminga.admin.v1.Console.ListDeadLetters:output_type -> geminga.admin.v1.ListDeadLettersResponse
+	31, // 58: geminga.admin.v1.Console.ReplayDeadLetters:output_type -> geminga.admin.v1.ReplayDeadLettersResponse
+	33, // 59: geminga.admin.v1.Console.DiscardDeadLetters:output_type -> geminga.admin.v1.DiscardDeadLettersResponse
+	45, // [45:60] is the sub-list for method output_type
+	30, // [30:45] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_console_proto_init() }
@@ -2808,20 +3090,24 @@ func file_geminga_admin_v1_console_proto_init() {
 	if File_geminga_admin_v1_console_proto != nil {
 		return
 	}
+	file_geminga_admin_v1_clients_proto_init()
+	file_geminga_admin_v1_disk_usage_proto_init()
+	file_geminga_admin_v1_doctor_proto_init()
+	file_geminga_admin_v1_history_proto_init()
 	file_geminga_admin_v1_console_proto_msgTypes[7].OneofWrappers = []any{}
 	file_geminga_admin_v1_console_proto_msgTypes[14].OneofWrappers = []any{}
 	file_geminga_admin_v1_console_proto_msgTypes[15].OneofWrappers = []any{}
 	file_geminga_admin_v1_console_proto_msgTypes[17].OneofWrappers = []any{}
-	file_geminga_admin_v1_console_proto_msgTypes[18].OneofWrappers = []any{}
 	file_geminga_admin_v1_console_proto_msgTypes[21].OneofWrappers = []any{}
-	file_geminga_admin_v1_console_proto_msgTypes[22].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[24].OneofWrappers = []any{}
+	file_geminga_admin_v1_console_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_console_proto_rawDesc), len(file_geminga_admin_v1_console_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

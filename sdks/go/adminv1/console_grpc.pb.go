@@ -22,10 +22,16 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Console_ListActions_FullMethodName        = "/geminga.admin.v1.Console/ListActions"
+	Console_Diagnose_FullMethodName           = "/geminga.admin.v1.Console/Diagnose"
 	Console_ListTopicActivity_FullMethodName  = "/geminga.admin.v1.Console/ListTopicActivity"
 	Console_ListLag_FullMethodName            = "/geminga.admin.v1.Console/ListLag"
+	Console_ListClients_FullMethodName        = "/geminga.admin.v1.Console/ListClients"
+	Console_DisconnectClient_FullMethodName   = "/geminga.admin.v1.Console/DisconnectClient"
+	Console_ListDiskUsage_FullMethodName      = "/geminga.admin.v1.Console/ListDiskUsage"
 	Console_ListMemoryUsage_FullMethodName    = "/geminga.admin.v1.Console/ListMemoryUsage"
 	Console_SearchMessages_FullMethodName     = "/geminga.admin.v1.Console/SearchMessages"
+	Console_FindMessages_FullMethodName       = "/geminga.admin.v1.Console/FindMessages"
+	Console_DescribeMessage_FullMethodName    = "/geminga.admin.v1.Console/DescribeMessage"
 	Console_PreviewSeek_FullMethodName        = "/geminga.admin.v1.Console/PreviewSeek"
 	Console_ListDeadLetters_FullMethodName    = "/geminga.admin.v1.Console/ListDeadLetters"
 	Console_ReplayDeadLetters_FullMethodName  = "/geminga.admin.v1.Console/ReplayDeadLetters"
@@ -38,14 +44,27 @@ const (
 type ConsoleClient interface {
 	// The actions that the console offers the caller on a scope.
 	ListActions(ctx context.Context, in *ListActionsRequest, opts ...grpc.CallOption) (*ListActionsResponse, error)
+	// Checks the cluster against the production checklist, and changes nothing. It needs `view` on the cluster.
+	Diagnose(ctx context.Context, in *DiagnoseRequest, opts ...grpc.CallOption) (*DiagnoseResponse, error)
 	// The topics and subscriptions that the caller may describe, with statistics from the brokers' memory. The statistics are a few
 	// seconds old, and no segment is loaded to get them.
 	ListTopicActivity(ctx context.Context, in *ListTopicActivityRequest, opts ...grpc.CallOption) (*ListTopicActivityResponse, error)
 	ListLag(ctx context.Context, in *ListLagRequest, opts ...grpc.CallOption) (*ListLagResponse, error)
+	// The connections of all protocols whose tenant, topics or subscriptions the caller may describe.
+	ListClients(ctx context.Context, in *ListClientsRequest, opts ...grpc.CallOption) (*ListClientsResponse, error)
+	// Closes one of them. It needs the role admin on the client's `tenant`, and is audited. The client may connect again.
+	DisconnectClient(ctx context.Context, in *DisconnectClientRequest, opts ...grpc.CallOption) (*DisconnectClientResponse, error)
+	// The stored bytes of the topics that the caller may describe, and the reasons why they are kept. No segment is loaded for it.
+	ListDiskUsage(ctx context.Context, in *ListDiskUsageRequest, opts ...grpc.CallOption) (*ListDiskUsageResponse, error)
 	// The brokers' memory that is charged to each tenant that the caller may describe, a few seconds ago.
 	ListMemoryUsage(ctx context.Context, in *ListMemoryUsageRequest, opts ...grpc.CallOption) (*ListMemoryUsageResponse, error)
 	// Searches one segment, up to a budget. No subscription is affected.
 	SearchMessages(ctx context.Context, in *SearchMessagesRequest, opts ...grpc.CallOption) (*SearchMessagesResponse, error)
+	// Searches the topics of a namespace that the caller may consume. One call does a bounded part of the work: repeat it with
+	// `next_page_token` until that is empty.
+	FindMessages(ctx context.Context, in *FindMessagesRequest, opts ...grpc.CallOption) (*FindMessagesResponse, error)
+	// One message, with its state in each subscription of its topic. Needs feature level 17.
+	DescribeMessage(ctx context.Context, in *DescribeMessageRequest, opts ...grpc.CallOption) (*DescribeMessageResponse, error)
 	// The effect that `Seek` would have now.
 	PreviewSeek(ctx context.Context, in *PreviewSeekRequest, opts ...grpc.CallOption) (*PreviewSeekResponse, error)
 	// The dead letters of a subscription that were neither replayed nor discarded. This call and the next two need feature level 10.
@@ -75,6 +94,16 @@ func (c *consoleClient) ListActions(ctx context.Context, in *ListActionsRequest,
 	return out, nil
 }
 
+func (c *consoleClient) Diagnose(ctx context.Context, in *DiagnoseRequest, opts ...grpc.CallOption) (*DiagnoseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiagnoseResponse)
+	err := c.cc.Invoke(ctx, Console_Diagnose_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *consoleClient) ListTopicActivity(ctx context.Context, in *ListTopicActivityRequest, opts ...grpc.CallOption) (*ListTopicActivityResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListTopicActivityResponse)
@@ -95,6 +124,36 @@ func (c *consoleClient) ListLag(ctx context.Context, in *ListLagRequest, opts ..
 	return out, nil
 }
 
+func (c *consoleClient) ListClients(ctx context.Context, in *ListClientsRequest, opts ...grpc.CallOption) (*ListClientsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListClientsResponse)
+	err := c.cc.Invoke(ctx, Console_ListClients_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consoleClient) DisconnectClient(ctx context.Context, in *DisconnectClientRequest, opts ...grpc.CallOption) (*DisconnectClientResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DisconnectClientResponse)
+	err := c.cc.Invoke(ctx, Console_DisconnectClient_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consoleClient) ListDiskUsage(ctx context.Context, in *ListDiskUsageRequest, opts ...grpc.CallOption) (*ListDiskUsageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListDiskUsageResponse)
+	err := c.cc.Invoke(ctx, Console_ListDiskUsage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *consoleClient) ListMemoryUsage(ctx context.Context, in *ListMemoryUsageRequest, opts ...grpc.CallOption) (*ListMemoryUsageResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListMemoryUsageResponse)
@@ -109,6 +168,26 @@ func (c *consoleClient) SearchMessages(ctx context.Context, in *SearchMessagesRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SearchMessagesResponse)
 	err := c.cc.Invoke(ctx, Console_SearchMessages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consoleClient) FindMessages(ctx context.Context, in *FindMessagesRequest, opts ...grpc.CallOption) (*FindMessagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindMessagesResponse)
+	err := c.cc.Invoke(ctx, Console_FindMessages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consoleClient) DescribeMessage(ctx context.Context, in *DescribeMessageRequest, opts ...grpc.CallOption) (*DescribeMessageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DescribeMessageResponse)
+	err := c.cc.Invoke(ctx, Console_DescribeMessage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -161,14 +240,27 @@ func (c *consoleClient) DiscardDeadLetters(ctx context.Context, in *DiscardDeadL
 type ConsoleServer interface {
 	// The actions that the console offers the caller on a scope.
 	ListActions(context.Context, *ListActionsRequest) (*ListActionsResponse, error)
+	// Checks the cluster against the production checklist, and changes nothing. It needs `view` on the cluster.
+	Diagnose(context.Context, *DiagnoseRequest) (*DiagnoseResponse, error)
 	// The topics and subscriptions that the caller may describe, with statistics from the brokers' memory. The statistics are a few
 	// seconds old, and no segment is loaded to get them.
 	ListTopicActivity(context.Context, *ListTopicActivityRequest) (*ListTopicActivityResponse, error)
 	ListLag(context.Context, *ListLagRequest) (*ListLagResponse, error)
+	// The connections of all protocols whose tenant, topics or subscriptions the caller may describe.
+	ListClients(context.Context, *ListClientsRequest) (*ListClientsResponse, error)
+	// Closes one of them. It needs the role admin on the client's `tenant`, and is audited. The client may connect again.
+	DisconnectClient(context.Context, *DisconnectClientRequest) (*DisconnectClientResponse, error)
+	// The stored bytes of the topics that the caller may describe, and the reasons why they are kept. No segment is loaded for it.
+	ListDiskUsage(context.Context, *ListDiskUsageRequest) (*ListDiskUsageResponse, error)
 	// The brokers' memory that is charged to each tenant that the caller may describe, a few seconds ago.
 	ListMemoryUsage(context.Context, *ListMemoryUsageRequest) (*ListMemoryUsageResponse, error)
 	// Searches one segment, up to a budget. No subscription is affected.
 	SearchMessages(context.Context, *SearchMessagesRequest) (*SearchMessagesResponse, error)
+	// Searches the topics of a namespace that the caller may consume. One call does a bounded part of the work: repeat it with
+	// `next_page_token` until that is empty.
+	FindMessages(context.Context, *FindMessagesRequest) (*FindMessagesResponse, error)
+	// One message, with its state in each subscription of its topic. Needs feature level 17.
+	DescribeMessage(context.Context, *DescribeMessageRequest) (*DescribeMessageResponse, error)
 	// The effect that `Seek` would have now.
 	PreviewSeek(context.Context, *PreviewSeekRequest) (*PreviewSeekResponse, error)
 	// The dead letters of a subscription that were neither replayed nor discarded. This call and the next two need feature level 10.
@@ -191,17 +283,35 @@ type UnimplementedConsoleServer struct{}
 func (UnimplementedConsoleServer) ListActions(context.Context, *ListActionsRequest) (*ListActionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListActions not implemented")
 }
+func (UnimplementedConsoleServer) Diagnose(context.Context, *DiagnoseRequest) (*DiagnoseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Diagnose not implemented")
+}
 func (UnimplementedConsoleServer) ListTopicActivity(context.Context, *ListTopicActivityRequest) (*ListTopicActivityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTopicActivity not implemented")
 }
 func (UnimplementedConsoleServer) ListLag(context.Context, *ListLagRequest) (*ListLagResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListLag not implemented")
 }
+func (UnimplementedConsoleServer) ListClients(context.Context, *ListClientsRequest) (*ListClientsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListClients not implemented")
+}
+func (UnimplementedConsoleServer) DisconnectClient(context.Context, *DisconnectClientRequest) (*DisconnectClientResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DisconnectClient not implemented")
+}
+func (UnimplementedConsoleServer) ListDiskUsage(context.Context, *ListDiskUsageRequest) (*ListDiskUsageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListDiskUsage not implemented")
+}
 func (UnimplementedConsoleServer) ListMemoryUsage(context.Context, *ListMemoryUsageRequest) (*ListMemoryUsageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListMemoryUsage not implemented")
 }
 func (UnimplementedConsoleServer) SearchMessages(context.Context, *SearchMessagesRequest) (*SearchMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SearchMessages not implemented")
+}
+func (UnimplementedConsoleServer) FindMessages(context.Context, *FindMessagesRequest) (*FindMessagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindMessages not implemented")
+}
+func (UnimplementedConsoleServer) DescribeMessage(context.Context, *DescribeMessageRequest) (*DescribeMessageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeMessage not implemented")
 }
 func (UnimplementedConsoleServer) PreviewSeek(context.Context, *PreviewSeekRequest) (*PreviewSeekResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PreviewSeek not implemented")
@@ -254,6 +364,24 @@ func _Console_ListActions_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Console_Diagnose_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiagnoseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).Diagnose(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_Diagnose_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).Diagnose(ctx, req.(*DiagnoseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Console_ListTopicActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListTopicActivityRequest)
 	if err := dec(in); err != nil {
@@ -290,6 +418,60 @@ func _Console_ListLag_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Console_ListClients_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListClientsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).ListClients(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_ListClients_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).ListClients(ctx, req.(*ListClientsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Console_DisconnectClient_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DisconnectClientRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).DisconnectClient(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_DisconnectClient_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).DisconnectClient(ctx, req.(*DisconnectClientRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Console_ListDiskUsage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListDiskUsageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).ListDiskUsage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_ListDiskUsage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).ListDiskUsage(ctx, req.(*ListDiskUsageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Console_ListMemoryUsage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListMemoryUsageRequest)
 	if err := dec(in); err != nil {
@@ -322,6 +504,42 @@ func _Console_SearchMessages_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ConsoleServer).SearchMessages(ctx, req.(*SearchMessagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Console_FindMessages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindMessagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).FindMessages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_FindMessages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).FindMessages(ctx, req.(*FindMessagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Console_DescribeMessage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeMessageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).DescribeMessage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_DescribeMessage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).DescribeMessage(ctx, req.(*DescribeMessageRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -410,6 +628,10 @@ var Console_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Console_ListActions_Handler,
 		},
 		{
+			MethodName: "Diagnose",
+			Handler:    _Console_Diagnose_Handler,
+		},
+		{
 			MethodName: "ListTopicActivity",
 			Handler:    _Console_ListTopicActivity_Handler,
 		},
@@ -418,12 +640,32 @@ var Console_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Console_ListLag_Handler,
 		},
 		{
+			MethodName: "ListClients",
+			Handler:    _Console_ListClients_Handler,
+		},
+		{
+			MethodName: "DisconnectClient",
+			Handler:    _Console_DisconnectClient_Handler,
+		},
+		{
+			MethodName: "ListDiskUsage",
+			Handler:    _Console_ListDiskUsage_Handler,
+		},
+		{
 			MethodName: "ListMemoryUsage",
 			Handler:    _Console_ListMemoryUsage_Handler,
 		},
 		{
 			MethodName: "SearchMessages",
 			Handler:    _Console_SearchMessages_Handler,
+		},
+		{
+			MethodName: "FindMessages",
+			Handler:    _Console_FindMessages_Handler,
+		},
+		{
+			MethodName: "DescribeMessage",
+			Handler:    _Console_DescribeMessage_Handler,
 		},
 		{
 			MethodName: "PreviewSeek",

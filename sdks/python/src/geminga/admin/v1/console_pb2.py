@@ -22,80 +22,90 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from geminga.admin.v1 import clients_pb2 as geminga_dot_admin_dot_v1_dot_clients__pb2
+from geminga.admin.v1 import disk_usage_pb2 as geminga_dot_admin_dot_v1_dot_disk__usage__pb2
+from geminga.admin.v1 import doctor_pb2 as geminga_dot_admin_dot_v1_dot_doctor__pb2
+from geminga.admin.v1 import history_pb2 as geminga_dot_admin_dot_v1_dot_history__pb2
 from geminga.v1 import common_pb2 as geminga_dot_v1_dot_common__pb2
 from geminga.v1 import schemas_pb2 as geminga_dot_v1_dot_schemas__pb2
 from geminga.v1 import subscriber_pb2 as geminga_dot_v1_dot_subscriber__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1egeminga/admin/v1/console.proto\x12\x10geminga.admin.v1\x1a\x17geminga/v1/common.proto\x1a\x18geminga/v1/schemas.proto\x1a\x1bgeminga/v1/subscriber.proto\"#\n\x12ListActionsRequest\x12\r\n\x05scope\x18\x01 \x01(\t\"9\n\x13ListActionsResponse\x12\x0f\n\x07\x61\x63tions\x18\x01 \x03(\t\x12\x11\n\tread_only\x18\x02 \x01(\x08\"z\n\x18ListTopicActivityRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12+\n\x05order\x18\x02 \x01(\x0e\x32\x1c.geminga.admin.v1.TopicOrder\x12\x0c\n\x04skip\x18\x03 \x01(\r\x12\x11\n\tpage_size\x18\x04 \x01(\r\"\xa1\x01\n\x19ListTopicActivityResponse\x12/\n\x06topics\x18\x01 \x03(\x0b\x32\x1f.geminga.admin.v1.TopicActivity\x12\r\n\x05total\x18\x02 \x01(\x04\x12,\n\x03sum\x18\x03 \x01(\x0b\x32\x1f.geminga.admin.v1.TopicActivity\x12\x16\n\x0esilent_brokers\x18\x04 \x03(\t\"\xa4\x02\n\rTopicActivity\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08segments\x18\x02 \x01(\x04\x12\x17\n\x0fsegments_loaded\x18\x03 \x01(\x04\x12\x19\n\x11segments_reported\x18\x0b \x01(\x04\x12\x15\n\rsubscriptions\x18\x04 \x01(\x04\x12 \n\x18published_messages_per_s\x18\x05 \x01(\x01\x12\x1d\n\x15published_bytes_per_s\x18\x06 \x01(\x01\x12\x1e\n\x16settled_messages_per_s\x18\x07 \x01(\x01\x12\x18\n\x10\x62\x61\x63klog_messages\x18\x08 \x01(\x04\x12\x17\n\x0fstored_messages\x18\t \x01(\x04\x12\x14\n\x0cstored_bytes\x18\n \x01(\x04\"\xa6\x01\n\x0eListLagRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x14\n\x0csubscription\x18\x03 \x01(\t\x12)\n\x05order\x18\x04 \x01(\x0e\x32\x1a.geminga.admin.v1.LagOrder\x12\x0c\n\x04skip\x18\x05 \x01(\r\x12\x11\n\tpage_size\x18\x06 \x01(\r\x12\x11\n\tcourse_ms\x18\x07 \x01(\x04\"\xa2\x01\n\x0fListLagResponse\x12\x38\n\rsubscriptions\x18\x01 \x03(\x0b\x32!.geminga.admin.v1.SubscriptionLag\x12\r\n\x05total\x18\x02 \x01(\x04\x12\x16\n\x0esilent_brokers\x18\x03 \x03(\t\x12\x16\n\x0e\x63ourse_from_ms\x18\x04 \x01(\x04\x12\x16\n\x0e\x63ourse_step_ms\x18\x05 \x01(\x04\"\x82\x03\n\x0fSubscriptionLag\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12*\n\x04type\x18\x03 \x01(\x0e\x32\x1c.geminga.v1.SubscriptionType\x12\x10\n\x08segments\x18\x04 \x01(\x04\x12\x17\n\x0fsegments_loaded\x18\x05 \x01(\x04\x12\x19\n\x11segments_reported\x18\r \x01(\x04\x12\"\n\x03lag\x18\x06 \x01(\x0b\x32\x15.geminga.admin.v1.Lag\x12\x1e\n\x16settled_messages_per_s\x18\x07 \x01(\x01\x12\x11\n\tconsumers\x18\x08 \x01(\r\x12\x19\n\x0c\x64\x65\x61\x64_letters\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x19\n\x11\x64\x65\x61\x64_letter_topic\x18\n \x01(\t\x12-\n\x06\x63ourse\x18\x0b \x03(\x0b\x32\x1d.geminga.admin.v1.CoursePoint\x12\x13\n\x0bkafka_group\x18\x0c \x01(\x08\x42\x0f\n\r_dead_letters\"P\n\x03Lag\x12\x10\n\x08messages\x18\x01 \x01(\x04\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\x12\x0e\n\x06\x61ge_ms\x18\x03 \x01(\x04\x12\x18\n\x10\x64\x65layed_messages\x18\x04 \x01(\x04\"1\n\x0b\x43oursePoint\x12\"\n\x03lag\x18\x01 \x01(\x0b\x32\x15.geminga.admin.v1.Lag\"K\n\x16ListMemoryUsageRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12\x0c\n\x04skip\x18\x02 \x01(\r\x12\x11\n\tpage_size\x18\x03 \x01(\r\"\xa2\x01\n\x17ListMemoryUsageResponse\x12/\n\x07tenants\x18\x01 \x03(\x0b\x32\x1e.geminga.admin.v1.TenantMemory\x12\r\n\x05total\x18\x02 \x01(\x04\x12/\n\x07\x62rokers\x18\x03 \x03(\x0b\x32\x1e.geminga.admin.v1.BrokerMemory\x12\x16\n\x0esilent_brokers\x18\x04 \x03(\t\"j\n\x0cTenantMemory\x12\x0e\n\x06tenant\x18\x01 \x01(\t\x12\x0e\n\x06\x62roker\x18\x02 \x01(\t\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12+\n\x05parts\x18\x04 \x03(\x0b\x32\x1c.geminga.admin.v1.MemoryPart\")\n\nMemoryPart\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\"v\n\x0c\x42rokerMemory\x12\n\n\x02id\x18\x01 \x01(\t\x12\x13\n\x0blimit_bytes\x18\x02 \x01(\x04\x12\x1b\n\x0eresident_bytes\x18\x03 \x01(\x04H\x00\x88\x01\x01\x12\x15\n\rcharged_bytes\x18\x04 \x01(\x04\x42\x11\n\x0f_resident_bytes\"\xbf\x02\n\x15SearchMessagesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12\"\n\x04\x66rom\x18\x03 \x01(\x0b\x32\x14.geminga.v1.ReadFrom\x12\x10\n\x03key\x18\x04 \x01(\tH\x00\x88\x01\x01\x12\x0e\n\x06header\x18\x05 \x01(\t\x12\x19\n\x0cheader_value\x18\x06 \x01(\tH\x01\x88\x01\x01\x12\x0c\n\x04text\x18\x07 \x01(\t\x12\x11\n\tjson_path\x18\x08 \x01(\t\x12\x17\n\njson_value\x18\t \x01(\tH\x02\x88\x01\x01\x12\x14\n\x0cmessages_max\x18\n \x01(\r\x12\x14\n\x0c\x62udget_bytes\x18\x0b \x01(\x04\x12\x17\n\x0fshown_bytes_max\x18\x0c \x01(\rB\x06\n\x04_keyB\x0f\n\r_header_valueB\r\n\x0b_json_value\"\xbe\x01\n\x16SearchMessagesResponse\x12\x30\n\x08messages\x18\x01 \x03(\x0b\x32\x1e.geminga.admin.v1.FoundMessage\x12\x14\n\x0cgo_on_offset\x18\x02 \x01(\x04\x12\x14\n\x0c\x66irst_offset\x18\x03 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x04\x12\x19\n\x11searched_messages\x18\x05 \x01(\x04\x12\x16\n\x0esearched_bytes\x18\x06 \x01(\x04\"\xda\x03\n\x0c\x46oundMessage\x12\x0e\n\x06offset\x18\x01 \x01(\x04\x12\x17\n\x0fpublish_time_ms\x18\x02 \x01(\x04\x12\x15\n\rproducer_name\x18\x03 \x01(\t\x12\x1a\n\revent_time_ms\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x10\n\x03key\x18\x05 \x01(\x0cH\x01\x88\x01\x01\x12\x12\n\x05value\x18\x06 \x01(\x0cH\x02\x88\x01\x01\x12#\n\x07headers\x18\x07 \x03(\x0b\x32\x12.geminga.v1.Header\x12\x13\n\x0bvalue_bytes\x18\x08 \x01(\x04\x12\x0b\n\x03\x63ut\x18\t \x01(\x08\x12\x13\n\x0bundecodable\x18\n \x01(\t\x12(\n\x0b\x64\x65\x63oded_key\x18\x0b \x01(\x0b\x32\x13.geminga.v1.Decoded\x12*\n\rdecoded_value\x18\x0c \x01(\x0b\x32\x13.geminga.v1.Decoded\x12\x12\n\njson_bytes\x18\r \x01(\x04\x12\x10\n\x08priority\x18\x0e \x01(\r\x12\x13\n\x06ttl_ms\x18\x0f \x01(\x04H\x03\x88\x01\x01\x12\x1a\n\rdeliver_at_ms\x18\x10 \x01(\x04H\x04\x88\x01\x01\x42\x10\n\x0e_event_time_msB\x06\n\x04_keyB\x08\n\x06_valueB\t\n\x07_ttl_msB\x10\n\x0e_deliver_at_ms\"}\n\x12PreviewSeekRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x07segment\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x14\n\x0csubscription\x18\x03 \x01(\t\x12 \n\x02to\x18\x04 \x01(\x0b\x32\x14.geminga.v1.ReadFromB\n\n\x08_segment\"E\n\x13PreviewSeekResponse\x12.\n\x08segments\x18\x01 \x03(\x0b\x32\x1c.geminga.admin.v1.SeekEffect\"\x9a\x01\n\nSeekEffect\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\x13\n\x0b\x66rom_offset\x18\x02 \x01(\x04\x12\x11\n\tto_offset\x18\x03 \x01(\x04\x12\x18\n\x10skipped_messages\x18\x04 \x01(\x04\x12\x19\n\x11repeated_messages\x18\x05 \x01(\x04\x12\x1e\n\x16\x62\x61\x63klog_messages_after\x18\x06 \x01(\x04\"\xcd\x01\n\x10\x44\x65\x61\x64LetterFilter\x12\x0b\n\x03ids\x18\x01 \x03(\t\x12\x10\n\x03key\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x0e\n\x06header\x18\x03 \x01(\t\x12\x19\n\x0cheader_value\x18\x04 \x01(\tH\x01\x88\x01\x01\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x15\n\x08since_ms\x18\x06 \x01(\x04H\x02\x88\x01\x01\x12\x15\n\x08until_ms\x18\x07 \x01(\x04H\x03\x88\x01\x01\x42\x06\n\x04_keyB\x0f\n\r_header_valueB\x0b\n\t_since_msB\x0b\n\t_until_ms\"\xba\x01\n\x16ListDeadLettersRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x32\n\x06\x66ilter\x18\x03 \x01(\x0b\x32\".geminga.admin.v1.DeadLetterFilter\x12\x14\n\x07segment\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\x11\n\tpage_size\x18\x05 \x01(\r\x12\x12\n\npage_token\x18\x06 \x01(\tB\n\n\x08_segment\"a\n\x17ListDeadLettersResponse\x12-\n\x07letters\x18\x01 \x03(\x0b\x32\x1c.geminga.admin.v1.DeadLetter\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"\xb6\x01\n\nDeadLetter\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12/\n\x07message\x18\x02 \x01(\x0b\x32\x1e.geminga.admin.v1.FoundMessage\x12\r\n\x05topic\x18\x03 \x01(\t\x12\x14\n\x0csubscription\x18\x04 \x01(\t\x12\x0e\n\x06origin\x18\x05 \x01(\t\x12\x10\n\x08\x61ttempts\x18\x06 \x01(\r\x12\x0e\n\x06reason\x18\x07 \x01(\t\x12\x0f\n\x07\x66oreign\x18\x08 \x01(\x08\"\xa2\x01\n\x18ReplayDeadLettersRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x32\n\x06\x66ilter\x18\x03 \x01(\x0b\x32\".geminga.admin.v1.DeadLetterFilter\x12\x19\n\x11\x61ll_subscriptions\x18\x04 \x01(\x08\x12\x12\n\npage_token\x18\x05 \x01(\t\"i\n\x19ReplayDeadLettersResponse\x12\x10\n\x08replayed\x18\x01 \x01(\x04\x12\x0c\n\x04left\x18\x02 \x01(\x04\x12\x13\n\x0bpassed_over\x18\x03 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\"\x95\x01\n\x19\x44iscardDeadLettersRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x32\n\x06\x66ilter\x18\x03 \x01(\x0b\x32\".geminga.admin.v1.DeadLetterFilter\x12\x0b\n\x03\x61ll\x18\x04 \x01(\x08\x12\x12\n\npage_token\x18\x05 \x01(\t\"V\n\x1a\x44iscardDeadLettersResponse\x12\x11\n\tdiscarded\x18\x01 \x01(\x04\x12\x0c\n\x04left\x18\x02 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t*n\n\nTopicOrder\x12\x1b\n\x17TOPIC_ORDER_UNSPECIFIED\x10\x00\x12\x14\n\x10TOPIC_ORDER_RATE\x10\x01\x12\x17\n\x13TOPIC_ORDER_BACKLOG\x10\x02\x12\x14\n\x10TOPIC_ORDER_SIZE\x10\x03*\x81\x01\n\x08LagOrder\x12\x19\n\x15LAG_ORDER_UNSPECIFIED\x10\x00\x12\x16\n\x12LAG_ORDER_MESSAGES\x10\x01\x12\x13\n\x0fLAG_ORDER_BYTES\x10\x02\x12\x11\n\rLAG_ORDER_AGE\x10\x03\x12\x1a\n\x16LAG_ORDER_DEAD_LETTERS\x10\x04\x32\x93\x07\n\x07\x43onsole\x12Z\n\x0bListActions\x12$.geminga.admin.v1.ListActionsRequest\x1a%.geminga.admin.v1.ListActionsResponse\x12l\n\x11ListTopicActivity\x12*.geminga.admin.v1.ListTopicActivityRequest\x1a+.geminga.admin.v1.ListTopicActivityResponse\x12N\n\x07ListLag\x12 .geminga.admin.v1.ListLagRequest\x1a!.geminga.admin.v1.ListLagResponse\x12\x66\n\x0fListMemoryUsage\x12(.geminga.admin.v1.ListMemoryUsageRequest\x1a).geminga.admin.v1.ListMemoryUsageResponse\x12\x63\n\x0eSearchMessages\x12\'.geminga.admin.v1.SearchMessagesRequest\x1a(.geminga.admin.v1.SearchMessagesResponse\x12Z\n\x0bPreviewSeek\x12$.geminga.admin.v1.PreviewSeekRequest\x1a%.geminga.admin.v1.PreviewSeekResponse\x12\x66\n\x0fListDeadLetters\x12(.geminga.admin.v1.ListDeadLettersRequest\x1a).geminga.admin.v1.ListDeadLettersResponse\x12l\n\x11ReplayDeadLetters\x12*.geminga.admin.v1.ReplayDeadLettersRequest\x1a+.geminga.admin.v1.ReplayDeadLettersResponse\x12o\n\x12\x44iscardDeadLetters\x12+.geminga.admin.v1.DiscardDeadLettersRequest\x1a,.geminga.admin.v1.DiscardDeadLettersResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1egeminga/admin/v1/console.proto\x12\x10geminga.admin.v1\x1a\x1egeminga/admin/v1/clients.proto\x1a!geminga/admin/v1/disk_usage.proto\x1a\x1dgeminga/admin/v1/doctor.proto\x1a\x1egeminga/admin/v1/history.proto\x1a\x17geminga/v1/common.proto\x1a\x18geminga/v1/schemas.proto\x1a\x1bgeminga/v1/subscriber.proto\"#\n\x12ListActionsRequest\x12\r\n\x05scope\x18\x01 \x01(\t\"9\n\x13ListActionsResponse\x12\x0f\n\x07\x61\x63tions\x18\x01 \x03(\t\x12\x11\n\tread_only\x18\x02 \x01(\x08\"z\n\x18ListTopicActivityRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12+\n\x05order\x18\x02 \x01(\x0e\x32\x1c.geminga.admin.v1.TopicOrder\x12\x0c\n\x04skip\x18\x03 \x01(\r\x12\x11\n\tpage_size\x18\x04 \x01(\r\"\xa1\x01\n\x19ListTopicActivityResponse\x12/\n\x06topics\x18\x01 \x03(\x0b\x32\x1f.geminga.admin.v1.TopicActivity\x12\r\n\x05total\x18\x02 \x01(\x04\x12,\n\x03sum\x18\x03 \x01(\x0b\x32\x1f.geminga.admin.v1.TopicActivity\x12\x16\n\x0esilent_brokers\x18\x04 \x03(\t\"\xa4\x02\n\rTopicActivity\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08segments\x18\x02 \x01(\x04\x12\x17\n\x0fsegments_loaded\x18\x03 \x01(\x04\x12\x19\n\x11segments_reported\x18\x0b \x01(\x04\x12\x15\n\rsubscriptions\x18\x04 \x01(\x04\x12 \n\x18published_messages_per_s\x18\x05 \x01(\x01\x12\x1d\n\x15published_bytes_per_s\x18\x06 \x01(\x01\x12\x1e\n\x16settled_messages_per_s\x18\x07 \x01(\x01\x12\x18\n\x10\x62\x61\x63klog_messages\x18\x08 \x01(\x04\x12\x17\n\x0fstored_messages\x18\t \x01(\x04\x12\x14\n\x0cstored_bytes\x18\n \x01(\x04\"\xa6\x01\n\x0eListLagRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x14\n\x0csubscription\x18\x03 \x01(\t\x12)\n\x05order\x18\x04 \x01(\x0e\x32\x1a.geminga.admin.v1.LagOrder\x12\x0c\n\x04skip\x18\x05 \x01(\r\x12\x11\n\tpage_size\x18\x06 \x01(\r\x12\x11\n\tcourse_ms\x18\x07 \x01(\x04\"\xa2\x01\n\x0fListLagResponse\x12\x38\n\rsubscriptions\x18\x01 \x03(\x0b\x32!.geminga.admin.v1.SubscriptionLag\x12\r\n\x05total\x18\x02 \x01(\x04\x12\x16\n\x0esilent_brokers\x18\x03 \x03(\t\x12\x16\n\x0e\x63ourse_from_ms\x18\x04 \x01(\x04\x12\x16\n\x0e\x63ourse_step_ms\x18\x05 \x01(\x04\"\x82\x03\n\x0fSubscriptionLag\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12*\n\x04type\x18\x03 \x01(\x0e\x32\x1c.geminga.v1.SubscriptionType\x12\x10\n\x08segments\x18\x04 \x01(\x04\x12\x17\n\x0fsegments_loaded\x18\x05 \x01(\x04\x12\x19\n\x11segments_reported\x18\r \x01(\x04\x12\"\n\x03lag\x18\x06 \x01(\x0b\x32\x15.geminga.admin.v1.Lag\x12\x1e\n\x16settled_messages_per_s\x18\x07 \x01(\x01\x12\x11\n\tconsumers\x18\x08 \x01(\r\x12\x19\n\x0c\x64\x65\x61\x64_letters\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x19\n\x11\x64\x65\x61\x64_letter_topic\x18\n \x01(\t\x12-\n\x06\x63ourse\x18\x0b \x03(\x0b\x32\x1d.geminga.admin.v1.CoursePoint\x12\x13\n\x0bkafka_group\x18\x0c \x01(\x08\x42\x0f\n\r_dead_letters\"P\n\x03Lag\x12\x10\n\x08messages\x18\x01 \x01(\x04\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\x12\x0e\n\x06\x61ge_ms\x18\x03 \x01(\x04\x12\x18\n\x10\x64\x65layed_messages\x18\x04 \x01(\x04\"1\n\x0b\x43oursePoint\x12\"\n\x03lag\x18\x01 \x01(\x0b\x32\x15.geminga.admin.v1.Lag\"K\n\x16ListMemoryUsageRequest\x12\x10\n\x08\x63ontains\x18\x01 \x01(\t\x12\x0c\n\x04skip\x18\x02 \x01(\r\x12\x11\n\tpage_size\x18\x03 \x01(\r\"\xa2\x01\n\x17ListMemoryUsageResponse\x12/\n\x07tenants\x18\x01 \x03(\x0b\x32\x1e.geminga.admin.v1.TenantMemory\x12\r\n\x05total\x18\x02 \x01(\x04\x12/\n\x07\x62rokers\x18\x03 \x03(\x0b\x32\x1e.geminga.admin.v1.BrokerMemory\x12\x16\n\x0esilent_brokers\x18\x04 \x03(\t\"j\n\x0cTenantMemory\x12\x0e\n\x06tenant\x18\x01 \x01(\t\x12\x0e\n\x06\x62roker\x18\x02 \x01(\t\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12+\n\x05parts\x18\x04 \x03(\x0b\x32\x1c.geminga.admin.v1.MemoryPart\")\n\nMemoryPart\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\"v\n\x0c\x42rokerMemory\x12\n\n\x02id\x18\x01 \x01(\t\x12\x13\n\x0blimit_bytes\x18\x02 \x01(\x04\x12\x1b\n\x0eresident_bytes\x18\x03 \x01(\x04H\x00\x88\x01\x01\x12\x15\n\rcharged_bytes\x18\x04 \x01(\x04\x42\x11\n\x0f_resident_bytes\"\xbf\x02\n\x15SearchMessagesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12\"\n\x04\x66rom\x18\x03 \x01(\x0b\x32\x14.geminga.v1.ReadFrom\x12\x10\n\x03key\x18\x04 \x01(\tH\x00\x88\x01\x01\x12\x0e\n\x06header\x18\x05 \x01(\t\x12\x19\n\x0cheader_value\x18\x06 \x01(\tH\x01\x88\x01\x01\x12\x0c\n\x04text\x18\x07 \x01(\t\x12\x11\n\tjson_path\x18\x08 \x01(\t\x12\x17\n\njson_value\x18\t \x01(\tH\x02\x88\x01\x01\x12\x14\n\x0cmessages_max\x18\n \x01(\r\x12\x14\n\x0c\x62udget_bytes\x18\x0b \x01(\x04\x12\x17\n\x0fshown_bytes_max\x18\x0c \x01(\rB\x06\n\x04_keyB\x0f\n\r_header_valueB\r\n\x0b_json_value\"\xbe\x01\n\x16SearchMessagesResponse\x12\x30\n\x08messages\x18\x01 \x03(\x0b\x32\x1e.geminga.admin.v1.FoundMessage\x12\x14\n\x0cgo_on_offset\x18\x02 \x01(\x04\x12\x14\n\x0c\x66irst_offset\x18\x03 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x04\x12\x19\n\x11searched_messages\x18\x05 \x01(\x04\x12\x16\n\x0esearched_bytes\x18\x06 \x01(\x04\"\xda\x03\n\x0c\x46oundMessage\x12\x0e\n\x06offset\x18\x01 \x01(\x04\x12\x17\n\x0fpublish_time_ms\x18\x02 \x01(\x04\x12\x15\n\rproducer_name\x18\x03 \x01(\t\x12\x1a\n\revent_time_ms\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x10\n\x03key\x18\x05 \x01(\x0cH\x01\x88\x01\x01\x12\x12\n\x05value\x18\x06 \x01(\x0cH\x02\x88\x01\x01\x12#\n\x07headers\x18\x07 \x03(\x0b\x32\x12.geminga.v1.Header\x12\x13\n\x0bvalue_bytes\x18\x08 \x01(\x04\x12\x0b\n\x03\x63ut\x18\t \x01(\x08\x12\x13\n\x0bundecodable\x18\n \x01(\t\x12(\n\x0b\x64\x65\x63oded_key\x18\x0b \x01(\x0b\x32\x13.geminga.v1.Decoded\x12*\n\rdecoded_value\x18\x0c \x01(\x0b\x32\x13.geminga.v1.Decoded\x12\x12\n\njson_bytes\x18\r \x01(\x04\x12\x10\n\x08priority\x18\x0e \x01(\r\x12\x13\n\x06ttl_ms\x18\x0f \x01(\x04H\x03\x88\x01\x01\x12\x1a\n\rdeliver_at_ms\x18\x10 \x01(\x04H\x04\x88\x01\x01\x42\x10\n\x0e_event_time_msB\x06\n\x04_keyB\x08\n\x06_valueB\t\n\x07_ttl_msB\x10\n\x0e_deliver_at_ms\"\xea\x01\n\x14\x46indMessagesResponse\x12\x32\n\x08messages\x18\x01 \x03(\x0b\x32 .geminga.admin.v1.MatchedMessage\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\x0e\n\x06topics\x18\x03 \x01(\x04\x12\x17\n\x0fsearched_topics\x18\x04 \x01(\x04\x12\x19\n\x11searched_messages\x18\x05 \x01(\x04\x12\x16\n\x0esearched_bytes\x18\x06 \x01(\x04\x12)\n\x04gaps\x18\x07 \x03(\x0b\x32\x1b.geminga.admin.v1.SearchGap\"a\n\x0eMatchedMessage\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12/\n\x07message\x18\x03 \x01(\x0b\x32\x1e.geminga.admin.v1.FoundMessage\"\xce\x01\n\x17\x44\x65scribeMessageResponse\x12/\n\x07message\x18\x01 \x01(\x0b\x32\x1e.geminga.admin.v1.FoundMessage\x12\x31\n\x06origin\x18\x02 \x01(\x0b\x32!.geminga.admin.v1.MessagePosition\x12\x36\n\rsubscriptions\x18\x03 \x03(\x0b\x32\x1f.geminga.admin.v1.MessageStatus\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\"}\n\x12PreviewSeekRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x07segment\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x14\n\x0csubscription\x18\x03 \x01(\t\x12 \n\x02to\x18\x04 \x01(\x0b\x32\x14.geminga.v1.ReadFromB\n\n\x08_segment\"E\n\x13PreviewSeekResponse\x12.\n\x08segments\x18\x01 \x03(\x0b\x32\x1c.geminga.admin.v1.SeekEffect\"\x9a\x01\n\nSeekEffect\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\x13\n\x0b\x66rom_offset\x18\x02 \x01(\x04\x12\x11\n\tto_offset\x18\x03 \x01(\x04\x12\x18\n\x10skipped_messages\x18\x04 \x01(\x04\x12\x19\n\x11repeated_messages\x18\x05 \x01(\x04\x12\x1e\n\x16\x62\x61\x63klog_messages_after\x18\x06 \x01(\x04\"\xcd\x01\n\x10\x44\x65\x61\x64LetterFilter\x12\x0b\n\x03ids\x18\x01 \x03(\t\x12\x10\n\x03key\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x0e\n\x06header\x18\x03 \x01(\t\x12\x19\n\x0cheader_value\x18\x04 \x01(\tH\x01\x88\x01\x01\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x15\n\x08since_ms\x18\x06 \x01(\x04H\x02\x88\x01\x01\x12\x15\n\x08until_ms\x18\x07 \x01(\x04H\x03\x88\x01\x01\x42\x06\n\x04_keyB\x0f\n\r_header_valueB\x0b\n\t_since_msB\x0b\n\t_until_ms\"\xba\x01\n\x16ListDeadLettersRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x32\n\x06\x66ilter\x18\x03 \x01(\x0b\x32\".geminga.admin.v1.DeadLetterFilter\x12\x14\n\x07segment\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\x11\n\tpage_size\x18\x05 \x01(\r\x12\x12\n\npage_token\x18\x06 \x01(\tB\n\n\x08_segment\"a\n\x17ListDeadLettersResponse\x12-\n\x07letters\x18\x01 \x03(\x0b\x32\x1c.geminga.admin.v1.DeadLetter\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"\xb6\x01\n\nDeadLetter\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12/\n\x07message\x18\x02 \x01(\x0b\x32\x1e.geminga.admin.v1.FoundMessage\x12\r\n\x05topic\x18\x03 \x01(\t\x12\x14\n\x0csubscription\x18\x04 \x01(\t\x12\x0e\n\x06origin\x18\x05 \x01(\t\x12\x10\n\x08\x61ttempts\x18\x06 \x01(\r\x12\x0e\n\x06reason\x18\x07 \x01(\t\x12\x0f\n\x07\x66oreign\x18\x08 \x01(\x08\"\xa2\x01\n\x18ReplayDeadLettersRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x32\n\x06\x66ilter\x18\x03 \x01(\x0b\x32\".geminga.admin.v1.DeadLetterFilter\x12\x19\n\x11\x61ll_subscriptions\x18\x04 \x01(\x08\x12\x12\n\npage_token\x18\x05 \x01(\t\"i\n\x19ReplayDeadLettersResponse\x12\x10\n\x08replayed\x18\x01 \x01(\x04\x12\x0c\n\x04left\x18\x02 \x01(\x04\x12\x13\n\x0bpassed_over\x18\x03 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\"\x95\x01\n\x19\x44iscardDeadLettersRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x32\n\x06\x66ilter\x18\x03 \x01(\x0b\x32\".geminga.admin.v1.DeadLetterFilter\x12\x0b\n\x03\x61ll\x18\x04 \x01(\x08\x12\x12\n\npage_token\x18\x05 \x01(\t\"V\n\x1a\x44iscardDeadLettersResponse\x12\x11\n\tdiscarded\x18\x01 \x01(\x04\x12\x0c\n\x04left\x18\x02 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t*n\n\nTopicOrder\x12\x1b\n\x17TOPIC_ORDER_UNSPECIFIED\x10\x00\x12\x14\n\x10TOPIC_ORDER_RATE\x10\x01\x12\x17\n\x13TOPIC_ORDER_BACKLOG\x10\x02\x12\x14\n\x10TOPIC_ORDER_SIZE\x10\x03*\x81\x01\n\x08LagOrder\x12\x19\n\x15LAG_ORDER_UNSPECIFIED\x10\x00\x12\x16\n\x12LAG_ORDER_MESSAGES\x10\x01\x12\x13\n\x0fLAG_ORDER_BYTES\x10\x02\x12\x11\n\rLAG_ORDER_AGE\x10\x03\x12\x1a\n\x16LAG_ORDER_DEAD_LETTERS\x10\x04\x32\xd6\x0b\n\x07\x43onsole\x12Z\n\x0bListActions\x12$.geminga.admin.v1.ListActionsRequest\x1a%.geminga.admin.v1.ListActionsResponse\x12Q\n\x08\x44iagnose\x12!.geminga.admin.v1.DiagnoseRequest\x1a\".geminga.admin.v1.DiagnoseResponse\x12l\n\x11ListTopicActivity\x12*.geminga.admin.v1.ListTopicActivityRequest\x1a+.geminga.admin.v1.ListTopicActivityResponse\x12N\n\x07ListLag\x12 .geminga.admin.v1.ListLagRequest\x1a!.geminga.admin.v1.ListLagResponse\x12Z\n\x0bListClients\x12$.geminga.admin.v1.ListClientsRequest\x1a%.geminga.admin.v1.ListClientsResponse\x12i\n\x10\x44isconnectClient\x12).geminga.admin.v1.DisconnectClientRequest\x1a*.geminga.admin.v1.DisconnectClientResponse\x12`\n\rListDiskUsage\x12&.geminga.admin.v1.ListDiskUsageRequest\x1a\'.geminga.admin.v1.ListDiskUsageResponse\x12\x66\n\x0fListMemoryUsage\x12(.geminga.admin.v1.ListMemoryUsageRequest\x1a).geminga.admin.v1.ListMemoryUsageResponse\x12\x63\n\x0eSearchMessages\x12\'.geminga.admin.v1.SearchMessagesRequest\x1a(.geminga.admin.v1.SearchMessagesResponse\x12]\n\x0c\x46indMessages\x12%.geminga.admin.v1.FindMessagesRequest\x1a&.geminga.admin.v1.FindMessagesResponse\x12\x66\n\x0f\x44\x65scribeMessage\x12(.geminga.admin.v1.DescribeMessageRequest\x1a).geminga.admin.v1.DescribeMessageResponse\x12Z\n\x0bPreviewSeek\x12$.geminga.admin.v1.PreviewSeekRequest\x1a%.geminga.admin.v1.PreviewSeekResponse\x12\x66\n\x0fListDeadLetters\x12(.geminga.admin.v1.ListDeadLettersRequest\x1a).geminga.admin.v1.ListDeadLettersResponse\x12l\n\x11ReplayDeadLetters\x12*.geminga.admin.v1.ReplayDeadLettersRequest\x1a+.geminga.admin.v1.ReplayDeadLettersResponse\x12o\n\x12\x44iscardDeadLetters\x12+.geminga.admin.v1.DiscardDeadLettersRequest\x1a,.geminga.admin.v1.DiscardDeadLettersResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'geminga.admin.v1.console_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_TOPICORDER']._serialized_start=4720
-  _globals['_TOPICORDER']._serialized_end=4830
-  _globals['_LAGORDER']._serialized_start=4833
-  _globals['_LAGORDER']._serialized_end=4962
-  _globals['_LISTACTIONSREQUEST']._serialized_start=132
-  _globals['_LISTACTIONSREQUEST']._serialized_end=167
-  _globals['_LISTACTIONSRESPONSE']._serialized_start=169
-  _globals['_LISTACTIONSRESPONSE']._serialized_end=226
-  _globals['_LISTTOPICACTIVITYREQUEST']._serialized_start=228
-  _globals['_LISTTOPICACTIVITYREQUEST']._serialized_end=350
-  _globals['_LISTTOPICACTIVITYRESPONSE']._serialized_start=353
-  _globals['_LISTTOPICACTIVITYRESPONSE']._serialized_end=514
-  _globals['_TOPICACTIVITY']._serialized_start=517
-  _globals['_TOPICACTIVITY']._serialized_end=809
-  _globals['_LISTLAGREQUEST']._serialized_start=812
-  _globals['_LISTLAGREQUEST']._serialized_end=978
-  _globals['_LISTLAGRESPONSE']._serialized_start=981
-  _globals['_LISTLAGRESPONSE']._serialized_end=1143
-  _globals['_SUBSCRIPTIONLAG']._serialized_start=1146
-  _globals['_SUBSCRIPTIONLAG']._serialized_end=1532
-  _globals['_LAG']._serialized_start=1534
-  _globals['_LAG']._serialized_end=1614
-  _globals['_COURSEPOINT']._serialized_start=1616
-  _globals['_COURSEPOINT']._serialized_end=1665
-  _globals['_LISTMEMORYUSAGEREQUEST']._serialized_start=1667
-  _globals['_LISTMEMORYUSAGEREQUEST']._serialized_end=1742
-  _globals['_LISTMEMORYUSAGERESPONSE']._serialized_start=1745
-  _globals['_LISTMEMORYUSAGERESPONSE']._serialized_end=1907
-  _globals['_TENANTMEMORY']._serialized_start=1909
-  _globals['_TENANTMEMORY']._serialized_end=2015
-  _globals['_MEMORYPART']._serialized_start=2017
-  _globals['_MEMORYPART']._serialized_end=2058
-  _globals['_BROKERMEMORY']._serialized_start=2060
-  _globals['_BROKERMEMORY']._serialized_end=2178
-  _globals['_SEARCHMESSAGESREQUEST']._serialized_start=2181
-  _globals['_SEARCHMESSAGESREQUEST']._serialized_end=2500
-  _globals['_SEARCHMESSAGESRESPONSE']._serialized_start=2503
-  _globals['_SEARCHMESSAGESRESPONSE']._serialized_end=2693
-  _globals['_FOUNDMESSAGE']._serialized_start=2696
-  _globals['_FOUNDMESSAGE']._serialized_end=3170
-  _globals['_PREVIEWSEEKREQUEST']._serialized_start=3172
-  _globals['_PREVIEWSEEKREQUEST']._serialized_end=3297
-  _globals['_PREVIEWSEEKRESPONSE']._serialized_start=3299
-  _globals['_PREVIEWSEEKRESPONSE']._serialized_end=3368
-  _globals['_SEEKEFFECT']._serialized_start=3371
-  _globals['_SEEKEFFECT']._serialized_end=3525
-  _globals['_DEADLETTERFILTER']._serialized_start=3528
-  _globals['_DEADLETTERFILTER']._serialized_end=3733
-  _globals['_LISTDEADLETTERSREQUEST']._serialized_start=3736
-  _globals['_LISTDEADLETTERSREQUEST']._serialized_end=3922
-  _globals['_LISTDEADLETTERSRESPONSE']._serialized_start=3924
-  _globals['_LISTDEADLETTERSRESPONSE']._serialized_end=4021
-  _globals['_DEADLETTER']._serialized_start=4024
-  _globals['_DEADLETTER']._serialized_end=4206
-  _globals['_REPLAYDEADLETTERSREQUEST']._serialized_start=4209
-  _globals['_REPLAYDEADLETTERSREQUEST']._serialized_end=4371
-  _globals['_REPLAYDEADLETTERSRESPONSE']._serialized_start=4373
-  _globals['_REPLAYDEADLETTERSRESPONSE']._serialized_end=4478
-  _globals['_DISCARDDEADLETTERSREQUEST']._serialized_start=4481
-  _globals['_DISCARDDEADLETTERSREQUEST']._serialized_end=4630
-  _globals['_DISCARDDEADLETTERSRESPONSE']._serialized_start=4632
-  _globals['_DISCARDDEADLETTERSRESPONSE']._serialized_end=4718
-  _globals['_CONSOLE']._serialized_start=4965
-  _globals['_CONSOLE']._serialized_end=5880
+  _globals['_TOPICORDER']._serialized_start=5395
+  _globals['_TOPICORDER']._serialized_end=5505
+  _globals['_LAGORDER']._serialized_start=5508
+  _globals['_LAGORDER']._serialized_end=5637
+  _globals['_LISTACTIONSREQUEST']._serialized_start=262
+  _globals['_LISTACTIONSREQUEST']._serialized_end=297
+  _globals['_LISTACTIONSRESPONSE']._serialized_start=299
+  _globals['_LISTACTIONSRESPONSE']._serialized_end=356
+  _globals['_LISTTOPICACTIVITYREQUEST']._serialized_start=358
+  _globals['_LISTTOPICACTIVITYREQUEST']._serialized_end=480
+  _globals['_LISTTOPICACTIVITYRESPONSE']._serialized_start=483
+  _globals['_LISTTOPICACTIVITYRESPONSE']._serialized_end=644
+  _globals['_TOPICACTIVITY']._serialized_start=647
+  _globals['_TOPICACTIVITY']._serialized_end=939
+  _globals['_LISTLAGREQUEST']._serialized_start=942
+  _globals['_LISTLAGREQUEST']._serialized_end=1108
+  _globals['_LISTLAGRESPONSE']._serialized_start=1111
+  _globals['_LISTLAGRESPONSE']._serialized_end=1273
+  _globals['_SUBSCRIPTIONLAG']._serialized_start=1276
+  _globals['_SUBSCRIPTIONLAG']._serialized_end=1662
+  _globals['_LAG']._serialized_start=1664
+  _globals['_LAG']._serialized_end=1744
+  _globals['_COURSEPOINT']._serialized_start=1746
+  _globals['_COURSEPOINT']._serialized_end=1795
+  _globals['_LISTMEMORYUSAGEREQUEST']._serialized_start=1797
+  _globals['_LISTMEMORYUSAGEREQUEST']._serialized_end=1872
+  _globals['_LISTMEMORYUSAGERESPONSE']._serialized_start=1875
+  _globals['_LISTMEMORYUSAGERESPONSE']._serialized_end=2037
+  _globals['_TENANTMEMORY']._serialized_start=2039
+  _globals['_TENANTMEMORY']._serialized_end=2145
+  _globals['_MEMORYPART']._serialized_start=2147
+  _globals['_MEMORYPART']._serialized_end=2188
+  _globals['_BROKERMEMORY']._serialized_start=2190
+  _globals['_BROKERMEMORY']._serialized_end=2308
+  _globals['_SEARCHMESSAGESREQUEST']._serialized_start=2311
+  _globals['_SEARCHMESSAGESREQUEST']._serialized_end=2630
+  _globals['_SEARCHMESSAGESRESPONSE']._serialized_start=2633
+  _globals['_SEARCHMESSAGESRESPONSE']._serialized_end=2823
+  _globals['_FOUNDMESSAGE']._serialized_start=2826
+  _globals['_FOUNDMESSAGE']._serialized_end=3300
+  _globals['_FINDMESSAGESRESPONSE']._serialized_start=3303
+  _globals['_FINDMESSAGESRESPONSE']._serialized_end=3537
+  _globals['_MATCHEDMESSAGE']._serialized_start=3539
+  _globals['_MATCHEDMESSAGE']._serialized_end=3636
+  _globals['_DESCRIBEMESSAGERESPONSE']._serialized_start=3639
+  _globals['_DESCRIBEMESSAGERESPONSE']._serialized_end=3845
+  _globals['_PREVIEWSEEKREQUEST']._serialized_start=3847
+  _globals['_PREVIEWSEEKREQUEST']._serialized_end=3972
+  _globals['_PREVIEWSEEKRESPONSE']._serialized_start=3974
+  _globals['_PREVIEWSEEKRESPONSE']._serialized_end=4043
+  _globals['_SEEKEFFECT']._serialized_start=4046
+  _globals['_SEEKEFFECT']._serialized_end=4200
+  _globals['_DEADLETTERFILTER']._serialized_start=4203
+  _globals['_DEADLETTERFILTER']._serialized_end=4408
+  _globals['_LISTDEADLETTERSREQUEST']._serialized_start=4411
+  _globals['_LISTDEADLETTERSREQUEST']._serialized_end=4597
+  _globals['_LISTDEADLETTERSRESPONSE']._serialized_start=4599
+  _globals['_LISTDEADLETTERSRESPONSE']._serialized_end=4696
+  _globals['_DEADLETTER']._serialized_start=4699
+  _globals['_DEADLETTER']._serialized_end=4881
+  _globals['_REPLAYDEADLETTERSREQUEST']._serialized_start=4884
+  _globals['_REPLAYDEADLETTERSREQUEST']._serialized_end=5046
+  _globals['_REPLAYDEADLETTERSRESPONSE']._serialized_start=5048
+  _globals['_REPLAYDEADLETTERSRESPONSE']._serialized_end=5153
+  _globals['_DISCARDDEADLETTERSREQUEST']._serialized_start=5156
+  _globals['_DISCARDDEADLETTERSREQUEST']._serialized_end=5305
+  _globals['_DISCARDDEADLETTERSRESPONSE']._serialized_start=5307
+  _globals['_DISCARDDEADLETTERSRESPONSE']._serialized_end=5393
+  _globals['_CONSOLE']._serialized_start=5640
+  _globals['_CONSOLE']._serialized_end=7134
 # @@protoc_insertion_point(module_scope)

@@ -1,3 +1,7 @@
+from geminga.admin.v1 import clients_pb2 as _clients_pb2
+from geminga.admin.v1 import disk_usage_pb2 as _disk_usage_pb2
+from geminga.admin.v1 import doctor_pb2 as _doctor_pb2
+from geminga.admin.v1 import history_pb2 as _history_pb2
 from geminga.v1 import common_pb2 as _common_pb2
 from geminga.v1 import schemas_pb2 as _schemas_pb2
 from geminga.v1 import subscriber_pb2 as _subscriber_pb2
@@ -309,6 +313,46 @@ class FoundMessage(_message.Message):
     ttl_ms: int
     deliver_at_ms: int
     def __init__(self, offset: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., event_time_ms: _Optional[int] = ..., key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[_common_pb2.Header, _Mapping]]] = ..., value_bytes: _Optional[int] = ..., cut: bool = ..., undecodable: _Optional[str] = ..., decoded_key: _Optional[_Union[_schemas_pb2.Decoded, _Mapping]] = ..., decoded_value: _Optional[_Union[_schemas_pb2.Decoded, _Mapping]] = ..., json_bytes: _Optional[int] = ..., priority: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ...) -> None: ...
+
+class FindMessagesResponse(_message.Message):
+    __slots__ = ("messages", "next_page_token", "topics", "searched_topics", "searched_messages", "searched_bytes", "gaps")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedCompositeFieldContainer[MatchedMessage]
+    next_page_token: str
+    topics: int
+    searched_topics: int
+    searched_messages: int
+    searched_bytes: int
+    gaps: _containers.RepeatedCompositeFieldContainer[_history_pb2.SearchGap]
+    def __init__(self, messages: _Optional[_Iterable[_Union[MatchedMessage, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., topics: _Optional[int] = ..., searched_topics: _Optional[int] = ..., searched_messages: _Optional[int] = ..., searched_bytes: _Optional[int] = ..., gaps: _Optional[_Iterable[_Union[_history_pb2.SearchGap, _Mapping]]] = ...) -> None: ...
+
+class MatchedMessage(_message.Message):
+    __slots__ = ("topic", "segment", "message")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    segment: int
+    message: FoundMessage
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., message: _Optional[_Union[FoundMessage, _Mapping]] = ...) -> None: ...
+
+class DescribeMessageResponse(_message.Message):
+    __slots__ = ("message", "origin", "subscriptions", "next_page_token")
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    SUBSCRIPTIONS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    message: FoundMessage
+    origin: _history_pb2.MessagePosition
+    subscriptions: _containers.RepeatedCompositeFieldContainer[_history_pb2.MessageStatus]
+    next_page_token: str
+    def __init__(self, message: _Optional[_Union[FoundMessage, _Mapping]] = ..., origin: _Optional[_Union[_history_pb2.MessagePosition, _Mapping]] = ..., subscriptions: _Optional[_Iterable[_Union[_history_pb2.MessageStatus, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class PreviewSeekRequest(_message.Message):
     __slots__ = ("topic", "segment", "subscription", "to")

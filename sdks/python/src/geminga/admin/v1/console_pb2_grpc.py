@@ -3,7 +3,11 @@
 import grpc
 import warnings
 
+from geminga.admin.v1 import clients_pb2 as geminga_dot_admin_dot_v1_dot_clients__pb2
 from geminga.admin.v1 import console_pb2 as geminga_dot_admin_dot_v1_dot_console__pb2
+from geminga.admin.v1 import disk_usage_pb2 as geminga_dot_admin_dot_v1_dot_disk__usage__pb2
+from geminga.admin.v1 import doctor_pb2 as geminga_dot_admin_dot_v1_dot_doctor__pb2
+from geminga.admin.v1 import history_pb2 as geminga_dot_admin_dot_v1_dot_history__pb2
 
 GRPC_GENERATED_VERSION = '1.71.2'
 GRPC_VERSION = grpc.__version__
@@ -39,6 +43,11 @@ class ConsoleStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListActionsRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListActionsResponse.FromString,
                 _registered_method=True)
+        self.Diagnose = channel.unary_unary(
+                '/geminga.admin.v1.Console/Diagnose',
+                request_serializer=geminga_dot_admin_dot_v1_dot_doctor__pb2.DiagnoseRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_doctor__pb2.DiagnoseResponse.FromString,
+                _registered_method=True)
         self.ListTopicActivity = channel.unary_unary(
                 '/geminga.admin.v1.Console/ListTopicActivity',
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListTopicActivityRequest.SerializeToString,
@@ -49,6 +58,21 @@ class ConsoleStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagResponse.FromString,
                 _registered_method=True)
+        self.ListClients = channel.unary_unary(
+                '/geminga.admin.v1.Console/ListClients',
+                request_serializer=geminga_dot_admin_dot_v1_dot_clients__pb2.ListClientsRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_clients__pb2.ListClientsResponse.FromString,
+                _registered_method=True)
+        self.DisconnectClient = channel.unary_unary(
+                '/geminga.admin.v1.Console/DisconnectClient',
+                request_serializer=geminga_dot_admin_dot_v1_dot_clients__pb2.DisconnectClientRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_clients__pb2.DisconnectClientResponse.FromString,
+                _registered_method=True)
+        self.ListDiskUsage = channel.unary_unary(
+                '/geminga.admin.v1.Console/ListDiskUsage',
+                request_serializer=geminga_dot_admin_dot_v1_dot_disk__usage__pb2.ListDiskUsageRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_disk__usage__pb2.ListDiskUsageResponse.FromString,
+                _registered_method=True)
         self.ListMemoryUsage = channel.unary_unary(
                 '/geminga.admin.v1.Console/ListMemoryUsage',
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageRequest.SerializeToString,
@@ -58,6 +82,16 @@ class ConsoleStub(object):
                 '/geminga.admin.v1.Console/SearchMessages',
                 request_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesResponse.FromString,
+                _registered_method=True)
+        self.FindMessages = channel.unary_unary(
+                '/geminga.admin.v1.Console/FindMessages',
+                request_serializer=geminga_dot_admin_dot_v1_dot_history__pb2.FindMessagesRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.FindMessagesResponse.FromString,
+                _registered_method=True)
+        self.DescribeMessage = channel.unary_unary(
+                '/geminga.admin.v1.Console/DescribeMessage',
+                request_serializer=geminga_dot_admin_dot_v1_dot_history__pb2.DescribeMessageRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.DescribeMessageResponse.FromString,
                 _registered_method=True)
         self.PreviewSeek = channel.unary_unary(
                 '/geminga.admin.v1.Console/PreviewSeek',
@@ -91,6 +125,13 @@ class ConsoleServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Diagnose(self, request, context):
+        """Checks the cluster against the production checklist, and changes nothing. It needs `view` on the cluster.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListTopicActivity(self, request, context):
         """The topics and subscriptions that the caller may describe, with statistics from the brokers' memory. The statistics are a few
         seconds old, and no segment is loaded to get them.
@@ -105,6 +146,27 @@ class ConsoleServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListClients(self, request, context):
+        """The connections of all protocols whose tenant, topics or subscriptions the caller may describe.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DisconnectClient(self, request, context):
+        """Closes one of them. It needs the role admin on the client's `tenant`, and is audited. The client may connect again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListDiskUsage(self, request, context):
+        """The stored bytes of the topics that the caller may describe, and the reasons why they are kept. No segment is loaded for it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListMemoryUsage(self, request, context):
         """The brokers' memory that is charged to each tenant that the caller may describe, a few seconds ago.
         """
@@ -114,6 +176,21 @@ class ConsoleServicer(object):
 
     def SearchMessages(self, request, context):
         """Searches one segment, up to a budget. No subscription is affected.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FindMessages(self, request, context):
+        """Searches the topics of a namespace that the caller may consume. One call does a bounded part of the work: repeat it with
+        `next_page_token` until that is empty.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeMessage(self, request, context):
+        """One message, with its state in each subscription of its topic. Needs feature level 17.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -156,6 +233,11 @@ def add_ConsoleServicer_to_server(servicer, server):
                     request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListActionsRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListActionsResponse.SerializeToString,
             ),
+            'Diagnose': grpc.unary_unary_rpc_method_handler(
+                    servicer.Diagnose,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_doctor__pb2.DiagnoseRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_doctor__pb2.DiagnoseResponse.SerializeToString,
+            ),
             'ListTopicActivity': grpc.unary_unary_rpc_method_handler(
                     servicer.ListTopicActivity,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListTopicActivityRequest.FromString,
@@ -166,6 +248,21 @@ def add_ConsoleServicer_to_server(servicer, server):
                     request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListLagResponse.SerializeToString,
             ),
+            'ListClients': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListClients,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_clients__pb2.ListClientsRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_clients__pb2.ListClientsResponse.SerializeToString,
+            ),
+            'DisconnectClient': grpc.unary_unary_rpc_method_handler(
+                    servicer.DisconnectClient,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_clients__pb2.DisconnectClientRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_clients__pb2.DisconnectClientResponse.SerializeToString,
+            ),
+            'ListDiskUsage': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListDiskUsage,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_disk__usage__pb2.ListDiskUsageRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_disk__usage__pb2.ListDiskUsageResponse.SerializeToString,
+            ),
             'ListMemoryUsage': grpc.unary_unary_rpc_method_handler(
                     servicer.ListMemoryUsage,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.ListMemoryUsageRequest.FromString,
@@ -175,6 +272,16 @@ def add_ConsoleServicer_to_server(servicer, server):
                     servicer.SearchMessages,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesResponse.SerializeToString,
+            ),
+            'FindMessages': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindMessages,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_history__pb2.FindMessagesRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.FindMessagesResponse.SerializeToString,
+            ),
+            'DescribeMessage': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeMessage,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_history__pb2.DescribeMessageRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_console__pb2.DescribeMessageResponse.SerializeToString,
             ),
             'PreviewSeek': grpc.unary_unary_rpc_method_handler(
                     servicer.PreviewSeek,
@@ -224,6 +331,33 @@ class Console(object):
             '/geminga.admin.v1.Console/ListActions',
             geminga_dot_admin_dot_v1_dot_console__pb2.ListActionsRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_console__pb2.ListActionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Diagnose(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/Diagnose',
+            geminga_dot_admin_dot_v1_dot_doctor__pb2.DiagnoseRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_doctor__pb2.DiagnoseResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -289,6 +423,87 @@ class Console(object):
             _registered_method=True)
 
     @staticmethod
+    def ListClients(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/ListClients',
+            geminga_dot_admin_dot_v1_dot_clients__pb2.ListClientsRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_clients__pb2.ListClientsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DisconnectClient(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/DisconnectClient',
+            geminga_dot_admin_dot_v1_dot_clients__pb2.DisconnectClientRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_clients__pb2.DisconnectClientResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListDiskUsage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/ListDiskUsage',
+            geminga_dot_admin_dot_v1_dot_disk__usage__pb2.ListDiskUsageRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_disk__usage__pb2.ListDiskUsageResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def ListMemoryUsage(request,
             target,
             options=(),
@@ -332,6 +547,60 @@ class Console(object):
             '/geminga.admin.v1.Console/SearchMessages',
             geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_console__pb2.SearchMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindMessages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/FindMessages',
+            geminga_dot_admin_dot_v1_dot_history__pb2.FindMessagesRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_console__pb2.FindMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeMessage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Console/DescribeMessage',
+            geminga_dot_admin_dot_v1_dot_history__pb2.DescribeMessageRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_console__pb2.DescribeMessageResponse.FromString,
             options,
             channel_credentials,
             insecure,
