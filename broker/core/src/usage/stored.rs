@@ -27,8 +27,9 @@ pub(super) struct StoredBytes {
 #[boxed]
 pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> StoredBytes {
     let (cache, ownership) = (&context.metadata_cache, &context.ownership);
-    let is_ready = *ownership.ready().borrow();
-    let may_load = is_ready && cache.is_loaded() && context.lease_status.confirmed();
+    let (members, me) = (ownership.members(), &context.config.id);
+    let is_listed = members.with(|view| view.brokers.contains_key(me));
+    let may_load = is_listed && cache.is_loaded() && context.lease_status.confirmed();
     let mut missing = BTreeMap::new();
     for topic in cache.topic_ids() {
         consume_budget().await;
@@ -54,7 +55,9 @@ pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> S
     let mut are_ours = BTreeMap::new();
     tally.missing.retain(|id, _| {
         let bundle = id.bundle(context.catalog.bundles());
-        *are_ours.entry(bundle).or_insert_with(|| ownership.is_ours(*id))
+        // The cache may still have a claim of this broker's previous run.
+        let was_ours = || members.claim_of(bundle).is_some_and(|claim| claim.broker == *me);
+        *are_ours.entry(bundle).or_insert_with(|| was_ours() || ownership.is_ours(*id))
     });
     let ids: Vec<SegmentId> = tally.missing.keys().copied().collect();
     let looking = async {
