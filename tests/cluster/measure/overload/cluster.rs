@@ -75,7 +75,8 @@ async fn phase(name: &str, caps: &BTreeMap<String, MemoryCap>, work: impl Future
 }
 
 async fn client(servers: &str) -> Client {
-    Client::builder().server(servers).wait_for_server(TIMEOUT).build().await.expect("it answers")
+    let builder = Client::builder().server(servers).wait_for_server(TIMEOUT);
+    builder.open_timeout(3 * TIMEOUT).build().await.expect("it answers")
 }
 
 async fn publish(servers: &str, acknowledged: &Acknowledged, topic: usize, first: usize) {
