@@ -37,13 +37,14 @@ export async function incident(sandbox: Sandbox) {
 
   await server.settle(ORDERS, 'audit', 1);
   await server.settle(ORDERS, 'billing', 1, 'the card was declined');
+  await expect.poll(() => server.backlog(ORDERS, 'billing')).toBe(0);
   const [{ handle }] = (await server.post(`${subscriptions}/email/pull?wait_ms=20000`)).messages;
   const release = { ranges: [{ first: 0, last: 0 }], handle, counts: true, delay_ms: 3_600_000 };
   await server.post(`${subscriptions}/email/settle`, { segment: 0, settle: { release } });
   const shipping = await AmqpClient.connect(amqpPorts[0], 'shipping');
   shipping.reject(await shipping.hold('orders', 'shipping-1'));
   await (await KafkaClient.atCoordinator(kafkaPorts[0], 'dashboard', 'analytics')).commit('analytics', 'orders');
-  for (const name of ['amqp', 'billing']) await expect.poll(() => server.backlog(ORDERS, name)).toBe(0);
+  await expect.poll(() => server.backlog(ORDERS, 'amqp')).toBe(0);
 
   await Promise.all(started.brokers.map((broker) => broker.kill()));
   await Promise.all(started.brokers.map((broker) => broker.start()));
