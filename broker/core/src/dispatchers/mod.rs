@@ -6,6 +6,7 @@ mod wanted;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
@@ -67,6 +68,8 @@ pub(crate) struct Attach {
 /// A consumer of a subscription or an inbox, parsed from its open frame. The plain fields are those of `OpenConsume`.
 pub(crate) struct ConsumerSpec {
     pub name: String,
+    /// The client's address, which ends a name that the broker makes up.
+    pub caller: Option<SocketAddr>,
     pub acks: Acks,
     pub if_missing: IfMissing,
     pub priority: u32,
@@ -105,7 +108,7 @@ pub(crate) struct PullAsked {
     /// Its leases last at the next owner (L4).
     pub has_lasting_leases: bool,
     /// The client's address, by which an operator finds a caller without a name.
-    pub caller: Option<std::net::SocketAddr>,
+    pub caller: Option<SocketAddr>,
 }
 
 /// The commit of an external consumer.

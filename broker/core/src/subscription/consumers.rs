@@ -329,10 +329,12 @@ impl<S: ConsumerStream> Consumer<S> {
 impl ConsumerSpec {
     /// The consumer's name. Consumers of whole batches may repeat a name, and replace nobody by that.
     fn name_in(&self, core: &Core, id: u64) -> String {
+        let at = self.caller.map(|address| format!("@{address}")).unwrap_or_default();
         match self.name.as_str() {
-            "" => format!("consumer-{id:016x}"),
+            "" => format!("consumer-{id:016x}{at}"),
             name if matches!(self.acks, Acks::ByBatch { .. }) && core.named(name).is_some() => {
-                format!("{name}~{id:016x}")
+                // Cut, so that it fits the cursor log's records with any address.
+                format!("{name:.160}~{id:016x}{at}")
             }
             name => name.to_owned(),
         }

@@ -167,7 +167,7 @@ async fn open_stream(
     let attach = Attach {
         principal: connection.pass().caller.principal.as_str().to_owned(),
         life: shared.life(connection, open.heartbeat_ms),
-        spec,
+        spec: ConsumerSpec { caller: Some(connection.pass().address), ..spec },
         layout_epoch: topic.layout_epoch,
         segments: u32::try_from(topic.segments.len()).unwrap_or(u32::MAX),
         frames: inbound,
@@ -220,6 +220,7 @@ async fn parse(
 pub(super) fn consumer_spec(open: &OpenConsume, acks: Acks, if_missing: IfMissing) -> ConsumerSpec {
     ConsumerSpec {
         name: open.consumer_name.clone(),
+        caller: None,
         acks,
         if_missing,
         priority: open.priority,

@@ -68,7 +68,11 @@ impl Grpc {
         let request = DescribeTopicRequest { name: of.topic.into() };
         let segments = self.client.admin().describe_topic(request).await?.into_inner().segments;
         for segment in self.consumers.len() as u32..segments.len() as u32 {
-            let open = OpenConsume { segment, ..open_consume(of.topic, &of.name) };
+            let open = OpenConsume {
+                segment,
+                route: Route::Relay.into(),
+                ..open_consume(of.topic, &of.name)
+            };
             let consumer = self.client.open_consumer(open).await?;
             consumer.credit(1 << 20, 1 << 30).await;
             self.consumers.push(consumer);

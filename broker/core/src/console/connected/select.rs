@@ -66,16 +66,15 @@ fn is(condition: &str, name: &str) -> bool {
 fn matches(one: &ClientActivity, address: &str, request: &ListClientsRequest) -> bool {
     let is_group = request.topic.rsplit_once('/').is_some_and(|(above, _)| above == one.topic)
         && !request.subscription.is_empty();
-    // The dispatcher's name for a pull without one ends with the caller's address, unless it stands for all such pulls.
-    let is_nameless = request.consumer.starts_with("pull#")
-        && !one.subscription.is_empty()
-        && request
-            .consumer
-            .split_once('@')
-            .map_or(one.consumer.is_empty(), |(_, at)| at == address);
+    // A name that the broker has made up ends with the client's address, unless it stands for all pulls without a name.
+    let is_made_up = !one.subscription.is_empty()
+        && match request.consumer.rsplit_once('@') {
+            Some((_, at)) => at == address,
+            None => request.consumer.starts_with("pull#") && one.consumer.is_empty(),
+        };
     (is(&request.topic, &one.topic) || is_group)
         && is(&request.subscription, &one.subscription)
-        && (is(&request.consumer, &one.consumer) || is_nameless)
+        && (is(&request.consumer, &one.consumer) || is_made_up)
 }
 
 /// A client's rate, if the order is by rate, and its id.
