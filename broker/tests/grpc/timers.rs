@@ -96,7 +96,7 @@ async fn after_a_crash_due_messages_arrive_without_a_read_of_the_distant_ones_be
 #[tokio::test]
 async fn retries_keep_to_the_budget_of_timers_and_are_charged_with_the_ack_holes() {
     const SEGMENTS: &str = r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="segments"}"#;
-    // Of 64 timers, 56 are divided, and half of a share is for retries.
+    // Half of the 64 timers are for retries, less a reserve of an eighth.
     const RETRIES: u64 = 28;
     let cluster = Cluster::start_with(|config| config.limits.timers_bytes_max = 64 * 200).await;
     let client = cluster.client().await;

@@ -1,5 +1,7 @@
 //! Divides the broker's memory for timers (L6): equally among tenants, and a tenant's part equally among its dispatchers. What one
 //! does not need goes to the others. A dispatcher gets more only once others have given it back, so the sum never exceeds the budget.
+//!
+//! Retries cannot be deferred, so they come first: half of the budget is divided among them alone, and delays divide what they leave.
 
 use std::{
     collections::BTreeMap,
@@ -16,12 +18,17 @@ const RESERVE_PART: u64 = 8;
 
 /// The timers of all dispatchers.
 #[derive(Clone, Debug)]
-pub(crate) struct TimerBudget(Arc<Mutex<Division>>);
+pub(crate) struct TimerBudget {
+    delays: Arc<Mutex<Division>>,
+    retries: Arc<Mutex<Division>>,
+}
 
 #[derive(Debug, Default)]
 struct Division {
     total: u64,
     granted: u64,
+    /// The division whose grants are taken out of `total` first.
+    first: Option<Arc<Mutex<Self>>>,
     /// The demands of each tenant's dispatchers.
     tenants: BTreeMap<String, Demands>,
     /// The sum of each tenant's demands.
@@ -52,25 +59,38 @@ pub(crate) struct TimerShare {
 
 impl TimerBudget {
     pub(crate) fn new(timers: u64) -> Self {
-        Self(Arc::new(Mutex::new(Division { total: timers, ..Division::default() })))
+        let division = |total: u64, first: Option<Arc<Mutex<Division>>>| {
+            Arc::new(Mutex::new(Division { total, first, ..Division::default() }))
+        };
+        let retries = division(timers / 2, None);
+        Self { delays: division(timers, Some(Arc::clone(&retries))), retries }
     }
 
-    /// An empty share.
+    /// An empty share for delayed messages.
     pub(crate) fn share(&self, tenant: &str) -> TimerShare {
-        let tenant_bytes = Arc::clone(self.0.lock().memory.entry(tenant.into()).or_default());
-        let (division, tenant) = (Arc::clone(&self.0), tenant.into());
-        TimerShare { division, tenant, wanted: 0, granted: 0, bytes: 0, tenant_bytes }
+        TimerShare::new(&self.delays, tenant)
+    }
+
+    /// An empty share for retries.
+    pub(crate) fn retry_share(&self, tenant: &str) -> TimerShare {
+        TimerShare::new(&self.retries, tenant)
     }
 
     /// The bytes that each tenant's timers use.
     pub(crate) fn memory_by_tenant(&self) -> Vec<(String, u64)> {
-        let division = self.0.lock();
+        let division = self.delays.lock();
         let all = division.memory.iter().map(|(name, bytes)| (name, bytes.load(Ordering::Relaxed)));
         all.filter(|(_, bytes)| *bytes > 0).map(|(name, bytes)| (name.clone(), bytes)).collect()
     }
 }
 
 impl TimerShare {
+    fn new(division: &Arc<Mutex<Division>>, tenant: &str) -> Self {
+        let tenant_bytes = Arc::clone(division.lock().memory.entry(tenant.into()).or_default());
+        let (division, tenant) = (Arc::clone(division), tenant.into());
+        Self { division, tenant, wanted: 0, granted: 0, bytes: 0, tenant_bytes }
+    }
+
     /// Sets the bytes in use, and returns their growth.
     pub(crate) fn set_bytes(&mut self, bytes: u64) -> i64 {
         let growth = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
@@ -91,12 +111,13 @@ impl TimerShare {
     /// Asks for `wanted` timers. The share becomes the fair part, as far as that is free, but shrinks no further than to `kept`.
     pub(crate) fn ask(&mut self, wanted: u64, kept: u64) {
         let mut division = self.division.lock();
-        let Division { total, granted, tenants, sums, .. } = &mut *division;
+        let Division { total, granted, first, tenants, sums, .. } = &mut *division;
         let own = tenants.entry(self.tenant.clone()).or_default();
         let before = own.sum;
         own.replace(self.wanted.min(*total), wanted.min(*total));
         sums.replace(before, own.sum);
-        let fair = own.level(sums.level(*total - *total / RESERVE_PART)).min(wanted);
+        let left = *total - first.as_ref().map_or(0, |first| first.lock().granted);
+        let fair = own.level(sums.level(left - left / RESERVE_PART)).min(wanted);
         if own.count == 0 {
             tenants.remove(&self.tenant);
         }
@@ -189,7 +210,7 @@ mod tests {
         assert_eq!(budget.memory_by_tenant(), [("a".to_owned(), 35), ("b".to_owned(), 7)]);
         drop((one, other));
         assert_eq!(budget.memory_by_tenant(), [("a".to_owned(), 5)]);
-        assert_eq!(budget.0.lock().memory.len(), 1);
+        assert_eq!(budget.delays.lock().memory.len(), 1);
     }
 
     proptest! {
@@ -204,8 +225,19 @@ mod tests {
                 prop_assert!(shares.iter().map(TimerShare::granted).sum::<u64>() <= 1_000);
             }
             drop(shares);
-            let division = budget.0.lock();
+            let division = budget.delays.lock();
             prop_assert_eq!((division.granted, division.tenants.len(), division.sums.count), (0, 0, 0));
         }
+    }
+
+    #[test]
+    fn delayed_messages_take_nothing_from_retries_and_make_way_for_them() {
+        let budget = TimerBudget::new(1_600);
+        let (mut delays, mut retries) = (budget.share("a"), budget.retry_share("a"));
+        delays.ask(10_000, 0);
+        retries.ask(10_000, 0);
+        assert_eq!((delays.granted(), retries.granted()), (1_400, 700));
+        delays.ask(10_000, 0);
+        assert_eq!(delays.granted(), 788);
     }
 }

@@ -11,10 +11,8 @@ use crate::{context::Context, dispatchers::TimerShare, ownership::Segment};
 
 /// Batches in memory for messages that are due soon, of one dispatcher, bytes.
 const TIMER_BYTES_MAX: u64 = 64 << 20;
-/// The timers that each dispatcher may have outside the broker's budget.
+/// The timers that each dispatcher may have outside the broker's budget, for delayed messages and again for retries.
 const TIMERS_MIN: u64 = 16;
-/// A retry cannot be deferred, so retries may take only one in this many timers of a share.
-const TIMERS_PER_RETRY: u64 = 2;
 /// The interval at which a share of timers follows the demands of other dispatchers.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A smaller share does so only when its dispatcher wakes for another reason.
@@ -25,6 +23,7 @@ const SHED_TIMERS_MAX: u64 = 32_768;
 /// A dispatcher's share of the broker's timers, and its part of their metric.
 pub(super) struct Timers {
     share: TimerShare,
+    retry_share: TimerShare,
     ask_at: Instant,
     /// New messages wait for a larger share, or for fewer retries.
     is_full_of_retries: bool,
@@ -33,8 +32,10 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn new(shared: &Context, segment: &Segment, now: Instant) -> Self {
+        let tenant = segment.topic().namespace().tenant().as_str();
         Self {
-            share: shared.timers.share(segment.topic().namespace().tenant().as_str()),
+            share: shared.timers.share(tenant),
+            retry_share: shared.timers.retry_share(tenant),
             ask_at: now,
             is_full_of_retries: false,
             memory: shared.metrics.timers_memory.clone(),
@@ -42,8 +43,8 @@ impl Timers {
     }
 
     pub(super) fn next_time(&self) -> Option<Instant> {
-        (self.share.granted() >= WAKES_FROM_TIMERS || self.is_full_of_retries)
-            .then_some(self.ask_at)
+        let granted = self.share.granted() + self.retry_share.granted();
+        (granted >= WAKES_FROM_TIMERS || self.is_full_of_retries).then_some(self.ask_at)
     }
 }
 
@@ -61,20 +62,27 @@ impl Dispatcher {
             look_at_runs(&mut self.core, self.segment.ledger(), self.id);
         }
         let (for_delays, retries) = (self.core.timers_wanted(), self.core.retries());
-        if for_delays.is_none() && retries == 0 && self.timers.share.wanted() == 0 {
+        let Timers { share, retry_share, ask_at, is_full_of_retries, .. } = &mut self.timers;
+        if for_delays.is_none() && retries == 0 && retry_share.wanted() == 0 {
             return;
         }
-        let wanted = for_delays.unwrap_or(0).max(TIMERS_PER_RETRY * (retries + 1));
-        let wanted = if wanted <= TIMERS_MIN { 0 } else { wanted.next_power_of_two() };
-        let Timers { share, ask_at, is_full_of_retries, .. } = &mut self.timers;
-        if wanted > share.wanted() || *ask_at <= self.now {
-            share.ask(wanted, self.core.timers_in_use().saturating_sub(SHED_TIMERS_MAX));
+        let is_time = *ask_at <= self.now;
+        if is_time {
             *ask_at = self.now + ASK_EVERY;
         }
-        let granted = share.granted().max(TIMERS_MIN);
-        self.core.on_timers_max(granted);
-        self.core.on_retries_max(granted / TIMERS_PER_RETRY);
-        *is_full_of_retries = retries >= granted / TIMERS_PER_RETRY;
+        let ask = |share: &mut TimerShare, wanted: u64, kept: u64| {
+            let wanted = if wanted <= TIMERS_MIN { 0 } else { wanted.next_power_of_two() };
+            if wanted > share.wanted() || is_time {
+                share.ask(wanted, kept);
+            }
+            share.granted().max(TIMERS_MIN)
+        };
+        // Retries beyond a fair share keep none of it, or they would stop the subscriptions of others.
+        let retries_max = ask(retry_share, retries + 1, 0);
+        let kept = self.core.timers_in_use().saturating_sub(retries + SHED_TIMERS_MAX);
+        self.core.on_timers_max(ask(share, for_delays.unwrap_or(0), kept) + retries);
+        self.core.on_retries_max(retries_max);
+        *is_full_of_retries = retries >= retries_max;
     }
 
     pub(super) fn count_timers(&mut self) {

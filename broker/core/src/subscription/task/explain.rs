@@ -110,7 +110,7 @@ fn summary(classes: &[HeldUp], shown: &[Held]) -> String {
         HeldBy::Grace if who.is_empty() => "its consumer may come back".to_owned(),
         HeldBy::Grace => format!("its consumer {who:?} may come back"),
         HeldBy::HolesLimit => {
-            "too many messages are waiting, or are settled out of order".to_owned()
+            "too many messages are settled out of order, or wait for a retry; a higher memory.limit_bytes allows more retries".to_owned()
         }
         HeldBy::Order => "an earlier message comes first, and waits".to_owned(),
         HeldBy::NotScouted => "it was not tested against the filter yet".to_owned(),
