@@ -97,6 +97,12 @@ async fn data_of_a_standalone_with_totals_and_an_unloaded_segment_opens_whole() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_an_index_of_due_times_opens_whole() {
+    let directory = samples::TIMERS.unpacked();
+    compare(&samples::TIMERS, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

@@ -92,6 +92,8 @@ pub(crate) const ACTIVE: Sample = sample!("308a80d", "active");
 pub(crate) const ACLS: Sample = sample!("bb12fab", "acls");
 /// A tenant's totals, and the summary of an unloaded segment.
 pub(crate) const TOTALS: Sample = sample!("6ac9ca9", "totals");
+/// The index of due times, in a snapshot and after it.
+pub(crate) const TIMERS: Sample = sample!("78efb3b", "timers");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
