@@ -13,6 +13,8 @@ pub(super) struct SettledFacts {
     pub(super) is_filtered: bool,
     /// A seek or a commit has positioned the cursor at some time.
     pub(super) was_moved: bool,
+    /// The subscription left this partition, and got a new cursor when it returned.
+    pub(super) has_rejoined: bool,
     pub(super) is_not_due: bool,
     pub(super) may_have_expired: bool,
     pub(super) may_have_overflowed: bool,
@@ -27,6 +29,7 @@ impl SettledFacts {
         let causes = [
             (self.precedes_start, "published before the subscription's start"),
             (self.was_moved, "skipped by a seek"),
+            (self.has_rejoined, "skipped when the subscription left this partition"),
             (self.is_not_due, "cancelled before it was due"),
             (self.may_have_expired, "dropped by its time to live"),
             (self.may_have_overflowed, "dropped by a backlog limit"),
@@ -40,7 +43,7 @@ impl SettledFacts {
                 MessageState::Uncommitted,
                 "the Kafka group has not committed it, and its backlog no longer includes it",
             ),
-            None if self.precedes_start && !self.was_moved => status(
+            None if self.precedes_start && !self.was_moved && !self.has_rejoined => status(
                 MessageState::NotSubscribed,
                 "it was published before the subscription began",
             ),
@@ -68,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_message_counts_as_acknowledged_only_without_any_other_cause() {
-        for bits in 0..64_u32 {
+        for bits in 0..128_u32 {
             let has = |bit: u32| (bits >> bit) & 1 == 1;
             let facts = SettledFacts {
                 is_committed: None,
@@ -78,10 +81,15 @@ mod tests {
                 is_not_due: has(3),
                 may_have_expired: has(4),
                 may_have_overflowed: has(5),
+                has_rejoined: has(6),
             };
             let state = facts.status().state();
             assert_eq!(state == MessageState::Acknowledged, bits == 0, "{facts:?}");
-            assert_eq!(state == MessageState::NotSubscribed, has(0) && !has(2), "{facts:?}");
+            assert_eq!(
+                state == MessageState::NotSubscribed,
+                has(0) && !has(2) && !has(6),
+                "{facts:?}"
+            );
         }
     }
 }
