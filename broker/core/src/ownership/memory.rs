@@ -162,7 +162,7 @@ impl SegmentMemory {
 }
 
 impl MemoryCharge {
-    /// Sets the memory of a segment's ack holes, retries and due times.
+    /// Sets the memory of a segment's ack holes, retries and due times, or of a dispatcher's last errors.
     pub(crate) fn set_backlog_bytes(&self, bytes: u64) {
         let before = self.backlog_bytes.swap(bytes, Ordering::Relaxed);
         if bytes != before {

@@ -75,9 +75,7 @@ fn start(
     let key = (segment.id().topic, subscription.name.clone());
     shared.metadata_cache.has_settings_of(key, subscription.revision);
     let (dispatchers, id) = (segment.dispatchers().clone(), subscription.id);
-    let memory = shared.ownership.memory().charge(segment.topic().namespace().tenant());
     shared.streams.spawn("dispatcher", async move {
-        let _memory = memory;
         dispatcher.run(commands, |commands| dispatchers.leave(id, commands)).await;
     });
     Ok(())

@@ -218,6 +218,7 @@ impl<B: Batch> Core<B> {
         if let Some(action) = self.out.next() {
             return Some(action);
         }
+        self.last_errors.forget_below(self.offsets.mark_delete());
         self.shed_timers();
         self.retry_records();
         self.record_decision();

@@ -241,7 +241,9 @@ impl<B: Batch> Core<B> {
             self.revoke_followers(&found);
             return Ok(decision);
         }
-        found.iter().for_each(|run| self.last_errors.note(run.0, run.1, &reason));
+        if counts || !reason.is_empty() {
+            found.iter().for_each(|run| self.last_errors.note(run.0, run.1, &reason));
+        }
         let backoff = if counts { policy.backoff(who.attempt) } else { 0 };
         let due_ms = self.terms.delayed_by(delay_ms.unwrap_or(backoff));
         // On key-shared subscriptions the next owner must know about the release. Otherwise a later message could be claimed there,

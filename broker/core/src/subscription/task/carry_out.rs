@@ -166,6 +166,7 @@ impl Dispatcher {
             self.count_events(tally);
         }
         self.count_timers();
+        self.memory.set_backlog_bytes(self.core.last_errors_bytes());
         let (delayed, consumers) = self.core.gauges();
         let look = self.look_due <= self.now;
         if look {

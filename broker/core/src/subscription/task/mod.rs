@@ -68,7 +68,7 @@ use crate::{
     dispatchers::{Answer, Command, Seen, SettingsRead, deleted, policy, rules},
     errors::Refusal,
     limits::{DeliveryThrottle, RECHECK_MS},
-    ownership::Segment,
+    ownership::{MemoryCharge, Segment},
     storage_errors,
 };
 use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
@@ -157,6 +157,7 @@ pub(super) struct Dispatcher {
     pulls: BTreeMap<u64, Pull>,
     watchers: Watchers,
     timers: Timers,
+    memory: MemoryCharge,
     /// The requests for the number of waiting messages, with their deadlines.
     counts: Vec<(Instant, Answer<Waiting>)>,
     splits: Splits,
@@ -248,6 +249,7 @@ impl Dispatcher {
             leavers: BTreeSet::new(),
             pulls: BTreeMap::new(),
             watchers: Watchers::default(),
+            memory: shared.ownership.memory().charge(segment.topic().namespace().tenant()),
             timers: Timers::new(&shared, &segment, began),
             counts: Vec::new(),
             splits: Splits::new(inbox.source(Source::Parent)),

@@ -17,6 +17,12 @@ pub struct MessageExplained {
 }
 
 impl<B: Batch> Core<B> {
+    /// The memory to charge for the errors of failed attempts.
+    #[must_use]
+    pub fn last_errors_bytes(&self) -> u64 {
+        self.last_errors.charged_bytes()
+    }
+
     /// None if the message is settled, or is being removed. The caller gives its delivery time, which the core may not have read.
     #[must_use]
     pub fn explain_message(&self, offset: u64, deliver_at_ms: u64) -> Option<MessageExplained> {

@@ -349,6 +349,23 @@ fn a_purge_settles_all_that_is_not_held_in_one_record() {
 }
 
 #[test]
+fn errors_are_charged_until_their_messages_are_settled() {
+    let mut run = Run::new(Rules::default());
+    run.publish(5);
+    for offset in run.take(5) {
+        let (runs, reason) = (vec![(offset, offset + 1)], "timeout".to_owned());
+        let who = Presented { consumer: 1, attempt: 1, earlier: false };
+        let release = Verb::Release { runs, delay_ms: Some(0), counts: true, reason };
+        run.core.settle(who, release).expect("held");
+    }
+    run.work();
+    assert!(run.core.last_errors_bytes() > 0);
+    run.core.purge().expect("no seek");
+    run.work();
+    assert_eq!((run.core.mark_delete(), run.core.last_errors_bytes()), (5, 0));
+}
+
+#[test]
 fn memory_is_bounded_while_records_or_dead_letters_are_not_stored() {
     let mut run = Run::new(Rules { priority_max: 3, bytes_max: Some(1 << 40), ..filter(2) });
     run.stores = false;
