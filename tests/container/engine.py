@@ -28,10 +28,14 @@ def run(*command: str | Path, text: str = "") -> str:
     return done.stdout
 
 
+def last_log_lines() -> str:
+    return "\n".join(f"{log.stem}: {line}" for log in sorted(WORK.glob("*.log")) for line in log.read_text().splitlines()[-10:])
+
+
 def until(what: str, holds: Callable[[], object]) -> None:
     deadline = time.monotonic() + TIMEOUT
     while not holds():
-        assert time.monotonic() < deadline, f"timed out: {what}"
+        assert time.monotonic() < deadline, f"timed out: {what}\n{last_log_lines()}"
         time.sleep(0.5)
 
 

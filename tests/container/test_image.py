@@ -96,7 +96,7 @@ class Image(unittest.TestCase):
             node.wait_until_healthy()
         run("geminga", "apply", STANDALONE.with_name("resources.yaml"))
         use_every_protocol("broker-2")
-        until("a backup is in the bucket", lambda: any((WORK / "volume-s3").glob("cold/*/backups/*")))
+        until("a backup is in the bucket", lambda: any((WORK / "volume-bucket").glob("cold/*/backups/*")))
         up = "http://localhost:9090/api/v1/query?query=up==1"
         until("every node is scraped", lambda: len(get(up)["data"]["result"]) == len(nodes))
         run("geminga", "produce", "orders", text="kept\n")

@@ -57,7 +57,7 @@ services:
       ROOT_ACCESS_KEY: example
       ROOT_SECRET_KEY: example-secret
     # Each directory in /data is a bucket.
-    volumes: ["s3:/data/geminga"]
+    volumes: ["s3:/data", "bucket:/data/geminga"]
 
   bookie-1:
     <<: *bookie
@@ -111,6 +111,7 @@ services:
 volumes:
   etcd:
   s3:
+  bucket:
   bookie-1:
   bookie-2:
   bookie-3:
