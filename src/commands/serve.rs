@@ -27,7 +27,6 @@ pub(crate) struct StandaloneArgs {
     dev_container: bool,
     /// Files with topics, subscriptions and queues to create before the standalone reports ready, separated by commas; see geminga
     /// apply.
-    #[cfg(feature = "kubernetes")]
     #[arg(long, env = "GEMINGA_APPLY", value_name = "FILES", value_delimiter = ',', value_parser = path)]
     apply: Vec<PathBuf>,
     /// The data directory; created if it is missing.
@@ -101,6 +100,11 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     let access = load_settings(&args)?;
     #[cfg(feature = "kubernetes")]
     let declarations = declarations(args.apply)?;
+    #[cfg(not(feature = "kubernetes"))]
+    if !args.apply.is_empty() {
+        let why = "--apply needs the feature kubernetes, which `cargo demo` leaves out";
+        return Err(Failure::new(Code::Usage, why, "cargo build"));
+    }
     let links = roles::links(&access, None).map_err(unusable)?;
     let listeners = roles::listeners(&access).map_err(unusable)?;
     let defaults = BrokerConfig::new("standalone", listeners[0].listen);

@@ -44,7 +44,7 @@ fn a_file_is_applied_before_the_standalone_is_ready_and_at_every_start() {
     };
     assert_eq!(results(EXAMPLE)[..3], ["unchanged", "unchanged", "0 new, 1 existing"]);
     let changed = EXAMPLE.replace("86400000", "96400000").replace("Max: 5", "Max: 6");
-    assert_eq!(results(&changed)[..2], ["updated", "updated"]);
+    assert_eq!(results(&changed)[..2], ["updated; set retention_ms", "updated"]);
     let child_first = "kind: TopicNamespace\nmetadata: {name: shop}\nspec: {tenant: acme}\n---\nkind: Tenant\nmetadata: {name: acme}";
     assert_eq!(results(child_first), ["created", "created"]);
 }

@@ -144,7 +144,7 @@ fn table<'de, D: Deserializer<'de>>(from: D) -> Result<Table, D::Error> {
 
 impl Definitions {
     /// Takes UTF-8 and UTF-16. An error says what is wrong with "it", the file.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         const EXPORT: &str = "export one with `rabbitmqctl export_definitions FILE.json`";
         let text = text_of(bytes);
         if !text.trim_start().starts_with('{') {

@@ -13,19 +13,6 @@ use crate::amqp::Definitions;
 
 pub(super) const BYTES_MAX: usize = 4 << 20;
 const KINDS: &str = "Tenant, TopicNamespace, Topic or Subscription";
-/// The top-level fields of RabbitMQ's definitions that people write. Only an export, which names its version, may have others.
-const RABBITMQ_FIELDS: [&str; 10] = [
-    "vhosts",
-    "exchanges",
-    "queues",
-    "bindings",
-    "policies",
-    "parameters",
-    "global_parameters",
-    "users",
-    "permissions",
-    "topic_permissions",
-];
 
 impl Declarations {
     pub(super) fn add_file(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -63,10 +50,9 @@ impl Declarations {
             Some("Topic") => parse::<Topic>(document)?,
             Some("Subscription") => parse::<Subscription>(document)?,
             Some(kind) => return Err(format!("its kind is {kind}: expected {KINDS}")),
-            None => return definitions(&document).map(|found| self.definitions.push(found)),
+            None => return definitions(document).map(|found| self.definitions.push(found)),
         };
-        let name = wish.resource.full_name();
-        if self.resources.iter().any(|other| other.resource.full_name() == name) {
+        if !self.names.insert(wish.resource.full_name()) {
             return Err(format!("{} is declared twice: remove one", wish.resource));
         }
         self.resources.push(wish);
@@ -74,15 +60,32 @@ impl Declarations {
     }
 }
 
-fn definitions(document: &Value) -> Result<Definitions, String> {
+/// Only an export, which names RabbitMQ's version, may have unknown fields: in other documents they are mistakes.
+fn definitions(document: Value) -> Result<Definitions, String> {
     let fields =
         document.as_object().ok_or_else(|| format!("expected an object of the kind {KINDS}"))?;
-    match fields.keys().find(|name| !RABBITMQ_FIELDS.contains(&name.as_str())) {
-        Some(name) if !fields.contains_key("rabbit_version") => Err(format!(
-            "it has no kind ({KINDS}), and {name} is not a field of RabbitMQ's definitions"
-        )),
-        _ => Definitions::parse(document.to_string().as_bytes()),
+    for (section, items) in fields.iter().filter(|_| !fields.contains_key("rabbit_version")) {
+        let known = match section.as_str() {
+            "exchanges" => "vhost, name, type, durable, auto_delete, internal, arguments",
+            "queues" => "vhost, name, type, durable, auto_delete, arguments",
+            "bindings" => "vhost, source, destination, destination_type, routing_key, arguments",
+            "policies" => "vhost, name, pattern, apply-to, priority, definition",
+            "vhosts" | "parameters" | "global_parameters" | "users" | "permissions"
+            | "topic_permissions" => continue,
+            _ => {
+                return Err(format!(
+                    "it has no kind ({KINDS}), and {section} is not a field of RabbitMQ's definitions"
+                ));
+            }
+        };
+        let objects = items.as_array().into_iter().flatten().filter_map(Value::as_object);
+        for (name, _) in objects.flatten() {
+            if !known.split(", ").any(|field| field == name.as_str()) {
+                return Err(format!("{section}: {name} is unknown: the fields there are {known}"));
+            }
+        }
     }
+    serde_json::from_value(document).map_err(|error| error.to_string())
 }
 
 /// `apiVersion` and `spec.clusterRef` may be left out, because only Kubernetes needs them.
@@ -158,6 +161,7 @@ mod tests {
             ("kind: Topic\nmetadata: {name: 7}".to_owned(), "metadata.name"),
             ("kind: Grant".to_owned(), "its kind is Grant"),
             ("queues: [{name: a}]\ntopics: [b]".to_owned(), "topics is not a field"),
+            ("queues: [{name: a, args: {}}]".to_owned(), "queues: args is unknown"),
             ("- a".to_owned(), "expected an object"),
             ("# empty".to_owned(), "it declares nothing"),
         ] {

@@ -1,8 +1,8 @@
-//! `geminga apply`: creates or updates the resources that files declare, with the operator's code. It deletes nothing.
+//! `geminga apply`: creates or updates the resources that files declare, with the operator's code. It deletes no resource.
 
 mod file;
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use futures::future::LocalBoxFuture;
 use geminga_client::ClientBuilder;
@@ -26,7 +26,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, clap::Args)]
 pub struct ApplyArgs {
     /// YAML or JSON files; - is standard input. Each document is a Tenant, TopicNamespace, Topic or Subscription as on Kubernetes,
-    /// or RabbitMQ's definitions of exchanges, queues and bindings.
+    /// or RabbitMQ's definitions of exchanges, queues and bindings. A shorter retention or TTL deletes messages: preview it with
+    /// geminga policy set --dry-run.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }
@@ -43,6 +44,8 @@ pub(crate) async fn run(args: ApplyArgs, global: &Global) -> Result<(), Failure>
 pub struct Declarations {
     /// Each comes after the resource that contains it.
     resources: Vec<Wish>,
+    /// The full names of `resources`.
+    names: BTreeSet<String>,
     definitions: Vec<Definitions>,
 }
 
@@ -81,7 +84,7 @@ impl Declarations {
     }
 }
 
-async fn apply_one(server: &dyn Server, wish: &Wish) -> Result<&'static str, Failure> {
+async fn apply_one(server: &dyn Server, wish: &Wish) -> Result<String, Failure> {
     const UNCHANGED: &str = "unchanged";
     let resource = &wish.resource;
     let found = server.find(resource).await.map_err(failure)?;
@@ -97,14 +100,16 @@ async fn apply_one(server: &dyn Server, wish: &Wish) -> Result<&'static str, Fai
         }
     };
     let Some(scope) = resource.policy_scope().filter(|_| !wish.policies.is_empty()) else {
-        return Ok(result);
+        return Ok(result.to_owned());
     };
     let own = server.policies(&scope).await.map_err(failure)?;
-    if wish.policies.iter().all(|(name, value)| own.get(name) == Some(value)) {
-        return Ok(result);
+    let changed = wish.policies.iter().filter(|&(name, value)| own.get(name) != Some(value));
+    let changed = Vec::from_iter(changed.map(|(name, _)| name.as_str())).join(", ");
+    if changed.is_empty() {
+        return Ok(result.to_owned());
     }
     server.set_policies(&scope, &wish.policies, &[]).await.map_err(failure)?;
-    Ok(if result == UNCHANGED { "updated" } else { result })
+    Ok(format!("{}; set {changed}", if result == UNCHANGED { "updated" } else { result }))
 }
 
 fn failure(error: ServerError) -> Failure {
