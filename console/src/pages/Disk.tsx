@@ -43,7 +43,7 @@ export function Disk() {
     },
     {
       title: 'Kept by',
-      look: 'minor words',
+      look: 'minor',
       cell: ({ name, keepers }) => (
         <>
           {keepers.slice(0, KEEPERS).map((keeper) => (
@@ -122,7 +122,7 @@ export const Keepers = ({ of }: { of: Usage }) => (
         { title: 'Command', look: 'least words', cell: (k) => k.command && <code>{k.command}</code> },
       ]}
     />
-    <p class="legend">The reasons overlap: a message is deleted once none of them keeps it.</p>
+    <p class="quiet">The reasons overlap: a message is deleted once none of them keeps it.</p>
   </Section>
 );
 

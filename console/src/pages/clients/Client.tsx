@@ -74,7 +74,7 @@ function Details({ client }: { client: Client }) {
           id={(a) => [a.is_producer, a.topic, a.subscription, a.consumer].join(' ')}
         />
         <Pager total={activities.length} size={SIZE} />
-        {activities.length < activity_count && <p class="legend">These are the busiest of {count(activity_count)}.</p>}
+        {activities.length < activity_count && <p class="quiet">These are the busiest of {count(activity_count)}.</p>}
       </Section>
     </>
   );

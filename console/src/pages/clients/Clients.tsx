@@ -20,6 +20,7 @@ const LIBRARY_LENGTH = 40;
 const COLUMNS: Columns<Client> = [
   { title: 'Address', cell: (c) => <Link href={`/clients/${encodeURIComponent(c.id)}`}>{c.address}</Link> },
   { title: 'Protocol', cell: protocolOf },
+  { title: 'Broker', look: 'least', cell: (c) => c.broker },
   { title: 'Name', look: 'words', cell: (c) => c.name },
   { title: 'Principal', look: 'minor words', cell: (c) => c.principal },
   {

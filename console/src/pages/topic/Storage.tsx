@@ -40,7 +40,7 @@ export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
           <>
             <Stats
               of={[
-                { label: 'Stored', value: stored, note: 'in both tiers' },
+                { label: 'Stored', value: stored, note: 'in either tier' },
                 { label: 'On bookies', value: usage?.sum ? bytes(usage.sum.bookie_bytes) : <Unknown />, note: 'one copy' },
                 {
                   label: 'In object storage',
