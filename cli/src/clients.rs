@@ -99,7 +99,9 @@ async fn list(admin: &Admin, args: ListArgs, format: Format) -> Result<(), Failu
         let page = admin.clients(request.clone()).await?;
         rows.extend(page.clients.iter().map(if format == Format::Table { row } else { document }));
         for broker in &page.silent_brokers {
-            notes.insert(format!("broker {broker} did not answer, so its clients are missing"));
+            notes.insert(format!(
+                "broker {broker} is silent or outdated, so its clients are missing"
+            ));
         }
         if page.next_page_token.is_empty() {
             break;

@@ -34,7 +34,7 @@ pub(crate) async fn run(args: DiskUsageArgs, global: &Global) -> Result<(), Fail
     let listed = global.client().await?.admin().disk_usage(request).await?;
     for broker in &listed.silent_brokers {
         output::note(&format!(
-            "broker {broker} did not answer, so its newest messages are missing"
+            "broker {broker} is silent or outdated, so its newest messages are missing"
         ));
     }
     let tenants: Vec<Value> = listed.tenants.iter().map(|one| sizes("tenant", one)).collect();

@@ -20,9 +20,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The time for which a row outlasts its last call.
 const CALL_LISTED_FOR: Duration = Duration::from_secs(15 * 60);
-/// Up to the first number of rows a call needs no permit of the broker, and from the second on it gets no row.
+/// The rows for calls that need no permit of the broker.
 const ROWS_FREE: usize = 4;
-const ROWS_MAX: usize = 1_000;
+/// A connection gets another row while this many permits are left for each that it has, so large ones leave some to the others.
+const SHARE: usize = 16;
 const TEXT_BYTES_MAX: usize = 256;
 
 /// Cuts a text that a client has chosen.
@@ -136,54 +137,70 @@ impl Row {
     }
 }
 
-/// Sorted by name.
 #[derive(Debug, Default)]
-pub(super) struct Activities(Vec<Row>);
+pub(super) struct Activities {
+    /// Sorted by name.
+    rows: Vec<Row>,
+    /// The number of rows that calls keep listed.
+    calls: usize,
+}
 
 impl Activities {
     pub(super) fn stream(&mut self, activity: Activity<'_>) -> Meter {
-        self.row(activity.public()).meter.clone()
+        let at = self.index(activity.public());
+        self.rows[at].meter.clone()
     }
 
     pub(super) fn call(&mut self, activity: Activity<'_>, permits: &Arc<Semaphore>) -> &Meter {
-        let (activity, rows) = (activity.public(), self.0.len());
-        let row = match self.find(activity) {
-            Ok(at) if !self.0[at].listed_for.is_zero() => &mut self.0[at],
-            _ if rows < ROWS_FREE => self.row(activity),
-            _ => match Arc::clone(permits).try_acquire_owned() {
-                Ok(permit) if rows < ROWS_MAX => {
-                    let row = self.row(activity);
-                    row.permit = Some(permit);
-                    row
-                }
-                _ => self.row(activity.unnamed()),
-            },
-        };
-        row.listed_for = CALL_LISTED_FOR;
-        &row.meter
+        let (mut activity, calls, mut permit) = (activity.public(), self.calls, None);
+        if let Ok(at) = self.find(activity)
+            && !self.rows[at].listed_for.is_zero()
+        {
+            return self.called(at);
+        }
+        if calls >= ROWS_FREE {
+            if calls * SHARE < permits.available_permits() {
+                permit = Arc::clone(permits).try_acquire_owned().ok();
+            }
+            if permit.is_none() {
+                activity = activity.unnamed();
+            }
+        }
+        let at = self.index(activity);
+        if self.rows[at].listed_for.is_zero() {
+            self.rows[at].permit = permit;
+            self.calls += 1;
+        }
+        self.called(at)
+    }
+
+    fn called(&mut self, at: usize) -> &Meter {
+        self.rows[at].listed_for = CALL_LISTED_FOR;
+        &self.rows[at].meter
     }
 
     fn find(&self, activity: Activity<'_>) -> Result<usize, usize> {
-        self.0.binary_search_by(|row| row.activity().cmp(&activity))
+        self.rows.binary_search_by(|row| row.activity().cmp(&activity))
     }
 
-    fn row(&mut self, activity: Activity<'_>) -> &mut Row {
+    /// Adds the row if it is missing.
+    fn index(&mut self, activity: Activity<'_>) -> usize {
         // The rows of closed streams go before the list grows.
-        if self.0.len() == self.0.capacity() && self.find(activity).is_err() {
-            self.0.retain(Row::is_listed);
+        if self.rows.len() == self.rows.capacity() && self.find(activity).is_err() {
+            self.rows.retain(Row::is_listed);
         }
         let found = self.find(activity);
         let (Ok(at) | Err(at)) = found;
         if found.is_err() {
             let (is_producer, names) = (activity.is_producer, activity.names.map(Box::from));
-            self.0.insert(at, Row { is_producer, names, ..Row::default() });
+            self.rows.insert(at, Row { is_producer, names, ..Row::default() });
         }
-        &mut self.0[at]
+        at
     }
 
     /// Updates the rates, `elapsed` after the last sample.
     pub(super) fn sample(&mut self, elapsed: Duration) {
-        self.0.retain_mut(|row| {
+        self.rows.retain_mut(|row| {
             let now = row.meter.read();
             let before = std::mem::replace(&mut row.sampled, now);
             let per_s = |n: usize| now[n].wrapping_sub(before[n]) as f64 / elapsed.as_secs_f64();
@@ -192,7 +209,8 @@ impl Activities {
             row.permit = row.permit.take().filter(|_| !row.listed_for.is_zero());
             row.is_listed()
         });
-        self.0.shrink_to_fit();
+        self.rows.shrink_to_fit();
+        self.calls = self.rows.iter().filter(|row| !row.listed_for.is_zero()).count();
     }
 
     pub(super) fn listed(&self) -> Vec<ClientActivity> {
@@ -210,7 +228,7 @@ impl Activities {
                 bytes_per_s: row.per_s[1],
             }
         };
-        self.0.iter().filter(|row| row.is_listed()).map(shown).collect()
+        self.rows.iter().filter(|row| row.is_listed()).map(shown).collect()
     }
 }
 
@@ -220,7 +238,7 @@ mod tests {
 
     #[test]
     fn calls_beyond_the_limits_share_a_row_and_idle_rows_give_their_permits_back() {
-        for (permitted, named) in [(0, ROWS_FREE), (10, ROWS_FREE + 10), (5_000, ROWS_MAX)] {
+        for (permitted, named) in [(0, ROWS_FREE), (1_696, 100)] {
             let (mut all, permits) = (Activities::default(), Arc::new(Semaphore::new(permitted)));
             for n in 0..2_000 {
                 all.call(Activity::producer_to(&format!("a/b/t{n}")), &permits).count((1, 1));
@@ -229,8 +247,17 @@ mod tests {
             assert_eq!((listed.len(), listed[0].topic.as_str()), (named + 1, ""));
             assert_eq!(listed.iter().map(|row| row.messages).sum::<u64>(), 2_000);
             all.sample(CALL_LISTED_FOR);
-            assert_eq!((all.0.len(), permits.available_permits()), (0, permitted));
+            assert_eq!((all.rows.len(), all.calls, permits.available_permits()), (0, 0, permitted));
         }
+    }
+
+    #[test]
+    fn streams_take_no_row_from_calls() {
+        let (mut all, permits) = (Activities::default(), Arc::new(Semaphore::new(0)));
+        let _open: Vec<Meter> =
+            (0..10).map(|n| all.stream(Activity::producer_to(&format!("a/b/t{n}")))).collect();
+        all.call(Activity::producer_to("a/b/c"), &permits);
+        assert_eq!(all.listed()[0].topic, "a/b/c");
     }
 
     #[test]
@@ -240,7 +267,7 @@ mod tests {
         for n in 0..100 {
             drop(all.stream(Activity::producer_to(&format!("a/b/t{n}"))));
         }
-        assert!(all.0.len() < 10);
+        assert!(all.rows.len() < 10);
         all.sample(CALL_LISTED_FOR);
         meter.count((10, 100));
         all.sample(Duration::from_secs(2));

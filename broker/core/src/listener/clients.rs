@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use geminga_proto::{access::Principal, admin::v1::ConnectedClient};
+use geminga_proto::{
+    access::{Principal, Scope},
+    admin::v1::ConnectedClient,
+};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::coop::consume_budget};
 
@@ -137,11 +140,17 @@ impl ClientRecord {
         activities.call(activity, &identity.permits).count(size);
     }
 
-    /// The client with all its activities. A proxy's connection has the callers of several tenants, which only `sees_all` may know.
-    pub(crate) fn listed(&self, sees_all: bool) -> Option<ConnectedClient> {
+    /// The client with all its activities, unless its only tenant is outside the scopes.
+    pub(crate) fn listed(&self, scopes: &[Scope]) -> Option<ConnectedClient> {
         let state = self.0.lock();
         let identity = state.identity.as_ref()?;
-        let is_hidden = identity.has_several_principals && !sees_all;
+        let tenant = identity.tenant.as_deref().unwrap_or_default();
+        let is_foreign = |scope: &Scope| scope.tenant().is_some_and(|of| of.as_str() != tenant);
+        if !tenant.is_empty() && scopes.iter().all(is_foreign) {
+            return None;
+        }
+        // A proxy's connection may have the callers of several tenants.
+        let is_hidden = identity.has_several_principals && !scopes.contains(&Scope::Cluster);
         let shown = |text: &str| if is_hidden { String::new() } else { text.to_owned() };
         Some(ConnectedClient {
             protocol: state.protocol.to_owned(),
@@ -149,7 +158,7 @@ impl ClientRecord {
             library: shown(&state.library),
             name: shown(&state.name),
             since_ms: identity.since_ms,
-            tenant: identity.tenant.as_deref().unwrap_or_default().to_owned(),
+            tenant: tenant.to_owned(),
             activities: state.activities.listed(),
             ..ConnectedClient::default()
         })

@@ -2,6 +2,7 @@ import { post } from '../../api/call';
 import { withQuery } from '../../api/paths';
 import { usePoll } from '../../api/poll';
 import { useRights } from '../../session/rights';
+import { visible } from '../../text/body';
 import { command } from '../../text/command';
 import { bytes, count, rate } from '../../text/format';
 import { Change } from '../../ui/Change';
@@ -20,7 +21,7 @@ const SIZE = 50;
 const COLUMNS: Columns<Activity> = [
   { title: 'Role', cell: (a) => (a.is_producer ? 'producer' : 'consumer') },
   { title: 'Topic', look: 'words', cell: (a) => <ActivityLink of={a} /> },
-  { title: 'Consumer', look: 'minor words', cell: (a) => a.consumer },
+  { title: 'Consumer', look: 'minor words', cell: (a) => visible(a.consumer) },
   { title: 'Messages', look: 'number minor', cell: (a) => count(a.messages) },
   { title: 'Rate', look: 'number', cell: (a) => `${rate(a.messages_per_s)}/s` },
   { title: 'Bytes', look: 'number minor', cell: (a) => `${bytes(a.bytes_per_s)}/s` },
@@ -31,7 +32,7 @@ export function ClientPage({ id }: { id: string }) {
   const client = listed.data?.clients[0];
   return (
     <Page
-      title={client ? client.name || client.address : id}
+      title={client ? visible(client.name) || client.address : id}
       crumbs={[{ label: 'Clients', href: '/clients' }]}
       actions={client && <Actions client={client} />}
     >
@@ -57,7 +58,7 @@ function Details({ client }: { client: Client }) {
             Protocol: protocolOf(client),
             Address: client.address,
             Principal: client.principal || undefined,
-            Library: client.library || undefined,
+            Library: visible(client.library) || undefined,
             Tenant: client.tenant || 'none, or several',
             Broker: client.broker,
             Connected: <Time ms={client.since_ms} />,

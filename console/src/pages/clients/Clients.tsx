@@ -1,6 +1,7 @@
 import { Link } from 'wouter-preact';
 import { withQuery } from '../../api/paths';
 import { usePoll } from '../../api/poll';
+import { visible } from '../../text/body';
 import { command } from '../../text/command';
 import { count, plural, rate } from '../../text/format';
 import { CopyAs } from '../../ui/Copy';
@@ -21,12 +22,12 @@ const COLUMNS: Columns<Client> = [
   { title: 'Address', cell: (c) => <Link href={`/clients/${encodeURIComponent(c.id)}`}>{c.address}</Link> },
   { title: 'Protocol', cell: protocolOf },
   { title: 'Broker', look: 'least', cell: (c) => c.broker },
-  { title: 'Name', look: 'words', cell: (c) => c.name },
+  { title: 'Name', look: 'words', cell: (c) => visible(c.name) },
   { title: 'Principal', look: 'minor words', cell: (c) => c.principal },
   {
     title: 'Library',
     look: 'least words',
-    cell: ({ library }) => (library.length > LIBRARY_LENGTH ? `${library.slice(0, LIBRARY_LENGTH)}…` : library),
+    cell: ({ library }) => visible(library.length > LIBRARY_LENGTH ? `${library.slice(0, LIBRARY_LENGTH)}…` : library),
   },
   {
     title: 'Topics',
@@ -58,7 +59,8 @@ export function Clients() {
     <Page title="Clients" actions={<CopyAs of={commands} />}>
       {only.length > 0 && (
         <p>
-          Only {only.map(([kind, name]) => `${kind} ${name}`).join(' of ')}. <Link href="/clients">Show all clients</Link>
+          Only {only.map(([kind, name]) => visible(`${kind} ${name}`)).join(' of ')}.{' '}
+          <Link href="/clients">Show all clients</Link>
         </p>
       )}
       <ClientTable topic={topic} subscription={subscription} consumer={consumer} />

@@ -1,10 +1,11 @@
 import { Link } from 'wouter-preact';
 import { subscriptionPath, topicPath, withQuery } from '../../api/paths';
+import { visible } from '../../text/body';
 import { type Activity, clientsPage } from './api';
 
 /** A consumer's name, which leads to its client. */
 export const ConsumerLink = ({ of, name }: { of: { topic: string; name: string }; name: string }) => (
-  <Link href={clientsPage(of.topic, of.name, name)}>{name || 'without a name'}</Link>
+  <Link href={clientsPage(of.topic, of.name, name)}>{visible(name) || 'without a name'}</Link>
 );
 
 /** The topic, subscription or Kafka group that a client uses. */

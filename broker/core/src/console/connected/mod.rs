@@ -121,12 +121,16 @@ pub(crate) async fn answer(
     let scopes: Vec<Scope> = query.scopes.iter().flat_map(|text| Scope::parse(text)).collect();
     let (mut page, mut total, sees_all) =
         (Page::of(&request)?, 0, scopes.contains(&Scope::Cluster));
+    let number = request.id.rsplit_once('-').and_then(|(_, number)| number.parse::<u64>().ok());
     for connection in context.services.connected.all() {
         consume_budget().await;
         let Some(lifetime) = connection.lifetime().filter(|_| !connection.is_over()) else {
             continue;
         };
-        let Some(client) = connection.client().listed(sees_all) else { continue };
+        if !request.id.is_empty() && number != Some(lifetime.number) {
+            continue;
+        }
+        let Some(client) = connection.client().listed(&scopes) else { continue };
         let address = connection.peer();
         let client = ConnectedClient {
             id: format!("{broker}.{:x}-{}", client.since_ms, lifetime.number),

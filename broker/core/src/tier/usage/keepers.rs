@@ -14,6 +14,9 @@ use geminga_proto::{
     storage::v1::segment_summary::Cursor,
 };
 
+/// Only the slowest subscriptions of a segment are listed.
+const SUBSCRIPTIONS_MAX: usize = 8;
+
 /// A loaded segment, or the stored state of an unloaded one.
 pub(super) struct Log<'a> {
     pub(super) list: &'a List,
@@ -32,7 +35,9 @@ impl Log<'_> {
     pub(super) fn usage(&self, now_ms: u64) -> DiskUsage {
         let (list, all) = (self.list, self.bytes_from(Offset(0)));
         let mut keepers = vec![self.retention(now_ms)];
-        for cursor in self.cursors.unwrap_or_default() {
+        let mut cursors: Vec<&Cursor> = self.cursors.unwrap_or_default().iter().collect();
+        cursors.sort_by_key(|cursor| cursor.mark_delete_next);
+        for cursor in cursors.into_iter().take(SUBSCRIPTIONS_MAX) {
             let kind = match cursor.is_placeholder {
                 true => KeeperKind::DeadLetters,
                 false => KeeperKind::Subscription,
@@ -56,6 +61,7 @@ impl Log<'_> {
         if self.cursors.is_none() {
             keepers.push(keeper(KeeperKind::Unspecified, all));
         }
+        keepers.shrink_to_fit();
         DiskUsage {
             name: String::new(),
             bookie_bytes: view + list.data.iter().map(Listed::bookie_bytes).sum::<u64>(),
@@ -178,6 +184,7 @@ mod tests {
         assert_eq!(kept(with(Some(TIME_MAX_MS), None), Some(&[30])), [(NoRetention, 3_000)]);
         assert_eq!(kept(with(Some(0), None), Some(&[0])), [(Subscription, 3_000)]);
         assert_eq!(kept(with(Some(0), None), None), [(Unspecified, 3_000)]);
+        assert_eq!(kept(None, Some(&[0; 100])).len(), 1 + SUBSCRIPTIONS_MAX);
         let compacting = Some(TierPolicy { compact_after_bytes: Some(1), ..TierPolicy::default() });
         assert_eq!(kept(compacting, Some(&[30])), [(Compaction, 3_000)]);
         for (policy, cursor, kind, bytes) in [
