@@ -7,20 +7,21 @@ use std::{
 
 use futures::{StreamExt, stream};
 use geminga_managed_ledger::StoredSummary;
+use geminga_metadata::TXN_OPS_MAX;
 use geminga_proto::{ids::SegmentId, names::TenantName};
 use geminga_runtime::boxed;
 use tokio::{task::coop::consume_budget, time::timeout};
 
 use crate::{catalog::Topic, context::Context};
 
-/// A count looks up segments for this long, and the next one goes on.
+/// A count looks up segments for this long. The next one finds those that it has loaded.
 const LOOK_UP_MAX: Duration = Duration::from_secs(2);
-const LOOK_UPS_AT_ONCE: usize = 8;
+const LOADS_AT_ONCE: usize = 8;
 
 #[derive(Default)]
 pub(super) struct StoredBytes {
     pub by_tenant: BTreeMap<TenantName, u64>,
-    /// The tenants of which no segment is missing.
+    /// The tenants whose publishes need not wait for another count.
     pub complete: BTreeSet<TenantName>,
 }
 
@@ -28,8 +29,8 @@ pub(super) struct StoredBytes {
 pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> StoredBytes {
     let (cache, ownership) = (&context.metadata_cache, &context.ownership);
     let (members, me) = (ownership.members(), &context.config.id);
-    let is_listed = members.with(|view| view.brokers.contains_key(me));
-    let may_load = is_listed && cache.is_loaded() && context.lease_status.confirmed();
+    let is_ready = *ownership.ready().borrow();
+    let may_load = is_ready && cache.is_loaded() && context.lease_status.confirmed();
     let mut missing = BTreeMap::new();
     for topic in cache.topic_ids() {
         consume_budget().await;
@@ -52,6 +53,8 @@ pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> S
     if !may_load {
         return StoredBytes { by_tenant: tally.by_tenant, complete: BTreeSet::new() };
     }
+    // Later on, the scan of unloaded segments finds them, at a rate that spares the store.
+    tally.missing.retain(|_, tenant| context.services.totals.awaits_count(tenant));
     let mut are_ours = BTreeMap::new();
     tally.missing.retain(|id, _| {
         let bundle = id.bundle(context.catalog.bundles());
@@ -61,11 +64,16 @@ pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> S
     });
     let ids: Vec<SegmentId> = tally.missing.keys().copied().collect();
     let looking = async {
-        let look_ups = stream::iter(ids).map(|id| look_up(context, id));
-        let mut found = look_ups.buffer_unordered(LOOK_UPS_AT_ONCE);
-        while let Some(found) = found.next().await {
-            if let Some((id, bytes)) = found {
-                tally.add(id, bytes);
+        for some in ids.chunks(TXN_OPS_MAX) {
+            let Ok(stored) = ownership.managed().summaries(some).await else { return };
+            let stored: Vec<_> = some.iter().copied().zip(stored).collect();
+            let sizes =
+                stream::iter(stored).map(|(id, stored)| size_of_segment(context, id, stored));
+            let mut sizes = sizes.buffer_unordered(LOADS_AT_ONCE);
+            while let Some(found) = sizes.next().await {
+                if let Some((id, bytes)) = found {
+                    tally.add(id, bytes);
+                }
             }
         }
     };
@@ -90,8 +98,11 @@ impl Tally<'_> {
 
 /// After a crash, only a load finds the size of the last ledger. A failed load logs its own error.
 #[boxed]
-async fn look_up(context: &Context, id: SegmentId) -> Option<(SegmentId, u64)> {
-    let stored = context.ownership.managed().summaries(&[id]).await.ok()?.pop()?;
+async fn size_of_segment(
+    context: &Context,
+    id: SegmentId,
+    stored: StoredSummary,
+) -> Option<(SegmentId, u64)> {
     if let StoredSummary::Unloaded(summary) | StoredSummary::Empty(summary) = stored {
         return Some((id, summary.stored_bytes));
     }
