@@ -203,7 +203,7 @@ impl Channel {
             }
             getter.ask_next_segment();
             if !self.until(|channel| channel.is_gone_or(id, Consumer::has_answer)).await {
-                let why = "the queue has not answered in time, or a delivery rate holds its messages; try again";
+                let why = "the queue has not answered in time; try again";
                 return Err(Refusal::new(Reason::DeadlineExceeded, why).into());
             }
             let Some(getter) = self.consumers.change(id) else { break };

@@ -9,7 +9,7 @@ use geminga_proto::{
     v1::{self, Claim, ConsumeOpened, ConsumeReply, OffsetRange, consume_reply::Reply},
 };
 use geminga_runtime::budget::Permit;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 use super::{
     handle::{Handle, Signer, invalid},
@@ -45,9 +45,8 @@ pub(super) struct Consumers<S> {
     subscription: SubscriptionId,
     /// The last consumer that asked to be the only one.
     alone: Option<u64>,
-    /// The arrival of each `Take` that is not answered yet, by consumer.
-    /// None while the rate limit holds its message.
-    takes: BTreeMap<u64, Option<Instant>>,
+    /// Each `Take` that is not answered yet, by consumer.
+    takes: BTreeMap<u64, Take>,
     /// A consumer has asked for deliveries as from a classic queue.
     any_as_queue: bool,
 }
@@ -283,20 +282,22 @@ impl<S: ConsumerStream> Consumers<S> {
         if !consumer.stream.is_ending() {
             core.set_credit(id, 1, u64::MAX);
         }
-        self.takes.insert(id, Some(now));
+        self.takes.insert(id, Take { arrived: now, since: Some(now) });
         true
     }
 
-    /// A `Take` waits as long as the rate limit holds its message, and counts as arrived when that ends.
-    pub(super) fn hold_takes(&mut self, is_held: bool, now: Instant) {
-        for arrived in self.takes.values_mut() {
-            *arrived = (!is_held).then_some(arrived.unwrap_or(now));
+    /// Notes which of them wait for the rate limit, given their arrival. The wait for reads begins again after that.
+    pub(super) fn hold_takes(&mut self, is_held: impl Fn(Instant) -> bool, now: Instant) {
+        for take in self.takes.values_mut() {
+            take.since = (!is_held(take.arrived)).then_some(take.since.unwrap_or(now));
         }
     }
 
-    /// The arrival of the oldest `Take` that is not answered yet.
-    pub(super) fn oldest_take(&self) -> Option<Instant> {
-        self.takes.values().flatten().min().copied()
+    /// The first time at which a `Take` has waited too long, for reads or for the rate limit.
+    pub(super) fn takes_due(&self, read_max: Duration, held_max: Duration) -> Option<Instant> {
+        let due =
+            |take: &Take| take.since.map_or(take.arrived + held_max, |since| since + read_max);
+        self.takes.values().map(due).min()
     }
 
     /// Answers each `Take` that has its message, will get none, or may not wait, given its arrival. Returns whether any has ended.
@@ -307,9 +308,9 @@ impl<S: ConsumerStream> Consumers<S> {
     ) -> bool {
         let before @ 1.. = self.takes.len() else { return false };
         let (waiting, expects_more) = (core.length().messages, core.expects_more());
-        self.takes.retain(|id, arrived| {
+        self.takes.retain(|id, take| {
             let Some(consumer) = self.by_id.get(id) else { return false };
-            if core.has_credit(*id) && arrived.is_none_or(|at| expects_more && may_wait(at)) {
+            if core.has_credit(*id) && take.since.is_none_or(|at| expects_more && may_wait(at)) {
                 return true;
             }
             core.set_credit(*id, 0, 0);
@@ -318,6 +319,13 @@ impl<S: ConsumerStream> Consumers<S> {
         });
         self.takes.len() < before
     }
+}
+
+#[derive(Debug)]
+struct Take {
+    arrived: Instant,
+    /// The start of its wait for reads. None while the rate limit holds its message.
+    since: Option<Instant>,
 }
 
 impl<S: ConsumerStream> Consumer<S> {

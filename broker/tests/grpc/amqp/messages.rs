@@ -317,7 +317,7 @@ async fn a_native_priority_and_ttl_arrive_as_properties() {
 }
 
 #[tokio::test]
-async fn a_get_waits_for_a_delivery_rate_and_finds_nothing_only_in_an_empty_queue() {
+async fn a_get_waits_for_a_delivery_rate_but_not_in_an_empty_queue() {
     let (cluster, mut wire) = start().await;
     let rate = v1::Policies { deliver_messages_per_s: Some(4), ..v1::Policies::default() };
     crate::limits::set(&cluster.client().await, "public", rate, &[]).await;
@@ -327,4 +327,20 @@ async fn a_get_waits_for_a_delivery_rate_and_finds_nothing_only_in_an_empty_queu
         assert_eq!(wire.get(2, "q").await, Ok(format!("{tag}:x")));
     }
     assert_eq!(wire.get(2, "q").await.as_deref(), Ok(""));
+}
+
+#[tokio::test]
+async fn a_get_that_a_delivery_rate_holds_for_too_long_is_empty_and_keeps_its_connection() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.unary_deadline = std::time::Duration::from_secs(4);
+    })
+    .await;
+    let rate = v1::Policies { deliver_messages_per_s: Some(0), ..v1::Policies::default() };
+    crate::limits::set(&cluster.client().await, "public", rate, &[]).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.ok(1, &queue("q")).await;
+    wire.publish(1, "q", &["x"]).await;
+    assert_eq!(wire.get(2, "q").await.as_deref(), Ok(""));
+    assert_eq!(wire.counts(2, "q").await, Ok((1, 0)));
 }

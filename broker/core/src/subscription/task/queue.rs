@@ -60,15 +60,21 @@ impl Dispatcher {
         self.answer_when_done(AnswerTo::Cancel(answer, messages), purged.map(|purged| purged.1));
     }
 
+    /// The longest wait of a `Take` for the rate limit. A caller that times out may lose its whole connection.
+    fn held_take_max(&self) -> Duration {
+        self.shared.config.limits.unary_deadline / 2
+    }
+
     /// The first deadline of a `Take` or a count.
     pub(super) fn waiters_due(&self) -> Option<Instant> {
-        let take = self.members.oldest_take().map(|arrived| arrived + TAKE_MAX);
+        let take = self.members.takes_due(TAKE_MAX, self.held_take_max());
         take.into_iter().chain(self.counts.first().map(|count| count.0)).min()
     }
 
     pub(super) fn answer_waiters(&mut self) {
         let now = self.now;
-        self.members.hold_takes(self.core.waits_for_rate(), now);
+        let (is_held, held_max) = (self.core.waits_for_rate(), self.held_take_max());
+        self.members.hold_takes(|arrived| is_held && now < arrived + held_max, now);
         self.members.answer_takes(&mut self.core, |arrived| now < arrived + TAKE_MAX);
         let Some((deadline, _)) = self.counts.first() else { return };
         if !self.core.is_counting() || *deadline <= now {
