@@ -233,7 +233,7 @@ mod tests {
         "cache for the end of the log | evicts",
         "cache and read-ahead for catch-up reads | evicts",
         "a bookie's requests | they wait, or are answered as busy",
-        "a bookie's read buffers | each connection reads one answer at a time",
+        "a bookie's read buffers | each connection runs a few reads at a time",
         "a bookie's maintenance | works in steps",
         "the rest: schemas, uploads, compaction, indexes, the program | not enforced as a whole",
     ];

@@ -33,6 +33,9 @@ const REQUEST_BYTES: usize = 512;
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum number of reads that wait for capacity. Beyond that, nothing more is read from the connection.
 const READS_WAITING_MAX: usize = 1_024;
+/// The reads that a connection whose answers are all written may run, whatever the others hold. Fencing reads also wait for a sync.
+const READS_MIN: usize = 4;
+const FENCING_READS_MIN: usize = 16;
 /// The bytes charged in advance for an answer with a list. Most are far smaller.
 const LIST_BYTES: usize = 64 * 1024;
 /// The most answers that are processed before the socket is served again.
@@ -224,7 +227,9 @@ impl<'a> Connection<'a> {
             let Some((_, next)) = self.reads_waiting.front() else { return Ok(()) };
             let capacity = self.shared.config.connection_bytes_max / 2;
             let fits = next.fence || own + read_charge(next) <= capacity;
-            if own > 0 && !(fits && self.shared.answers.has_capacity()) {
+            let least = if next.fence { FENCING_READS_MIN } else { READS_MIN };
+            let is_granted = self.reads_running < least && !self.outbox.has_remaining();
+            if own > 0 && !(fits && (is_granted || self.shared.answers.has_capacity())) {
                 return Ok(());
             }
             let (id, read) = self.reads_waiting.pop_front().expect("it is the first");

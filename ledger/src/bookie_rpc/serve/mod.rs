@@ -51,7 +51,7 @@ pub struct ServeConfig {
     /// The same for all connections together; exceeded by one frame per connection at most.
     pub total_bytes_max: usize,
     /// Bytes of running reads and of answers that are not in their sockets yet, of all connections. Beyond it, a connection begins
-    /// a read only when it has none of either.
+    /// only a few reads at a time, once its answers are written.
     pub answers_bytes_max: usize,
     /// The size of the pool for large requests of all connections. Requests beyond it use new memory.
     pub buffer_bytes: usize,

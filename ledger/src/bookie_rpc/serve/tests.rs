@@ -227,13 +227,18 @@ async fn unwritten_answers_stop_further_reads_but_not_those_of_another_connectio
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_running_read_counts_with_the_largest_entry_however_little_it_asks_for() {
+async fn a_running_read_counts_with_the_largest_entry_and_each_connection_can_run_a_few() {
     let (silent, mut calls) = ScriptedBookies::new();
-    let three = 3 * crate::entry::ENTRY_PAYLOAD_BYTES_MAX;
-    let shared = shared(silent.bookie(ME), |config| config.answers_bytes_max = three);
-    let (mut stream, _ended) = connect(&shared, 1 << 20);
-    stream.write_all(&bytes((0..50).map(|n| read(n, n, false, 1)))).await.expect("open");
-    assert_eq!(settle(&mut calls).await.len(), 3);
+    let six = 6 * crate::entry::ENTRY_PAYLOAD_BYTES_MAX;
+    let shared = shared(silent.bookie(ME), |config| config.answers_bytes_max = six);
+    let mut running = Vec::new();
+    for (fence, expected) in [(false, 6), (false, 4), (true, 16)] {
+        let (mut stream, _ended) = connect(&shared, 1 << 20);
+        stream.write_all(&bytes((0..50).map(|n| read(n, n, fence, 1)))).await.expect("open");
+        let arrived = settle(&mut calls).await;
+        assert_eq!(arrived.len(), expected);
+        running.push((stream, arrived));
+    }
 }
 
 /// Panics at the first add.
