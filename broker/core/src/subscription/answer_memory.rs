@@ -50,7 +50,7 @@ impl<T> Deref for Charged<T> {
 /// A small answer needs none.
 pub(crate) struct AnswerMemory(Option<(Share, Connection, Tasks)>);
 
-/// Waits until a peek may read. It does not know the size of its batch yet, so it reserves the largest.
+/// Waits until a peek may read.
 ///
 /// # Errors
 /// BUSY.
@@ -58,9 +58,10 @@ pub(super) async fn reserve_read(
     context: &Context,
     connection: &Connection,
     pool: Pool,
+    bytes: u64,
 ) -> Result<Share, Refusal> {
-    let (tenant, limits) = (connection.tenant().in_every_mode(), &context.config.limits);
-    let share = tenant.take(pool, limits.batch_bytes_max);
+    let tenant = connection.tenant().in_every_mode();
+    let share = tenant.take(pool, bytes);
     timeout(peek_wait_max(context), share).await.map_err(|_| busy(&tenant))
 }
 
@@ -70,13 +71,19 @@ fn peek_wait_max(context: &Context) -> Duration {
 }
 
 impl AnswerMemory {
+    /// Takes the place of `reading`. Without that, a peek waits as a pull does.
+    ///
     /// # Errors
     /// BUSY.
     pub(super) async fn for_peek(
         context: &Context,
         connection: &Connection,
         deliveries: &[Delivery],
+        reading: Option<Share>,
     ) -> Result<Self, Refusal> {
+        if reading.is_none() {
+            return Self::for_pull(context, connection, deliveries).await;
+        }
         let give_up = async { sleep(peek_wait_max(context)).await };
         Self::take(context, connection, deliveries, give_up).await
     }

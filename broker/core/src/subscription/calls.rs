@@ -386,12 +386,23 @@ pub(crate) async fn peek_admitted(
         }
         Found::Elsewhere(owner) if connection.is_relayed() => Err(elsewhere(&topic, id, owner)),
         Found::Elsewhere(owner) => {
-            let _reading = match request.locate {
-                Some(_) => None,
-                None => Some(reserve_read(shared, connection, Pool::RelayedPeekBytes).await?),
+            let (limits, mut reading) = (&shared.config.limits, None);
+            if request.locate.is_none() {
+                // Only the owner knows the size of the batch.
+                let (pool, bytes) = (Pool::RelayedPeekBytes, limits.batch_bytes_max);
+                reading = Some(reserve_read(shared, connection, pool, bytes).await?);
+            }
+            let mut relayed = std::pin::pin!(relay::peek(shared, connection, (id, owner), request));
+            let peeked = match timeout(limits.busy_after, &mut relayed).await {
+                Ok(peeked) => peeked?,
+                Err(_) => {
+                    // A slow owner must not hold up the peeks at others.
+                    reading = None;
+                    relayed.await?
+                }
             };
-            let peeked = relay::peek(shared, connection, (id, owner), request).await?;
-            let memory = AnswerMemory::for_peek(shared, connection, &peeked.deliveries).await?;
+            let memory =
+                AnswerMemory::for_peek(shared, connection, &peeked.deliveries, reading).await?;
             Ok(memory.holding(peeked))
         }
     }

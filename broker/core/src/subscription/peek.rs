@@ -1,6 +1,5 @@
 //! A single read without a subscription. It moves no cursor, settles nothing and delays no consumer.
 
-use futures::future::OptionFuture;
 use geminga_managed_ledger::StoredBatch;
 use geminga_proto::{
     ids::Offset,
@@ -42,21 +41,25 @@ pub(super) async fn peek_here(
     request: PeekRequest,
 ) -> Result<Charged<PeekResponse>, Refusal> {
     let ledger = segment.ledger();
-    let reserve = |needs_memory: bool| {
-        OptionFuture::from(needs_memory.then(|| reserve_read(context, connection, Pool::PeekBytes)))
-    };
-    let _reading;
+    let reserve = |bytes: u64| reserve_read(context, connection, Pool::PeekBytes, bytes);
+    let mut reading = None;
     let peeked = if let Some(wanted) = &request.locate {
         // Consumers locate often, and keep no batch.
         let last = Offset(ledger.next_offset().0.saturating_sub(1));
-        _reading = reserve(is_large(ledger.uncached_batch_bytes(last))).await.transpose()?;
+        let batch_bytes = ledger.uncached_batch_bytes(last);
+        if is_large(batch_bytes) {
+            reading = Some(reserve(batch_bytes).await?);
+        }
         Box::pin(locate(segment, wanted, request.from)).await?
     } else {
         let from = offset_of(segment, request.from).await?;
-        _reading = reserve(from < ledger.stable_offset().0).await.transpose()?;
+        let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
+        if batch_bytes > 0 && from < ledger.stable_offset().0 {
+            reading = Some(reserve(PEEK_BYTES_MAX as u64 + batch_bytes).await?);
+        }
         read(context, segment, &request, from).await?
     };
-    let memory = AnswerMemory::for_peek(context, connection, &peeked.deliveries).await?;
+    let memory = AnswerMemory::for_peek(context, connection, &peeked.deliveries, reading).await?;
     Ok(memory.holding(peeked))
 }
 

@@ -161,8 +161,10 @@ async fn during_the_alarm_an_unread_answer_holds_back_the_large_answers_of_its_t
 
     let waits = metric(&cluster, "shares_reached_total");
     let others = async {
-        eventually("the peek waits", async || metric(&cluster, "shares_reached_total") > waits)
-            .await;
+        eventually("the peek is held back", async || {
+            metric(&cluster, "shares_reached_total") > waits
+        })
+        .await;
         let mut same = admin::<Rest>(broker).await;
         assert_eq!(same.receive(&to).await.err(), Some(Refused::Retriable));
         assert_eq!(same.read(FIRST, 1).await, Ok("small".to_owned()));
