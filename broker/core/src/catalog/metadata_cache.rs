@@ -435,6 +435,11 @@ impl MetadataCache {
         }
     }
 
+    /// The topic of each subscription whose dispatchers run without clients.
+    pub(crate) fn always_on_topics(&self) -> Vec<TopicId> {
+        self.store_watch.lock().always_on.iter().map(|(topic, _)| *topic).collect()
+    }
+
     pub(crate) fn has_any_always_on(&self) -> bool {
         !self.store_watch.lock().always_on.is_empty()
     }

@@ -86,6 +86,7 @@ async fn until_counted(context: &Context) -> Result<(), Refusal> {
     loaded.map_err(|_| Refusal::new(Reason::Busy, "the broker is still starting"))
 }
 
+/// A rolling restart must not change the charges.
 fn brokers(context: &Context) -> usize {
-    context.ownership.members().with(|view| view.brokers.len())
+    context.ownership.members().usual_count()
 }

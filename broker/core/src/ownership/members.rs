@@ -69,6 +69,8 @@ struct Cached {
     /// The runs that are no longer registered, by instance: their address, and since when.
     departed: BTreeMap<Bytes, (String, Instant)>,
     stable_since: Instant,
+    /// The highest number of brokers within [`DEPARTED_KEPT`], and when it ended.
+    peak: Option<(usize, Instant)>,
 }
 
 impl Members {
@@ -82,6 +84,7 @@ impl Members {
             left_draining: BTreeSet::new(),
             departed: BTreeMap::new(),
             stable_since: Instant::now(),
+            peak: None,
         };
         let this = Self {
             me: Arc::new(me),
@@ -219,6 +222,12 @@ impl Members {
         )
     }
 
+    /// The number of brokers, including those that have left within the last hour and were not replaced.
+    pub(crate) fn usual_count(&self) -> usize {
+        let store_watch = self.store_watch.lock();
+        store_watch.view.brokers.len().max(store_watch.recent_peak())
+    }
+
     /// Whether the operator has asked this broker to drain.
     pub(crate) fn wished_away(&self) -> bool {
         self.store_watch.lock().view.wishes.contains(&self.me.0)
@@ -264,6 +273,9 @@ impl Members {
         if moved {
             store_watch.stable_since = Instant::now();
             store_watch.note_departures(&before);
+            if before.brokers.len() >= store_watch.recent_peak() {
+                store_watch.peak = Some((before.brokers.len(), Instant::now()));
+            }
         }
         store_watch.vacated.retain(|_, vacated| vacated.at.elapsed() < VACATED_KEPT);
         drop(store_watch);
@@ -277,6 +289,10 @@ impl Members {
 }
 
 impl Cached {
+    fn recent_peak(&self) -> usize {
+        self.peak.filter(|(_, at)| at.elapsed() < DEPARTED_KEPT).map_or(0, |(count, _)| count)
+    }
+
     fn put(&mut self, item: &KeyValue) {
         match keys::parse(&item.key) {
             Some(ParsedKey::Broker(id)) => {
@@ -355,10 +371,25 @@ impl Cached {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use geminga_metadata::{MemoryStore, TxnOutcome};
+    use geminga_metadata::{MemoryStore, Op, Txn, TxnOutcome};
 
     use super::*;
     use crate::ownership::Pin;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_that_has_left_counts_for_an_hour() {
+        let (store, tasks): (SharedStore, _) = (Arc::new(MemoryStore::new()), Tasks::new("test"));
+        let members = Members::start(&store, ("a".to_owned(), Member::default()), &tasks);
+        let value = Broker { format: 1, ..Broker::default() }.encode_value();
+        for change in [Op::put(keys::broker("b"), value), Op::Delete(keys::broker("b"))] {
+            store.txn(Txn::new().then(change)).await.expect("stored");
+            sleep(DEPARTED_KEPT / 2).await;
+            assert_eq!(members.usual_count(), 2);
+        }
+        sleep(DEPARTED_KEPT).await;
+        assert_eq!(members.usual_count(), 1);
+        tasks.abort();
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_pin_wakes_only_its_bundle_and_is_no_change_of_the_brokers() {

@@ -97,7 +97,7 @@ impl Registry {
         let State::Loading(sender) = &slot.state else { return };
         sender.send_replace(Some(result.clone()));
         if result.is_err() {
-            self.departures.lock().note(id.topic);
+            self.note_departure(id);
         }
         match result {
             Ok(segment) => {
@@ -127,7 +127,7 @@ impl Registry {
         let until = Instant::now()
             + if slot.failures == 0 { Duration::ZERO } else { backoff(slot.failures) };
         slot.state = State::Resting { until, refusal: loading(id) };
-        self.note_removal();
+        self.note_removal(id);
         true
     }
 
@@ -138,14 +138,17 @@ impl Registry {
         };
         let segment = Arc::clone(segment);
         slots.remove(&id);
-        self.note_removal();
+        self.note_removal(id);
         Some(segment)
     }
 
-    fn note_removal(&self) {
+    fn note_removal(&self, id: SegmentId) {
         *self.removed_at.lock() = Some(Instant::now());
-        // Every summary that was being read is now discarded.
-        self.departures.lock().note_all();
+        self.note_departure(id);
+    }
+
+    pub(super) fn note_departure(&self, id: SegmentId) {
+        self.departures.lock().note(id.topic);
     }
 
     pub(super) fn has_removed_since(&self, at: Instant) -> bool {
@@ -199,7 +202,7 @@ impl Registry {
         if !is_awaited {
             slots.remove(&id);
         }
-        self.departures.lock().note(id.topic);
+        self.note_departure(id);
         is_awaited
     }
 
@@ -295,6 +298,13 @@ mod tests {
         assert_eq!(pauses[0], Duration::from_millis(50));
         assert!(pauses.windows(2).all(|p| p[0] <= p[1]));
         assert_eq!(pauses[11], Duration::from_secs(5));
+    }
+
+    #[tokio::test]
+    async fn a_removal_names_its_topic_so_that_no_other_is_scanned() {
+        let registry = Registry::default();
+        registry.note_removal(ID);
+        assert_eq!(registry.departures(&mut 0), Some(vec![ID.topic]));
     }
 
     #[tokio::test(start_paused = true)]

@@ -122,7 +122,10 @@ impl Ownership {
         let unloaded = &self.inner.unloaded;
         self.inner.registry.while_absent(id, || {
             match unloaded.get(id) {
-                _ if self.inner.registry.has_removed_since(read_at) => return,
+                _ if self.inner.registry.has_removed_since(read_at) => {
+                    // It may be the removed one. The next scan reads it again.
+                    return self.inner.registry.note_departure(id);
+                }
                 Some(known) if known.since > read_at => return,
                 Some(known) if known.summary == read.summary => {
                     read = UnloadedSegment { tenure: read.tenure, ..Arc::unwrap_or_clone(known) };

@@ -8,7 +8,7 @@ use std::{
 
 use geminga_metadata::Revision;
 use geminga_proto::{
-    ids::SegmentId,
+    ids::{SegmentId, TopicId},
     names::{TenantName, TopicName},
     storage::v1::SegmentSummary,
 };
@@ -188,6 +188,16 @@ impl UnloadedSegments {
         self.table.lock().segments.len()
     }
 
+    /// Also removes its segments for half messages.
+    pub(crate) fn remove_topic(&self, topic: TopicId) {
+        let mut table = self.table.lock();
+        for topic in topic.half_logs().into_iter().chain([topic]) {
+            let all = SegmentId { topic, segment: 0 }..=SegmentId { topic, segment: u32::MAX };
+            let ids: Vec<SegmentId> = table.segments.range(all).map(|(id, _)| *id).collect();
+            ids.into_iter().for_each(|id| table.remove(id));
+        }
+    }
+
     pub(crate) fn remove(&self, id: SegmentId) {
         self.table.lock().remove(id);
     }
@@ -214,7 +224,6 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::ids::TopicId;
     use tokio::time::advance;
 
     use super::*;

@@ -69,14 +69,16 @@ pub(super) async fn run(shared: SharedContext, which: Topics) {
         let is_same = scanned.take() == versions;
         let changed = cache.changed_topics(&mut changes_read);
         let changed = changed.zip(ownership.departures(&mut departures_read)).filter(|_| is_same);
-        let changed = changed.map(|(stored, departed)| [stored, departed].concat());
         let mut scan = Scan { context: &shared, tenures: BTreeMap::new(), hashes: BTreeMap::new() };
-        if which == Topics::Others
-            && changed.as_ref().is_none_or(|topics| topics.iter().any(|id| scan.is_deleted(*id)))
-        {
-            scan.forget_deleted().await;
-        }
-        let mut topics = changed.unwrap_or_else(|| cache.topic_ids());
+        let mut topics: Vec<TopicId> = match (changed, which) {
+            (Some((stored, departed)), _) => [stored, departed].concat(),
+            (None, Topics::WithTimers) => cache.always_on_topics(),
+            // Those that the cache lacks are deleted.
+            (None, Topics::Others) => {
+                let known = ownership.unloaded().all().into_iter();
+                known.map(|(id, _)| id.topic.visible()).chain(cache.topic_ids()).collect()
+            }
+        };
         topics.sort_unstable();
         topics.dedup();
         topics.retain(|id| cache.has_always_on(*id) == (which == Topics::WithTimers));
@@ -96,25 +98,16 @@ pub(super) fn store_pause(context: &Context) -> Duration {
 }
 
 impl Scan<'_> {
-    fn is_deleted(&self, id: TopicId) -> bool {
-        self.context.metadata_cache.with_topic(id.visible(), |topic| topic.deleting) != Some(false)
-    }
-
-    async fn forget_deleted(&self) {
-        let unloaded = self.context.ownership.unloaded();
-        for (id, _) in unloaded.all() {
-            consume_budget().await;
-            if self.is_deleted(id.topic) {
-                unloaded.remove(id);
-            }
-        }
-    }
-
     async fn visit(&mut self, topics: Vec<TopicId>, which: Topics) -> Result<(), StoreError> {
         let (context, mut unread) = (self.context, Vec::new());
         let ownership = &context.ownership;
         for topic in topics {
-            for id in context.metadata_cache.segment_ids(topic) {
+            let ids = context.metadata_cache.segment_ids(topic);
+            if ids.is_empty() {
+                ownership.unloaded().remove_topic(topic);
+            }
+            let mut urgency = (which == Topics::Others).then_some(0);
+            for id in ids {
                 consume_budget().await;
                 let bundle = id.bundle(context.catalog.bundles());
                 let tenure =
@@ -123,15 +116,23 @@ impl Scan<'_> {
                     _ if ownership.is_in_memory(id) => {}
                     (None, _) => ownership.unloaded().remove(id),
                     (Some(tenure), Some(known)) if known.tenure == tenure => self.check(id, &known),
-                    (Some(tenure), _) => unread.push((id, tenure)),
+                    (Some(tenure), _) => {
+                        unread.push((
+                            id,
+                            tenure,
+                            *urgency.get_or_insert_with(|| self.urgency(topic)),
+                        ));
+                    }
                 }
             }
         }
+        // After a start, a retry must not wait for the summaries of all other queues.
+        unread.sort_by_key(|(_, _, urgency)| *urgency);
         for some in unread.chunks(TXN_OPS_MAX) {
-            let ids: Vec<SegmentId> = some.iter().map(|(id, _)| *id).collect();
+            let ids: Vec<SegmentId> = some.iter().map(|(id, ..)| *id).collect();
             let read_at = Instant::now();
             let stored = ownership.managed().summaries(&ids).await?;
-            for (&(id, tenure), stored) in some.iter().zip(stored) {
+            for (&(id, tenure, _), stored) in some.iter().zip(stored) {
                 consume_budget().await;
                 self.remember(id, tenure, stored, read_at);
             }
