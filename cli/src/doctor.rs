@@ -28,7 +28,7 @@ pub(super) async fn run(args: DoctorArgs, global: &Global) -> Result<(), Failure
         _ => Failure::from(error),
     })?;
     if let Some(file) = &args.bundle {
-        bundle::write(file, &diagnosis, &admin.largest_lags().await?)?;
+        bundle::write(file, &diagnosis, admin.largest_lags().await)?;
     }
     let checks = &diagnosis.checks;
     match global.output {

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use geminga_client::Error;
 use geminga_proto::{
     admin::v1::{BrokerSetup, DiagnoseResponse, ListLagResponse, SubscriptionLag},
     policies::FIELDS,
@@ -21,7 +22,7 @@ const NEXT: &str = "geminga doctor --bundle /tmp/report.tar.gz";
 pub(super) fn write(
     file: &Path,
     diagnosis: &DiagnoseResponse,
-    lags: &ListLagResponse,
+    lags: Result<ListLagResponse, Error>,
 ) -> Result<(), Failure> {
     let facts = diagnosis.facts.clone().unwrap_or_default();
     let set = facts.policies.unwrap_or_default();
@@ -35,7 +36,6 @@ pub(super) fn write(
         "status": facts.cluster.as_ref().map(cluster_row),
         "etcd_members": facts.etcd_members,
         "policies": policies,
-        "subscriptions": lags.total,
     });
     let documents: [(&str, Value); 5] = [
         ("cluster.json", summary),
@@ -45,7 +45,7 @@ pub(super) fn write(
             "bookies.json",
             facts.bookies.iter().map(|bookie| bookie_row(bookie, Format::Json)).collect(),
         ),
-        ("subscriptions.json", lags.subscriptions.iter().map(lag_row).collect()),
+        ("subscriptions.json", subscriptions(lags)),
     ];
     let part = Part::create(file, NEXT)?;
     let write = || -> Result<u64, PutError> {
@@ -82,6 +82,18 @@ fn setup_row(setup: &BrokerSetup) -> Value {
     })
 }
 
+/// A cluster that cannot list them still gets its bundle.
+fn subscriptions(lags: Result<ListLagResponse, Error>) -> Value {
+    match lags {
+        Ok(lags) => {
+            let largest: Value = lags.subscriptions.iter().map(lag_row).collect();
+            json!({"total": lags.total, "largest": largest})
+        }
+        Err(Error::Refused(refused)) => json!({"error": refused.reason.as_str()}),
+        Err(_) => json!({"error": "no answer"}),
+    }
+}
+
 fn lag_row(row: &SubscriptionLag) -> Value {
     let lag = row.lag.unwrap_or_default();
     json!({
@@ -98,4 +110,15 @@ fn lag_row(row: &SubscriptionLag) -> Value {
         "settled_messages_per_s": row.settled_messages_per_s,
         "dead_letters": row.dead_letters,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_listing_is_noted_without_its_text() {
+        let failed = Err(Error::Unavailable("planted".into()));
+        assert_eq!(subscriptions(failed), json!({"error": "no answer"}));
+    }
 }

@@ -62,8 +62,6 @@ fn availability(facts: &ClusterFacts) -> Vec<Check> {
             hosts.entry(host).or_default().push(&bookie.id);
         }
     }
-    let is_down = |bookie: &&Bookie| !bookie.registered && !bookie.draining;
-    let down = facts.bookies.iter().filter(is_down).map(|bookie| bookie.id.as_str());
     let skews = || facts.setups.iter().map(|setup| setup.clock_skew_ms);
     let spread_ms = skews().max().unwrap_or(0).abs_diff(skews().min().unwrap_or(0));
     let skewed =
@@ -85,7 +83,7 @@ fn availability(facts: &ClusterFacts) -> Vec<Check> {
             "Start or add bookies. If one is gone for good, run `geminga bookie drain ID`.",
         )
         .fail_if(writable < 3, format!("writable bookies: {writable}"))
-        .fail_for("down", down.collect()),
+        .fail_for("down", down(facts)),
         Check::new(
             "zones",
             "Bookies have different hosts, in three zones",
@@ -179,6 +177,7 @@ fn operations(facts: &ClusterFacts, cluster: &Cluster) -> Vec<Check> {
         Check::new("open-files", "Brokers may open at least 4,096 files", "Raise the hard limit (`ulimit -Hn`, LimitNOFILE) well above the number of connections.")
             .brokers(facts, "with a lower limit", |setup| setup.open_files_max.is_some_and(|files| files < FILES_FEW)),
         Check::new("versions", "All nodes run one version", "Finish the upgrade; `geminga broker ls` and `geminga bookie ls` show the versions.")
+            .unknown_if(!down(facts).is_empty())
             .fail_if(versions.len() > 1, format!("versions: {}", Vec::from_iter(versions).join(", "))),
         advice.fold(status, |status, advice| status.fail_if(true, advice.as_str())),
     ]
@@ -187,6 +186,12 @@ fn operations(facts: &ClusterFacts, cluster: &Cluster) -> Vec<Check> {
 /// The bookies that run, and are not being drained.
 fn staying(facts: &ClusterFacts) -> impl Iterator<Item = &Bookie> {
     facts.bookies.iter().filter(|bookie| bookie.registered && !bookie.draining)
+}
+
+/// The bookies that should run, and do not.
+fn down(facts: &ClusterFacts) -> Vec<&str> {
+    let down = facts.bookies.iter().filter(|bookie| !bookie.registered && !bookie.draining);
+    down.map(|bookie| bookie.id.as_str()).collect()
 }
 
 /// The brokers that did not report their setup.
@@ -240,7 +245,7 @@ impl Check {
 
     fn bookies(self, facts: &ClusterFacts, fault: &str, fails: impl Fn(&Bookie) -> bool) -> Self {
         let ids = staying(facts).filter(|bookie| fails(bookie)).map(|bookie| bookie.id.as_str());
-        self.fail_for(fault, ids.collect())
+        self.fail_for(fault, ids.collect()).unknown_if(!down(facts).is_empty())
     }
 
     fn finish(self) -> ChecklistItem {

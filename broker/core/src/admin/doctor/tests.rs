@@ -100,6 +100,9 @@ fn a_check_that_lacks_a_fact_does_not_pass() {
     facts.bookies[0].disk_total_bytes = 0;
     let passed = ["bookies", "zones", "retention", "backlogs", "replicas", "versions", "status"];
     assert_eq!(names(&facts, CheckResult::Passed), passed);
+    let mut facts = production();
+    facts.bookies.push(Bookie::default());
+    assert_eq!(names(&facts, CheckResult::NotChecked)[..3], ["zones", "disks", "versions"]);
 }
 
 #[test]
