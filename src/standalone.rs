@@ -186,7 +186,10 @@ impl Standalone {
         let random = Random::from_os();
 
         let metadata_dir = directory.join("metadata");
-        let store = EmbeddedStore::open(&metadata_dir, Io::thread("metadata"), tasks).await?;
+        let history = settings.memory.metadata_history();
+        let store =
+            EmbeddedStore::open_with_limits(&metadata_dir, Io::thread("metadata"), tasks, history)
+                .await?;
         let shared: SharedStore = Arc::new(store.clone());
         let shared: SharedStore =
             Arc::new(MeteredStore::new(shared, registry.with(MetadataMetrics::register)));

@@ -23,11 +23,14 @@ pub(crate) struct Applied {
     pub(crate) events: Vec<Event>,
 }
 
+/// An estimate of an event's memory without its key and values, with their allocations. It is most of a small one.
+const EVENT_BYTES: usize = size_of::<Event>() + 128;
+
 impl Applied {
     fn bytes(&self) -> usize {
         let size = |event: &Event| {
             let values = event.before.iter().chain(&event.after);
-            event.key.0.len() + values.map(|found| found.value.len()).sum::<usize>()
+            EVENT_BYTES + event.key.0.len() + values.map(|found| found.value.len()).sum::<usize>()
         };
         self.events.iter().map(size).sum()
     }
@@ -38,7 +41,7 @@ impl Applied {
 pub struct HistoryLimits {
     /// Revisions, at least 1.
     pub revisions_max: usize,
-    /// Bytes of the changed keys, and of their values before and after.
+    /// The memory of the changes, with their keys and their values before and after.
     pub bytes_max: usize,
 }
 

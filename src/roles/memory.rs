@@ -9,6 +9,7 @@ use geminga_ledger::{
     LedgerClientConfig,
     bookie_rpc::{remote::RemoteConfig, serve::ServeConfig},
 };
+use geminga_metadata::HistoryLimits;
 use geminga_runtime::{limits, units::ByteSize};
 
 use super::watermark;
@@ -164,6 +165,10 @@ impl Memory {
             object_index_bytes: self.share(256, 2, 64),
             ..ManagedLedgerConfig::default()
         }
+    }
+
+    pub(crate) fn metadata_history(self) -> HistoryLimits {
+        HistoryLimits { bytes_max: self.share_usize(32, 4, 32), ..HistoryLimits::default() }
     }
 
     pub(crate) fn ledger_client(self) -> LedgerClientConfig {

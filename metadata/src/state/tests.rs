@@ -311,6 +311,18 @@ fn history_is_bounded_by_bytes_as_well() {
 }
 
 #[test]
+fn the_history_of_small_changes_fits_into_its_memory() {
+    let limits = HistoryLimits { revisions_max: 1_000, bytes_max: 20_000 };
+    let mut state = State::new(Data::new(limits), 1);
+    for _ in 0..1_000 {
+        state.txn(&Txn::new().then(Op::put(key(0), vec![0u8]))).expect("put");
+    }
+    let kept = state.data().since(state.data().compacted());
+    let bytes: usize = kept.map(|applied| size_of_val(&applied.events[..])).sum();
+    assert!((1..=limits.bytes_max).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
 fn a_lease_past_its_deadline_is_gone_before_anybody_swept_it() {
     let mut state = State::new(Data::new(limits()), 1);
     let lease = state.grant(seconds(0), seconds(5));
