@@ -206,8 +206,12 @@ async fn a_full_tenant_publishes_again_when_retention_has_freed_its_open_ledger(
 
 #[tokio::test]
 async fn a_full_tenant_is_refused_from_the_first_publish_after_a_crash() {
-    let (mut cluster, client) =
-        one_broker(Policies { tenant_stored_bytes_max: Some(500), ..Policies::default() }, 1).await;
+    // With the default lease: the segment cannot be loaded before the killed broker's claim ends.
+    let mut cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let limit = Policies { tenant_stored_bytes_max: Some(500), ..Policies::default() };
+    set(&client, "public", limit, &[]).await;
+    client.topic(TOPIC, 1).await;
     client.topic(OTHER, 1).await;
     publish(&client, TOPIC, 0, 1_000).await.expect("stored");
     cluster.kill().await;

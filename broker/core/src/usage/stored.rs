@@ -58,7 +58,7 @@ pub(super) async fn count(context: &Context, limited: BTreeSet<TenantName>) -> S
     let mut are_ours = BTreeMap::new();
     tally.missing.retain(|id, _| {
         let bundle = id.bundle(context.catalog.bundles());
-        // The cache may still have a claim of this broker's previous run.
+        // A claim of this broker's previous run lasts until its lease ends.
         let was_ours = || members.claim_of(bundle).is_some_and(|claim| claim.broker == *me);
         *are_ours.entry(bundle).or_insert_with(|| was_ours() || ownership.is_ours(*id))
     });
