@@ -344,15 +344,15 @@ pub(crate) fn stops_pipelining(shared: &Context, tenant: &Tenant) -> bool {
 
 /// Whether the tenant has a limit of stored bytes that cannot be checked yet.
 fn awaits_count(shared: &Context, segment: &Segment) -> bool {
-    let (services, tenant) = (&shared.services, segment.topic().namespace().tenant());
-    if !services.totals.awaits_count(tenant) {
+    let tenant = segment.topic().namespace().tenant();
+    if !shared.services.totals.awaits_count(tenant) {
         return false;
     }
-    let Some(set) = services.policies.of_tenant(tenant) else { return false };
+    let Some(set) = shared.services.policies.of_tenant(tenant) else { return false };
     let has_limit = set.policies.tenant_stored_bytes_max.is_some();
     if !has_limit {
         // Its next publishes need not merge the policies again.
-        services.totals.note_counted([tenant]);
+        shared.services.totals.note_counted([tenant]);
     }
     has_limit
 }
