@@ -53,6 +53,9 @@ pub(crate) async fn load(
     state.cursors.values_mut().for_each(|cursor| cursor.settle_trimmed(first));
     let Replayed { mut window, dues, transactions, bytes } =
         replay(resources, &view, &taken.list, &state).await?;
+    if resources.client.lease_status().may_lapse() {
+        view.locate_delayed(&taken.list, &dues.index).await;
+    }
     // An idle segment had no streams, so its producers were last seen when the log says.
     if taken.summary.is_none() {
         window.begin_absences(view.moment().now_ms);

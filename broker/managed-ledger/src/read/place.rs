@@ -3,11 +3,15 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use geminga_ledger::{
     LedgerMetadata, LedgerState, ReadError as LedgerReadError, bookie_rpc::EntryRange, entry::Entry,
 };
 use geminga_metadata::keys;
-use geminga_proto::ids::{EntryId, LedgerId, Offset};
+use geminga_proto::{
+    due_index::DueIndex,
+    ids::{EntryId, LedgerId, Offset},
+};
 use geminga_runtime::boxed;
 
 use super::{View, damaged};
@@ -73,6 +77,21 @@ impl View {
             metadata: metadata.map(|(metadata, _)| metadata),
             objects: Some(ObjectLedger { segment: self.segment, ledger: listed.id, offload }),
         })
+    }
+
+    /// Fetches the metadata of the closed ledgers that have delayed messages. Nothing reads these before they are due, and the store
+    /// may be unavailable by then (O4).
+    #[boxed]
+    pub(crate) async fn locate_delayed(&self, list: &List, index: &DueIndex) {
+        let mut fetches = Vec::new();
+        for listed in
+            list.data.iter().filter(|listed| listed.offload.is_none() && listed.chapter.is_none())
+        {
+            if index.next_in_page(listed.base_offset.0).is_some_and(|at| at < listed.end().0) {
+                fetches.push(self.closed_metadata(listed.id));
+            }
+        }
+        let _a_read_tries_again = join_all(fetches).await;
     }
 
     async fn closed_metadata(
