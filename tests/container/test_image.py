@@ -7,6 +7,7 @@ import unittest
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import engine
@@ -74,6 +75,14 @@ class Image(unittest.TestCase):
         self.assertIs(get(f"{server}/v1/console/actions")["read_only"], False)
         self.assertEqual(container.stop("SIGTERM"), 0)
         self.assertIn("this development container is open", container.log.read_text())
+
+    def test_it_serves_the_console_or_names_the_build_that_does(self) -> None:
+        self.start("console", {"image": "geminga", "ports": [{"published": 8650, "target": 8650}]}).wait_until_healthy()
+        try:
+            with urlopen("http://localhost:8650/console/", timeout=TIMEOUT) as page:
+                self.assertIn(b"<html", page.read())
+        except HTTPError as refusal:
+            self.assertIn(b"cargo ship", refusal.read())
 
     def test_the_standalone_of_compose_has_its_resources_and_keeps_its_data(self) -> None:
         container = self.start("geminga", {**services(STANDALONE)["geminga"], "read_only": True})

@@ -26,6 +26,8 @@ use serde::Serialize;
 use crate::origin::{self, Hosts};
 
 const HOME: &str = "/console/";
+const NO_FILES: &str = "This development build reads the console from the checkout in which it was built, and cannot find that here. \
+                        Build with `cargo ship`, which embeds the console.\n";
 
 #[derive(Embed)]
 #[folder = "console/"]
@@ -82,6 +84,9 @@ async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
     let mut response = match name.and_then(|name| Some((Files::get(&name)?, name))) {
         _ if path == "config.json" => Json(&site.config).into_response(),
         Some((file, name)) => site.file(&name, file, &parts.headers),
+        None if Files::get("index.html").is_none() => {
+            (StatusCode::NOT_FOUND, NO_FILES).into_response()
+        }
         None => StatusCode::NOT_FOUND.into_response(),
     };
     let headers = response.headers_mut();
