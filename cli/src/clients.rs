@@ -127,6 +127,8 @@ fn row(client: &ConnectedClient) -> Value {
         match one.subscription.as_str() {
             _ if one.is_producer => format!("to {topic}"),
             "" => format!("from {topic}"),
+            // A Kafka group belongs to a namespace.
+            group if topic.split('/').count() == 2 => format!("group {group} in {topic}"),
             subscription => format!("from {topic}:{subscription}"),
         }
     };
@@ -170,4 +172,21 @@ fn document(client: &ConnectedClient) -> Value {
         "activity_count": client.activity_count,
         "activities": client.activities.iter().map(activity).collect::<Value>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kafka_group_is_not_shown_as_a_subscription() {
+        let of = |topic: &str| ClientActivity {
+            topic: topic.to_owned(),
+            subscription: "s".to_owned(),
+            ..ClientActivity::default()
+        };
+        let activities = vec![of("a/b"), of("a/b/c")];
+        let client = ConnectedClient { activities, ..ConnectedClient::default() };
+        assert_eq!(row(&client)["topics"], json!(["group s in a/b", "from a/b/c:s"]));
+    }
 }

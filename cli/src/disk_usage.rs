@@ -37,6 +37,11 @@ pub(crate) async fn run(args: DiskUsageArgs, global: &Global) -> Result<(), Fail
             "broker {broker} is silent or outdated, so its newest messages are missing"
         ));
     }
+    if listed.topics.iter().any(is_incomplete) {
+        output::note(
+            "topics that are kept by `unknown` may be larger than shown; ask again in a moment",
+        );
+    }
     let tenants: Vec<Value> = listed.tenants.iter().map(|one| sizes("tenant", one)).collect();
     let topics: Vec<Value> = listed.topics.iter().map(|one| topic(one, global.output)).collect();
     if global.output != Format::Table {
@@ -73,6 +78,10 @@ pub(crate) async fn run(args: DiskUsageArgs, global: &Global) -> Result<(), Fail
     Ok(())
 }
 
+fn is_incomplete(usage: &DiskUsage) -> bool {
+    usage.keepers.iter().any(|keeper| keeper.kind() == KeeperKind::Unspecified)
+}
+
 fn sizes(key: &str, usage: &DiskUsage) -> Value {
     json!({key: usage.name, "bookie_bytes": usage.bookie_bytes, "object_bytes": usage.object_bytes})
 }
@@ -107,5 +116,19 @@ fn label(keeper: &Keeper) -> String {
     match keeper.kind() {
         KeeperKind::Subscription => format!("subscription {} ({size})", keeper.subscription),
         _ => format!("{} ({size})", kind(keeper)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_unreported_segment_makes_a_size_incomplete() {
+        let known = Keeper { kind: KeeperKind::Retention.into(), ..Keeper::default() };
+        let mut usage = DiskUsage { keepers: vec![known], ..DiskUsage::default() };
+        assert!(!is_incomplete(&usage));
+        usage.keepers.push(Keeper::default());
+        assert!(is_incomplete(&usage));
     }
 }
