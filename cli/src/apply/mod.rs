@@ -5,7 +5,7 @@ mod file;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use futures::future::LocalBoxFuture;
-use geminga_client::ClientBuilder;
+use geminga_client::{ClientBuilder, Reason};
 use geminga_operator::{
     metrics::Metrics,
     server::{Clients, Server, ServerError},
@@ -115,9 +115,24 @@ async fn apply_one(server: &dyn Server, wish: &Wish) -> Result<String, Failure> 
 fn failure(error: ServerError) -> Failure {
     let (code, next) = match &error {
         ServerError::Unreachable(_) => (Code::Unavailable, "geminga cluster status".to_owned()),
+        ServerError::Refused { reason: Reason::OrderAtRisk, .. } => {
+            let next = "to accept the risk, set spec.unordered: true in the Topic";
+            (code_of(Reason::OrderAtRisk), next.to_owned())
+        }
         ServerError::Refused { reason, .. } => {
             (code_of(*reason), format!("geminga explain {}", reason.as_str()))
         }
     };
     Failure::new(code, error.to_string(), next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_split_names_the_field_that_allows_it() {
+        let refused = ServerError::Refused { reason: Reason::OrderAtRisk, message: String::new() };
+        assert!(failure(refused).next.contains("spec.unordered"));
+    }
 }
