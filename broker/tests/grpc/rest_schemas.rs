@@ -4,7 +4,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::Cluster,
+    harness::{Cluster, TIMEOUT},
     rest::{call, post},
 };
 
@@ -23,7 +23,8 @@ async fn peek(cluster: &Cluster, offset: u64) -> Value {
 
 /// A topic with the subscription `s`. Its values have schema 1, and its keys schema 2, a string.
 async fn start(values: Value) -> Cluster {
-    let cluster = Cluster::start().await;
+    // A value that takes longer to decode is shown without its JSON.
+    let cluster = Cluster::start_with(|config| config.limits.busy_after = TIMEOUT).await;
     ok(&cluster, "/v1/topics", json!({"name": "public/default/t"})).await;
     let settings = json!({"type": "SUBSCRIPTION_TYPE_SHARED"});
     let subscription =

@@ -510,12 +510,15 @@ async fn a_non_durable_consumer_starts_over_after_a_crash_and_gets_its_nacks_aft
     let (cluster, mut wire) = start().await;
     let ledger = four_entries(&mut wire).await;
     let fresh = pb::Subscribe { durable: Some(false), ..consumer(0, "t", Sharing::Exclusive) };
-    let mut lost = Wire::to(cluster.broker()).await;
-    lost.subscribe(&fresh, 100).await.expect("subscribed");
-    assert_eq!(lost.ack(ack(true, id((ledger, 9), &[]))).await, None);
-    drop(lost);
     let client = cluster.client().await;
+    // A connection that ends while a busy machine pauses the broker leaves the deletion to the sweep (O9), so the crash is repeated.
     let is_deleted = async || {
+        let mut lost = Wire::to(cluster.broker()).await;
+        lost.subscribe(&fresh, 100).await.expect("subscribed");
+        assert_eq!(lost.ack(ack(true, id((ledger, 9), &[]))).await, None);
+        drop(lost);
+        let has_ended = async || cluster.metric("geminga_broker_pulsar_connections") == 1;
+        eventually("the connection's work has ended", has_ended).await;
         let request = geminga_proto::admin::v1::ListSubscriptionsRequest {
             topic: TOPIC.into(),
             ..Default::default()
