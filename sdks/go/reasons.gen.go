@@ -74,7 +74,7 @@ const (
 	ReasonRateLimited Reason = "RATE_LIMITED"
 	// ReasonTooManyTopics: The namespace has reached its limit of topics.
 	ReasonTooManyTopics Reason = "TOO_MANY_TOPICS"
-	// ReasonTenantLimit: The tenant has reached its limit of segments, namespaces or connections.
+	// ReasonTenantLimit: The tenant has reached its limit of segments, namespaces, connections or memory for metadata.
 	ReasonTenantLimit Reason = "TENANT_LIMIT"
 	// ReasonStorageQuota: The tenant has reached its limit of stored bytes; nothing of the batch was stored.
 	ReasonStorageQuota Reason = "STORAGE_QUOTA"
@@ -191,7 +191,7 @@ var reasons = map[Reason]reasonFacts{
 	ReasonInvalidFilter:        {codes.InvalidArgument, RetryNever, "The filter has a syntax error, or is too long; the error details give the position.", "Correct the filter at the position that the message names."},
 	ReasonRateLimited:          {codes.ResourceExhausted, RetrySafe, "The publish rate limit of the topic or its tenant is exceeded; nothing of the batch was stored.", "Retry after the given delay, publish on a stream (which is throttled instead), or change the policy: geminga policy set."},
 	ReasonTooManyTopics:        {codes.ResourceExhausted, RetrySafe, "The namespace has reached its limit of topics.", "Delete unused topics, or change the policy: geminga policy set."},
-	ReasonTenantLimit:          {codes.ResourceExhausted, RetrySafe, "The tenant has reached its limit of segments, namespaces or connections.", "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."},
+	ReasonTenantLimit:          {codes.ResourceExhausted, RetrySafe, "The tenant has reached its limit of segments, namespaces, connections or memory for metadata.", "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."},
 	ReasonStorageQuota:         {codes.ResourceExhausted, RetrySafe, "The tenant has reached its limit of stored bytes; nothing of the batch was stored.", "Delete topics, shorten their retention, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."},
 	ReasonTooManySubscriptions: {codes.ResourceExhausted, RetrySafe, "The topic has reached its limit of subscriptions.", "Delete unused subscriptions, or change the policy: geminga policy set."},
 	ReasonTooManyStreams:       {codes.ResourceExhausted, RetrySafe, "The connection or the server has reached its limit of streams.", "Close unused streams."},

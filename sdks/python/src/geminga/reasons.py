@@ -387,11 +387,11 @@ class TooManyTopics(Refused):
 
 
 class TenantLimit(Refused):
-    """The tenant has reached its limit of segments, namespaces or connections."""
+    """The tenant has reached its limit of segments, namespaces, connections or memory for metadata."""
 
     reason = "TENANT_LIMIT"
     retry = Retry.SAFE
-    meaning = "The tenant has reached its limit of segments, namespaces or connections."
+    meaning = "The tenant has reached its limit of segments, namespaces, connections or memory for metadata."
     advice = "Delete or close unused ones, or ask a cluster admin to raise the limit: geminga tenant describe, geminga policy set."
 
 
