@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 /// The unit of direct writes, bytes: position, length and place in memory are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;
@@ -26,7 +26,8 @@ impl Memory {
         if bytes >= LARGE_BYTES {
             let capacity = bytes.next_multiple_of(LARGE_PAGE_BYTES) + LARGE_PAGE_BYTES; // what is not touched costs nothing
             if let Ok(map) = MmapMut::map_anon(capacity) {
-                let _only_slower = map.advise(Advice::HugePage);
+                #[cfg(target_os = "linux")]
+                let _only_slower = map.advise(memmap2::Advice::HugePage);
                 let start = aligned(&map, LARGE_PAGE_BYTES);
                 return (Self::Pages(map), start);
             }
