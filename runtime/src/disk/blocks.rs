@@ -135,6 +135,7 @@ impl DerefMut for BlockBuffer {
 }
 
 /// Whether these bytes can be written to, or read from, this position directly.
+#[cfg(target_os = "linux")]
 pub(super) fn are_blocks(bytes: &[u8], position: u64) -> bool {
     bytes.as_ptr().align_offset(BLOCK_BYTES) == 0
         && bytes.len().is_multiple_of(BLOCK_BYTES)
