@@ -13,6 +13,7 @@ use std::{
 const ORDER: &[&str] = &[
     "errors",
     "retry",
+    "shared_result",
     "escapes",
     "metrics",
     "config",

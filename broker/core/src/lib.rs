@@ -89,6 +89,7 @@ mod schemas;
 mod segments;
 mod services;
 mod session;
+mod shared_result;
 mod spans;
 mod start;
 mod storage_errors;

@@ -8,17 +8,18 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::StreamExt;
 use geminga_proto::{
     admin::v1::TenantTotal,
-    internal::v1::{ReportRequest, Usage, usage::Total},
+    internal::v1::{ReportRequest, usage::Total},
     names::TenantName,
     v1::Policies,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     catalog::{ConfiguredPolicies, Scope, totals},
+    console::ask_others,
     context::{Context, SharedContext},
     errors::Refusal,
     limits::Brokers,
@@ -30,8 +31,6 @@ use crate::{
 const ROUNDS: u32 = 5;
 /// Each broker asks all others, so the pause grows with their number.
 const BROKERS_PER_PAUSE: usize = 20;
-/// A broker that takes longer counts as silent.
-const REPORT_DEADLINE: Duration = Duration::from_secs(2);
 /// After this time from the broker's start, publishes no longer wait for the first count of their tenant's bytes.
 const FIRST_COUNT_MAX: Duration = Duration::from_secs(10);
 
@@ -117,18 +116,19 @@ impl Exchange {
         *known.report.lock() = usage;
 
         let asks = !demands.is_empty() || !self.tenants.is_empty();
-        self.others.retain(|id, _| asks && peers.contains_key(id));
+        self.others.retain(|id, _| asks && peers.contains(id));
         if asks {
-            let asked: Vec<_> = peers.values().map(|address| ask(context, address)).collect();
-            let mut remote = Vec::new();
-            for (report, id) in join_all(asked).await.into_iter().zip(peers.keys()) {
-                let Some(report) = report else {
+            let request = ReportRequest { usage: true, ..ReportRequest::default() };
+            let (mut replies, mut remote) = (ask_others(context, request, None), Vec::new());
+            brokers.all = replies.len() + 1;
+            while let Some((id, reply)) = replies.next().await {
+                let Some(report) = reply.usage else {
                     tracing::debug!(broker = %id, "broker did not report its usage; it keeps an even share of each rate limit");
                     brokers.silent += 1;
                     continue;
                 };
                 remote.extend(report.demands);
-                self.others.insert(id.clone(), report.totals);
+                self.others.insert(id, report.totals);
             }
             demands.divide(remote, brokers).await;
         }
@@ -193,17 +193,9 @@ impl Exchange {
     }
 }
 
-/// The addresses of the other brokers, by id.
-fn peers(context: &Context) -> BTreeMap<String, String> {
-    context.ownership.members().with(|view| {
-        let others = view.brokers.iter().filter(|(id, _)| **id != context.config.id);
-        others.map(|(id, member)| (id.clone(), member.address.clone())).collect()
-    })
-}
-
-async fn ask(context: &Context, address: &str) -> Option<Usage> {
-    // An older broker then answers with no clients, instead of the statistics of all its segments.
-    let request =
-        ReportRequest { usage: true, clients_of: Some(u64::MAX), ..ReportRequest::default() };
-    timeout(REPORT_DEADLINE, context.peers.report(address, request)).await.ok()?.ok()?.usage
+/// The ids of the other brokers.
+fn peers(context: &Context) -> BTreeSet<String> {
+    let members = context.ownership.members();
+    members
+        .with(|view| view.brokers.keys().filter(|id| **id != context.config.id).cloned().collect())
 }

@@ -7,11 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{
-    FutureExt,
-    future::{BoxFuture, join_all},
-    stream::FuturesUnordered,
-};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use geminga_proto::{
     admin::v1::{BrokerMemory, CoursePoint, Lag, SubscriptionLag, TenantMemory, TopicActivity},
     dead_letter,
@@ -21,25 +17,19 @@ use geminga_proto::{
     },
     names::{SubscriptionName, TopicName},
 };
-use tokio::{
-    sync::{Mutex, oneshot},
-    task::yield_now,
-    time::{Instant, timeout},
-};
+use tokio::{task::yield_now, time::timeout};
 
 use super::{time_series::add, tracker::Tracker};
 use crate::{
     catalog::Listed,
     context::{Context, SharedContext, shutting_down},
     errors::Refusal,
+    shared_result::SharedResult,
 };
 
 /// Topics and subscriptions that are handled before yielding to other tasks.
 pub(super) const TOPICS_A_TURN: usize = 1_024;
-/// A snapshot is valid for this time plus ten times the time it took: a small one stays fresh, and a large one uses a bounded share
-/// of a core.
-const GOOD_FOR: Duration = Duration::from_millis(200);
-const GOOD_FOR_MAX: Duration = Duration::from_secs(5);
+const KEPT_FOR_MAX: Duration = Duration::from_secs(5);
 /// A broker that takes longer is reported as unresponsive.
 const REPORT_DEADLINE: Duration = Duration::from_secs(3);
 
@@ -69,42 +59,28 @@ pub(super) struct LagRow {
     pub(super) shown: SubscriptionLag,
 }
 
-/// A snapshot and its expiry time.
-type Kept = (Arc<Snapshot>, Instant);
-
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     tracker: Tracker,
-    last: Arc<Mutex<Option<Kept>>>,
+    last: SharedResult<Snapshot>,
 }
 
 impl Snapshots {
     pub(crate) fn new(tracker: Tracker) -> Self {
-        Self { tracker, last: Arc::default() }
+        Self { tracker, last: SharedResult::default() }
     }
 
-    /// A separate task takes each new snapshot, so that callers that disconnect cannot restart it repeatedly.
     pub(super) async fn current(
         self: &Arc<Self>,
         context: &SharedContext,
     ) -> Result<Arc<Snapshot>, Refusal> {
-        let mut last = Arc::clone(&self.last).lock_owned().await;
-        if let Some((snapshot, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
-            return Ok(Arc::clone(snapshot));
-        }
-        *last = None; // two would take twice the memory
-        let (this, shared, (sender, receiver)) =
-            (Arc::clone(self), Arc::clone(context), oneshot::channel());
-        context.streams.spawn("snapshot", async move {
-            let began = Instant::now();
+        let (this, shared) = (Arc::clone(self), Arc::clone(context));
+        let taking = Box::pin(async move {
             let (reports, silent_brokers) =
                 this.ask_all(&shared, &ReportRequest::default(), &[]).await;
-            let snapshot = Arc::new(Snapshot { silent_brokers, ..take(&shared, reports).await });
-            let good_for = (GOOD_FOR + 10 * began.elapsed()).min(GOOD_FOR_MAX);
-            *last = Some((Arc::clone(&snapshot), Instant::now() + good_for));
-            let _or_hung_up = sender.send(snapshot);
+            Ok(Snapshot { silent_brokers, ..take(&shared, reports).await })
         });
-        receiver.await.map_err(|_| shutting_down())
+        self.last.get(&context.tasks, KEPT_FOR_MAX, taking).await.ok_or_else(shutting_down)?
     }
 
     /// The time series of each of these lags, with a gap wherever a segment's lag is unknown.
@@ -150,41 +126,50 @@ impl Snapshots {
         request: &ReportRequest,
         skip: &[String],
     ) -> (Vec<ReportReply>, Vec<String>) {
-        let others = context.ownership.members().view().brokers.into_iter();
-        let others = others.filter(|(id, _)| *id != context.config.id && !skip.contains(id));
-        let asked = others.map(|(id, member)| async move {
-            let asked = context.peers.report(&member.address, request.clone());
-            timeout(REPORT_DEADLINE, asked).await.ok().and_then(Result::ok).ok_or(id)
-        });
-        let (own, others) = tokio::join!(self.tracker.report(context, request), join_all(asked));
+        let others = ask(context, request, |id| !skip.iter().any(|it| it == id), |reply| reply);
+        let others = others.collect::<BTreeMap<_, _>>();
+        let (own, others) = tokio::join!(self.tracker.report(context, request), others);
         let (mut reports, mut silent) = (vec![own], Vec::new());
-        for answer in others {
-            match answer {
-                Ok(report) => reports.push(report),
-                Err(id) => silent.push(id),
+        for (id, reply) in others {
+            match reply {
+                Some(report) => reports.push(report),
+                None => silent.push(id),
             }
         }
         (reports, silent)
     }
 }
 
-/// The replies of the other brokers, or of only one of them, as they arrive. That of a silent or an older broker is empty.
+/// Replies with their brokers' ids, in the order of arrival.
+type Replies<'a, T> = FuturesUnordered<BoxFuture<'a, (String, T)>>;
+
+/// Asks the other brokers, or only one of them. The reply of a silent or an older broker is empty.
 pub(crate) fn ask_others<'a>(
     context: &'a Context,
     request: ReportRequest,
     only: Option<&str>,
-) -> FuturesUnordered<BoxFuture<'a, (String, ReportReply)>> {
+) -> Replies<'a, ReportReply> {
+    // An older broker then answers with no clients, instead of the statistics of all its segments.
+    let request = ReportRequest { clients_of: Some(u64::MAX), ..request };
+    ask(context, &request, |id| only.is_none_or(|only| only == id), Option::unwrap_or_default)
+}
+
+fn ask<'a, T: 'a>(
+    context: &'a Context,
+    request: &ReportRequest,
+    is_asked: impl Fn(&str) -> bool,
+    convert: fn(Option<ReportReply>) -> T,
+) -> Replies<'a, T> {
     let replies = FuturesUnordered::new();
     for (id, member) in context.ownership.members().view().brokers {
-        if id == context.config.id || only.is_some_and(|only| only != id) {
+        if id == context.config.id || !is_asked(&id) {
             continue;
         }
-        // An older broker then answers with no clients, instead of the statistics of all its segments.
-        let request = ReportRequest { clients_of: Some(u64::MAX), ..request.clone() };
+        let request = request.clone();
         let reply = async move {
             let reply =
                 timeout(REPORT_DEADLINE, context.peers.report(&member.address, request)).await;
-            (id, reply.ok().and_then(Result::ok).unwrap_or_default())
+            (id, convert(reply.ok().and_then(Result::ok)))
         };
         replies.push(reply.boxed());
     }

@@ -16,7 +16,7 @@ use crate::{
     context::Context,
     errors::Refusal,
     limits::{Pool, Share, Tenant, is_large},
-    listener::Connection,
+    listener::{Connection, delivered},
 };
 
 /// The decoded messages, their text, and the response's body.
@@ -99,7 +99,7 @@ impl AnswerMemory {
         deliveries: &[Delivery],
     ) -> Result<Self, Refusal> {
         let give_up = async {
-            let bytes = deliveries.iter().map(|delivery| delivery.payload.len() as u64).sum();
+            let (_, bytes) = delivered(deliveries);
             let tenant = connection.tenant();
             let _waiting = tenant.charge_bytes(Pool::UnsentBytes, bytes);
             let has_too_much = async {
@@ -161,9 +161,8 @@ fn must_catch_up(connection: &Connection) -> bool {
 }
 
 fn converted_bytes(delivery: &Delivery) -> u64 {
-    let messages: u64 = delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum();
-    u64::from(delivery.uncompressed_size).max(delivery.payload.len() as u64)
-        + messages * MESSAGE_BYTES
+    let (messages, bytes) = delivered(std::slice::from_ref(delivery));
+    u64::from(delivery.uncompressed_size).max(bytes) + messages * MESSAGE_BYTES
 }
 
 fn busy(tenant: &Tenant) -> Refusal {

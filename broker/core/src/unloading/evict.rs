@@ -56,6 +56,7 @@ pub(super) async fn run(shared: SharedContext) {
 pub(super) async fn charge_backlogs(shared: SharedContext) {
     loop {
         for segment in shared.ownership.served() {
+            consume_budget().await;
             if let Some(memory) = &segment.memory {
                 memory.set_backlog_bytes(segment.ledger().backlog_memory_bytes());
             }

@@ -11,10 +11,6 @@ use geminga_proto::{
     admin::v1::{DiskUsage, ListDiskUsageRequest, ListDiskUsageResponse},
     names::TopicName,
 };
-use tokio::{
-    sync::{Mutex, oneshot},
-    time::{Instant, sleep},
-};
 
 use self::count::Count;
 pub(crate) use self::count::of_loaded;
@@ -24,40 +20,18 @@ use crate::{
     context::{SharedContext, shutting_down},
     errors::Refusal,
     listener::Connection,
+    shared_result::SharedResult,
 };
 
 const PAGE_SIZE: u64 = 100;
 const PAGE_SIZE_MAX: u64 = 500;
 const TENANTS_MAX: usize = 100;
-/// A count is kept for this time plus ten times the time it took, which bounds the load on the metadata store.
-const KEPT_FOR: Duration = Duration::from_millis(200);
 const KEPT_FOR_MAX: Duration = Duration::from_secs(60);
 
 type Row = (TopicName, DiskUsage);
 
 #[derive(Debug, Default)]
-pub(crate) struct LastCount(Arc<Mutex<Option<Arc<Count>>>>);
-
-impl LastCount {
-    /// A separate task counts, so a caller that has timed out gets the result with its next call.
-    async fn get(&self, context: &SharedContext) -> Result<Arc<Count>, Refusal> {
-        let mut last = Arc::clone(&self.0).lock_owned().await;
-        if let Some(count) = last.as_ref() {
-            return Ok(Arc::clone(count));
-        }
-        let (slot, shared) = (Arc::clone(&self.0), Arc::clone(context));
-        let (sender, receiver) = oneshot::channel();
-        context.tasks.spawn("disk usage", async move {
-            let began = Instant::now();
-            let counted = count::count(&shared).await.map(Arc::new);
-            *last = counted.as_ref().ok().cloned();
-            drop((last, sender.send(counted)));
-            sleep((KEPT_FOR + 10 * began.elapsed()).min(KEPT_FOR_MAX)).await;
-            *slot.lock().await = None;
-        });
-        receiver.await.map_err(|_| shutting_down())?
-    }
-}
+pub(crate) struct LastCount(SharedResult<Count>);
 
 pub(crate) async fn list(
     context: &SharedContext,
@@ -69,7 +43,10 @@ pub(crate) async fn list(
     if scopes.is_empty() {
         return Ok(ListDiskUsageResponse::default());
     }
-    let count = context.services.disk_usage.get(context).await?;
+    let shared = Arc::clone(context);
+    let counting = Box::pin(async move { count::count(&shared).await });
+    let count = context.services.disk_usage.0.get(&context.tasks, KEPT_FOR_MAX, counting);
+    let count = count.await.ok_or_else(shutting_down)??;
     let scope = |row: &Row| Scope::Topic(row.0.clone());
     let matches =
         |row: &Row| within.contains(&scope(row)) && row.0.to_string().contains(&request.contains);

@@ -1,0 +1,50 @@
+//! A result that is expensive to compute, and that callers share for a moment.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use geminga_runtime::tasks::Tasks;
+use tokio::{
+    sync::{Mutex, oneshot},
+    time::{Instant, sleep},
+};
+
+use crate::errors::Refusal;
+
+/// A result is kept for this time plus ten times the time it took: a cheap one stays fresh, and a costly one is computed rarely.
+const KEPT_FOR: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(crate) struct SharedResult<T>(Arc<Mutex<Option<Arc<T>>>>);
+
+impl<T> Default for SharedResult<T> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<T: Send + Sync + 'static> SharedResult<T> {
+    /// A separate task computes it, so callers that time out cannot restart it, and get it with their next call. Returns nothing
+    /// during a shutdown.
+    pub(crate) async fn get(
+        &self,
+        tasks: &Tasks,
+        kept_for_max: Duration,
+        compute: BoxFuture<'static, Result<T, Refusal>>,
+    ) -> Option<Result<Arc<T>, Refusal>> {
+        let mut last = Arc::clone(&self.0).lock_owned().await;
+        if let Some(result) = last.as_ref() {
+            return Some(Ok(Arc::clone(result)));
+        }
+        let (slot, (sender, receiver)) = (Arc::clone(&self.0), oneshot::channel());
+        tasks.spawn("shared result", async move {
+            let began = Instant::now();
+            let result = compute.await.map(Arc::new);
+            *last = result.as_ref().ok().cloned();
+            drop((last, sender.send(result)));
+            sleep((KEPT_FOR + 10 * began.elapsed()).min(kept_for_max)).await;
+            *slot.lock().await = None;
+        });
+        receiver.await.ok()
+    }
+}
