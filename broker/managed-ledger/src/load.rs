@@ -54,7 +54,7 @@ pub(crate) async fn load(
     let Replayed { mut window, dues, transactions, bytes } =
         replay(resources, &view, &taken.list, &state).await?;
     if resources.client.lease_status().may_lapse() {
-        view.locate_delayed(&taken.list, &dues.index).await;
+        view.locate_closed(&taken.list).await;
     }
     // An idle segment had no streams, so its producers were last seen when the log says.
     if taken.summary.is_none() {

@@ -108,10 +108,11 @@ impl View {
     pub(crate) fn update(&self, list: &List, writer: Option<LedgerWriter>) {
         {
             let mut open = self.open.lock();
-            let same = open
-                .take()
-                .filter(|old| writer.as_ref().is_some_and(|new| new.id() == old.writer.id()));
-            *open = same.or(writer.map(|writer| OpenLedger { writer, last: None }));
+            let id = writer.as_ref().map(LedgerWriter::id);
+            if let Some(old) = open.take_if(|old| Some(old.writer.id()) != id) {
+                self.locate_written(list, &old.writer);
+            }
+            *open = open.take().or(writer.map(|writer| OpenLedger { writer, last: None }));
         }
         // Metadata of ledgers that left the bookies is forgotten: their objects are read from now on (X3).
         let stages: BTreeMap<LedgerId, Option<Stage>> =

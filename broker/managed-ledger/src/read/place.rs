@@ -3,15 +3,12 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
 use geminga_ledger::{
-    LedgerMetadata, LedgerState, ReadError as LedgerReadError, bookie_rpc::EntryRange, entry::Entry,
+    LedgerMetadata, LedgerState, LedgerWriter, ReadError as LedgerReadError,
+    bookie_rpc::EntryRange, entry::Entry,
 };
-use geminga_metadata::keys;
-use geminga_proto::{
-    due_index::DueIndex,
-    ids::{EntryId, LedgerId, Offset},
-};
+use geminga_metadata::{TXN_OPS_MAX, keys};
+use geminga_proto::ids::{EntryId, LedgerId, Offset};
 use geminga_runtime::boxed;
 
 use super::{View, damaged};
@@ -79,19 +76,43 @@ impl View {
         })
     }
 
-    /// Fetches the metadata of the closed ledgers that have delayed messages. Nothing reads these before they are due, and the store
-    /// may be unavailable by then (O4).
+    /// Fetches the metadata of the listed ledgers, so that they can be read while the store is unavailable (O4).
+    /// After a failure, a read tries again.
     #[boxed]
-    pub(crate) async fn locate_delayed(&self, list: &List, index: &DueIndex) {
-        let mut fetches = Vec::new();
-        for listed in
-            list.data.iter().filter(|listed| listed.offload.is_none() && listed.chapter.is_none())
-        {
-            if index.next_in_page(listed.base_offset.0).is_some_and(|at| at < listed.end().0) {
-                fetches.push(self.closed_metadata(listed.id));
+    pub(crate) async fn locate_closed(&self, list: &List) {
+        let mut missing = Vec::new();
+        for listed in &list.data {
+            let is_on_bookies =
+                listed.chapter.is_none() && listed.stage() < Some(Stage::LedgerDeleted);
+            if is_on_bookies && !self.closed.lock().contains_key(&listed.id) {
+                missing.push(keys::ledger(listed.id));
             }
         }
-        let _a_read_tries_again = join_all(fetches).await;
+        for some in missing.chunks(TXN_OPS_MAX) {
+            let Ok((_, found)) = self.resources.store.get_many(some).await else { return };
+            for found in found.iter().flatten().flat_map(LedgerMetadata::from_key_value) {
+                self.remember(found.value);
+            }
+        }
+    }
+
+    /// The same for a ledger that this owner has closed.
+    pub(super) fn locate_written(&self, list: &List, writer: &LedgerWriter) {
+        let listed = list.data.iter().rfind(|listed| listed.id == writer.id());
+        if let Some(listed) = listed.filter(|listed| listed.state == ListedState::Closed) {
+            let last = listed.counts.entries.checked_sub(1).map(EntryId);
+            let state = LedgerState::Closed { last, length: listed.counts.bytes };
+            self.remember(LedgerMetadata { state, ..writer.metadata().value });
+        }
+    }
+
+    fn remember(&self, metadata: LedgerMetadata) -> Arc<LedgerMetadata> {
+        let metadata = Arc::new(metadata);
+        match metadata.is_closed() {
+            true => self.closed.lock().insert(metadata.id, Arc::clone(&metadata)),
+            false => self.closed.lock().remove(&metadata.id),
+        };
+        metadata
     }
 
     async fn closed_metadata(
@@ -118,11 +139,7 @@ impl View {
         let Some(found) = found else { return Err(self.judge_absence(id).await) };
         let metadata =
             LedgerMetadata::from_key_value(&found).map_err(|error| damaged(id, error))?;
-        let metadata = Arc::new(metadata.value);
-        if metadata.is_closed() {
-            self.closed.lock().insert(id, Arc::clone(&metadata));
-        }
-        Ok(metadata)
+        Ok(self.remember(metadata.value))
     }
 
     /// A ledger without a record is damaged if the list still names it. Otherwise the segment's current owner deleted it more than
@@ -182,7 +199,7 @@ impl View {
         let entries = match reader.read(metadata, range, bytes).await {
             // A replicator may have moved copies since the metadata was read.
             Err(LedgerReadError::Damaged { .. } | LedgerReadError::Unavailable { .. })
-                if metadata.is_closed() && self.closed.lock().remove(&metadata.id).is_some() =>
+                if metadata.is_closed() && self.closed.lock().contains_key(&metadata.id) =>
             {
                 let again = self.fetch(metadata.id).await?;
                 reader.read(&again, range, bytes).await

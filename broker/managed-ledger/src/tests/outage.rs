@@ -49,6 +49,29 @@ async fn open_ledgers_go_on_are_probed_and_stretch_to_four_times_their_size() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_in_closed_ledgers_is_read_without_the_store() {
+    for is_taken_over in [false, true] {
+        let (world, _setter) = world().await;
+        let node = world.node_with(|config| (config.roll_bytes, config.cache_bytes) = (300, 1));
+        let mut log = node.load().await;
+        log.create_cursor(SUB, Start::Earliest).await.expect("made");
+        let mut producer = Producer::named(&log, "p", 1).await;
+        for _ in 0..40 {
+            producer.store(&log, 1).await;
+        }
+        pass(1.0).await;
+        assert!(world.list().await.data.len() > 3);
+        let next = world.node();
+        if is_taken_over {
+            node.kill();
+            log = next.load().await;
+        }
+        world.store.set_partitioned(true);
+        assert_eq!(sequences(&log).await.len(), 40, "taken over: {is_taken_over}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_that_need_a_new_ledger_are_refused_and_a_segment_with_none_open_stops() {
     let (world, setter) = world().await;
     let node = world.node();
