@@ -14,6 +14,8 @@ use super::Topic;
 use crate::errors::Refusal;
 
 const HELD_PER_FREE: u64 = 7;
+/// A tenant is small if the limit holds this many like it.
+const SMALL_TENANTS: u64 = 16;
 /// A cached topic, without its name and settings.
 const TOPIC_BYTES: u64 = 512;
 /// An entry of a topic's Kafka configs, without its text.
@@ -137,6 +139,9 @@ impl MetadataMemory {
         self.0.lock().all(brokers).map(|(name, bytes)| (name.to_string(), bytes)).collect()
     }
 
+    /// `borrowed` is the memory that open objects hold beyond their own part. Neither they nor metadata can be taken back, so a large
+    /// tenant gets that much less.
+    ///
     /// # Errors
     /// TENANT_LIMIT.
     pub(crate) fn reserve(
@@ -145,6 +150,7 @@ impl MetadataMemory {
         cost: MetadataCost,
         brokers: usize,
         bytes_max: u64,
+        borrowed: u64,
     ) -> Result<MetadataReservation, Refusal> {
         let mut charges = self.0.lock();
         let (mut own, mut others) = (cost.bytes(brokers), 0);
@@ -156,9 +162,10 @@ impl MetadataMemory {
             }
         }
         let share = bytes_max.saturating_sub(others) / (HELD_PER_FREE + 1) * HELD_PER_FREE;
+        let share = share.saturating_sub(borrowed).max(share.min(bytes_max / SMALL_TENANTS));
         if own > share {
             let message = format!(
-                "the topics, subscriptions and bindings of tenant {tenant} would exceed their {} of the broker's memory: delete unused ones, or ask a cluster admin to raise memory.limit_bytes",
+                "the topics, subscriptions and bindings of tenant {tenant} would exceed their {} of the broker's memory: delete unused ones, close unused clients, or ask a cluster admin to raise memory.limit_bytes",
                 ByteSize(share >> 10 << 10)
             );
             return Err(
@@ -187,12 +194,23 @@ mod tests {
         let (memory, cost) = (MetadataMemory::default(), MetadataCost::on_each_broker(1));
         let flood = |name: &str| -> Vec<MetadataReservation> {
             let tenant = TenantName::parse(name).expect("a name");
-            std::iter::from_fn(|| memory.reserve(&tenant, cost, 1, 512).ok()).collect()
+            std::iter::from_fn(|| memory.reserve(&tenant, cost, 1, 512, 0).ok()).collect()
         };
         let held = ["a", "b", "c", "a"].map(flood);
         assert_eq!(held.each_ref().map(Vec::len), [448, 56, 7, 0]);
         drop(held);
         assert!(memory.by_tenant(1).is_empty());
+    }
+
+    #[test]
+    fn memory_that_objects_have_borrowed_is_refused_to_large_tenants_only() {
+        let (memory, cost) = (MetadataMemory::default(), MetadataCost::on_each_broker(1));
+        let held = ["a", "b"].map(|name| {
+            let tenant = TenantName::parse(name).expect("a name");
+            std::iter::from_fn(|| memory.reserve(&tenant, cost, 1, 512, 320).ok())
+                .collect::<Vec<_>>()
+        });
+        assert_eq!(held.each_ref().map(Vec::len), [128, 32]);
     }
 
     #[test]
@@ -203,7 +221,7 @@ mod tests {
             let one = MetadataCost::of_topic(&topic, subscriptions);
             let all = (1..100_000).fold(one, |sum, _| sum.plus(one));
             MetadataMemory::default()
-                .reserve(name.namespace().tenant(), all, brokers, bytes_max)
+                .reserve(name.namespace().tenant(), all, brokers, bytes_max, 0)
                 .is_ok()
         };
         assert!(fits(1, 0, 1, 128 << 20));

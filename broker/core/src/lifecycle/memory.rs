@@ -36,8 +36,9 @@ pub(crate) fn reserve(
     cost: MetadataCost,
 ) -> Result<MetadataReservation, Refusal> {
     let bytes_max = context.config.limits.metadata_bytes_max;
-    let reserved =
-        context.metadata_cache.memory().reserve(tenant, cost, brokers(context), bytes_max);
+    let (memory, borrowed) =
+        (context.metadata_cache.memory(), context.shares.borrowed_by_objects());
+    let reserved = memory.reserve(tenant, cost, brokers(context), bytes_max, borrowed);
     if reserved.is_err() {
         context.metrics.memory.refused_metadata.inc();
     }

@@ -15,7 +15,8 @@ use geminga_broker::amqp::{
     Properties,
     codec::{BasicAck, BasicNack, ChannelOpen, Fields, Method},
 };
-use geminga_client::Record;
+use geminga_client::{Record, topic_name};
+use geminga_proto::names::TopicName;
 use tokio::{
     io::AsyncWriteExt,
     net::TcpStream,
@@ -88,11 +89,33 @@ pub(super) async fn unread_answers(load: &mut Load) {
 }
 
 pub(super) async fn leaked_objects(load: &mut Load) {
-    let (count, [channels, consumers]) = (load.scaled(20), <[Arc<AtomicUsize>; 2]>::default());
-    for queue in [QUEUE, "empty"] {
-        load.tenant.declare(queue, &[]).await;
-    }
+    load.tenant.declare(QUEUE, &[]).await;
     fill(load, 1_000, |number| Record::new(body(number, 100))).await;
+    leak(load).await;
+}
+
+/// Throttled publishers, then leaked objects, then topics until they are refused. The earlier clients stay.
+pub(super) async fn all_at_once(load: &mut Load) {
+    let client = load.tenant.client().await;
+    client.admin().create_topic(&name_of(load, 0), 1).await.expect("created");
+    throttled_publishers(load).await;
+    leak(load).await;
+    let mut topics = 1;
+    while topics < load.scaled(100)
+        && client.admin().create_topic(&name_of(load, topics), 1_000).await.is_ok()
+    {
+        topics += 1;
+    }
+    println!("{} topics of 1,000 segments were created", topics - 1);
+}
+
+fn name_of(load: &Load, number: usize) -> TopicName {
+    topic_name(&load.tenant.topic(&format!("t{number}"))).expect("a name")
+}
+
+async fn leak(load: &mut Load) {
+    let (count, [channels, consumers]) = (load.scaled(20), <[Arc<AtomicUsize>; 2]>::default());
+    load.tenant.declare("empty", &[]).await;
     for _ in 0..count {
         let (tenant, counted) = (load.tenant.clone(), Arc::clone(&channels));
         spawn(load, async move {

@@ -75,6 +75,7 @@ loads! {
     floods::unread_answers leaves Flood;
     floods::leaked_objects leaves Flood;
     floods::large_messages leaves Flood;
+    floods::all_at_once leaves Flood;
     stored::delayed_messages leaves DelayedMessages;
     stored::idle_queues leaves Queues;
     stored::backlog leaves Backlog;

@@ -98,6 +98,13 @@ impl Holder {
 }
 
 impl Shares {
+    /// The bytes that open objects hold beyond their part.
+    pub(crate) fn borrowed_by_objects(&self) -> u64 {
+        let used =
+            Part::Objects.pools().iter().map(|pool| self.common.used[*pool as usize].load(SeqCst));
+        used.sum::<u64>().saturating_sub(Part::Objects.bytes(&self.common.parts))
+    }
+
     /// Keeps the shares up to date during each alarm. Runs until it is dropped.
     pub(crate) async fn follow_alarm(self) {
         let (alarm, metrics) = (&self.common.parts.alarm, &self.common.metrics);
