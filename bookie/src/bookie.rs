@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use geminga_metadata::{LeaseKeeper, SharedStore, keys};
-use geminga_proto::ids::Incarnation;
+use geminga_proto::ids::{Incarnation, LedgerId};
 use geminga_runtime::{boxed, random::Random, watch};
 
 use crate::{
@@ -12,7 +12,9 @@ use crate::{
     gc, journal_mark,
     journal_writer::{Current, JournalWriter},
     ledger_storage::checkpointer,
-    limbo, maintenance, registration,
+    limbo, maintenance,
+    placement::disk_number,
+    registration,
     start::{self, BookieParts, StartError},
     state::BookieState,
     store_changes, unconfirmed,
@@ -197,6 +199,21 @@ impl Bookie {
 
     pub(crate) fn shared(&self) -> &Arc<BookieState> {
         &self.shared
+    }
+
+    /// The state of each disk.
+    pub(crate) fn disks(&self) -> &[Arc<BookieState>] {
+        std::slice::from_ref(&self.shared)
+    }
+
+    /// The position in [`Self::disks`] of the disk that stores a ledger (D14).
+    pub(crate) fn disk_number(&self, ledger: LedgerId) -> usize {
+        disk_number(ledger, self.disks().len())
+    }
+
+    /// The disk that stores a ledger's entries and its fence.
+    pub(crate) fn disk_of(&self, ledger: LedgerId) -> &Arc<BookieState> {
+        &self.disks()[self.disk_number(ledger)]
     }
 }
 

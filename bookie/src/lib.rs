@@ -30,6 +30,7 @@ mod hooked_disk;
 pub mod ledger_set;
 pub mod metrics;
 mod newer;
+mod placement;
 mod throttle;
 pub mod validity;
 
