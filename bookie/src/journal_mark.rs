@@ -25,7 +25,7 @@ pub(crate) async fn read(store: &SharedStore, incarnation: Incarnation) -> Resul
 /// Records the journal's current position in the store. A missed mark only makes an old copy look newer.
 pub(crate) async fn write(shared: &BookieState) -> Option<u64> {
     let group = shared.core().last.number;
-    let value = wire::JournalMark { format: 1, group }.encode_to_vec();
+    let value = wire::JournalMark { format: 1, group, extra_groups: Vec::new() }.encode_to_vec();
     let txn = Txn::new().then(Op::put(keys::journal_mark(shared.identity.incarnation), value));
     shared.store.txn(txn).await.is_ok().then_some(group)
 }
