@@ -46,31 +46,42 @@ struct Undecided {
 }
 
 impl Bookie {
-    /// ADD, see [`BookieRpc::submit`].
-    fn submit_entry(&self, request: AddRequest, reply: AddReply) {
-        let shared = self.shared();
-        if let Err(why) = meant_for(shared, request.to, request.deadline) {
-            return answer_add(shared, reply, AddAnswer::Unknown(why));
+    /// Takes verified adds under one lock, so that the journal finds them all together.
+    fn submit_entries(&self, adds: impl IntoIterator<Item = (AddRequest, AddReply)>) {
+        let (shared, now) = (self.shared(), Instant::now());
+        let mut undecided: Vec<Undecided> = Vec::new();
+        let mut core = shared.core();
+        for (request, reply) in adds {
+            if let Err(why) = meant_for(shared, request.to, request.deadline, now) {
+                answer_add(shared, reply, AddAnswer::Unknown(why));
+                continue;
+            }
+            if request.entry.id == EntryId(0) {
+                shared.store_wake.notify_one();
+            }
+            if let Some(add) = try_add(shared, &mut core, request, reply, None) {
+                undecided.push(add);
+            }
         }
-        if request.entry.id == EntryId(0) {
-            shared.store_wake.notify_one();
+        drop(core);
+        for add in undecided {
+            let Ok(permit) = Arc::clone(&shared.lookups).try_acquire_owned() else {
+                answer_add(shared, add.reply, AddAnswer::Unknown(Unknown::Busy));
+                continue;
+            };
+            let resolving = Arc::clone(shared);
+            shared.tasks.spawn("add look-up", async move {
+                let _permit = permit;
+                resolve_add(&resolving, add).await;
+            });
         }
-        let Some(add) = try_add(shared, request, reply, None) else { return };
-        let Ok(permit) = Arc::clone(&shared.lookups).try_acquire_owned() else {
-            return answer_add(shared, add.reply, AddAnswer::Unknown(Unknown::Busy));
-        };
-        let resolving = Arc::clone(shared);
-        shared.tasks.spawn("add look-up", async move {
-            let _permit = permit;
-            resolve_add(&resolving, add).await;
-        });
     }
 
     /// ADD, see [`BookieRpc::add`].
     fn add_entry(&self, request: AddRequest) -> Answer<AddAnswer> {
         let (deadline, (reply, answer)) = (request.deadline, oneshot::channel());
         match request.entry.verify() {
-            Ok(()) => self.submit_entry(request, reply.into()),
+            Ok(()) => self.submit_entries([(request, AddReply::from(reply))]),
             Err(damage) => {
                 let refused = AddAnswer::Unknown(Unknown::Refused(damage.to_string()));
                 answer_add(self.shared(), reply.into(), refused);
@@ -109,8 +120,20 @@ impl BookieRpc for Bookie {
         if request.entry.payload.trace.is_some() {
             return Some(self.add(request).map(|answer| reply.send(answer)).boxed()); // its span ends with the answer
         }
-        self.submit_entry(request, reply);
+        self.submit_entries([(request, reply)]);
         None
+    }
+
+    fn submit_all(&self, adds: &mut Vec<(AddRequest, AddReply)>) -> Vec<Answer<()>> {
+        let (mut adds, mut driven) = (adds.drain(..), Vec::new());
+        while let Some(untraced) =
+            adds.as_slice().iter().position(|(request, _)| request.entry.payload.trace.is_some())
+        {
+            self.submit_entries(adds.by_ref().take(untraced));
+            driven.extend(adds.next().and_then(|(request, reply)| self.submit(request, reply)));
+        }
+        self.submit_entries(adds);
+        driven
     }
 
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
@@ -271,15 +294,20 @@ fn admit(shared: &BookieState, to: Incarnation, deadline: Instant) -> Result<(),
     if shared.core().closed {
         return Err(Unknown::Disconnected);
     }
-    meant_for(shared, to, deadline)
+    meant_for(shared, to, deadline, Instant::now())
 }
 
 /// The part of [`admit`] that needs no lock. For an add, [`try_add`] checks whether the bookie has stopped.
-fn meant_for(shared: &BookieState, to: Incarnation, deadline: Instant) -> Result<(), Unknown> {
+fn meant_for(
+    shared: &BookieState,
+    to: Incarnation,
+    deadline: Instant,
+    now: Instant,
+) -> Result<(), Unknown> {
     if to != shared.identity.incarnation {
         return Err(Unknown::WrongIncarnation);
     }
-    if deadline <= Instant::now() {
+    if deadline <= now {
         return Err(Unknown::Timeout);
     }
     Ok(())
@@ -298,12 +326,11 @@ fn lookup(shared: &BookieState) -> Option<OwnedSemaphorePermit> {
 /// add if it needs a look-up first.
 fn try_add(
     shared: &BookieState,
+    core: &mut Core,
     request: AddRequest,
     reply: AddReply,
     known: Option<Known>,
 ) -> Option<Undecided> {
-    let mut core = shared.core();
-    let core = &mut *core;
     let entry = &request.entry;
     if core.closed || !core.queue.has_capacity(entry.encoded_len()) {
         let why = if core.closed { Unknown::Disconnected } else { Unknown::Busy };
@@ -368,7 +395,7 @@ async fn resolve_add(shared: &Arc<BookieState>, add: Undecided) {
     let mut next = Some(add);
     while let Some(Undecided { request, reply, step }) = next {
         next = match look_up_for(shared, &request, step).await {
-            Ok(known) => try_add(shared, request, reply, known),
+            Ok(known) => try_add(shared, &mut shared.core(), request, reply, known),
             Err(answer) => return answer_add(shared, reply, answer),
         };
     }

@@ -289,6 +289,11 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
         let answer = self.add(request);
         Some(Box::pin(async move { reply.send(answer.await) }))
     }
+    /// [`Self::submit`] for each of `adds`, in order. Leaves the list empty.
+    #[must_use]
+    fn submit_all(&self, adds: &mut Vec<(AddRequest, AddReply)>) -> Vec<Answer<()>> {
+        adds.drain(..).filter_map(|(request, reply)| self.submit(request, reply)).collect()
+    }
     /// WRITE_LAC: remember in memory that entries up to `lac` are acknowledged. Best effort; refused after a fence.
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()>;
     /// FENCE: no plain add to this ledger is accepted any more.
