@@ -239,7 +239,12 @@ impl Ownership {
     }
 
     async fn tell(&self, address: &str, id: SegmentId, verb: Verb) -> Result<(), Refusal> {
-        let request = SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) };
+        let request = SegmentRequest {
+            topic: id.topic.0,
+            segment: id.segment,
+            verb: Some(verb),
+            batch: Vec::new(),
+        };
         match timeout(TELL_MAX, self.inner.parts.peers.ask(address, request)).await {
             Ok(answer) => answer.map(drop),
             Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the next owner did not answer")),

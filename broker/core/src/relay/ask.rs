@@ -80,7 +80,7 @@ async fn send(context: &SharedContext, id: SegmentId, verb: Verb) -> Result<Segm
 }
 
 fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
-    SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) }
+    SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb), batch: Vec::new() }
 }
 
 /// Calls `call` with the address of the segment's owner, or with none if that is this broker. Waits through moves and recoveries.

@@ -180,7 +180,12 @@ async fn walk_there(
     to: &ToClient,
     begun: &AtomicBool,
 ) -> Result<(), Refusal> {
-    let request = SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb) };
+    let request = SegmentRequest {
+        topic: id.topic.0,
+        segment: id.segment,
+        verb: Some(verb),
+        batch: Vec::new(),
+    };
     let mut steps = context.peers.walk(address, request).await?;
     context.metrics.relayed.inc();
     loop {
