@@ -13,6 +13,7 @@ mod authority;
 mod certificate;
 mod client;
 mod server;
+mod socket;
 mod stream;
 #[cfg(test)]
 #[cfg(feature = "server")]

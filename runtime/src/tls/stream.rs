@@ -18,7 +18,9 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, client::TlsStream};
 
-use super::{Peer, ServerTls, certificate::end_of, server::Loaded, verifier::in_words};
+use super::{
+    Peer, ServerTls, certificate::end_of, server::Loaded, socket::Socket, verifier::in_words,
+};
 
 /// The first byte of TLS; HTTP and the bookies' protocol begin with letters.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -26,9 +28,12 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: u64 = 64 * 1024;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The most that a bulk connection encrypts for one write.
+const BULK_WRITE_BYTES: usize = 256 << 10;
 
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {
     fn tcp(&self) -> &TcpStream;
+    fn set_bulk(&mut self) {}
 }
 
 impl Io for TcpStream {
@@ -37,15 +42,27 @@ impl Io for TcpStream {
     }
 }
 
-impl Io for TlsStream<TcpStream> {
+impl Io for TlsStream<Socket> {
     fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
+        &self.get_ref().0.tcp
+    }
+
+    fn set_bulk(&mut self) {
+        let (socket, session) = self.get_mut();
+        socket.is_bulk = true;
+        session.set_buffer_limit(Some(BULK_WRITE_BYTES));
     }
 }
 
-impl Io for tokio_rustls::server::TlsStream<TcpStream> {
+impl Io for tokio_rustls::server::TlsStream<Socket> {
     fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
+        &self.get_ref().0.tcp
+    }
+
+    fn set_bulk(&mut self) {
+        let (socket, session) = self.get_mut();
+        socket.is_bulk = true;
+        session.set_buffer_limit(Some(BULK_WRITE_BYTES));
     }
 }
 
@@ -105,7 +122,7 @@ async fn shake(stream: TcpStream, tls: ServerTls, outcome: Handshake) -> io::Res
     if first != [HANDSHAKE_RECORD] {
         return Ok(Stream::plain(stream).0);
     }
-    let loaded = tls.in_use();
+    let (loaded, stream) = (tls.in_use(), Socket::from(stream));
     let stream =
         match TlsAcceptor::from(Arc::clone(&loaded.config)).accept(stream).into_fallible().await {
             Ok(stream) => stream,
@@ -141,7 +158,7 @@ impl Stream {
         Self(State::Open(Box::new(stream), None))
     }
 
-    pub(super) fn dialed(stream: TlsStream<TcpStream>) -> Self {
+    pub(super) fn dialed(stream: TlsStream<Socket>) -> Self {
         Self(State::Open(Box::new(stream), None))
     }
 
@@ -162,6 +179,13 @@ impl Stream {
         let ready = pin!(stream.tcp().ready(Interest::READABLE));
         let ready = ready.poll(&mut Context::from_waker(Waker::noop()));
         matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+    }
+
+    /// Lets TLS read and write in larger pieces, which take memory while bytes are under way. Call it after the handshake.
+    pub fn set_bulk(&mut self) {
+        if let State::Open(stream, _) = &mut self.0 {
+            stream.set_bulk();
+        }
     }
 
     /// Waits for the handshake.

@@ -20,6 +20,7 @@ use tokio_rustls::TlsConnector;
 use super::{
     Stream,
     certificate::{Facts, PROVIDER, VERSION_1},
+    socket::Socket,
 };
 
 #[derive(Debug)]
@@ -59,6 +60,7 @@ impl Verifier {
     ) -> io::Result<Stream> {
         let mut config = self.config(own);
         config.alpn_protocols = vec![b"h2".to_vec()];
+        let stream = Socket::from(stream);
         let connected = Box::pin(TlsConnector::from(Arc::new(config)).connect(name, stream)).await;
         connected.map(Stream::dialed).map_err(in_words)
     }
