@@ -1,5 +1,7 @@
 //! Executors for blocking disk work.
 
+mod waiting;
+
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
@@ -10,8 +12,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 
+pub use self::waiting::block_on;
+pub(crate) use self::waiting::is_in_lockstep;
 use crate::random::Random;
 
 /// Runs and answers a piece of work; false when the work panicked.
@@ -27,6 +31,7 @@ pub struct Io {
 enum Form {
     Thread(mpsc::Sender<Job>),
     Inline(Arc<Inline>),
+    Lockstep(Arc<Semaphore>),
 }
 
 #[derive(Debug, Default)]
@@ -104,6 +109,13 @@ impl Io {
         Self { form: Form::Inline(Arc::new(inline)) }
     }
 
+    /// As [`Self::threads`] in virtual time, for tests with a [`ThrottledDisk`](crate::disk::ThrottledDisk). The runtime stands
+    /// still while a closure runs, except in [`block_on`]. A panic reaches only its own caller.
+    #[must_use]
+    pub fn lockstep(threads: usize) -> Self {
+        Self { form: Form::Lockstep(Arc::new(Semaphore::new(threads))) }
+    }
+
     /// Runs `work` and returns its result. If the call is dropped, a job that was queued still runs to its end.
     ///
     /// # Panics
@@ -112,6 +124,12 @@ impl Io {
         let outcome = match &self.form {
             Form::Thread(jobs) => on_thread(jobs, work).await,
             Form::Inline(inline) => inline.run(work).await,
+            Form::Lockstep(threads) => {
+                let _thread = threads.acquire().await;
+                let (job, answer) = job_of(work);
+                waiting::in_lockstep(job).await;
+                answer.await.ok()
+            }
         };
         match outcome {
             Some(Ok(result)) => result,
@@ -134,6 +152,14 @@ async fn on_thread<T: Send + 'static>(
     jobs: &mpsc::Sender<Job>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Outcome<T> {
+    let (job, answer) = job_of(work);
+    jobs.send(job).await.ok()?;
+    answer.await.ok()
+}
+
+fn job_of<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> (Job, oneshot::Receiver<std::thread::Result<T>>) {
     let (result, answer) = oneshot::channel();
     let job: Job = Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
@@ -141,8 +167,7 @@ async fn on_thread<T: Send + 'static>(
         drop(result.send(outcome));
         sound
     });
-    jobs.send(job).await.ok()?;
-    answer.await.ok()
+    (job, answer)
 }
 
 impl Inline {

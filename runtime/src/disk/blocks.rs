@@ -6,8 +6,8 @@ use memmap2::MmapMut;
 
 /// The unit of direct writes, bytes: position, length and place in memory are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;
-/// Shorter reads go through the page cache, whose read-ahead serves them better.
-pub const DIRECT_READ_BYTES_MIN: usize = 256 << 10;
+/// Shorter reads go through the page cache, which can fetch many of them at once.
+pub const DIRECT_READ_BYTES_MIN: usize = 64 << 10;
 /// Large buffers lie in pages of this size: a device gets few long pieces then, which measured half as fast again.
 const LARGE_PAGE_BYTES: usize = 2 << 20;
 /// From this capacity on a buffer is large.

@@ -120,14 +120,20 @@ fn long_reads_see_short_and_long_writes(disk: &SharedDisk) {
     for (byte, length) in [(1, BLOCK_BYTES), (2, 20 * BLOCK_BYTES), (3, BLOCK_BYTES), (4, 100)] {
         blocks.resize(length);
         blocks.fill(byte);
-        file.write_all_at(&blocks, written.len() as u64).expect("the file grows");
+        let at = written.len() as u64;
+        let grown = if byte == 3 {
+            file.write_unsynced_at(&blocks, at)
+        } else {
+            file.write_all_at(&blocks, at)
+        };
+        grown.expect("the file grows");
         written.extend_from_slice(&blocks);
     }
     let reader = disk.open("long", OpenMode::ReadJournal).expect("it opens again");
     reader.write_all_at(&blocks, 0).expect_err("it only reads");
     for file in [&file, &reader] {
         file.prefetch(0..1 << 20);
-        let mut all = super::Buffers::default().take(super::DIRECT_READ_BYTES_MIN);
+        let mut all = super::Buffers::default().take(2 * super::DIRECT_READ_BYTES_MIN);
         let filled = file.read_at(&mut all, 0).expect("a read succeeds");
         assert!(all[..filled] == written, "every write is seen, also before a sync");
     }

@@ -15,6 +15,7 @@ mod faulty;
 mod memory;
 #[cfg(unix)]
 mod real;
+mod throttled;
 
 use std::{fmt, io, ops::Range, sync::Arc};
 
@@ -24,6 +25,7 @@ pub use faulty::{Fault, Faults, FaultyDisk};
 pub use memory::{MemoryDisk, MemoryFile};
 #[cfg(unix)]
 pub use real::RealDisk;
+pub use throttled::{DeviceCounts, DeviceLimits, ThrottledDisk};
 
 /// Whether the disk refused a call for lack of space (`StorageFull`) or of a file descriptor (`ResourceBusy`). Neither is fatal to
 /// the caller, and neither means that a file is damaged or missing.
@@ -119,6 +121,13 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// `StorageFull` (nothing is known of the range), or any I/O error.
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()>;
+    /// As [`Self::write_all_at`], for one of many writes before a sync: it is not made durable by itself in any mode.
+    ///
+    /// # Errors
+    /// As [`Self::write_all_at`].
+    fn write_unsynced_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.write_all_at(bytes, position)
+    }
     /// Makes all earlier writes of this file durable, with what is needed to read them back (fdatasync).
     ///
     /// # Errors
