@@ -1,6 +1,9 @@
 //! The lease status: whether this process's claims were confirmed recently (O3).
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
 
 use geminga_runtime::{waits::PollOnWake, watch};
 
@@ -8,33 +11,36 @@ use geminga_runtime::{waits::PollOnWake, watch};
 #[derive(Clone, Debug)]
 pub struct LeaseStatus {
     confirmed: watch::Receiver<bool>,
+    /// The same value, without the channel's lock: every batch asks for it.
+    current: Arc<AtomicBool>,
     /// Keeps the channel of [`LeaseStatus::always`] open.
     fixed: Option<Arc<watch::Sender<bool>>>,
 }
 
 /// The write side, for the task that confirms the claims. When all clones are dropped, the last value remains.
 #[derive(Clone, Debug)]
-pub struct LeaseStatusSetter(watch::Sender<bool>);
+pub struct LeaseStatusSetter(watch::Sender<bool>, Arc<AtomicBool>);
 
 impl LeaseStatus {
     /// Confirmed, for ever: for processes that claim nothing, and for an embedded store, which ends only with its process.
     #[must_use]
     pub fn always() -> Self {
         let (sender, confirmed) = watch::channel(true);
-        Self { confirmed, fixed: Some(Arc::new(sender)) }
+        Self { confirmed, current: Arc::new(AtomicBool::new(true)), fixed: Some(Arc::new(sender)) }
     }
 
     /// Confirmed until the setter says otherwise.
     #[must_use]
     pub fn new() -> (LeaseStatusSetter, Self) {
         let (sender, confirmed) = watch::channel(true);
-        (LeaseStatusSetter(sender), Self { confirmed, fixed: None })
+        let current = Arc::new(AtomicBool::new(true));
+        (LeaseStatusSetter(sender, Arc::clone(&current)), Self { confirmed, current, fixed: None })
     }
 
     /// False: the claims are provisional, and no roll, ensemble change, creation, load or takeover may be started (O3).
     #[must_use]
     pub fn confirmed(&self) -> bool {
-        *self.confirmed.borrow()
+        self.current.load(SeqCst)
     }
 
     /// False for [`Self::always`].
@@ -80,6 +86,9 @@ impl Default for LeaseStatus {
 impl LeaseStatusSetter {
     /// Sets whether the claims are confirmed.
     pub fn set(&self, confirmed: bool) {
-        self.0.send_if_modified(|now| std::mem::replace(now, confirmed) != confirmed);
+        self.0.send_if_modified(|now| {
+            self.1.store(confirmed, SeqCst);
+            std::mem::replace(now, confirmed) != confirmed
+        });
     }
 }

@@ -5,6 +5,8 @@ use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
+use parking_lot::{Mutex, MutexGuard};
+
 pub use crate::raw::CountingAllocator;
 
 /// Polls of the tasks that [`crate::tasks`] started.
@@ -13,8 +15,25 @@ pub static TASK_POLLS: Count = Count::new();
 pub static ALLOCATIONS: Count = Count::new();
 /// Payload bytes of ledger entries whose checksum was computed.
 pub static CHECKSUMMED_BYTES: Count = Count::new();
+/// Acquisitions of a [`GlobalMutex`].
+pub static GLOBAL_LOCKS: Count = Count::new();
 
 const SHARDS: usize = 64;
+
+/// A lock that the publishers of all segments share. It is counted, so that a test can show that no batch takes it.
+#[derive(Debug, Default)]
+pub struct GlobalMutex<T>(Mutex<T>);
+
+impl<T> GlobalMutex<T> {
+    pub const fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        GLOBAL_LOCKS.add(1);
+        self.0.lock()
+    }
+}
 
 /// A counter in which threads seldom share a cache line.
 #[derive(Debug)]

@@ -1,7 +1,13 @@
 //! Declares each metric once: see [`metrics!`](crate::metrics!).
 
 #[cfg(feature = "server")]
+mod durations;
+
+#[cfg(feature = "server")]
 use prometheus_client::metrics::gauge::Gauge;
+
+#[cfg(feature = "server")]
+pub use self::durations::DurationHistogram;
 
 /// Declares a struct of metrics, with `register` and `Default`. Clones count together. The crate must depend on `prometheus-client`.
 ///

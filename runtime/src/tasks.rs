@@ -8,6 +8,8 @@
 //! Cancel, shutdown and abort propagate from an owner to its children, but never from a child to another owner. The failure of a
 //! critical task is reported to its owner and to all owners above.
 
+mod turns;
+
 use std::{
     any::Any,
     collections::BTreeMap,

@@ -9,7 +9,7 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-use crate::counts::{ALLOCATIONS, CHECKSUMMED_BYTES, TASK_POLLS};
+use crate::counts::{ALLOCATIONS, CHECKSUMMED_BYTES, GLOBAL_LOCKS, TASK_POLLS};
 
 /// Process metrics from `/proc`, under the standard Prometheus names.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -75,6 +75,11 @@ impl Collector for OfProcess {
                 "geminga_process_checksummed_bytes",
                 "Bytes of entries checksummed",
                 &CHECKSUMMED_BYTES,
+            ),
+            (
+                "geminga_process_global_locks",
+                "Acquisitions of the locks that all publishers share",
+                &GLOBAL_LOCKS,
             ),
             ("geminga_process_task_polls", "Polls of asynchronous tasks", &TASK_POLLS),
         ] {
