@@ -6,6 +6,7 @@
 //! - [`limits`]: how many files the process may open.
 //! - [`tasks`]: every task has an owner that cancels it, waits for it and learns of its failure.
 //! - [`waits`]: timers and rare events that cost a busy loop next to nothing.
+//! - [`group`] and [`corked`]: a connection's streams share one task, and their frames one write.
 //! - [`backoff`]: growing pauses between attempts.
 //! - [`watch`]: a value whose changes wake tasks in a fixed order.
 //! - [`budget`]: a byte budget, taken when work is accepted and released when it completes.
@@ -21,8 +22,10 @@
 pub mod backoff;
 pub mod budget;
 pub mod clock;
+pub mod corked;
 pub mod counts;
 pub mod disk;
+pub mod group;
 pub mod io;
 #[cfg(unix)]
 pub mod limits;

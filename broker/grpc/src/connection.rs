@@ -11,7 +11,12 @@ use std::{
 
 use futures::{FutureExt, future::select};
 use geminga_core::{Socket, config::Limits};
-use geminga_runtime::{tasks::Tasks, waits::PollOnWake};
+use geminga_runtime::{
+    corked::Corked,
+    group::{Group, GroupHandle},
+    tasks::Tasks,
+    waits::PollOnWake,
+};
 use hyper::{rt::Executor, service::service_fn};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -24,8 +29,6 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     calls::{BatchCall, Calls},
     charged::{ChargedAnswer, Progress},
-    corked::Corked,
-    group::{Group, GroupHandle},
     timer::AlarmTimer,
 };
 

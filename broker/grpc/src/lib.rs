@@ -11,8 +11,6 @@ mod calls;
 mod charged;
 mod codec;
 mod connection;
-mod corked;
-mod group;
 mod server;
 mod services;
 mod timer;

@@ -7,9 +7,10 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use geminga_runtime::pieces::COPIED_BELOW_BYTES;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::pieces::COPIED_BELOW_BYTES;
 
 /// The most that is gathered before it is written.
 const GATHERED_BYTES_MAX: usize = 32 * 1024;
@@ -18,7 +19,7 @@ const SLICES_MAX: usize = 20;
 
 /// A socket that ignores flushes: its owner calls [`Self::poll_uncork`] after each poll of the code that writes. Clones are handles
 /// to the same socket.
-pub(crate) struct Corked<S>(Arc<Mutex<State<S>>>);
+pub struct Corked<S>(Arc<Mutex<State<S>>>);
 
 struct State<S> {
     socket: S,
@@ -33,12 +34,18 @@ impl<S> Clone for Corked<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Corked<S> {
-    pub(crate) fn new(socket: S) -> Self {
+    pub fn new(socket: S) -> Self {
         Self(Arc::new(Mutex::new(State { socket, gathered: Vec::new(), needs_flush: false })))
     }
 
+    /// Whether anything was written since [`Self::poll_uncork`] last succeeded.
+    #[must_use]
+    pub fn needs_uncork(&self) -> bool {
+        self.0.lock().needs_flush
+    }
+
     /// Writes and flushes all that was gathered.
-    pub(crate) fn poll_uncork(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub fn poll_uncork(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let state = &mut *self.0.lock();
         while !state.gathered.is_empty() {
             let written = ready!(Pin::new(&mut state.socket).poll_write(context, &state.gathered))?;
@@ -121,7 +128,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
+    use std::{pin::pin, task::Waker};
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
@@ -133,7 +141,7 @@ mod tests {
             let mut corked = Corked::new(near);
             corked.write_all(b"first").await.expect("written");
             corked.flush().await.expect("flushed");
-            assert!(far.read_u8().now_or_never().is_none());
+            assert!(pin!(far.read_u8()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
             let lengths = [3, 70_000, 9].into_iter().chain([4_000; 20]).chain([5_000, 1]);
             let parts: Vec<_> = lengths.zip(1u8..).map(|(length, n)| vec![n; length]).collect();
             let write = async {

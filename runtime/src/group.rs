@@ -7,9 +7,11 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures::future::BoxFuture;
-use geminga_runtime::waits::{SourceWaker, WakeQueue};
 use parking_lot::Mutex;
+
+use crate::waits::{SourceWaker, WakeQueue};
+
+type Boxed = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Polls of members in one poll of the task. Then other tasks get their turn.
 const POLLS_MAX: usize = 128;
@@ -19,39 +21,39 @@ const LEADER: usize = 0;
 /// Polls its members in the order in which they were woken. It ends with its first member, and drops the others then. A member that
 /// panics ends alone.
 #[derive(Default)]
-pub(crate) struct Group {
+pub struct Group {
     members: Vec<Option<Member>>,
     free: Vec<usize>,
     woken: WakeQueue<usize>,
     added: GroupHandle,
 }
 
-/// Lets the first member add others.
+/// Adds members to a group that runs.
 #[derive(Clone, Default)]
-pub(crate) struct GroupHandle(Arc<Mutex<Vec<BoxFuture<'static, ()>>>>);
+pub struct GroupHandle(Arc<Mutex<Vec<Boxed>>>);
 
 struct Member {
-    future: BoxFuture<'static, ()>,
+    future: Boxed,
     source: SourceWaker<usize>,
 }
 
 impl GroupHandle {
-    /// Only to be called while the first member is polled: it does not wake the task.
-    pub(crate) fn add(&self, future: BoxFuture<'static, ()>) {
+    /// The future starts when a poll of the first member returns. This does not wake that member.
+    pub fn add(&self, future: Boxed) {
         self.0.lock().push(future);
     }
 
-    fn take(&self) -> Vec<BoxFuture<'static, ()>> {
+    fn take(&self) -> Vec<Boxed> {
         std::mem::take(&mut *self.0.lock())
     }
 }
 
 impl Group {
-    pub(crate) fn handle(&self) -> GroupHandle {
+    pub fn handle(&self) -> GroupHandle {
         self.added.clone()
     }
 
-    pub(crate) fn add(&mut self, future: BoxFuture<'static, ()>) {
+    pub fn add(&mut self, future: Boxed) {
         let index = self.free.pop().unwrap_or_else(|| {
             self.members.push(None);
             self.members.len() - 1
@@ -108,12 +110,12 @@ mod tests {
         task::Waker,
     };
 
-    use futures::{FutureExt, channel::oneshot};
+    use tokio::sync::oneshot;
 
     use super::*;
 
     fn poll(group: &mut Group) -> Poll<()> {
-        group.poll_unpin(&mut Context::from_waker(Waker::noop()))
+        Pin::new(group).poll(&mut Context::from_waker(Waker::noop()))
     }
 
     #[test]
@@ -136,7 +138,7 @@ mod tests {
     fn a_member_that_never_rests_holds_up_neither_the_others_nor_the_thread() {
         let (mut group, (end, ended)) = (Group::default(), oneshot::channel::<()>());
         let (held, mut dropped) = oneshot::channel::<()>();
-        group.add(Box::pin(ended.map(drop)));
+        group.add(Box::pin(async { ended.await.unwrap_or_default() }));
         group.add(Box::pin(poll_fn(move |context| {
             let _held = &held;
             context.waker().wake_by_ref();
@@ -146,6 +148,10 @@ mod tests {
         drop(end);
         assert!(poll(&mut group).is_ready());
         drop(group);
-        assert!(dropped.try_recv().is_err(), "the others end with the first");
+        assert_eq!(
+            dropped.try_recv(),
+            Err(oneshot::error::TryRecvError::Closed),
+            "the others end with the first"
+        );
     }
 }
