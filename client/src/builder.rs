@@ -21,6 +21,7 @@ use crate::{
     producer::ProducerBuilder,
     record::StoredRecord,
     schemas::Schemas,
+    stream_tasks::StreamTasks,
     table::TableBuilder,
     transaction::{HeldEpochs, TransactionBuilder},
 };
@@ -39,6 +40,7 @@ struct ClientState {
     open_timeout: Duration,
     heartbeat: Interval,
     tasks: Tasks,
+    streams: StreamTasks,
     held_epochs: HeldEpochs,
 }
 
@@ -60,6 +62,15 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
+    /// Starts a segment's stream, which ends with [`Self::tasks`].
+    pub(crate) fn spawn_stream(
+        &self,
+        name: &'static str,
+        stream: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.client.0.streams.spawn(&self.tasks, name, Box::pin(stream));
+    }
+
     pub(crate) fn held_epochs(&self) -> &HeldEpochs {
         &self.client.0.held_epochs
     }
@@ -399,8 +410,15 @@ impl ClientBuilder {
         }
         let Self { open_timeout, heartbeat, .. } = self;
         let (tasks, held_epochs) = (Tasks::new("client"), HeldEpochs::default());
-        let state =
-            ClientState { connections, random, open_timeout, heartbeat, tasks, held_epochs };
+        let state = ClientState {
+            connections,
+            random,
+            open_timeout,
+            heartbeat,
+            tasks,
+            streams: StreamTasks::default(),
+            held_epochs,
+        };
         Ok(Client(Arc::new(state)))
     }
 }

@@ -45,6 +45,7 @@ use crate::{
     contact::{Contact, ObservedChannel, ObservedWire},
     credentials::{Bearer, Credentials},
     dial::{CONNECT_TIMEOUT, Dialer, where_servers_are},
+    driver::Driver,
     error::{Error, innermost},
     failover::{self, PING_AFTER},
     framing::{self, Encode, Replies},
@@ -198,6 +199,7 @@ impl WeakConnections {
     fn dial(
         &self,
         contact: &Arc<Contact>,
+        driver: Driver,
     ) -> BoxFuture<'static, io::Result<TokioIo<ObservedWire>>> {
         let (pool, contact) = (self.clone(), Arc::clone(contact));
         Box::pin(async move {
@@ -207,7 +209,7 @@ impl WeakConnections {
                 (pool.verified_owners(), failover::lost(Arc::clone(&contact), pool).boxed())
             };
             let wire = contact.dialer().dial(owners).await?;
-            Ok(TokioIo::new(ObservedWire::new(wire, contact, lost)))
+            Ok(TokioIo::new(ObservedWire::new(wire, &driver, contact, lost)))
         })
     }
 }
@@ -255,18 +257,23 @@ impl Connections {
             To::Owner(address) => self.0.dialer.owner(address.clone()),
         };
         let contact = Contact::new(dialer, slack);
-        let connector = self.connector(&contact);
-        self.share(endpoint(contact.dialer()).connect_with_connector_lazy(connector), contact)
+        let driver = Driver::start();
+        let connector = self.connector(&contact, driver.clone());
+        self.share(
+            endpoint(contact.dialer(), driver).connect_with_connector_lazy(connector),
+            contact,
+        )
     }
 
     fn connector(
         &self,
         contact: &Arc<Contact>,
+        driver: Driver,
     ) -> impl Service<Uri, Response = TokioIo<ObservedWire>, Error = io::Error, Future: Send>
     + Send
     + use<> {
         let (pool, contact) = (WeakConnections(Arc::downgrade(&self.0)), Arc::clone(contact));
-        service_fn(move |_: Uri| pool.dial(&contact))
+        service_fn(move |_: Uri| pool.dial(&contact, driver.clone()))
     }
 
     fn share(&self, channel: transport::Channel, contact: Arc<Contact>) -> Pooled {
@@ -399,8 +406,9 @@ impl Connections {
         let dialer = &self.0.dialer;
         loop {
             let contact = Contact::new(dialer.clone(), 1);
-            let endpoint = endpoint(dialer);
-            let connect = endpoint.connect_with_connector(self.connector(&contact));
+            let driver = Driver::start();
+            let endpoint = endpoint(dialer, driver.clone());
+            let connect = endpoint.connect_with_connector(self.connector(&contact, driver));
             let words = match timeout_at(deadline, connect).await {
                 Ok(Ok(channel)) => {
                     let first = || vec![self.share(channel, contact)];
@@ -530,12 +538,13 @@ impl Connections {
     }
 }
 
-fn endpoint(dialer: &Dialer) -> Endpoint {
+fn endpoint(dialer: &Dialer, driver: Driver) -> Endpoint {
     // The dialer has the addresses and does TLS; at an address with https tonic would begin its own.
     Endpoint::from_static("http://dialer")
         .origin(dialer.url().parse().expect("the address was parsed"))
         .user_agent(concat!("geminga-rust/", env!("CARGO_PKG_VERSION")))
         .expect("it is printable ASCII")
+        .executor(driver)
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(if dialer.is_owner() { KEEPALIVE } else { PING_AFTER })
         .keep_alive_timeout(KEEPALIVE)

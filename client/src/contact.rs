@@ -26,6 +26,7 @@ use tower::Service;
 use crate::{
     address::Address,
     dial::{Dialer, Wire},
+    driver::{Driver, Gathering},
     error::Error,
     failover::Slack,
 };
@@ -202,16 +203,23 @@ impl http_body::Body for ObservedBody {
 
 /// A connection that records its reads in its contact, and that fails once `lost` resolves.
 pub(crate) struct ObservedWire {
-    wire: Wire,
+    wire: Gathering<Wire>,
+    server: Address,
     contact: Arc<Contact>,
     /// None after it has resolved.
     lost: Option<BoxFuture<'static, ()>>,
 }
 
 impl ObservedWire {
-    pub(crate) fn new(wire: Wire, contact: Arc<Contact>, lost: BoxFuture<'static, ()>) -> Self {
-        *contact.server.lock() = Some(wire.server().clone());
-        Self { wire, contact, lost: Some(lost) }
+    pub(crate) fn new(
+        wire: Wire,
+        driver: &Driver,
+        contact: Arc<Contact>,
+        lost: BoxFuture<'static, ()>,
+    ) -> Self {
+        let server = wire.server().clone();
+        *contact.server.lock() = Some(server.clone());
+        Self { wire: driver.gather(wire), server, contact, lost: Some(lost) }
     }
 
     /// Runs `lost` whenever the connection waits. Writes do it too, because HTTP/2 stops reading while it cannot write a ping.
@@ -227,7 +235,7 @@ impl ObservedWire {
             ready!(lost.as_mut().poll(context));
         }
         self.lost = None;
-        let words = format!("{} is silent, and another server answers", self.wire.server());
+        let words = format!("{} is silent, and another server answers", self.server);
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, words)))
     }
 }

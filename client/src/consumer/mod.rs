@@ -446,7 +446,7 @@ impl Sources {
             Arc::clone(&handover),
             ready,
         );
-        self.parts.tasks.spawn("consumer segment", stream.run());
+        self.parts.spawn_stream("consumer segment", stream.run());
         let admission = match settings.target {
             Target::Subscription { processing_time_max, .. } => {
                 Some(Admission::new(processing_time_max))

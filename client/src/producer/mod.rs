@@ -39,7 +39,6 @@ use geminga_proto::{
 };
 use geminga_runtime::{
     budget::ByteBudget,
-    tasks::Tasks,
     telemetry::{MessageSpan, SpanKind, TraceContext},
 };
 use parking_lot::Mutex;
@@ -668,13 +667,9 @@ impl Producer {
             settings,
             Arc::clone(&lane),
         );
-        self.tasks().spawn("producer segment", stream.run());
+        self.0.parts.spawn_stream("producer segment", stream.run());
         lanes.streams.insert(segment, Arc::clone(&lane));
         lane
-    }
-
-    fn tasks(&self) -> &Tasks {
-        &self.0.parts.tasks
     }
 
     /// Adds the message to a trace, and begins its send span if this process exports spans.
