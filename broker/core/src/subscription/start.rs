@@ -75,7 +75,7 @@ fn start(
     let key = (segment.id().topic, subscription.name.clone());
     shared.metadata_cache.has_settings_of(key, subscription.revision);
     let (dispatchers, id) = (segment.dispatchers().clone(), subscription.id);
-    shared.streams.spawn("dispatcher", async move {
+    shared.streams.spawn_in_turns("dispatcher", async move {
         dispatcher.run(commands, |commands| dispatchers.leave(id, commands)).await;
     });
     Ok(())

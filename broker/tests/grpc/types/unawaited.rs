@@ -1,4 +1,4 @@
-//! Accepts that no caller waits for. The time limit is an hour unless a test is about it, so only the rule under test can flush.
+//! Accepts that no caller waits for. The time limit is a year unless a test is about it, so only the rule under test can flush.
 
 use geminga_proto::{
     admin::v1::{DrainBrokerRequest, SetPoliciesRequest},
@@ -14,7 +14,7 @@ const KINDS: [SubscriptionType; 4] = [
     SubscriptionType::Shared,
     SubscriptionType::KeyShared,
 ];
-const HOUR: Duration = Duration::from_secs(3_600);
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 async fn holding_for(time: Duration) -> (Cluster, Client) {
     let cluster = Cluster::start_with(|config| config.limits.accept_hold_max = time).await;
@@ -63,7 +63,7 @@ fn cursor_entries(cluster: &Cluster) -> u64 {
 #[tokio::test]
 async fn ten_messages_with_unawaited_accepts_add_at_most_two_entries_to_their_own() {
     for kind in KINDS {
-        let (cluster, client) = holding_for(HOUR).await;
+        let (cluster, client) = holding_for(YEAR).await;
         let mut consumer = consumer(&client, "one", &settings(kind)).await;
         hold(&client, &mut consumer, 0..1).await;
         consumer.send(Frame::Flush(Flush {})).await;
@@ -88,7 +88,7 @@ async fn a_held_accept_is_written_when_its_time_is_over() {
 
 #[tokio::test]
 async fn an_awaited_or_refused_settle_is_answered_at_once_and_after_the_held_ones() {
-    let (_cluster, client) = holding_for(HOUR).await;
+    let (_cluster, client) = holding_for(YEAR).await;
     let mut consumer = consumer(&client, "one", &settings(SubscriptionType::Exclusive)).await;
     hold(&client, &mut consumer, 0..2).await;
     consumer
@@ -107,7 +107,7 @@ async fn an_awaited_or_refused_settle_is_answered_at_once_and_after_the_held_one
 #[tokio::test]
 async fn held_accepts_never_reach_the_limit_of_settles_in_flight() {
     let cluster = Cluster::start_with(|config| {
-        (config.limits.accept_hold_max, config.limits.settles_in_flight_max) = (HOUR, 8);
+        (config.limits.accept_hold_max, config.limits.settles_in_flight_max) = (YEAR, 8);
     })
     .await;
     let client = cluster.client().await;
@@ -119,7 +119,7 @@ async fn held_accepts_never_reach_the_limit_of_settles_in_flight() {
 
 #[tokio::test]
 async fn held_accepts_count_when_their_consumer_leaves_or_is_lost() {
-    let (cluster, client) = holding_for(HOUR).await;
+    let (cluster, client) = holding_for(YEAR).await;
     let shared = settings(SubscriptionType::Shared);
     let mut leaving = consumer(&client, "one", &shared).await;
     hold(&client, &mut leaving, 0..2).await;
@@ -135,7 +135,7 @@ async fn held_accepts_count_when_their_consumer_leaves_or_is_lost() {
 #[tokio::test]
 async fn a_broker_that_stops_writes_and_confirms_held_accepts() {
     for kind in [SubscriptionType::Exclusive, SubscriptionType::Shared] {
-        let (mut cluster, client) = holding_for(HOUR).await;
+        let (mut cluster, client) = holding_for(YEAR).await;
         let mut consumer = consumer(&client, "one", &settings(kind)).await;
         hold(&client, &mut consumer, 0..2).await;
         let stopped = cluster.broker.take().expect("it runs").shutdown(TIMEOUT);
@@ -146,7 +146,7 @@ async fn a_broker_that_stops_writes_and_confirms_held_accepts() {
 
 #[tokio::test]
 async fn a_move_writes_held_accepts_before_the_next_owner_serves() {
-    let pair = Pair::start(|config| config.limits.accept_hold_max = HOUR).await;
+    let pair = Pair::start(|config| config.limits.accept_hold_max = YEAR).await;
     let mut client = pair.cluster.client().await;
     client.topic(TOPIC, 1).await;
     let id = client.placed(TOPIC).await.remove(0);
@@ -166,7 +166,7 @@ async fn a_move_writes_held_accepts_before_the_next_owner_serves() {
 
 #[tokio::test]
 async fn no_accept_is_held_while_the_backlog_is_near_its_quota() {
-    let (_cluster, client) = holding_for(HOUR).await;
+    let (_cluster, client) = holding_for(YEAR).await;
     let mut consumer = consumer(&client, "one", &settings(SubscriptionType::Exclusive)).await;
     hold(&client, &mut consumer, 0..2).await;
     let policies = Some(Policies { backlog_quota_bytes: Some(16), ..Policies::default() });
@@ -200,7 +200,7 @@ async fn accepts_are_taken_while_the_consumer_reads_nothing() {
 
 #[tokio::test]
 async fn an_accept_that_arrives_together_with_the_end_of_its_connection_counts() {
-    let (cluster, client) = holding_for(HOUR).await;
+    let (cluster, client) = holding_for(YEAR).await;
     let (frames, outbound) = futures::channel::mpsc::unbounded();
     let send = |frame| frames.unbounded_send(ConsumeFrame { frame: Some(frame) }).expect("open");
     send(Frame::Open(open("one", &settings(SubscriptionType::Shared))));

@@ -173,6 +173,8 @@ pub(super) struct Dispatcher {
     acks_ended: Option<u64>,
     /// The time at which the records that the core holds back are written.
     flush_at: Option<Instant>,
+    /// A random shift of those times.
+    flush_shift_ms: u64,
     reads: InFlight<ReadDone>,
     dead_letters: DeadLetters,
     /// The copies of dead letters that are being stored.
@@ -259,6 +261,7 @@ impl Dispatcher {
             joins: InFlight::new(inbox.source(Source::Joins)),
             acks_ended: None,
             flush_at: None,
+            flush_shift_ms: shared.random.below(1 << 48),
             reads: InFlight::new(inbox.source(Source::Reads)),
             copies: InFlight::new(inbox.source(Source::Copies)),
             inbox,
