@@ -1,11 +1,14 @@
 //! The limits on a standalone's work that docs/internals/profiles.md states, as far as they need no valgrind.
 
+use futures::{StreamExt, future::join_all};
+use geminga_client::{Client, Message, Start, topic_name};
 use geminga_rocketmq::{SERVICE_NAME, pb};
+use tokio::time::timeout;
 use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 use crate::{
-    harness::Standalone,
+    harness::{Standalone, TIMEOUT},
     work::{ALLOCATIONS, ENTRIES, POLLS, SmallTopics, VALUE_BYTES, metric, peak_megabytes},
 };
 
@@ -25,6 +28,36 @@ async fn a_small_message_takes_12_task_polls_30_allocations_and_little_more_than
     println!("{counts}");
     assert!(polls > 0.0 && allocations > 0.0 && entries > 0.0, "nothing is counted: {counts}");
     assert!(polls <= 12.0 && allocations <= 30.0 && entries <= 1.2, "{counts}");
+}
+
+#[tokio::test]
+async fn messages_that_are_sent_to_many_topics_together_take_2_task_polls_each() {
+    const TOPICS: u32 = 40;
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    let client = Client::builder().server(&server.server).build().await.expect("it connects");
+    let mut topics = Vec::new();
+    for topic in (0..TOPICS).map(|number| format!("t-{number}")) {
+        let name = topic_name(&topic).expect("a name");
+        client.admin().create_topic(&name, 1).await.expect("created");
+        let producer = client.producer(&topic).build().await.expect("a producer");
+        let consumer = client.consumer(&topic, "worker").start(Start::Earliest).build().await;
+        topics.push((producer, consumer.expect("a consumer")));
+    }
+    // The best round counts, because a thread that loses its core ends its turn early.
+    let mut least = f64::MAX;
+    for _ in 0..20 {
+        let before = metric(&server.metrics(), POLLS);
+        let round = join_all(topics.iter_mut().map(|(producer, consumer)| async move {
+            let receipt = producer.send(Message::new(vec![7; VALUE_BYTES])).await.expect("queued");
+            receipt.await.expect("stored");
+            drop(consumer.next().await.expect("a message").expect("no error").accept());
+        }));
+        timeout(TIMEOUT, round).await.expect("in time");
+        least = least.min((metric(&server.metrics(), POLLS) - before) / f64::from(TOPICS));
+    }
+    println!("{least:.2} polls");
+    assert!(least > 0.0 && least <= 2.0, "{least:.2} polls");
 }
 
 #[tokio::test]

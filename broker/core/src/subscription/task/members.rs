@@ -1,12 +1,13 @@
 //! The streams of consumers.
 
-use std::task::Poll;
+use std::{pin::pin, task::Poll};
 
 use futures::{StreamExt, future::BoxFuture};
 use geminga_proto::{
     reason::Reason,
     v1::{ConsumeFrame, ConsumeOpened, ConsumeReply, GoAway, Home, Roam, consume_reply::Reply},
 };
+use tokio::task::coop::unconstrained;
 
 use super::{
     super::consumers::ConsumerStream,
@@ -77,8 +78,9 @@ impl Member {
         let listens =
             !self.is_paused && !matches!(self.ending, Some(Ending::TimeOver | Ending::Moved));
         let frames = self.frames.as_mut().filter(|_| listens);
+        // Other dispatchers may have used up the task's budget, and a client's last frames are read only once.
         let frame = self.frames_waker.poll(|context| {
-            frames.map_or(Poll::Pending, |frames| frames.poll_next_unpin(context))
+            frames.map_or(Poll::Pending, |frames| pin!(unconstrained(frames.next())).poll(context))
         })?;
         if !matches!(frame, Some(Ok(_))) {
             self.frames = None;

@@ -30,9 +30,7 @@ impl Dispatcher {
         let due = || self.now + until_flush(self.passed_ms + self.flush_shift_ms, hold_max);
         if !self.core.is_holding() {
             self.flush_at = None;
-        } else if *self.flush_at.get_or_insert_with(due) <= self.now
-            || self.nears_quota()
-        {
+        } else if *self.flush_at.get_or_insert_with(due) <= self.now || self.nears_quota() {
             self.flush();
         }
     }
