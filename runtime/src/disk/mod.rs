@@ -43,6 +43,7 @@ pub enum OpenMode {
     ReadWrite,
     /// Reads and writes; it must not exist if it is `new`, else it must. Whole blocks out of a [`BlockBuffer`] go past the page
     /// cache, and are durable when the write returns, where the file system can do that: `sync` then has nothing left to do.
+    /// Short writes may add up to 256 KiB of zeroes to the end of the file, so only one handle may write at a time.
     Journal {
         /// Created by this call.
         new: bool,
