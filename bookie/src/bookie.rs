@@ -2,7 +2,8 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use geminga_metadata::{LeaseKeeper, SharedStore, keys};
+use futures::future::join_all;
+use geminga_metadata::{LeaseKeeper, keys};
 use geminga_proto::ids::{Incarnation, LedgerId};
 use geminga_runtime::{boxed, random::Random, watch};
 
@@ -10,13 +11,13 @@ use crate::{
     cookie,
     disk_guard::{self, DiskGuard},
     gc, journal_mark,
-    journal_writer::{Current, JournalWriter},
+    journal_writer::JournalWriter,
     ledger_storage::checkpointer,
     limbo, maintenance,
     placement::disk_number,
     registration,
-    start::{self, BookieParts, StartError},
-    state::BookieState,
+    start::{self, BookieParts, StartError, Started},
+    state::{BookieState, Disks},
     store_changes, unconfirmed,
 };
 
@@ -29,7 +30,7 @@ pub const MAINTENANCE_THREADS: usize = 2;
 /// [`BookieRpc`](geminga_ledger::bookie_rpc::BookieRpc). Dropping handles does not stop it.
 #[derive(Clone, Debug)]
 pub struct Bookie {
-    shared: Arc<BookieState>,
+    disks: Disks,
     keeper: LeaseKeeper,
 }
 
@@ -41,42 +42,36 @@ impl Bookie {
     ///
     /// # Errors
     /// [`StartError`]. The bookie has then served no request.
-    #[boxed]
     pub async fn start(parts: BookieParts) -> Result<Self, StartError> {
-        let (store, random) = (parts.store.clone(), parts.random.clone());
-        let started = start::start(parts).await?;
-        let shared = started.shared;
-        match Self::serve(
-            &shared,
-            started.current,
-            started.next,
-            started.checkpoint_first,
-            &store,
-            &random,
-        )
-        .await
-        {
-            Ok(keeper) => {
-                let cluster = &started.cluster.id;
-                let incarnation = shared.identity.incarnation.0;
-                tracing::info!(bookie_id = shared.config.id, incarnation, cluster, "bookie serves");
-                Ok(Self { shared, keeper })
-            }
-            Err(error) => {
-                shared.end(None);
-                Err(error)
-            }
-        }
+        Self::start_on_disks(vec![parts]).await
     }
 
-    async fn serve(
-        shared: &Arc<BookieState>,
-        current: Option<Current>,
-        next: u64,
-        checkpoint_first: bool,
-        store: &SharedStore,
-        random: &Random,
-    ) -> Result<LeaseKeeper, StartError> {
+    /// As [`Self::start`], for a bookie with a journal on each of several disks (D14). Each disk has its own threads, budgets and
+    /// metrics. The store, the clock and the other settings must be the same for all.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    ///
+    /// # Panics
+    /// Without a disk.
+    #[boxed]
+    pub async fn start_on_disks(parts: Vec<BookieParts>) -> Result<Self, StartError> {
+        let random = parts[0].random.clone();
+        let started = start::start(parts).await?;
+        let cluster = started[0].cluster.id.clone();
+        let disks: Disks = started.iter().map(|disk| Arc::clone(&disk.shared)).collect();
+        let served = Self::serve(&disks, started, &random).await;
+        let keeper = served.inspect_err(|_| disks[0].end(None))?;
+        let (bookie_id, incarnation) =
+            (disks[0].config.id.as_str(), disks[0].identity.incarnation.0);
+        tracing::info!(bookie_id, incarnation, cluster, disks = disks.len(), "bookie serves");
+        Ok(Self { disks, keeper })
+    }
+
+    /// Starts the tasks of one disk.
+    async fn serve_disk(started: Started) -> io::Result<()> {
+        let Started { shared, current, next, checkpoint_first, .. } = started;
+        let shared = &shared;
         if checkpoint_first {
             checkpointer::run_once(shared).await?;
         }
@@ -89,8 +84,20 @@ impl Bookie {
         critical(shared, "store revision", gc::follow_revision(Arc::clone(shared)));
         critical(shared, "store changes", store_changes::run(Arc::clone(shared)));
         critical(shared, "unconfirmed ledgers", unconfirmed::run(Arc::clone(shared)));
-        critical(shared, "limbo", limbo::run(Arc::clone(shared)));
         critical(shared, "maintenance", maintenance::run(Arc::clone(shared)));
+        Ok(())
+    }
+
+    async fn serve(
+        disks: &Disks,
+        started: Vec<Started>,
+        random: &Random,
+    ) -> Result<LeaseKeeper, StartError> {
+        for disk in started {
+            Self::serve_disk(disk).await?;
+        }
+        let (shared, store) = (&disks[0], &disks[0].store);
+        critical(shared, "limbo", limbo::run(Arc::clone(shared)));
         let found = cookie::read_store(store, &shared.config.id).await?;
         let Some(found) = found else {
             return Err(cookie::absent(store, &shared.config.id).await?.into());
@@ -100,14 +107,14 @@ impl Bookie {
         keeper.watch_registration(keys::available(&shared.config.id), &shared.tasks);
         let (registered, mut is_registered) = watch::channel(false);
         let run = registration::run(
-            Arc::clone(shared),
+            Arc::clone(disks),
             keeper.clone(),
             random.uuid(),
             found.revision,
             registered,
         );
         critical(shared, "registration", run);
-        critical(shared, "journal mark", journal_mark::run(Arc::clone(shared)));
+        critical(shared, "journal mark", journal_mark::run(Arc::clone(disks)));
         let wait = is_registered.wait_for(|registered| *registered);
         match tokio::time::timeout(shared.config.start_timeout, wait).await {
             Ok(Ok(_)) => Ok(keeper),
@@ -120,13 +127,13 @@ impl Bookie {
     /// The bookie's incarnation. Every request must be addressed to it.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
-        self.shared.identity.incarnation
+        self.disks[0].identity.incarnation
     }
 
     /// Resolves with the cause once the bookie has stopped by itself: after a failed write or sync (D3), a revoked cookie (D7), or
     /// a decommission, which [`Self::is_decommissioned`] reports. Stays pending forever after `stop` or `kill`. Cancel-safe.
     pub fn failed(&self) -> impl Future<Output = String> + Send + 'static {
-        let mut failure = self.shared.failure.subscribe();
+        let mut failure = self.disks[0].common.failure.subscribe();
         async move {
             match failure.wait_for(Option::is_some).await.ok().and_then(|seen| seen.clone()) {
                 Some(cause) => cause,
@@ -138,23 +145,25 @@ impl Bookie {
     /// Stops cleanly: accepts no new requests, answers the accepted ones, deregisters, and writes a checkpoint. Waits at most half
     /// a minute, and leaves unfinished work to the next start's replay.
     pub async fn stop(&self) {
-        let shared = &self.shared;
-        shared.core().closed = true;
-        let _flushed = shared.seal().await;
+        self.disks.iter().for_each(|disk| disk.core().closed = true);
+        let seals: Vec<_> = self.disks.iter().map(|disk| disk.seal()).collect();
+        let _flushed = join_all(seals).await;
         let end = async {
-            journal_mark::write(shared).await;
+            journal_mark::write(&self.disks).await;
             self.keeper.end().await;
-            if let Err(error) = checkpointer::run_once(shared).await {
-                tracing::warn!(bookie_id = shared.config.id, %error, "cannot write a checkpoint at shutdown");
+            for shared in self.disks() {
+                if let Err(error) = checkpointer::run_once(shared).await {
+                    tracing::warn!(bookie_id = shared.config.id, %error, "cannot write a checkpoint at shutdown");
+                }
             }
         };
         let _in_time = tokio::time::timeout(Duration::from_secs(30), end).await;
-        shared.end(None);
+        self.kill();
     }
 
     /// Stops like `kill -9`: nothing is flushed, no request is answered, and the lease expires by itself.
     pub fn kill(&self) {
-        self.shared.end(None);
+        self.disks[0].end(None);
     }
 
     /// Writes a checkpoint of everything stored now, for tests and tools. Returns false if the disk has no space for it.
@@ -162,10 +171,14 @@ impl Bookie {
     /// # Errors
     /// A write failed, which stops the bookie (D3).
     pub async fn checkpoint(&self) -> io::Result<bool> {
-        if self.shared.keeps_rows_by_file() {
-            self.shared.seal().await;
+        let mut written = true;
+        for disk in self.disks() {
+            if disk.keeps_rows_by_file() {
+                disk.seal().await;
+            }
+            written &= checkpointer::run_once(disk).await?;
         }
-        checkpointer::run_once(&self.shared).await
+        Ok(written)
     }
 
     /// Runs the background maintenance once, for tests and tools: moves entries that outlived their files, merges tables, and
@@ -174,7 +187,10 @@ impl Bookie {
     /// # Errors
     /// A write failed, which stops the bookie (D3).
     pub async fn tidy(&self) -> io::Result<()> {
-        maintenance::turn(&self.shared, &mut maintenance::Memory::new(&self.shared)).await
+        for disk in self.disks() {
+            maintenance::turn(disk, &mut maintenance::Memory::new(disk)).await?;
+        }
+        Ok(())
     }
 
     /// Compares local ledgers with the store now (tests, tools); returns how many were dropped (G1).
@@ -182,13 +198,17 @@ impl Bookie {
     /// # Errors
     /// The store did not answer, or was restored and is not confirmed; nothing more is dropped.
     pub async fn collect_garbage(&self) -> Result<usize, geminga_metadata::StoreError> {
-        gc::pass(&self.shared, None).await
+        let mut dropped = 0;
+        for disk in self.disks() {
+            dropped += gc::pass(disk, None).await?;
+        }
+        Ok(dropped)
     }
 
     /// Whether the bookie stopped because it was decommissioned (DC1). That is not a failure, and it should not be restarted.
     #[must_use]
     pub fn is_decommissioned(&self) -> bool {
-        self.shared.is_decommissioned()
+        self.disks[0].is_decommissioned()
     }
 
     /// The lease of the bookie's registration. Other keys of this process may be put under it.
@@ -197,13 +217,15 @@ impl Bookie {
         &self.keeper
     }
 
+    /// The state of the first disk.
+    #[cfg(test)]
     pub(crate) fn shared(&self) -> &Arc<BookieState> {
-        &self.shared
+        &self.disks[0]
     }
 
     /// The state of each disk.
     pub(crate) fn disks(&self) -> &[Arc<BookieState>] {
-        std::slice::from_ref(&self.shared)
+        &self.disks
     }
 
     /// The position in [`Self::disks`] of the disk that stores a ledger (D14).

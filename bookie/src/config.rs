@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_metadata::BUNDLES;
 
-/// Settings of one bookie. Sizes in bytes.
+/// Settings of one bookie. Sizes are in bytes, and apply to each disk.
 #[derive(Clone, Debug)]
 pub struct BookieConfig {
     /// The bookie's id, which names its cookie and its registration. Its data is identified by the incarnation instead.
@@ -23,6 +23,8 @@ pub struct BookieConfig {
     pub group_bytes_max: usize,
     /// After this long without a group, an empty one is written, so that a synced group does not remain the last one (D4).
     pub idle_group_after: Duration,
+    /// The shortest time between the starts of two groups with records. Requests that arrive sooner wait, and share a sync.
+    pub sync_interval_min: Duration,
     /// Entry bytes that may wait for the journal; beyond that ADD answers busy (D12).
     pub queue_bytes_max: usize,
     /// Requests that may wait for the journal (D12).
@@ -123,6 +125,7 @@ impl Default for BookieConfig {
             journal_file_bytes: 64 << 20,
             group_bytes_max: 2 << 20,
             idle_group_after: Duration::from_millis(100),
+            sync_interval_min: Duration::ZERO,
             queue_bytes_max: 64 << 20,
             queue_requests_max: 65_536,
             lookups_max: 4_096,

@@ -52,6 +52,17 @@ pub enum CookieError {
         "the directory belongs to {field} {found}, not to {expected}; empty it if its data is no longer needed"
     )]
     Foreign { field: &'static str, found: String, expected: String },
+    /// The bookie was given other directories than it was formatted with, or in another order (D14). Disks count from 0.
+    #[error(
+        "the directory given as disk {} of {} was formatted as disk {} of {}: give the same directories in the same order as before. To change the number of disks, drain the bookie and start it on empty directories",
+        given.number, given.count, found.number, found.count
+    )]
+    OtherPosition { found: DiskPosition, given: DiskPosition },
+    /// One of several disks lacks the incarnation's data (D14).
+    #[error(
+        "disk {disk} cannot be used: {why}. Mount the right disk, or if it is lost, start once with bookie.take_new_incarnation"
+    )]
+    DiskLost { disk: usize, why: String },
     /// The store does not know this bookie any more.
     #[error("the store has no cookie of bookie {bookie}")]
     NotInStore { bookie: String },
@@ -80,6 +91,22 @@ pub enum CookieError {
         "the metadata store is at revision {in_store}, and was at {here}: it came back older than it was; run geminga restore --in-place"
     )]
     OlderStore { here: i64, in_store: i64 },
+}
+
+impl CookieError {
+    /// Whether the directory is intact but in the wrong place. No new incarnation takes it, since its data may still be needed.
+    pub(crate) fn is_misplaced(&self) -> bool {
+        matches!(self, Self::Foreign { .. } | Self::OtherPosition { .. })
+    }
+}
+
+/// The position of a directory among a bookie's disks. It decides which ledgers the directory stores (D14).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskPosition {
+    /// Counted from 0.
+    pub number: usize,
+    /// The number of the bookie's disks.
+    pub count: usize,
 }
 
 /// The identity of the directory's incarnation.
@@ -122,9 +149,16 @@ struct LocalCookie {
     /// The uuid of the restore that created the generation.
     #[prost(bytes = "vec", tag = "9")]
     restore: Vec<u8>,
+    #[prost(uint32, tag = "10")]
+    disk: u32,
+    /// The number of disks besides the first.
+    #[prost(uint32, tag = "11")]
+    extra_disks: u32,
 }
 
 const FORMAT: u32 = 1;
+/// The format of the local cookies of a bookie with several disks. A version that would serve one of them alone refuses it.
+const SEVERAL_DISKS: u32 = 2;
 const COOKIE: &str = "cookie";
 const PROVISIONAL: &str = "part-cookie";
 const FINAL_PART: &str = "part-cookie-final";
@@ -134,7 +168,7 @@ pub(crate) const LOCK: &str = "lock";
 pub const INCARNATION_COUNTER: &str = "incarnations";
 
 /// The state of the directory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Local {
     /// The directory has a cookie.
     Known(Identity),
@@ -158,6 +192,7 @@ pub(crate) fn read_local(
     disk: &dyn Disk,
     cluster: &Cluster,
     bookie: &str,
+    given: DiskPosition,
 ) -> io::Result<Result<Local, CookieError>> {
     let names = disk.list()?;
     let has = |name: &str| names.iter().any(|found| found == name);
@@ -173,7 +208,7 @@ pub(crate) fn read_local(
         let torn = !known && names.iter().all(is_beside);
         return Ok(if torn { Ok(Local::Empty) } else { Err(CookieError::Damaged) });
     };
-    if cookie.format > FORMAT {
+    if cookie.format > SEVERAL_DISKS {
         return Err(Newer { what: "the cookie", found: cookie.format }.into());
     }
     for (field, found, expected) in
@@ -198,9 +233,14 @@ pub(crate) fn read_local(
             restore: if cookie.restore.is_empty() { [0; 16] } else { fixed(&cookie.restore)? },
         })
     })();
-    let Some(identity) = identity.filter(|_| cookie.format == FORMAT) else {
+    let Some(identity) = identity.filter(|_| cookie.format >= FORMAT) else {
         return Ok(Err(CookieError::Damaged));
     };
+    let found =
+        DiskPosition { number: cookie.disk as usize, count: cookie.extra_disks as usize + 1 };
+    if found != given {
+        return Ok(Err(CookieError::OtherPosition { found, given }));
+    }
     Ok(Ok(if known { Local::Known(identity) } else { Local::Unfinished(identity) }))
 }
 
@@ -226,9 +266,10 @@ fn write_cookie(
     cluster: &Cluster,
     bookie: &str,
     identity: &Identity,
+    position: DiskPosition,
 ) -> io::Result<()> {
     let body = LocalCookie {
-        format: FORMAT,
+        format: if position.count > 1 { SEVERAL_DISKS } else { FORMAT },
         cluster: cluster.id.clone(),
         bookie: bookie.to_owned(),
         incarnation: identity.incarnation.0,
@@ -237,6 +278,8 @@ fn write_cookie(
         nonce: identity.nonce.to_vec(),
         generation: cluster.generation.into(),
         restore: cluster.restore.to_vec(),
+        disk: position.number as u32,
+        extra_disks: position.count as u32 - 1,
     }
     .encode_to_vec();
     let mut bytes = Vec::new();
@@ -273,6 +316,7 @@ pub(crate) fn write_provisional(
     cluster: &Cluster,
     bookie: &str,
     identity: &Identity,
+    position: DiskPosition,
 ) -> io::Result<()> {
     let names = disk.list()?;
     let served = !names.iter().any(|name| name == PROVISIONAL);
@@ -289,7 +333,7 @@ pub(crate) fn write_provisional(
         }
     }
     disk.sync_dir()?;
-    write_cookie(disk, PROVISIONAL, cluster, bookie, identity)?;
+    write_cookie(disk, PROVISIONAL, cluster, bookie, identity, position)?;
     disk.sync_dir()?;
     crash.pass(CrashPoint::CookieProvisional)
 }
@@ -332,8 +376,9 @@ pub(crate) fn write_final(
     cluster: &Cluster,
     bookie: &str,
     identity: &Identity,
+    position: DiskPosition,
 ) -> io::Result<()> {
-    write_cookie(disk, FINAL_PART, cluster, bookie, identity)?;
+    write_cookie(disk, FINAL_PART, cluster, bookie, identity, position)?;
     disk.rename(FINAL_PART, COOKIE)?;
     crash.pass(CrashPoint::CookieRenamed)?;
     disk.sync_dir()?;

@@ -167,12 +167,13 @@ pub(crate) fn headroom(shared: &BookieState, core: &Core) -> u64 {
 fn tell(shared: &BookieState, disk_level: DiskLevel, Space { free, total }: Space) {
     tracing::warn!(
         bookie_id = shared.config.id,
+        disk = shared.disk_number,
         ?disk_level,
         free,
         total,
         "disk space state changed"
     );
-    shared.status_wake.notify_one();
+    shared.common.status_wake.notify_one();
 }
 
 /// Counts the bytes that the journal wrote. Other writers, such as other bookies, may fill the same disk. So the disk is measured

@@ -11,7 +11,7 @@ use std::{io, sync::Arc, task::Waker};
 
 use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
 use geminga_runtime::disk::{BlockBuffer, DiskFile, is_refusal};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{
     crash_points::CrashPoint,
@@ -54,6 +54,9 @@ pub(crate) struct JournalWriter {
     wakers: Vec<Waker>,
     /// Whether the newest group has records or is the first. If no further request arrives, an empty group follows it (D4).
     owes_empty: bool,
+    /// The earliest start of the next group, if the rate of syncs is limited. An empty group does not set it, so that a request to
+    /// an idle journal never waits.
+    resumes_at: Option<Instant>,
 }
 
 /// One group's items with the places of their entries in it.
@@ -73,7 +76,7 @@ impl JournalWriter {
     pub(crate) fn new(shared: Arc<BookieState>, current: Option<Current>, next: u64) -> Self {
         let buffer = BlockBuffer::with_capacity(shared.config.group_bytes_max);
         let (batch, wakers) = (Vec::new(), Vec::new());
-        Self { shared, current, next, buffer, batch, wakers, owes_empty: true }
+        Self { shared, current, next, buffer, batch, wakers, owes_empty: true, resumes_at: None }
     }
 
     /// Runs until cancelled or until a write or sync fails (D3).
@@ -111,6 +114,9 @@ impl JournalWriter {
             }
             drop(core);
             self.commit()?;
+            if let Some(at) = self.resumes_at.take() {
+                std::thread::sleep(at.saturating_duration_since(Instant::now()));
+            }
         }
     }
 
@@ -129,6 +135,9 @@ impl JournalWriter {
                 }
             }
             self = shared.journal_io.run(move || self.commit().map(|()| self)).await?;
+            if let Some(at) = self.resumes_at.take() {
+                sleep_until(at).await;
+            }
         }
     }
 
@@ -208,6 +217,8 @@ impl JournalWriter {
             None
         } else {
             self.owes_empty = true;
+            let interval = self.shared.config.sync_interval_min;
+            self.resumes_at = (!interval.is_zero()).then(|| Instant::now() + interval);
             match self.write(group, purpose) {
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                     self.refuse_busy(&error);
@@ -242,7 +253,7 @@ impl JournalWriter {
             core.ran_full = true;
             core.disk_level = core.disk_level.max(DiskLevel::RecoveryOnly);
         }
-        self.shared.status_wake.notify_one();
+        self.shared.common.status_wake.notify_one();
         let full = Unknown::Io("no space".to_owned());
         let is_plain =
             |(item, _): &mut (Item, u32)| matches!(item, Item::Add { urgent: false, .. });

@@ -26,6 +26,19 @@ impl LedgerSet {
         }
     }
 
+    /// Adds all ids of `other`.
+    pub fn merge(&mut self, other: &Self) {
+        self.0.extend_from_slice(&other.0);
+        self.0.sort_unstable();
+        self.0.dedup_by(|next, kept| {
+            let joins = next.0 <= kept.1.saturating_add(1);
+            if joins {
+                kept.1 = kept.1.max(next.1);
+            }
+            joins
+        });
+    }
+
     /// Whether the set contains the id.
     #[must_use]
     pub fn contains(&self, ledger: LedgerId) -> bool {
@@ -94,6 +107,9 @@ mod tests {
                 prop_assert_eq!(set(&ids).contains(LedgerId(id)), expected.contains(&id));
             }
             prop_assert_eq!(set(&ids).is_within(&set(&others)), expected.is_subset(&other));
+            let mut both = set(&ids);
+            both.merge(&set(&others));
+            prop_assert_eq!(both, set(&[&ids[..], &others[..]].concat()));
             let range = EntryRange { first: EntryId(9), last: EntryId(30) };
             let some: EntrySet = expected.range(9..=30).map(|id| EntryId(**id)).collect();
             prop_assert_eq!(set(&ids).of_generation(0, range), some);

@@ -12,6 +12,7 @@
 //! ledger_storage/   the entry's row: in memory tables, then in tables on disk at a checkpoint (D5)
 //! `maintenance/`         moves entries that outlive their journal file to runs, sorted by ledger; verifies checksums
 //! ```
+//! Each of a bookie's disks has all of this to itself, and `placement.rs` gives each ledger one disk (D14).
 //! Startup is in `start.rs`, and the replay plan in `journal/replay.rs` (D3, D4).
 //!
 //! [`auto_recovery`] runs in the same process and shares no state with the bookie. It finds under-replicated ledgers, copies them,
@@ -79,7 +80,7 @@ mod rpc;
 pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
 pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
 pub use config::{BookieConfig, DiskLimits};
-pub use cookie::{CookieError, INCARNATION_COUNTER, is_new};
+pub use cookie::{CookieError, DiskPosition, INCARNATION_COUNTER, is_new};
 pub use metrics::{AutoRecoveryMetrics, BookieMetrics};
 pub use newer::Newer;
 pub use start::{BookieParts, StartError};

@@ -41,7 +41,7 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
                 "limbo is settled: no open ledger is older"
             );
             shared.limbo_settled.store(true, Ordering::Relaxed);
-            shared.status_wake.notify_one();
+            shared.common.status_wake.notify_one();
             return Ok(());
         }
         took = begun.elapsed();

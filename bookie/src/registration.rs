@@ -1,10 +1,6 @@
 //! Keeps `available/<id>` under a lease, but only while the store's cookie is of this incarnation and not revoked (D7).
 
-use std::{
-    io,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{io, sync::atomic::Ordering, time::Duration};
 
 use geminga_metadata::{Cluster, Committed, Compare, LeaseKeeper, Op, Revision, Txn, commit, keys};
 use geminga_proto::storage::v1 as wire;
@@ -15,32 +11,47 @@ use crate::{
     auto_recovery::is_draining,
     cookie::{self, CookieError},
     fencing::DiskLevel,
-    state::BookieState,
+    state::Disks,
 };
 
+/// The free and total bytes that the bookie can use. Ledgers are spread evenly, so every disk counts as the fullest one (D14).
+fn usable_space(disks: &Disks) -> (u64, u64) {
+    let spaces = disks.iter().map(|disk| disk.core().space);
+    let free_share =
+        |&(free, total): &(u64, u64)| (u128::from(free) << 32) / u128::from(total.max(1));
+    let (free, total) = spaces.min_by_key(free_share).unwrap_or_default();
+    let count = disks.len() as u64;
+    (free.saturating_mul(count), total.saturating_mul(count))
+}
+
 /// The registration as it should be now.
-fn status(shared: &BookieState, instance: [u8; 16], drains: bool) -> wire::Available {
-    let core = shared.core();
-    let limbo = core.ledgers.limbo();
-    shared.metrics.limbo_ledgers.set(core.ledgers.limbo_ledgers() as i64);
+fn status(disks: &Disks, instance: [u8; 16], drains: bool) -> wire::Available {
+    let (shared, mut disk_level) = (&disks[0], DiskLevel::Writable);
+    for disk in disks.iter() {
+        let core = disk.core();
+        disk.metrics.limbo_ledgers.set(core.ledgers.limbo_ledgers() as i64);
+        disk_level = disk_level.max(core.disk_level);
+    }
+    let limbo = shared.core().ledgers.limbo();
+    let (disk_free_bytes, disk_total_bytes) = usable_space(disks);
     wire::Available {
         format: 1,
         incarnation: shared.identity.incarnation.0,
         instance: instance.to_vec().into(),
         address: shared.config.address.clone(),
-        writable: core.disk_level == DiskLevel::Writable,
+        writable: disk_level == DiskLevel::Writable,
         draining: shared.config.draining || drains,
         limbo: limbo.map(|bound| wire::Bound {
             generation: bound.generation.into(),
             revision: bound.revision,
         }),
-        disk_free_bytes: core.space.0,
-        disk_total_bytes: core.space.1,
+        disk_free_bytes,
+        disk_total_bytes,
         zone: shared.config.zone.clone(),
         repairs_nothing: !shared.config.runs_auto_recovery,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: geminga_proto::FEATURE_LEVEL,
-        takes_urgent: core.disk_level != DiskLevel::Full,
+        takes_urgent: disk_level != DiskLevel::Full,
         generation: shared.identity.generation.into(),
         limbo_settled: limbo.is_some() && shared.limbo_settled.load(Ordering::Relaxed),
     }
@@ -57,12 +68,13 @@ fn differs(old: &wire::Available, new: &wire::Available) -> bool {
 /// previous process may have replaced it and would expire with that process's lease. An error means that this incarnation may never
 /// serve again.
 pub(crate) async fn run(
-    shared: Arc<BookieState>,
+    disks: Disks,
     keeper: LeaseKeeper,
     instance: [u8; 16],
     mut cookie_revision: Revision,
     registered: watch::Sender<bool>,
 ) -> io::Result<()> {
+    let shared = &disks[0];
     let cancelled = shared.tasks.token();
     let key = keys::available(&shared.config.id);
     let recheck = shared.config.lease_ttl.max(Duration::from_secs(1));
@@ -81,13 +93,15 @@ pub(crate) async fn run(
         if let Ok((_, found)) = shared.store.get_many(&keys).await {
             let [wish, ours, cluster] = [0, 1, 2].map(|at| found.get(at).and_then(Option::as_ref));
             if let Some(cluster) = cluster.and_then(|found| Cluster::decode(&found.value).ok()) {
-                shared.feature_level.fetch_max(cluster.feature_level, Ordering::Relaxed);
+                for disk in disks.iter() {
+                    disk.feature_level.fetch_max(cluster.feature_level, Ordering::Relaxed);
+                }
             }
             drains = wish.is_some_and(|wish| is_draining(&wish.value)); // after a failed read, keep the last answer
             let ours = ours.filter(|ours| ours.lease == lease);
             stands = ours.and_then(|ours| wire::Available::decode(&ours.value[..]).ok());
         }
-        let now = status(&shared, instance, drains);
+        let now = status(&disks, instance, drains);
         if stands.is_none_or(|stands| differs(&stands, &now)) {
             let put = Op::Put { key: key.clone(), value: now.encode_to_vec().into(), lease };
             let ours = Compare::ModRevision(keys::cookie(&shared.config.id), cookie_revision);
@@ -129,7 +143,7 @@ pub(crate) async fn run(
             biased;
             () = cancelled.cancelled() => return Ok(()),
             () = keeper.lost(held) => {}
-            () = shared.status_wake.notified() => {}
+            () = shared.common.status_wake.notified() => {}
             () = tokio::time::sleep(recheck) => {}
         }
     }

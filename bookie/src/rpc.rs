@@ -1,6 +1,9 @@
 //! Handles requests. Each must be addressed to this incarnation, waits in bounded queues, and ends by its deadline (D12).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::FutureExt;
 use geminga_ledger::bookie_rpc::{
@@ -19,6 +22,7 @@ use crate::{
     bookie::Bookie,
     fencing::{AbsentVerdict, AddFacts, AddVerdict, FenceVerdict, Known, Row},
     journal::queue::Item,
+    ledger_set::LedgerSet,
     ledger_storage::{
         look_up::{View, look_up},
         read::{self, Got, Wanted},
@@ -46,9 +50,12 @@ struct Undecided {
 }
 
 impl Bookie {
-    /// Takes verified adds under one lock, so that the journal finds them all together.
-    fn submit_entries(&self, adds: impl IntoIterator<Item = (AddRequest, AddReply)>) {
-        let (shared, now) = (self.shared(), Instant::now());
+    /// Takes verified adds for one disk under one lock, so that the journal finds them all together.
+    fn submit_entries(
+        shared: &Arc<BookieState>,
+        adds: impl IntoIterator<Item = (AddRequest, AddReply)>,
+    ) {
+        let now = Instant::now();
         let mut undecided: Vec<Undecided> = Vec::new();
         let mut core = shared.core();
         for (request, reply) in adds {
@@ -80,11 +87,12 @@ impl Bookie {
     /// ADD, see [`BookieRpc::add`].
     fn add_entry(&self, request: AddRequest) -> Answer<AddAnswer> {
         let (deadline, (reply, answer)) = (request.deadline, oneshot::channel());
+        let shared = self.disk_of(request.entry.ledger);
         match request.entry.verify() {
-            Ok(()) => self.submit_entries([(request, AddReply::from(reply))]),
+            Ok(()) => Self::submit_entries(shared, [(request, AddReply::from(reply))]),
             Err(damage) => {
                 let refused = AddAnswer::Unknown(Unknown::Refused(damage.to_string()));
-                answer_add(self.shared(), reply.into(), refused);
+                answer_add(shared, reply.into(), refused);
             }
         }
         let answer = timeout_at(deadline, answer).map(|answer| match answer {
@@ -120,24 +128,36 @@ impl BookieRpc for Bookie {
         if request.entry.payload.trace.is_some() {
             return Some(self.add(request).map(|answer| reply.send(answer)).boxed()); // its span ends with the answer
         }
-        self.submit_entries([(request, reply)]);
+        Self::submit_entries(self.disk_of(request.entry.ledger), [(request, reply)]);
         None
     }
 
     fn submit_all(&self, adds: &mut Vec<(AddRequest, AddReply)>) -> Vec<Answer<()>> {
-        let (mut adds, mut driven) = (adds.drain(..), Vec::new());
-        while let Some(untraced) =
-            adds.as_slice().iter().position(|(request, _)| request.entry.payload.trace.is_some())
-        {
-            self.submit_entries(adds.by_ref().take(untraced));
-            driven.extend(adds.next().and_then(|(request, reply)| self.submit(request, reply)));
+        if self.disks().len() > 1 {
+            adds.sort_by_key(|(request, _)| self.disk_number(request.entry.ledger)); // each ledger keeps its order
         }
-        self.submit_entries(adds);
+        let (mut adds, mut driven) = (adds.drain(..), Vec::new());
+        while let Some((first, _)) = adds.as_slice().first() {
+            let disk = self.disk_number(first.entry.ledger);
+            let together = adds
+                .as_slice()
+                .iter()
+                .take_while(|(request, _)| {
+                    request.entry.payload.trace.is_none()
+                        && self.disk_number(request.entry.ledger) == disk
+                })
+                .count();
+            if together > 0 {
+                Self::submit_entries(&self.disks()[disk], adds.by_ref().take(together));
+            } else {
+                driven.extend(adds.next().and_then(|(request, reply)| self.submit(request, reply)));
+            }
+        }
         driven
     }
 
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
-        let shared = self.shared();
+        let shared = self.disk_of(ledger);
         if to == shared.identity.incarnation {
             let mut core = shared.core();
             if !core.closed {
@@ -148,7 +168,7 @@ impl BookieRpc for Bookie {
     }
 
     fn fence(&self, request: FenceRequest) -> Answer<FenceAnswer> {
-        let shared = Arc::clone(self.shared());
+        let shared = Arc::clone(self.disk_of(request.ledger));
         let fenced = start_fence(&shared, request.to, request.ledger, request.deadline);
         async move {
             let synced = match fenced {
@@ -183,7 +203,7 @@ impl BookieRpc for Bookie {
 
     fn read(&self, mut request: ReadRequest) -> Answer<ReadAnswer> {
         request.bytes_max = request.bytes_max.min(READ_BYTES_MAX);
-        let shared = Arc::clone(self.shared());
+        let shared = Arc::clone(self.disk_of(request.ledger));
         let fenced = if request.fence {
             start_fence(&shared, request.to, request.ledger, request.deadline)
         } else {
@@ -215,7 +235,7 @@ impl BookieRpc for Bookie {
     }
 
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer> {
-        let shared = self.shared();
+        let shared = self.disk_of(ledger);
         let answer = match admit(shared, to, deadline) {
             Err(why) => LacAnswer::Unknown(why),
             Ok(()) => {
@@ -237,7 +257,7 @@ impl BookieRpc for Bookie {
         range: EntryRange,
         deadline: Instant,
     ) -> Answer<ListAnswer> {
-        let shared = Arc::clone(self.shared());
+        let shared = Arc::clone(self.disk_of(ledger));
         let admitted = admit(&shared, to, deadline);
         async move {
             if let Err(why) = admitted {
@@ -259,33 +279,45 @@ impl BookieRpc for Bookie {
         range: EntryRange,
         deadline: Instant,
     ) -> Answer<LedgersAnswer> {
-        let shared = self.shared();
-        let answer = match admit(shared, to, deadline) {
+        let disks = self.disks().to_vec();
+        let answer = match admit(&disks[0], to, deadline) {
             Err(why) => LedgersAnswer::Unknown(why),
-            Ok(()) => {
-                let core = shared.core();
-                let deleted = core.ledgers.dropped().0.clone();
-                let held = of_generation(core.ledgers.ids(), generation, range);
-                drop(core);
-                let deleted = deleted.of_generation(generation, range);
-                let revision = shared.store_seen.load(std::sync::atomic::Ordering::Relaxed);
-                let changes = match generation == shared.identity.generation {
-                    true => shared.changes_seen.load(std::sync::atomic::Ordering::Relaxed),
-                    false => 0,
-                };
-                LedgersAnswer::Known { held, deleted, revision, changes }
-            }
+            Ok(()) => known_ledgers(&disks, generation, range),
         };
-        let shared = Arc::clone(shared);
         async move {
             // A starting broker sends this request, and then reads whether the store is marked as rolled back (G6).
-            if generation == shared.identity.generation {
-                let _or_at_the_next_look =
-                    timeout_at(deadline, unconfirmed::is_rolled_back(&shared)).await;
+            if generation == disks[0].identity.generation {
+                for disk in &disks {
+                    let _or_at_the_next_look =
+                        timeout_at(deadline, unconfirmed::is_rolled_back(disk)).await;
+                }
             }
             answer
         }
         .boxed()
+    }
+}
+
+/// The ledgers that any disk holds or knows as deleted.
+fn known_ledgers(disks: &[Arc<BookieState>], generation: u8, range: EntryRange) -> LedgersAnswer {
+    let (mut held, mut deleted) = (Vec::<LedgerId>::new(), LedgerSet::default());
+    let (mut revision, mut changes) = (0_i64, 0_u64);
+    for disk in disks {
+        let core = disk.core();
+        held.extend(core.ledgers.ids());
+        deleted.merge(core.ledgers.dropped().0);
+        revision = revision.max(disk.store_seen.load(Ordering::Relaxed));
+        if generation == disk.identity.generation {
+            changes = changes.max(disk.changes_seen.load(Ordering::Relaxed));
+        }
+    }
+    held.sort();
+    let held = of_generation(held.into_iter(), generation, range);
+    LedgersAnswer::Known {
+        held,
+        deleted: deleted.of_generation(generation, range),
+        revision,
+        changes,
     }
 }
 

@@ -5,6 +5,7 @@
 //!      -> copy forward + first group, synced -> checkpoint if damage -> serve -> register
 //! ```
 
+mod disks;
 mod error;
 mod identity;
 mod load;
@@ -17,6 +18,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use futures::future::join_all;
 use geminga_metadata::{
     ChangeCounter, Cluster, ClusterError, ROLLED_BACK, StoreError, StoreState, ensure_cluster, keys,
 };
@@ -36,11 +38,11 @@ use crate::{
     journal::{format::Bound, queue::Queue},
     journal_mark,
     journal_writer::Current,
-    state::{BookieState, Core, Counted, Kept, LockGuard, Parts, ROWS_BY_FILE_SINCE},
+    state::{BookieState, Common, Core, Counted, Kept, LockGuard, Parts, ROWS_BY_FILE_SINCE},
     store_changes, unconfirmed,
 };
 
-/// A bookie that has not served yet.
+/// A disk that has not served yet.
 pub(crate) struct Started {
     pub(crate) shared: Arc<BookieState>,
     /// None if a checkpoint comes first. The next group then starts another file.
@@ -51,14 +53,57 @@ pub(crate) struct Started {
     pub(crate) cluster: Cluster,
 }
 
+/// The results of the steps that all disks take together.
+struct Joined {
+    cluster: Cluster,
+    identity: Identity,
+    changes_seen: Vec<u64>,
+    common: Arc<Common>,
+    deadline: Instant,
+}
+
 /// Carries out a start up to the point of serving.
-pub(crate) async fn start(parts: BookieParts) -> Result<Started, StartError> {
-    let deadline = Instant::now() + parts.config.start_timeout;
-    let lock = lock(&parts, deadline).await?;
-    let cluster = cluster(&parts, deadline).await?;
-    let changes_seen = not_rolled_back(&parts, &cluster, deadline).await?;
-    let identity = identify(&parts, &cluster, deadline).await?;
-    let identity = join(&parts, &cluster, identity).await?;
+pub(crate) async fn start(disks: Vec<BookieParts>) -> Result<Vec<Started>, StartError> {
+    let deadline = Instant::now() + disks[0].config.start_timeout;
+    let (mut locks, mut changes_seen) = (Vec::new(), Vec::new());
+    for parts in &disks {
+        locks.push(lock(parts, deadline).await?);
+    }
+    let cluster = cluster(&disks[0], deadline).await?;
+    for parts in &disks {
+        changes_seen.push(not_rolled_back(parts, &cluster, deadline).await?);
+    }
+    let identity = identify(&disks, &cluster, deadline).await?;
+    let identity = join(&disks, &cluster, identity).await?;
+    let joined = Joined { cluster, identity, changes_seen, common: Arc::default(), deadline };
+    let mut replays = Vec::new();
+    for (number, (parts, lock)) in disks.into_iter().zip(locks).enumerate() {
+        replays.push(replay(parts, number, lock, &joined));
+    }
+    // Each replay runs to its end, so that no write outlasts its directory's lock.
+    let replayed = join_all(replays).await;
+    if let Some(disk) = replayed.iter().position(Result::is_err).filter(|_| replayed.len() > 1) {
+        tracing::warn!(disk, "the start failed on this disk");
+    }
+    let started = replayed.into_iter().collect::<Result<Vec<Started>, StartError>>()?;
+    joined.common.set_disks(started.iter().map(|disk| Arc::downgrade(&disk.shared)).collect());
+    // The cluster knows one bound for each incarnation. It is durable on the disk that needs it.
+    if let Some(bound) = started.iter().filter_map(|disk| disk.shared.core().ledgers.limbo()).max()
+    {
+        started.iter().for_each(|disk| disk.shared.core().ledgers.set_limbo(bound));
+    }
+    Ok(started)
+}
+
+/// Loads one disk, and takes over its journal.
+async fn replay(
+    parts: BookieParts,
+    number: usize,
+    lock: Arc<LockGuard>,
+    joined: &Joined,
+) -> Result<Started, StartError> {
+    let Joined { cluster, identity, .. } = joined;
+    let (changes_seen, deadline) = (joined.changes_seen[number], joined.deadline);
     let (disk, crash, config) =
         (parts.disk.clone(), parts.crash_points.clone(), parts.config.clone());
     let nonce = identity.nonce;
@@ -66,7 +111,7 @@ pub(crate) async fn start(parts: BookieParts) -> Result<Started, StartError> {
     let loaded = parts.read_io.run(move || load(&disk, &crash, &config, &nonce, level)).await?;
     let mut loaded = loaded;
     let mark = with_retries(deadline, "the journal's mark", || {
-        journal_mark::read(&parts.store, identity.incarnation)
+        journal_mark::read(&parts.store, identity.incarnation, number)
     });
     let (mark, ends_at) = (mark.await?, loaded.plan.next - 1);
     if ends_at < mark {
@@ -75,7 +120,7 @@ pub(crate) async fn start(parts: BookieParts) -> Result<Started, StartError> {
         );
         loaded.lost.push(why);
     }
-    let judged = judge(&parts, &mut loaded, &cluster, deadline).await?;
+    let judged = judge(&parts, number, &mut loaded, cluster, deadline).await?;
     let nonce = identity.nonce;
     let crash = parts.crash_points.clone();
     let (loaded, core_parts) = parts
@@ -86,7 +131,7 @@ pub(crate) async fn start(parts: BookieParts) -> Result<Started, StartError> {
             io::ErrorKind::StorageFull => StartError::NoSpace,
             _ => error.into(),
         })?;
-    let started = assemble(parts, cluster, identity, lock, loaded, core_parts, judged);
+    let started = assemble(parts, number, joined, lock, loaded, core_parts, judged);
     started.shared.changes_seen.store(changes_seen, Ordering::Relaxed);
     if changes_seen > 0 {
         *started.shared.changes_saved.lock().await = changes_seen;
@@ -165,18 +210,20 @@ async fn cluster(parts: &BookieParts, deadline: Instant) -> Result<Cluster, Star
 /// Takes a limbo bound if anything may have been silently lost (D8). Returns true if so, or if rows had to be rebuilt.
 async fn judge(
     parts: &BookieParts,
+    disk: usize,
     loaded: &mut Loaded,
     cluster: &Cluster,
     deadline: Instant,
 ) -> Result<bool, StartError> {
     for file in &loaded.missing {
         parts.metrics.damage_found.inc();
-        tracing::error!(bookie_id = parts.config.id, file, "journal file is missing");
+        tracing::error!(bookie_id = parts.config.id, disk, file, "journal file is missing");
     }
     for damage in &loaded.plan.damage {
         parts.metrics.damage_found.inc();
         tracing::error!(
             bookie_id = parts.config.id,
+            disk,
             ?damage,
             "journal is damaged: this bookie's ledgers enter limbo, and missing entries are answered as unknown"
         );
@@ -185,6 +232,7 @@ async fn judge(
         parts.metrics.damage_found.inc();
         tracing::error!(
             bookie_id = parts.config.id,
+            disk,
             reason,
             "index rows are lost: this bookie's ledgers enter limbo, and missing entries are answered as unknown"
         );
@@ -201,13 +249,14 @@ async fn judge(
 
 fn assemble(
     parts: BookieParts,
-    cluster: Cluster,
-    identity: Identity,
+    disk_number: usize,
+    joined: &Joined,
     lock: Arc<LockGuard>,
     loaded: Loaded,
     mut taken: Taken,
     checkpoint_first: bool,
 ) -> Started {
+    let (cluster, identity) = (joined.cluster.clone(), joined.identity.clone());
     let now = parts.clock.now().0;
     for info in taken.files.range_mut(loaded.checkpoint.mark.file..).map(|(_, info)| info) {
         if info.sealed_ms == 0 {
@@ -259,6 +308,8 @@ fn assemble(
         metrics: parts.metrics,
         tasks,
         identity,
+        disk_number,
+        common: Arc::clone(&joined.common),
     };
     let shared = BookieState::new(parts, lock, core, loaded.feature_level);
     Started {

@@ -1,4 +1,4 @@
-//! The state shared by the parts of one bookie: one core behind one lock, which is never held across an await or a disk call.
+//! The state shared by the tasks of one disk: one core behind one lock, which is never held across an await or a disk call.
 //!
 //! While the lock is held, an add is checked against the fence, becomes visible as pending, and gets its position in the journal's
 //! order, all in one step (D2). The journal's task takes requests from the core and reports their outcomes to it.
@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
@@ -105,7 +105,7 @@ impl Counted {
     }
 }
 
-/// The bookie's mutable state.
+/// A disk's mutable state.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) ledgers: Ledgers,
@@ -165,9 +165,43 @@ pub(crate) struct Parts {
     pub(crate) metrics: BookieMetrics,
     pub(crate) tasks: Tasks,
     pub(crate) identity: Identity,
+    /// The position among the bookie's disks, from 0.
+    pub(crate) disk_number: usize,
+    pub(crate) common: Arc<Common>,
 }
 
-/// One bookie's shared parts; those that never change are reached as its own fields.
+/// The state that all disks of a bookie share (D14). No request touches it.
+#[derive(Debug)]
+pub(crate) struct Common {
+    /// Wakes the registration's task when the status that it publishes has changed.
+    pub(crate) status_wake: Notify,
+    pub(crate) failure: watch::Sender<Option<String>>,
+    ended: AtomicBool,
+    disks: Mutex<Vec<Weak<BookieState>>>,
+}
+
+impl Default for Common {
+    fn default() -> Self {
+        Self {
+            status_wake: Notify::new(),
+            failure: watch::Sender::new(None),
+            ended: AtomicBool::new(false),
+            disks: Mutex::default(),
+        }
+    }
+}
+
+impl Common {
+    /// Names the disks that end together, before any of them has a task.
+    pub(crate) fn set_disks(&self, disks: Vec<Weak<BookieState>>) {
+        *self.disks.lock() = disks;
+    }
+}
+
+/// The disks of a bookie, in their order. The first also has the tasks and flags of the bookie as a whole.
+pub(crate) type Disks = Arc<[Arc<BookieState>]>;
+
+/// One disk's shared parts; those that never change are reached as its own fields.
 #[derive(Debug)]
 pub(crate) struct BookieState {
     parts: Parts,
@@ -177,8 +211,6 @@ pub(crate) struct BookieState {
     pub(crate) journal_wake: Notify,
     /// Wakes the checkpointer.
     pub(crate) checkpoint_wake: Notify,
-    /// Wakes the registration's task when the status that it publishes has changed.
-    pub(crate) status_wake: Notify,
     /// Signals that a new ledger started on this bookie, so the metadata store has changed.
     pub(crate) store_wake: Notify,
     /// Requests that wait for a look-up on disk or in the store (D12).
@@ -199,7 +231,6 @@ pub(crate) struct BookieState {
     pub(crate) changes_saved: tokio::sync::Mutex<u64>,
     /// The observations of earlier GC passes. The lock allows one pass at a time.
     pub(crate) gc: tokio::sync::Mutex<gc_judge::Memory>,
-    pub(crate) failure: watch::Sender<Option<String>>,
     /// Whether the bookie stopped because it was decommissioned (DC1), and not because of a failure.
     decommissioned: AtomicBool,
     core: Mutex<Core>,
@@ -236,7 +267,6 @@ impl BookieState {
             journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
-            status_wake: Notify::new(),
             store_wake: Notify::new(),
             lookups: Arc::new(Semaphore::new(parts.config.lookups_max)),
             checkpointing: tokio::sync::Mutex::new(()),
@@ -247,7 +277,6 @@ impl BookieState {
             changes_seen: AtomicU64::new(0),
             changes_saved: tokio::sync::Mutex::new(0),
             gc: tokio::sync::Mutex::default(),
-            failure: watch::Sender::new(None),
             decommissioned: AtomicBool::new(false),
             core: Mutex::new(core),
             lock: Mutex::new(Some(lock)),
@@ -279,27 +308,30 @@ impl BookieState {
         work(self)
     }
 
-    /// Stops the bookie at once (D3): nothing more is written or answered. Only the first cause is recorded, because an error after
-    /// a kill is not a failure.
+    /// Stops the bookie at once, with all its disks (D3): nothing more is written or answered. Only the first cause is recorded,
+    /// because an error after a kill is not a failure.
     pub(crate) fn end(&self, cause: Option<&str>) {
-        {
-            let mut core = self.core();
-            if std::mem::replace(&mut core.ended, true) {
-                return;
+        let is_first = !self.common.ended.swap(true, Ordering::AcqRel);
+        let disks: Vec<_> = self.common.disks.lock().iter().filter_map(Weak::upgrade).collect();
+        for disk in &disks {
+            {
+                let mut core = disk.core();
+                core.ended = true;
+                core.closed = true;
+                core.queue.clear();
             }
-            core.closed = true;
-            core.queue.clear();
+            *disk.lock.lock() = None;
         }
-        *self.lock.lock() = None;
-        if let Some(cause) = cause {
+        if let Some(cause) = cause.filter(|_| is_first) {
             if self.is_decommissioned() {
                 tracing::info!(bookie_id = self.config.id, "bookie is decommissioned");
             } else {
-                tracing::error!(bookie_id = self.config.id, cause, "bookie ends");
+                let disk = self.disk_number;
+                tracing::error!(bookie_id = self.config.id, disk, cause, "bookie ends");
             }
-            self.failure.send_replace(Some(cause.to_owned()));
+            self.common.failure.send_replace(Some(cause.to_owned()));
         }
-        self.tasks.abort();
+        disks.iter().for_each(|disk| disk.tasks.abort());
     }
 
     /// Stops the bookie because its cookie was removed on evidence that no ledger names it (DC1).

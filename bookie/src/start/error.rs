@@ -33,6 +33,11 @@ pub enum StartError {
     /// A newer version wrote to the directory: start that one. Nothing was changed, even with `take_new_incarnation`.
     #[error("the bookie's directory is of a newer version: {0}")]
     Newer(#[source] io::Error),
+    /// The cluster can still be rolled back to a version whose bookies have one disk (U2).
+    #[error(
+        "several disks need feature level {needed}, and the cluster is at {found}: finish its upgrade, or start this bookie with one disk"
+    )]
+    SeveralDisks { needed: u32, found: u32 },
     /// The disk failed (D3).
     #[error("disk: {0}")]
     Io(#[source] io::Error),

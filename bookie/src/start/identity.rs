@@ -1,4 +1,4 @@
-//! Determines a directory's incarnation and cluster generation, and formats a new directory (D7, G4).
+//! Determines the incarnation and cluster generation of a bookie's directories, and formats new ones (D7, D14, G4).
 
 use std::io;
 
@@ -8,10 +8,10 @@ use geminga_runtime::disk::{BlockBuffer, SharedDisk};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{BookieParts, StartError, retry::with_retries};
+use super::{BookieParts, StartError, disks::combine, retry::with_retries};
 use crate::{
     config::BookieConfig,
-    cookie::{self, CookieError, Identity, Local, Replace},
+    cookie::{self, CookieError, DiskPosition, Identity, Local, Replace},
     crash_points::{CrashPoint, CrashPoints},
     journal::format::GroupBuilder,
     state::ROWS_BY_FILE_SINCE,
@@ -22,13 +22,52 @@ use crate::{
     store_revision,
 };
 
-/// Joins the directory to the cluster's generation, durably and before anything is served. From then on, owners of an earlier
+/// The feature level since which every version can serve several disks (U2).
+const SEVERAL_DISKS_SINCE: u32 = 17;
+
+fn with_positions(disks: &[BookieParts]) -> Vec<(&BookieParts, DiskPosition)> {
+    let count = disks.len();
+    disks
+        .iter()
+        .enumerate()
+        .map(|(number, parts)| (parts, DiskPosition { number, count }))
+        .collect()
+}
+
+/// Writes the final cookie of each disk.
+async fn write_cookies(
+    disks: &[BookieParts],
+    cluster: &Cluster,
+    identity: &Identity,
+) -> io::Result<()> {
+    for (parts, position) in with_positions(disks) {
+        let (disk, crash) = (parts.disk.clone(), parts.crash_points.clone());
+        let (cluster, id, identity) = (cluster.clone(), parts.config.id.clone(), identity.clone());
+        let work = move || cookie::write_final(&*disk, &crash, &cluster, &id, &identity, position);
+        parts.read_io.run(work).await?;
+    }
+    Ok(())
+}
+
+/// Whether a disk has no readable checkpoint left.
+async fn lacks_checkpoints(disks: &[BookieParts]) -> io::Result<bool> {
+    let mut lacks = false;
+    for parts in disks {
+        let disk = parts.disk.clone();
+        let found = parts.read_io.run(move || checkpoint::read_all(&disk)).await?;
+        lacks |= found.iter().all(|(_, content)| content.is_none());
+    }
+    Ok(lacks)
+}
+
+/// Joins the directories to the cluster's generation, durably and before anything is served. From then on, owners of an earlier
 /// generation get no acknowledgement here (G4).
 pub(super) async fn join(
-    parts: &BookieParts,
+    disks: &[BookieParts],
     cluster: &Cluster,
     identity: Identity,
 ) -> Result<Identity, StartError> {
+    let parts = &disks[0];
     let (generation, restore) = (cluster.generation, cluster.restore);
     if (identity.generation, identity.restore) == (generation, restore) {
         let (disk, wanted) = (parts.disk.clone(), cluster.clone());
@@ -41,10 +80,7 @@ pub(super) async fn join(
     }
     if identity.generation < generation {
         let identity = Identity { generation, restore, ..identity };
-        let (disk, crash) = (parts.disk.clone(), parts.crash_points.clone());
-        let (cluster, id, joined) = (cluster.clone(), parts.config.id.clone(), identity.clone());
-        let work = move || cookie::write_final(&*disk, &crash, &cluster, &id, &joined);
-        parts.read_io.run(work).await?;
+        write_cookies(disks, cluster, &identity).await?;
         tracing::info!(bookie_id = parts.config.id, generation, "joined the restored cluster");
         return Ok(identity);
     }
@@ -62,15 +98,21 @@ pub(super) async fn join(
     Err(StartError::Store(format!("the restored cluster becomes generation {}", next.generation)))
 }
 
-/// Finds out which incarnation this directory is; formats it if it is new (D7).
+/// Finds out which incarnation the directories are; formats them if they are new (D7).
 pub(super) async fn identify(
-    parts: &BookieParts,
+    disks: &[BookieParts],
     cluster: &Cluster,
     deadline: Instant,
 ) -> Result<Identity, StartError> {
+    let parts = &disks[0];
     let id = parts.config.id.clone();
-    let (disk, wanted, name) = (parts.disk.clone(), cluster.clone(), id.clone());
-    let mut local = parts.read_io.run(move || cookie::read_local(&*disk, &wanted, &name)).await?;
+    let mut cookies = Vec::new();
+    for (parts, position) in with_positions(disks) {
+        let (disk, wanted, name) = (parts.disk.clone(), cluster.clone(), id.clone());
+        let work = move || cookie::read_local(&*disk, &wanted, &name, position);
+        cookies.push(parts.read_io.run(work).await?);
+    }
+    let mut local = combine(&cookies);
     let in_store =
         with_retries(deadline, "the cookie", || cookie::read_store(&parts.store, &id)).await?;
     let repair = parts.config.take_new_incarnation;
@@ -91,22 +133,17 @@ pub(super) async fn identify(
             }
             Some(found) => found.check(identity),
         };
-        let disk = parts.disk.clone();
-        let lost = repair
-            && parts
-                .read_io
-                .run(move || checkpoint::read_all(&disk))
-                .await?
-                .iter()
-                .all(|c| c.1.is_none());
+        let lost = repair && lacks_checkpoints(disks).await?;
         match fits {
             Ok(()) if !lost => return Ok(identity.clone()),
             Ok(()) => {}
             Err(error) => local = Err(error),
         }
     }
-    if let Err(foreign @ CookieError::Foreign { .. }) = &local {
-        return Err(foreign.clone().into()); // its owner may still need the data
+    if let Err(error) = &local
+        && error.is_misplaced()
+    {
+        return Err(error.clone().into());
     }
     let (identity, replace) = match (local, repair) {
         (Ok(Local::Empty), _) => {
@@ -131,19 +168,25 @@ pub(super) async fn identify(
         (Err(error), false) => return Err(error.into()),
         (Ok(Local::Known(identity)), false) => return Ok(identity),
     };
+    if disks.len() > 1 && cluster.feature_level < SEVERAL_DISKS_SINCE {
+        let (needed, found) = (SEVERAL_DISKS_SINCE, cluster.feature_level);
+        return Err(StartError::SeveralDisks { needed, found });
+    }
     if let (Some(found), Replace::Revoke) = (&in_store, replace) {
         let old = Incarnation(found.cookie.incarnation);
         until_gone(parts, &id, old, deadline).await?;
     }
     let stored = in_store.is_some_and(|found| *found.cookie.incarnation_uuid == identity.uuid);
     if !stored {
-        let (disk, crash, config) =
-            (parts.disk.clone(), parts.crash_points.clone(), parts.config.clone());
-        let (cluster, identity) = (cluster.clone(), identity.clone());
-        let formatted = parts
-            .read_io
-            .run(move || format_directory(&disk, &crash, &config, &cluster, &identity));
-        formatted.await?;
+        for (parts, position) in with_positions(disks) {
+            let (disk, crash, config) =
+                (parts.disk.clone(), parts.crash_points.clone(), parts.config.clone());
+            let (cluster, identity) = (cluster.clone(), identity.clone());
+            let formatted = parts.read_io.run(move || {
+                format_directory(&disk, &crash, &config, &cluster, &identity, position)
+            });
+            formatted.await?;
+        }
     }
     let identity = with_retries(deadline, "the cookie", || {
         cookie::intern(
@@ -157,13 +200,8 @@ pub(super) async fn identify(
         )
     })
     .await??;
-    let (disk, crash) = (parts.disk.clone(), parts.crash_points.clone());
-    let (cluster, named) = (cluster.clone(), identity.clone());
-    let work = move || {
-        crash.pass(CrashPoint::CookieStored)?;
-        cookie::write_final(&*disk, &crash, &cluster, &id, &named)
-    };
-    parts.read_io.run(work).await?;
+    parts.crash_points.pass(CrashPoint::CookieStored)?;
+    write_cookies(disks, cluster, &identity).await?;
     tracing::info!(
         bookie_id = parts.config.id,
         incarnation = identity.incarnation.0,
@@ -201,8 +239,9 @@ fn format_directory(
     config: &BookieConfig,
     cluster: &Cluster,
     identity: &Identity,
+    position: DiskPosition,
 ) -> io::Result<()> {
-    cookie::write_provisional(&**disk, crash, cluster, &config.id, identity)?;
+    cookie::write_provisional(&**disk, crash, cluster, &config.id, identity, position)?;
     let files = Files::open(
         disk.clone(),
         crash.clone(),

@@ -5,7 +5,7 @@ use geminga_runtime::{clock::SharedClock, disk::SharedDisk, io::Io, random::Rand
 
 use crate::{config::BookieConfig, crash_points::CrashPoints, metrics::BookieMetrics};
 
-/// The dependencies and settings of a bookie. The disk is one directory, which belongs to this bookie alone.
+/// The dependencies and settings of a bookie, or of one of its disks. The disk is one directory, which belongs to this bookie alone.
 #[derive(Debug)]
 pub struct BookieParts {
     pub disk: SharedDisk,

@@ -107,8 +107,12 @@ impl World {
     }
 
     pub(super) async fn start(&self) -> Result<Bookie, StartError> {
+        Bookie::start(self.parts()).await
+    }
+
+    pub(super) fn parts(&self) -> BookieParts {
         let disk = self.seen_disk.clone().unwrap_or_else(|| Arc::new(self.disk.clone()));
-        Bookie::start(BookieParts {
+        BookieParts {
             disk,
             journal_io: self.journal_io.clone(),
             read_io: self.read_io.clone(),
@@ -119,8 +123,7 @@ impl World {
             config: self.config.clone(),
             metrics: self.metrics.clone(),
             crash_points: self.crash_points.clone(),
-        })
-        .await
+        }
     }
 
     /// Makes the cluster's record, or changes it, as one at this feature level.
