@@ -39,6 +39,7 @@ geminga_runtime::metrics! {
         pub catch_up_bytes: Gauge = "geminga_managed_ledger_catch_up_bytes", "Bytes kept in memory behind the tail";
         pub settles: Counter = "geminga_managed_ledger_settles", "Settles made durable";
         pub settle_entries: Counter = "geminga_managed_ledger_settle_entries", "Cursor-log entries written";
+        pub unchanged_commits: Counter = "geminga_managed_ledger_unchanged_commits", "Offset commits that were stored already, and wrote nothing";
         pub leases_dropped: Counter = "geminga_managed_ledger_leases_dropped", "Runs of first deliveries not logged"; // L2
         pub snapshots: Counter = "geminga_managed_ledger_snapshots", "Cursor snapshots written";
         /// An operator must investigate.
