@@ -121,6 +121,12 @@ pub fn set_name(pool: &str) -> String {
     format!("{pool}-bookie")
 }
 
+/// The pod that a bookie's claim belongs to. The first disk's claim is `data-POD`, and the others are `data1-POD` and so on.
+#[must_use]
+pub fn pod_of_claim(claim: &str) -> Option<&str> {
+    claim.strip_prefix("data")?.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix('-')
+}
+
 /// The Deployment and the Service of the brokers.
 pub(crate) fn broker_name(cluster: &str) -> String {
     format!("{cluster}-broker")
@@ -424,11 +430,23 @@ pub fn bookie_set(
         env.extend(security::member_tls(tls, &tls.bookie_secret, &mut parts));
     }
     parts.mounts.push(json!({"name": "data", "mountPath": "/data"}));
+    let (mut claims, mut extra_dirs) = (vec![claim_template("data", pool)], Vec::<String>::new());
+    for disk in 1..pool.storage.disk_count() {
+        let (name, path) = (format!("data{disk}"), format!("/data/disk{disk}"));
+        claims.push(claim_template(&name, pool));
+        extra_dirs.push(format!("{path}/bookie"));
+        parts.mounts.push(json!({"name": name, "mountPath": path}));
+    }
+    let mut args = vec!["bookie".to_owned()];
+    if !extra_dirs.is_empty() {
+        // An older image refuses the flag. It would ignore a variable, and format the first volume as its only disk.
+        args.push(format!("--bookie-extra-data-dirs={}", extra_dirs.join(",")));
+    }
     let selector = selector(cluster, "bookie", Some(&owner.name));
     let labels = labels(cluster, "bookie", Some(&owner.name));
     let mut container = json!({
         "name": "bookie", "image": spec.image, "imagePullPolicy": spec.image_pull_policy,
-        "args": ["bookie"], "env": env,
+        "args": args, "env": env,
         "ports": [
             {"name": "bookie", "containerPort": BOOKIE_PORT, "protocol": "TCP"},
             {"name": "health", "containerPort": HEALTH_PORT, "protocol": "TCP"},
@@ -445,14 +463,6 @@ pub fn bookie_set(
         "terminationGracePeriodSeconds": BOOKIE_GRACE_S,
         "topologySpreadConstraints": spread(&selector),
     });
-    let claim = without_nulls(json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"name": "data"},
-        "spec": {
-            "accessModes": ["ReadWriteOnce"], "storageClassName": pool.storage.storage_class,
-            "resources": {"requests": {"storage": pool.storage.size}},
-        },
-    }));
     Manifest::new(json!({
         "apiVersion": "apps/v1", "kind": "StatefulSet",
         "metadata": owner.metadata(&set_name(&owner.name), &labels),
@@ -464,7 +474,18 @@ pub fn bookie_set(
             "updateStrategy": {"type": "OnDelete"},
             "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
             "template": Overrides::of_pool(spec, pool).apply(template(&labels, pod)),
-            "volumeClaimTemplates": [claim],
+            "volumeClaimTemplates": claims,
+        },
+    }))
+}
+
+fn claim_template(name: &str, pool: &BookiePoolSpec) -> Value {
+    without_nulls(json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": name},
+        "spec": {
+            "accessModes": ["ReadWriteOnce"], "storageClassName": pool.storage.storage_class,
+            "resources": {"requests": {"storage": pool.storage.size}},
         },
     }))
 }

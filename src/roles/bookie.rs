@@ -1,6 +1,12 @@
-//! `geminga bookie`: stores ledgers on its disk, and helps to re-replicate under-replicated ledgers.
+//! `geminga bookie`: stores ledgers on its disks, and helps to re-replicate under-replicated ledgers.
 
-use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use geminga_bookie::{
     AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, CookieError,
@@ -34,7 +40,8 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         Process::start(tls::Member::Bookie, &id, settings, "bookie.health_listen").await?;
     // Its buffers borrow nothing, so it only returns freed memory and warns.
     process.memory.watch(Default::default());
-    let is_new = geminga_bookie::is_new(&directory(&process.settings));
+    let directories = directories(&process.settings)?;
+    let is_new = directories.iter().all(|directory| geminga_bookie::is_new(directory));
     let member = if is_new { Member::NewBookie } else { Member::Bookie };
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };
 
@@ -44,11 +51,14 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         .map_err(|error| cannot_listen(&process.settings, "bookie.listen", &error))?;
     let address = listener.local_addr()?;
     let config = bookie_config(&process.settings, &id, address)?;
-    let metrics = process.registry.with(BookieMetrics::register);
+    let metrics = disk_metrics(&process, directories.len());
     let started = process
         .wait_for("registration", async |process| {
-            let parts = parts(process, config.clone(), metrics.clone())?;
-            Bookie::start(parts).await.map_err(missing)
+            let mut disks = Vec::new();
+            for (directory, metrics) in directories.iter().zip(&metrics) {
+                disks.push(parts(process, directory, config.clone(), metrics.clone())?);
+            }
+            Bookie::start_on_disks(disks).await.map_err(missing)
         })
         .await?;
     let Some(bookie) = started else { return Ok(()) };
@@ -93,8 +103,43 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     }
 }
 
-fn directory(settings: &Effective) -> PathBuf {
-    PathBuf::from(settings.text("bookie.data_dir").unwrap_or("."))
+/// The data directory of each disk.
+fn directories(settings: &Effective) -> Result<Vec<PathBuf>, SettingsError> {
+    const KEY: &str = "bookie.extra_data_dirs";
+    let mut all = vec![PathBuf::from(settings.text("bookie.data_dir").unwrap_or("."))];
+    for extra in settings.list(KEY).map(PathBuf::from) {
+        if all.contains(&extra) {
+            return Err(
+                settings.invalid(KEY, "expected each directory once, and not bookie.data_dir")
+            );
+        }
+        all.push(extra);
+    }
+    Ok(all)
+}
+
+/// The metrics of each disk. They have the label `disk` if there are several.
+fn disk_metrics(process: &Process, disks: usize) -> Vec<BookieMetrics> {
+    if disks == 1 {
+        return vec![process.registry.with(BookieMetrics::register)];
+    }
+    let labelled = |number: usize| {
+        process.registry.with(|registry| {
+            let label = ("disk".into(), number.to_string().into());
+            BookieMetrics::register(registry.sub_registry_with_label(label))
+        })
+    };
+    (0..disks).map(labelled).collect()
+}
+
+fn sync_interval(settings: &Effective) -> Result<Duration, SettingsError> {
+    const KEY: &str = "bookie.syncs_per_second_max";
+    match settings.parse::<u32>(KEY)? {
+        0 => Ok(Duration::ZERO),
+        // The empty group after 100 ms would exceed a lower limit (D4).
+        1..=9 => Err(settings.invalid(KEY, "expected at least 10, or 0 for no limit")),
+        syncs => Ok(Duration::from_secs(1) / syncs),
+    }
 }
 
 /// See [`super::check`].
@@ -114,12 +159,11 @@ pub(super) fn check(settings: &Effective) -> Result<(), SettingsError> {
 
 fn parts(
     process: &Process,
+    directory: &Path,
     mut config: BookieConfig,
     metrics: BookieMetrics,
 ) -> Result<BookieParts, Missing> {
-    let directory = directory(&process.settings);
-    let opened =
-        RealDisk::open(&directory).and_then(|disk| disk.space().map(|space| (disk, space)));
+    let opened = RealDisk::open(directory).and_then(|disk| disk.space().map(|space| (disk, space)));
     let (disk, space) = opened.map_err(|error| {
         let why = format!("the data directory {} cannot be used: {error}", directory.display());
         match error.kind() {
@@ -153,6 +197,7 @@ fn missing(error: StartError) -> Missing {
         StartError::Cookie(
             CookieError::OlderStore { .. } | CookieError::EarlierGeneration { .. },
         )
+        | StartError::SeveralDisks { .. }
         | StartError::NoDescriptors(_) => Missing::NotYet(error.to_string()),
         error => Missing::Never(Failure::new(
             Code::Refused,
@@ -177,7 +222,8 @@ fn bookie_config(
         zone: settings.text("bookie.zone").unwrap_or_default().to_owned(),
         lease_ttl: settings.time("metadata.lease_ttl_ms")?,
         take_new_incarnation: settings.parse("bookie.take_new_incarnation")?,
-        ..Memory::of_role(settings)?.bookie()
+        sync_interval_min: sync_interval(settings)?,
+        ..Memory::of_disk(settings, directories(settings)?.len() as u64)?.bookie()
     })
 }
 

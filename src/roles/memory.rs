@@ -187,6 +187,17 @@ impl Memory {
         }
     }
 
+    /// The part of a bookie's limit for each of its disks.
+    pub(crate) fn of_disk(settings: &Effective, disks: u64) -> Result<Self, SettingsError> {
+        match Self::of_role(settings)?.0 / disks {
+            bytes @ LIMIT_MIN.. => Ok(Self(bytes)),
+            _ => {
+                let needed = ByteSize(disks * LIMIT_MIN);
+                Err(settings.invalid(KEY, format!("expected at least {needed} for {disks} disks")))
+            }
+        }
+    }
+
     pub(crate) fn bookie(self) -> BookieConfig {
         BookieConfig {
             queue_bytes_max: self.share_usize(8, 32, 64),

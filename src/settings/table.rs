@@ -272,6 +272,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Data directory of this bookie; created if it is missing",
     ),
     setting(
+        "bookie.extra_data_dirs",
+        Bookie,
+        "",
+        "One more data directory for each further disk, separated by commas. Their number and order are fixed at the first start",
+    ),
+    setting(
+        "bookie.syncs_per_second_max",
+        Bookie,
+        "0",
+        "Limit on journal syncs per second on each disk, at least 10; an idle journal still syncs at once. 0: no limit",
+    ),
+    setting(
         "bookie.listen",
         Bookie,
         "127.0.0.1:8660",

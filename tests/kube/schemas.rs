@@ -81,6 +81,7 @@ async fn the_rules_of_the_schemas_hold_in_the_api_server() {
     for (change, why) in [
         (json!({"cluster": "two"}), "another cluster"),
         (json!({"storage": {"size": "10Gi", "storageClass": "fast"}}), "storage class"),
+        (json!({"storage": {"size": "10Gi", "disks": 2}}), "number of disks"),
     ] {
         refused(&kubernetes, "BookiePool", &pool, change, why).await;
     }

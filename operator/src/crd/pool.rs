@@ -71,7 +71,9 @@ fn three() -> i32 {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.storageClass) == has(oldSelf.storageClass) && (!has(self.storageClass) || self.storageClass == oldSelf.storageClass)")
-        .message("the storage class of a pool cannot be changed: make another pool")
+        .message("the storage class of a pool cannot be changed: make another pool"),
+    validation = Rule::new("(has(self.disks) ? self.disks : 1) == (has(oldSelf.disks) ? oldSelf.disks : 1)")
+        .message("the number of disks of a pool cannot be changed: make another pool, and scale this one to 0")
 )]
 pub struct StorageSpec {
     /// Size of each volume, such as 100Gi. It may grow where the storage class allows that; it never shrinks.
@@ -84,6 +86,16 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class: Option<String>,
+    /// The number of volumes of each bookie, each with its own journal; absent: 1. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 16))]
+    pub disks: Option<i32>,
+}
+
+impl StorageSpec {
+    pub(crate) fn disk_count(&self) -> i32 {
+        self.disks.unwrap_or(1).max(1)
+    }
 }
 
 /// The observed state of a pool.

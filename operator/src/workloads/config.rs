@@ -86,6 +86,7 @@ fn owned(key: &str) -> Option<&'static str> {
             "derives it from the pod"
         }
         ("broker", "zone") => "takes it from the pod's node if spec.brokers.zones is set",
+        ("bookie", "extra_data_dirs") => "takes it from the pool's spec.storage.disks",
         ("bookie", "zone") => "takes it from the pool's spec.zone",
         ("bookie", "take_new_incarnation") => "lets `geminga kube replace` decide it for one pod",
         ("ledger", "ensemble" | "write_quorum" | "ack_quorum") => "takes it from spec.ledgers",

@@ -385,7 +385,7 @@ async fn warnings(access: &Access, state: &State, name: Option<&str>) -> Vec<War
         let about = &event.involved_object;
         let object = about.name.as_deref().unwrap_or_default();
         let of_ours = about.api_version.as_deref().unwrap_or_default().starts_with("geminga.io/");
-        let object = object.strip_prefix("data-").unwrap_or(object);
+        let object = geminga_operator::workloads::pod_of_claim(object).unwrap_or(object);
         if of_ours {
             name.is_none() || named.contains(&object)
         } else {

@@ -73,7 +73,7 @@ impl View<'_> {
             }
         }
         // The pod, then its volume; then the ordinal is free, and the note has done its work.
-        let gone = |name: &str| self.pod(name).is_none() && self.claim(name).is_none();
+        let gone = |name: &str| self.pod(name).is_none() && self.claims(name).is_empty();
         work.notes.retain(|note| {
             !(note.proven && gone(&note.bookie) && bookie(facts, &note.bookie).is_none())
         });
@@ -154,11 +154,10 @@ impl View<'_> {
     /// Deletes the volumes of bookies whose drain is confirmed, once the pod is gone and the server no longer lists them.
     fn delete_claims(&self, facts: &ClusterFacts, work: &mut Work) {
         for note in work.notes.iter().filter(|note| note.proven) {
-            let pod_gone = self.pod(&note.bookie).is_none();
-            let claim = self.claim(&note.bookie).filter(|claim| !claim.terminating);
-            if let Some(claim) = claim.filter(|_| pod_gone && bookie(facts, &note.bookie).is_none())
-            {
-                work.then.push(Action::DeleteClaim(claim.name.clone()));
+            if self.pod(&note.bookie).is_none() && bookie(facts, &note.bookie).is_none() {
+                let claims =
+                    self.claims(&note.bookie).into_iter().filter(|claim| !claim.terminating);
+                work.then.extend(claims.map(|claim| Action::DeleteClaim(claim.name.clone())));
             }
             let why =
                 format!("{} is confirmed empty: its pod is deleted, then its volume", note.bookie);

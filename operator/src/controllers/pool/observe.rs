@@ -11,7 +11,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::Value;
 
 use super::{
-    plan::{ClaimSeen, Observed, PodSeen, ServerSeen, SetSeen, claim_name, ordinal},
+    plan::{ClaimSeen, Observed, PodSeen, ServerSeen, SetSeen, ordinal},
     replace::PERMISSION,
 };
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
     crd::{BookiePool, GemingaCluster},
     kubernetes::Namespace,
     manifest::TEMPLATE,
-    workloads::{bookie_selector, pool_selector, set_name},
+    workloads::{bookie_selector, pod_of_claim, pool_selector, set_name},
 };
 
 pub(super) async fn observe(
@@ -87,9 +87,7 @@ pub(in crate::controllers) async fn workload(
     // Claims of a StatefulSet carry its selector's labels.
     let claims = kubernetes.list::<PersistentVolumeClaim>(&selector).await?;
     let ours = |claim: &&PersistentVolumeClaim| {
-        let pod = claim.name_any();
-        let pod = pod.strip_prefix("data-").unwrap_or_default();
-        ordinal(&set, pod).is_some() && claim_name(pod) == claim.name_any()
+        pod_of_claim(&claim.name_any()).is_some_and(|pod| ordinal(&set, pod).is_some())
     };
     observed.claims = claims.iter().filter(ours).map(claim_seen).collect();
     Ok(observed)

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, fmt};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{deleted::also_owned, replace::with_switch};
+use super::{deleted::also_owned, replace::with_switch, volumes::check_disks};
 use crate::{
     controllers::{
         Planned,
@@ -30,7 +30,8 @@ use crate::{
     manifest::Manifest,
     server::{BookieFacts, ClusterFacts},
     workloads::{
-        Overrides, Owner, bookie_service, bookie_set, pool_selector, set_name, template_hash,
+        Overrides, Owner, bookie_service, bookie_set, pod_of_claim, pool_selector, set_name,
+        template_hash,
     },
 };
 
@@ -287,7 +288,9 @@ pub fn plan(
     };
     // Also with an invalid spec, so that the cluster's other pods do not wait for this pool after an operator upgrade.
     OPERATOR_VERSION.clone_into(&mut status.operator_version);
-    if let Err(why) = Overrides::of_pool(cluster, spec).check() {
+    if let Err(why) =
+        Overrides::of_pool(cluster, spec).check().and_then(|()| check_disks(spec, observed))
+    {
         let ready = status.ready >= spec.replicas;
         return only(status, StatusReport::stalled(ready, Reason::InvalidSpec, why));
     }
@@ -439,9 +442,13 @@ impl View<'_> {
         self.observed.pods.iter().find(|pod| pod.name == name)
     }
 
-    pub(super) fn claim(&self, bookie: &str) -> Option<&ClaimSeen> {
-        let name = claim_name(bookie);
-        self.observed.claims.iter().find(|claim| claim.name == name)
+    /// The claims of all disks of a bookie.
+    pub(super) fn claims(&self, bookie: &str) -> Vec<&ClaimSeen> {
+        self.observed
+            .claims
+            .iter()
+            .filter(|claim| pod_of_claim(&claim.name) == Some(bookie))
+            .collect()
     }
 
     /// The reason why the pool must not run `image`, if any. Its pods would have the hash `template`.
@@ -473,7 +480,7 @@ impl View<'_> {
         let mut failing = self.observed.pods.iter().filter(stays);
         let said = failing.find_map(|pod| {
             let trouble = pod.trouble.clone()?;
-            let claim = self.claim(&pod.name).filter(|claim| claim.capacity.is_empty());
+            let claim = self.claims(&pod.name).into_iter().find(|claim| claim.capacity.is_empty());
             Some(match claim {
                 Some(claim) => format!("{trouble}; claim {} has no volume", claim.name),
                 None => trouble,
@@ -506,11 +513,6 @@ impl View<'_> {
 
 pub(super) fn bookie<'a>(facts: &'a ClusterFacts, id: &str) -> Option<&'a BookieFacts> {
     facts.bookies.iter().find(|bookie| bookie.id == id)
-}
-
-/// The claim of a pod.
-pub(super) fn claim_name(pod: &str) -> String {
-    format!("data-{pod}")
 }
 
 impl Work {

@@ -92,7 +92,8 @@ impl View<'_> {
         if ordinal(&self.set, name).is_none_or(|ordinal| ordinal >= replicas) {
             return (ReplacementState::Refused, format!("{name} is not a bookie of this pool"));
         }
-        let old = self.claim(name).filter(|claim| claim.uid == request.claim_uid);
+        let mut claims = self.claims(name);
+        let old = claims.iter().copied().find(|claim| claim.uid == request.claim_uid);
         if is_new && old.is_none() {
             let why = format!("the claim of {name} has changed since the request");
             return (ReplacementState::Refused, why);
@@ -116,7 +117,10 @@ impl View<'_> {
             return (ReplacementState::Replacing, format!("{name} is starting on a new volume"));
         }
         work.needs_switch = true;
-        work.then.extend(intact.map(|claim| Action::DiscardClaim {
+        // All disks of the bookie go. The request's claim is last, since later claims may be new once it is being deleted.
+        claims.retain(|claim| !claim.terminating && (is_new || intact.is_some()));
+        claims.sort_by_key(|claim| claim.uid == request.claim_uid);
+        work.then.extend(claims.iter().map(|claim| Action::DiscardClaim {
             claim: claim.name.clone(),
             uid: claim.uid.clone(),
         }));

@@ -1,9 +1,10 @@
 //! Volumes grow, never shrink. An expansion that Kubernetes refuses blocks nothing else. Pure.
 
-use super::plan::{Action, ClaimSeen, View, Work, ordinal};
+use super::plan::{Action, ClaimSeen, Observed, View, Work, count, ordinal};
 use crate::{
     crd::{BookiePoolSpec, Reason},
     quantity,
+    workloads::pod_of_claim,
 };
 
 impl View<'_> {
@@ -18,7 +19,7 @@ impl View<'_> {
         };
         let members = spec.replicas.max(set.map_or(0, |set| set.replicas));
         let ours = |claim: &&ClaimSeen| {
-            let pod = claim.name.strip_prefix("data-");
+            let pod = pod_of_claim(&claim.name);
             let ordinal = pod.and_then(|pod| ordinal(&self.set, pod));
             !claim.terminating && ordinal.is_some_and(|ordinal| ordinal < members)
         };
@@ -36,6 +37,18 @@ impl View<'_> {
             // As it is written there: the same size in other words would be a change that the API refuses.
             _ => set.storage.clone(),
         }
+    }
+}
+
+/// Refuses another number of disks than the bookies have. The API server cannot, if the pool was deleted and created again.
+pub(super) fn check_disks(spec: &BookiePoolSpec, observed: &Observed) -> Result<(), String> {
+    let set = observed.objects.get("StatefulSet");
+    let claims = set.and_then(|set| set["spec"]["volumeClaimTemplates"].as_array());
+    match claims.map(|claims| count(claims.len())) {
+        Some(disks) if disks != spec.storage.disk_count() => Err(format!(
+            "spec.storage.disks: the existing bookies have {disks}: create this pool again with that number, and use another pool for the new one"
+        )),
+        _ => Ok(()),
     }
 }
 
