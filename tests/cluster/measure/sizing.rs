@@ -1,4 +1,4 @@
-//! Fits the CPU prices of `geminga size` to one broker and three bookies, and checks them on a run that the fit has not seen.
+//! Fits the CPU prices of `geminga size` and the load balancer to one broker and three bookies, and checks them on runs that the fit has not seen.
 
 use std::{cell::Cell, time::Duration};
 
@@ -30,14 +30,21 @@ struct Workload {
     /// Bytes of a message.
     bytes: usize,
     fan_out: u32,
+    /// Of each topic. With more than one, each message has a key of its own.
+    segments: u32,
 }
 
 const fn workload(batches: u32, messages: u32, bytes: usize, fan_out: u32) -> Workload {
-    Workload { batches, messages, bytes, fan_out }
+    Workload { batches, messages, bytes, fan_out, segments: 1 }
+}
+
+/// Keyed messages on 100 segments, where a batch has about one message.
+const fn keyed(rate: u32, bytes: usize, fan_out: u32) -> Workload {
+    Workload { segments: 100 / TOPICS, ..workload(rate, 1, bytes, fan_out) }
 }
 
 /// Each price dominates one of them. With its clients, each needs less than two cores.
-const FITTED: [Workload; 11] = [
+const FITTED: [Workload; 15] = [
     workload(200, 1, 100, 0),
     workload(200, 400, 32, 0),
     workload(100, 1, 500_000, 0),
@@ -49,9 +56,13 @@ const FITTED: [Workload; 11] = [
     workload(100, 4, 60_000, 4),
     workload(800, 1, 100, 4),
     workload(200, 200, 32, 1),
+    keyed(4_000, 1_024, 0),
+    keyed(10_000, 100, 0),
+    keyed(3_000, 1_024, 1),
+    keyed(1_000, 100, 4),
 ];
-/// No fitted workload has its rate, its batches, its size or its fan-out.
-const PREDICTED: Workload = workload(350, 24, 1_024, 2);
+/// No fitted workload has their rates or their fan-out.
+const PREDICTED: [Workload; 2] = [workload(350, 24, 1_024, 2), keyed(1_500, 512, 2)];
 
 /// The work of a second, which the broker and each bookie have in full, and the cores that it kept busy.
 #[derive(Clone, Copy)]
@@ -80,7 +91,11 @@ async fn publish(producers: &[Producer], workload: Workload, sent: &Cell<u32>) {
     for (batch, producer) in (0..workload.batches * SECONDS).zip(producers.iter().cycle()) {
         sleep_until(begun + Duration::from_secs(1) * batch / workload.batches).await;
         for _ in 0..workload.messages {
-            drop(producer.send(Message::new(value.clone())).await.expect("taken"));
+            let mut message = Message::new(value.clone());
+            if workload.segments > 1 {
+                message = message.with_key(batch.to_string());
+            }
+            drop(producer.send(message).await.expect("taken"));
         }
         sent.set(sent.get() + workload.messages);
     }
@@ -99,7 +114,7 @@ async fn run(cluster: &Cluster, client: &Client, name: &str, workload: Workload)
     let (mut producers, mut consumers) = (Vec::new(), Vec::new());
     for topic in (0..TOPICS).map(|n| format!("{name}-{n}")) {
         let created = topic_name(&topic).expect("a name");
-        client.admin().create_topic(&created, 1).await.expect("created");
+        client.admin().create_topic(&created, workload.segments).await.expect("created");
         producers.push(client.producer(&topic).batching(batching).build().await.expect("opened"));
         for subscription in (0..workload.fan_out).map(|n| format!("s{n}")) {
             let consumer = client.consumer(topic.as_str(), subscription.as_str());
@@ -152,8 +167,9 @@ fn prices(wakeups_max: f64, micros: [f64; 7]) -> Prices {
 }
 
 /// The prices with the least relative error. The model is linear in all but `wakeups_max`, of which some values are tried.
+/// The balancer would see no load in batches or bytes that are free, so such fits come last.
 fn fit(runs: &[Run], role: usize) -> Prices {
-    let fits = [250.0, 500.0, 1_000.0, 2_000.0, 4_000.0].map(|wakeups_max| {
+    let fits = [125.0, 250.0, 500.0, 1_000.0, 2_000.0, 4_000.0].map(|wakeups_max| {
         let row = |run: &Run| -> [f64; 7] {
             std::array::from_fn(|price| {
                 let alone = std::array::from_fn(|other| if other == price { 1.0 } else { 0.0 });
@@ -164,7 +180,14 @@ fn fit(runs: &[Run], role: usize) -> Prices {
         let (micros, error) = least_squares::fit(&rows);
         (prices(wakeups_max, micros), error)
     });
-    fits.into_iter().min_by(|a, b| a.1.total_cmp(&b.1)).expect("some were tried").0
+    let best = fits
+        .into_iter()
+        .min_by(|a, b| has_free_work(&a.0).cmp(&has_free_work(&b.0)).then(a.1.total_cmp(&b.1)));
+    best.expect("some were tried").0
+}
+
+fn has_free_work(prices: &Prices) -> bool {
+    prices.batch_in_us < 0.01 || prices.kib_in_us < 0.01
 }
 
 /// The clients share one thread, so that the SDK gets the messages of a batch together.
@@ -172,13 +195,13 @@ fn fit(runs: &[Run], role: usize) -> Prices {
 async fn sizing() {
     let cluster = Cluster::start_direct(ClusterSpec { brokers: 1, ..ClusterSpec::default() }).await;
     let client = harness::client(&cluster).await;
-    // The predicted run is in the middle, in case the machine's speed drifts.
+    // The predicted runs are in the middle, in case the machine's speed drifts.
     let (middle, mut workloads, mut runs) = (FITTED.len() / 2, FITTED.to_vec(), Vec::new());
-    workloads.insert(middle, PREDICTED);
+    workloads.splice(middle..middle, PREDICTED);
     for (n, workload) in workloads.into_iter().enumerate() {
         runs.push(Box::pin(run(&cluster, &client, &format!("sizing-{n}"), workload)).await);
     }
-    let unseen = runs.remove(middle);
+    let unseen: Vec<Run> = runs.drain(middle..middle + PREDICTED.len()).collect();
     let mut missed = Vec::new();
     for (role, (name, built_in)) in
         [("broker", Prices::BROKER), ("bookie", Prices::BOOKIE)].into_iter().enumerate()
@@ -187,15 +210,20 @@ async fn sizing() {
         println!("{name}: {fitted:#.2?}");
         for (kind, prices) in [("fitted", fitted), ("built-in", built_in)] {
             let ratio = |run: &Run| prices.cores(run.work) / run.cores[role];
-            let (seen, predicted): (Vec<f64>, _) =
-                (runs.iter().map(ratio).collect(), ratio(&unseen));
+            let (seen, predicted): (Vec<f64>, Vec<f64>) =
+                (runs.iter().map(ratio).collect(), unseen.iter().map(ratio).collect());
             println!(
-                "{name}, {kind} prices, modelled over measured CPU: {predicted:.2} in the predicted run; {seen:.2?} in the fitted ones"
+                "{name}, {kind} prices, modelled over measured CPU: {predicted:.2?} in the predicted runs; {seen:.2?} in the fitted ones"
             );
-            if !(1.0 - ERROR_MAX..=1.0 + ERROR_MAX).contains(&predicted) {
+            if has_free_work(&prices)
+                || predicted.iter().any(|ratio| (ratio - 1.0).abs() > ERROR_MAX)
+            {
                 missed.push(format!("the {kind} prices of a {name}"));
             }
         }
     }
-    assert!(missed.is_empty(), "wrong by more than a third: {missed:?}");
+    assert!(
+        missed.is_empty(),
+        "wrong by more than a third, or zero for a batch or a byte: {missed:?}"
+    );
 }
