@@ -132,6 +132,7 @@ geminga_runtime::metrics! {
         pub segment_load_failures: Counter = "geminga_broker_segment_load_failures", "Failed segment loads";
         /// Counted by the parent's owner.
         pub segment_splits: Counter = "geminga_broker_segment_splits", "Segments split";
+        pub owner_calls: Counter = "geminga_broker_owner_calls", "Calls from other brokers about segments, such as offset commits; a call for many segments counts once";
         pub relayed: Counter = "geminga_broker_relayed", "Streams and calls relayed to a segment's owner";
         pub relayed_bytes: Counter = "geminga_broker_relayed_bytes", "Payload bytes relayed, in both directions";
         pub bundles: Gauge = "geminga_broker_bundles", "Bundles that this broker owns";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{
     FutureExt, StreamExt, TryStreamExt,
-    future::BoxFuture,
+    future::{BoxFuture, join_all},
     stream::{BoxStream, MapErr},
 };
 use geminga_proto::{
@@ -12,7 +12,7 @@ use geminga_proto::{
     ids::{SegmentId, SubscriptionId, TopicId},
     internal::v1::{
         AwaitTopologyReply, AwaitTopologyRequest, PresenceReply, PresenceRequest, ReportReply,
-        ReportRequest, SegmentReply, SegmentRequest, Waiting,
+        ReportRequest, SegmentOutcome, SegmentReply, SegmentRequest, Waiting,
         segment_request::{EnsureCursor, Verb},
         segments_server::Segments,
     },
@@ -33,7 +33,7 @@ use crate::{
     listener::Connection,
     ownership::make_cursor,
     publish,
-    relay::{OwnerCall, Steps, calls, in_steps, walk_here},
+    relay::{OwnerCall, REQUESTS_AT_ONCE, Steps, calls, in_steps, walk_here, write_outcome},
     schemas, storage_errors, subscription, tier, unloading,
 };
 
@@ -341,16 +341,39 @@ impl Segments for SegmentsService {
         let reply = async {
             let request = request.into_inner();
             shared.admit(&connection, &request)?;
-            let verb = request.verb.ok_or_else(|| Refusal::request("verb is missing"))?;
-            let id = SegmentId { topic: TopicId(request.topic), segment: request.segment };
-            match timeout(shared.config.limits.unary_deadline, perform(shared, id, &verb)).await {
-                Ok(reply) => reply,
-                Err(_) => {
-                    let message = "the call timed out; it is safe to retry";
-                    Err(Refusal::new(Reason::DeadlineExceeded, message))
-                }
+            shared.metrics.owner_calls.inc();
+            match request.batch.len() {
+                0 => serve(shared, &request).await,
+                1..=REQUESTS_AT_ONCE => Ok(serve_batch(shared, &request.batch).await),
+                _ => Err(Refusal::request(format!(
+                    "a batch may have at most {REQUESTS_AT_ONCE} requests"
+                ))),
             }
         };
         reply.await.map(Response::new).map_err(|refusal| shared.refused(refusal))
     }
+}
+
+async fn serve(shared: &SharedContext, request: &SegmentRequest) -> Result<SegmentReply, Refusal> {
+    let verb = request.verb.as_ref().ok_or_else(|| Refusal::request("verb is missing"))?;
+    let id = SegmentId { topic: TopicId(request.topic), segment: request.segment };
+    match timeout(shared.config.limits.unary_deadline, perform(shared, id, verb)).await {
+        Ok(reply) => reply,
+        Err(_) => {
+            Err(Refusal::new(Reason::DeadlineExceeded, "the call timed out; it is safe to retry"))
+        }
+    }
+}
+
+async fn serve_batch(shared: &SharedContext, batch: &[SegmentRequest]) -> SegmentReply {
+    let mut outcomes = vec![SegmentOutcome::default(); batch.len()];
+    let mut served = Vec::with_capacity(batch.len());
+    for (request, outcome) in batch.iter().zip(&mut outcomes) {
+        served.push(async move {
+            let reply = serve(shared, request).await;
+            *outcome = write_outcome(reply.map_err(|refusal| shared.refused(refusal)));
+        });
+    }
+    join_all(served).await;
+    SegmentReply { outcomes, ..SegmentReply::default() }
 }

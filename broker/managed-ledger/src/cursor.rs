@@ -523,6 +523,22 @@ impl Cursor {
         }
     }
 
+    /// Whether the record is a commit that would leave the cursor exactly as it is (C7).
+    pub(crate) fn has_committed(&self, record: &Record) -> bool {
+        let Record::Acked(Acked { up_to, ranges, commit: Some(new), .. }) = record else {
+            return false;
+        };
+        let Some(Commit { offset, metadata, leader_epoch, left_at, fence }) = &self.commit else {
+            return false;
+        };
+        (*offset, metadata, *leader_epoch) == (new.offset, &new.metadata, new.leader_epoch)
+            && new.fence <= *fence
+            && *left_at == self.marks.next()
+            && up_to.is_none_or(|last| last < *left_at)
+            && ranges.is_empty()
+            && self.pending_acks.commit_targets().next().is_none()
+    }
+
     /// The idle time that the owner before this epoch has left, once. After an owner that left none, the time is not known.
     pub(crate) fn take_idle_ms(&mut self, owner_epoch: u64) -> u64 {
         let left = self.idle.take_if(|idle| idle.owner_epoch.checked_add(1) == Some(owner_epoch));

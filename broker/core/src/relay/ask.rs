@@ -68,7 +68,11 @@ async fn send_each(
 }
 
 #[boxed]
-async fn send(context: &SharedContext, id: SegmentId, verb: Verb) -> Result<SegmentReply, Refusal> {
+pub(super) async fn send(
+    context: &SharedContext,
+    id: SegmentId,
+    verb: Verb,
+) -> Result<SegmentReply, Refusal> {
     let verb = &verb;
     at_owner(context, id, |address| async move {
         match address {
@@ -79,7 +83,7 @@ async fn send(context: &SharedContext, id: SegmentId, verb: Verb) -> Result<Segm
     .await
 }
 
-fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
+pub(super) fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
     SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb), batch: Vec::new() }
 }
 

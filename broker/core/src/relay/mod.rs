@@ -3,11 +3,13 @@
 //! - `streams`: a publish or consume stream, forwarded both ways; `unary`: one batch, one settle.
 //! - `walk`: work on a segment's objects or messages, reported step by step.
 //! - `ask`: requests from lifecycle steps and the admin API to a segment; `calls`: their replies. The owner's end is `segments`.
+//! - `batch`: such requests for many segments, in one call to each owner.
 //!
 //! A relayed request names the principal that it is made for, and the owner authorizes that principal. Only brokers may relay, and
 //! that right grants nothing else (S2). A request is relayed only once: the next broker refuses it and names the owner.
 
 mod ask;
+mod batch;
 pub(crate) mod calls;
 mod streams;
 mod unary;
@@ -16,6 +18,7 @@ mod walk;
 use crate::{context::Context, listener::Connection};
 
 pub(crate) use ask::{ask, ask_each, ask_if_claimed, ask_segments};
+pub(crate) use batch::{REQUESTS_AT_ONCE, ask_all, write_outcome};
 pub(crate) use calls::OwnerCall;
 pub(crate) use streams::{consume, publish};
 pub(crate) use unary::{peek, publish as publish_batch, pull, settle};

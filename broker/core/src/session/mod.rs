@@ -11,7 +11,7 @@
 //! | find topics and owners | `lookup`, `watch`, `relay` | [`Session::lookup`], [`Session::locate`], [`Session::watch`] |
 //! | publish | `publish` | [`Session::publish_stream`], [`Session::send`], [`Session::publisher`] |
 //! | consume | `consume` | [`Session::consume`], [`Session::pull`], [`Session::settle`], [`Session::readable`] |
-//! | store a group's offsets | `offsets` | [`Session::commit_offset`], [`Session::committed_offset`] |
+//! | store a group's offsets | `offsets` | [`Session::commit_offsets`], [`Session::committed_offsets`] |
 //! | transactions | `transactions`, `half` | [`Session::begin_transaction`], [`Session::end_transaction`], [`Session::prepare_half`] |
 //! | schemas | `schemas` | [`Session::register_schema`], [`Session::get_schema`] |
 //! | administration | `admin` | one for each RPC, such as [`Session::create_topic`] |

@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    connections::Connections, coordinator::Coordinator, coordinator_segment, participant, request,
+    connections::Connections, coordinator::Coordinator, coordinator_segment, gather::Gathered,
+    participant, request,
 };
 use crate::{
     catalog::Scope,
@@ -37,6 +38,7 @@ const FORGET_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Hosting {
     started: Arc<Mutex<BTreeMap<u8, (Epoch, Coordinator)>>>,
     connections: Arc<Mutex<Connections>>,
+    pub(super) gathered: Arc<Gathered>,
 }
 
 impl Hosting {

@@ -7,9 +7,11 @@
 //! ```
 //! Each coordinator is a segment of the system topic [`TopicId::TRANSACTIONS`], so it is placed, moved and fenced like any other.
 //! `hosting` runs those that this broker owns, `connections` refuses stale requests, and `limits` has the policies that a new transaction must obey.
+//! `gather` joins the calls of many segments into one.
 
 mod connections;
 mod coordinator;
+mod gather;
 mod hosting;
 mod limits;
 pub(crate) mod participant;

@@ -18,7 +18,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
-use super::{ask_coordinator, coordinator_of, create};
+use super::{coordinator_of, coordinator_segment, create, gather};
 use crate::{
     context::SharedContext, errors::Refusal, feature_level::Feature, ownership::Segment,
     storage_errors,
@@ -246,5 +246,6 @@ async fn ask(
     call: Call,
 ) -> Result<TransactionReply, Refusal> {
     let silent = |_| Refusal::new(Reason::DeadlineExceeded, "it does not answer");
-    timeout(ANSWER_WAIT_MAX, ask_coordinator(context, coordinator, call)).await.map_err(silent)?
+    let asked = gather::ask(context, coordinator_segment(coordinator), call, ANSWER_WAIT_MAX);
+    timeout(ANSWER_WAIT_MAX, asked).await.map_err(silent)?
 }

@@ -19,7 +19,6 @@ use crate::{
     Kafka,
     client::{full_name, reader_hash},
     failure::Failure,
-    in_turns,
 };
 use geminga_core::{CoreHandle, Presence, Subscription, Topic};
 
@@ -125,11 +124,10 @@ pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGu
         |(((id, subscription), (member, client)), valid_ms)| {
             let group = groups.get(id).cloned();
             let presence = Presence { consumer: member.clone(), valid_ms, group, client: *client };
-            Box::pin(timeout(TELL_MAX, core.announce_presence((*id, *subscription), presence)))
+            (*id, *subscription, presence)
         },
     );
-    let is_taken =
-        in_turns(reported.collect()).await.into_iter().any(|reply| matches!(reply, Ok(Ok(false))));
+    let is_taken = core.announce_presence(reported.collect(), TELL_MAX).await;
     kafka.groups.look(&key, |entry| entry.is_taken = is_taken);
     let again_ms = AGAIN_AFTER_MS.min(core.activity_interval_ms());
     (attended.revision, attended.next_ms) = (revision, kafka.groups.now_ms() + again_ms);

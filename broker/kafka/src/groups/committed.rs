@@ -1,7 +1,7 @@
 //! OffsetFetch. Any broker answers it, unless it has `require_stable` (KIP-447). The group's coordinator then stamps the read with its
 //! fence, so that no transaction of an earlier member can commit an offset after its successor has read one (TX15).
 
-use geminga_core::{StableOffset, Subscription};
+use geminga_core::{CursorOf, StableOffset, Subscription, Topic};
 use geminga_kafka_protocol::{
     Code, RequestHeader,
     messages::{
@@ -16,11 +16,25 @@ use crate::{
     client::{Client, partition},
     distinct,
     failure::Failure,
-    in_turns,
 };
 
 /// The first version that asks for several groups.
 const GROUPS_SINCE: i16 = 8;
+
+/// A topic of the request.
+struct Asked {
+    topic: String,
+    indexes: Vec<i32>,
+    /// None if the topic or the group's subscription does not exist.
+    found: Result<Option<(Topic, Subscription)>, Failure>,
+}
+
+impl Asked {
+    fn cursor(&self, index: i32) -> Option<CursorOf<'_>> {
+        let (topic, subscription) = self.found.as_ref().ok()?.as_ref()?;
+        Some(CursorOf { topic, subscription, segment: partition(topic, index).ok()?.segment })
+    }
+}
 
 pub(crate) async fn fetch_offsets(
     client: &Client,
@@ -96,14 +110,18 @@ async fn of_group(
             .collect()
     });
     let mut group = CommittedGroup { group_id, ..CommittedGroup::default() };
+    let mut topics = Vec::new();
     for TopicIndexes { name: topic, partition_indexes } in
         distinct(asked, |asked| asked.name.clone())
     {
-        let indexes = distinct(partition_indexes, |index| *index);
-        let found = Box::pin(async {
-            of_topic(client, (&topic, name.as_ref().map_err(Clone::clone)?), &indexes, stamp).await
-        })
-        .await;
+        let found = match &name {
+            Ok(name) => Box::pin(find(client, &topic, name)).await,
+            Err(failure) => Err(failure.clone()),
+        };
+        topics.push(Asked { topic, indexes: distinct(partition_indexes, |index| *index), found });
+    }
+    let offsets = Box::pin(read(client, &topics, stamp)).await;
+    for (Asked { topic, indexes, .. }, found) in topics.into_iter().zip(offsets) {
         let (offsets, error_code) = match found {
             Ok(offsets) => (offsets, Code::NONE),
             // It was deleted just now.
@@ -156,38 +174,51 @@ fn none(indexes: &[i32]) -> Vec<StableOffset> {
 }
 
 /// Reads the store and not the cache: a member that gets "no offset" may skip all existing records.
-async fn of_topic(
+async fn find(
     client: &Client,
-    (topic, name): (&str, &SubscriptionName),
-    indexes: &[i32],
-    stamp: Option<u64>,
-) -> Result<Vec<StableOffset>, Failure> {
+    topic: &str,
+    name: &SubscriptionName,
+) -> Result<Option<(Topic, Subscription)>, Failure> {
     let session = &client.session;
-    let Ok(topic) = client.name_of(topic) else { return Ok(none(indexes)) };
+    let Ok(topic) = client.name_of(topic) else { return Ok(None) };
     session.check_subscription(Action::Describe, &topic, name)?;
-    let topic = &match session.stored_topic(&topic).await {
+    let topic = match session.stored_topic(&topic).await {
         Err(missing)
             if matches!(
                 missing.reason,
                 Reason::TopicNotFound | Reason::NamespaceNotFound | Reason::TenantNotFound
             ) =>
         {
-            return Ok(none(indexes));
+            return Ok(None);
         }
         topic => topic?,
     };
-    let Some(subscription) = &session.stored_subscription(topic, name).await? else {
-        return Ok(none(indexes));
-    };
-    let all = indexes.iter().map(|index| partition(topic, *index).ok()).map(|id| async move {
-        let of = (topic, subscription);
-        Ok(match (id, stamp) {
-            (Some(id), Some(stamp)) => session.stable_offset(of, id.segment, stamp).await?,
-            (Some(id), None) => {
-                StableOffset::Stable(session.committed_offset(of, id.segment).await?)
-            }
-            (None, _) => StableOffset::Stable(None),
-        })
-    });
-    in_turns(all.collect()).await.into_iter().collect()
+    let subscription = session.stored_subscription(&topic, name).await?;
+    Ok(subscription.map(|subscription| (topic, subscription)))
+}
+
+/// For each topic, the offsets of its partitions or its first failure.
+async fn read(
+    client: &Client,
+    topics: &[Asked],
+    stamp: Option<u64>,
+) -> Vec<Result<Vec<StableOffset>, Failure>> {
+    let (mut results, mut cursors, mut places) = (Vec::new(), Vec::new(), Vec::new());
+    for (t, asked) in topics.iter().enumerate() {
+        results.push(asked.found.as_ref().map(|_| none(&asked.indexes)).map_err(Failure::clone));
+        for (p, index) in asked.indexes.iter().enumerate() {
+            let Some(cursor) = asked.cursor(*index) else { continue };
+            cursors.push(cursor);
+            places.push((t, p));
+        }
+    }
+    let found = client.session.committed_offsets(&cursors, stamp).await;
+    for ((t, p), offset) in places.into_iter().zip(found) {
+        let Ok(offsets) = &mut results[t] else { continue };
+        match offset {
+            Ok(offset) => offsets[p] = offset,
+            Err(refusal) => results[t] = Err(refusal.into()),
+        }
+    }
+    results
 }

@@ -10,6 +10,7 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     access::{Action, Scope},
+    ids::SegmentId,
     names::SubscriptionName,
     storage::v1::Commit,
     v1::{SubscriptionSettings, SubscriptionType},
@@ -18,14 +19,18 @@ use geminga_proto::{
 use super::{Coordinated, Turn, check_ordered, members::here, stored, turn};
 use crate::{
     client::{Client, partition},
-    distinct,
     failure::Failure,
     in_turns, transactions,
 };
-use geminga_core::{GroupStart, Holder, PendingCommit, Refusal, State, Subscription, Topic};
+use geminga_core::{
+    CommitKind, Committed, CursorOf, GroupStart, Holder, Refusal, StableOffset, State,
+    Subscription, Topic,
+};
 
 /// As Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4_096;
+/// The topics of a commit whose layouts are in memory at a time.
+const TOPICS_AT_ONCE: usize = 256;
 /// The first version of TxnOffsetCommit whose clients know TRANSACTION_ABORTABLE, and the first that begins its transaction.
 const ABORTABLE_SINCE: i16 = 4;
 const ADDS_SINCE: i16 = 5;
@@ -46,6 +51,13 @@ struct Committing {
 }
 
 impl Committing {
+    fn kind(&self, is_confirmed: bool) -> CommitKind<'_> {
+        match &self.holder {
+            Some(holder) => CommitKind::InTransaction { holder, is_confirmed },
+            None => CommitKind::Plain,
+        }
+    }
+
     fn refused(&self, client: &Client, failure: Failure) -> Vec<TopicCodes> {
         let code = client.tell(failure.of_group()).0;
         self.request.topics.iter().map(|topic| refused(topic, code)).collect()
@@ -54,6 +66,16 @@ impl Committing {
 
 fn refused(topic: &CommitTopic, code: Code) -> TopicCodes {
     codes(topic.name.clone(), topic.partitions.iter().map(|one| one.partition_index), code)
+}
+
+fn commit_of(asked: &CommitPartition, fence: u64) -> Result<Commit, Failure> {
+    let metadata = asked.committed_metadata.clone().unwrap_or_default();
+    if metadata.len() > METADATA_BYTES_MAX {
+        let words = format!("metadata may have at most {METADATA_BYTES_MAX} bytes");
+        return Err(Failure::new(Code::OFFSET_METADATA_TOO_LARGE, words));
+    }
+    let (offset, leader_epoch) = (asked.committed_offset, asked.committed_leader_epoch);
+    Ok(Commit { offset, metadata, leader_epoch, fence, ..Commit::default() })
 }
 
 pub(crate) async fn commit(
@@ -163,105 +185,132 @@ impl Coordinated<'_> {
     async fn commit(&self, committing: &Committing) -> Result<Vec<TopicCodes>, Failure> {
         self.check_name(Action::Consume)?;
         let fence = self.admit(committing)?;
-        let all = committing.request.topics.iter().map(|topic| async move {
-            let stored = Box::pin(self.commit_topic(committing, topic, fence)).await;
-            stored.unwrap_or_else(|failure| refused(topic, self.client.tell(failure.of_group()).0))
-        });
-        Ok(in_turns(all.collect()).await)
+        let mut topics = Vec::new();
+        for asked in committing.request.topics.chunks(TOPICS_AT_ONCE) {
+            topics.extend(Box::pin(self.commit_topics(committing, asked, fence)).await);
+        }
+        Ok(topics)
     }
 
+    async fn commit_topics(
+        &self,
+        committing: &Committing,
+        asked: &[CommitTopic],
+        fence: u64,
+    ) -> Vec<TopicCodes> {
+        let client = self.client;
+        let opened =
+            asked.iter().map(|topic| async move { Box::pin(self.open(committing, topic)).await });
+        let opened = in_turns(opened.collect()).await;
+        let mut topics: Vec<TopicCodes> = Vec::with_capacity(asked.len());
+        let (mut commits, mut places) = (Vec::new(), Vec::new());
+        for (t, (asked, opened)) in asked.iter().zip(&opened).enumerate() {
+            let (topic, subscription) = match opened {
+                Ok(opened) => opened,
+                Err(failure) => {
+                    topics.push(refused(asked, client.tell(failure.clone().of_group()).0));
+                    continue;
+                }
+            };
+            topics.push(refused(asked, Code::UNKNOWN_SERVER_ERROR));
+            for (p, one) in asked.partitions.iter().enumerate() {
+                let segment = one.partition_index.cast_unsigned();
+                match commit_of(one, fence) {
+                    Ok(commit) => {
+                        commits.push((CursorOf { topic, subscription, segment }, commit));
+                        places.push((t, p));
+                    }
+                    Err(failure) => topics[t].partitions[p].error_code = client.tell(failure).0,
+                }
+            }
+        }
+        let results = Box::pin(self.store(committing, commits)).await;
+        for ((t, p), result) in places.into_iter().zip(results) {
+            topics[t].partitions[p].error_code =
+                client.outcome(result.map_err(Failure::of_group)).0;
+        }
+        let mut notes = Vec::new();
+        for (codes, opened) in topics.iter().zip(&opened) {
+            if let Ok((_, subscription)) = opened
+                && codes.partitions.iter().any(|one| one.error_code == Code::NONE)
+            {
+                notes.push(async move { client.kafka.core.note_activity(subscription).await });
+            }
+        }
+        in_turns(notes).await;
+        topics
+    }
+
+    /// Stores the offsets of all topics together, and returns their results in order.
     async fn store(
         &self,
         committing: &Committing,
-        (of, segment): ((&Topic, &Subscription), u32),
-        mut commit: Commit,
-    ) -> Result<(), Failure> {
+        commits: Vec<(CursorOf<'_>, Commit)>,
+    ) -> Vec<Result<(), Failure>> {
         let session = &self.client.session;
-        let Some(holder) = &committing.holder else {
-            return session
-                .commit_offset(of, segment, commit)
-                .await
-                .map_err(|why| self.refused(why));
-        };
-        let mut is_confirmed = false;
-        loop {
-            let stored =
-                session.commit_offset_in(of, segment, commit.clone(), holder.clone(), is_confirmed);
-            if Box::pin(stored).await.map_err(|why| self.refused(why))? == PendingCommit::Stored {
-                return Ok(());
+        let replies = session.commit_offsets(&commits, committing.kind(false)).await;
+        let mut results = Vec::with_capacity(replies.len());
+        let (mut again, mut places) = (Vec::new(), Vec::new());
+        for (commit, reply) in commits.into_iter().zip(replies) {
+            if reply == Ok(Committed::NeedsConfirmation) {
+                again.push(commit);
+                places.push(results.len());
             }
-            if is_confirmed {
-                return Err(Failure::new(Code::REQUEST_TIMED_OUT, "the offset was not stored"));
+            results.push(self.stored(reply));
+        }
+        if again.is_empty() {
+            return results;
+        }
+        // Until now the member's successor could read these offsets without leaving a stamp.
+        match Box::pin(self.confirm_member(committing)).await {
+            Ok(fence) => {
+                again.iter_mut().for_each(|(_, commit)| commit.fence = fence);
+                let replies = session.commit_offsets(&again, committing.kind(true)).await;
+                for (place, reply) in places.into_iter().zip(replies) {
+                    results[place] = self.stored(reply);
+                }
             }
-            // Until now the member's successor could read the offset without leaving a stamp.
-            Box::pin(stored::confirm(&self.client.kafka, &self.key)).await?;
-            (commit.fence, is_confirmed) = (self.admit(committing)?, true);
+            Err(why) => places.into_iter().for_each(|place| results[place] = Err(why.clone())),
+        }
+        results
+    }
+
+    /// As [`Self::admit`], once the store has confirmed that this is the group's coordinator.
+    async fn confirm_member(&self, committing: &Committing) -> Result<u64, Failure> {
+        stored::confirm(&self.client.kafka, &self.key).await?;
+        self.admit(committing)
+    }
+
+    fn stored(&self, reply: Result<Committed, Refusal>) -> Result<(), Failure> {
+        match reply.map_err(|why| self.refused(why))? {
+            Committed::Stored => Ok(()),
+            Committed::NeedsConfirmation => {
+                Err(Failure::new(Code::REQUEST_TIMED_OUT, "the offset was not stored"))
+            }
         }
     }
 
-    async fn commit_topic(
+    /// The topic of some commits, and the subscription that takes them.
+    async fn open(
         &self,
         committing: &Committing,
         asked: &CommitTopic,
-        fence: u64,
-    ) -> Result<TopicCodes, Failure> {
+    ) -> Result<(Topic, Subscription), Failure> {
         let (client, name) = (self.client, self.client.name_of(&asked.name)?);
         if committing.holder.is_some() {
             transactions::check_tenant(client, &name)?;
         }
         client.session.check_subscription(Action::Consume, &name, &self.subscription)?;
-        let topic = &client
-            .topic(&name, asked.partitions.iter().map(|one| one.partition_index).max().unwrap_or(0))
-            .await?;
+        let highest = asked.partitions.iter().map(|one| one.partition_index).max().unwrap_or(0);
+        let topic = client.topic(&name, highest).await?;
         // A commit that has nothing to store creates no subscription.
-        let subscription =
-            &match asked.partitions.iter().any(|one| partition(topic, one.partition_index).is_ok())
-            {
-                true => self.subscription_of(topic).await?,
-                false => {
-                    return Err(Failure::new(
-                        Code::UNKNOWN_TOPIC_OR_PARTITION,
-                        "the topic has no such partition",
-                    ));
-                }
-            };
-        check_ordered(subscription)?;
-        let all = asked.partitions.iter().map(
-            |CommitPartition {
-                 partition_index,
-                 committed_offset,
-                 committed_leader_epoch,
-                 committed_metadata,
-             }| async move {
-                let stored = async {
-                    let metadata = committed_metadata.clone().unwrap_or_default();
-                    if metadata.len() > METADATA_BYTES_MAX {
-                        return Err(Failure::new(
-                            Code::OFFSET_METADATA_TOO_LARGE,
-                            format!("metadata may have at most {METADATA_BYTES_MAX} bytes"),
-                        ));
-                    }
-                    let commit = Commit {
-                        offset: *committed_offset,
-                        metadata,
-                        leader_epoch: *committed_leader_epoch,
-                        fence,
-                        ..Commit::default()
-                    };
-                    let segment = partition_index.cast_unsigned();
-                    self.store(committing, ((topic, subscription), segment), commit).await
-                };
-                PartitionCode {
-                    partition_index: *partition_index,
-                    error_code: client.outcome(stored.await.map_err(Failure::of_group)).0,
-                }
-            },
-        );
-        let partitions = in_turns(all.collect()).await;
-        if partitions.iter().any(|one| one.error_code == Code::NONE) {
-            client.kafka.core.note_activity(subscription).await;
+        if asked.partitions.iter().all(|one| partition(&topic, one.partition_index).is_err()) {
+            let words = "the topic has no such partition";
+            return Err(Failure::new(Code::UNKNOWN_TOPIC_OR_PARTITION, words));
         }
-        Ok(TopicCodes { name: asked.name.clone(), partitions })
+        let subscription = self.subscription_of(&topic).await?;
+        check_ordered(&subscription)?;
+        Ok((topic, subscription))
     }
 
     /// The group's subscription of a topic. The first commit creates it.
@@ -309,7 +358,7 @@ impl Coordinated<'_> {
             ));
         }
         let topic = session.stored_topic(&name).await?;
-        let gone: Vec<_> = asked
+        let gone: Vec<SegmentId> = asked
             .partition_indexes
             .iter()
             .map(|index| partition(&topic, *index))
@@ -321,22 +370,19 @@ impl Coordinated<'_> {
         if !is_own(&subscription) {
             return Err(native(Code::GROUP_SUBSCRIBED_TO_TOPIC, &topic, &subscription));
         }
-        let of = (&topic, &subscription);
-        let others = topic
+        let (gone, others): (Vec<_>, Vec<_>) = topic
             .segment_ids()
-            .filter(|id| !gone.contains(id))
-            .map(|id| session.committed_offset(of, id.segment));
-        if in_turns(others.collect()).await.into_iter().all(|other| matches!(other, Ok(None))) {
+            .map(|id| CursorOf { topic: &topic, subscription: &subscription, segment: id.segment })
+            .partition(|of| gone.iter().any(|id| id.segment == of.segment));
+        let others = session.committed_offsets(&others, None).await;
+        if others.iter().all(|other| matches!(other, Ok(StableOffset::Stable(None)))) {
             return self.delete_subscription(&topic).await;
         }
         let ((), fence) = client.kafka.groups.with_fence(&self.key, 0, |_, _| ())?;
-        let cleared = distinct(gone, |id| *id).into_iter().map(|id| async move {
-            session
-                .clear_offset(of, id.segment, fence)
-                .await
-                .map_err(|refusal| self.refused(refusal))
-        });
-        in_turns(cleared.collect()).await.into_iter().collect()
+        let gone: Vec<_> =
+            gone.into_iter().map(|of| (of, Commit { fence, ..Commit::default() })).collect();
+        let cleared = session.commit_offsets(&gone, CommitKind::Clear).await;
+        cleared.into_iter().try_for_each(|reply| self.stored(reply))
     }
 }
 

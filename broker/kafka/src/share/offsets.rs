@@ -1,5 +1,7 @@
 //! The requests that show, move and delete the subscriptions of a share group.
 
+use std::collections::BTreeMap;
+
 use geminga_kafka_protocol::{
     Code, RequestHeader,
     messages::{
@@ -23,7 +25,7 @@ use crate::{
     client::{Client, partition},
     distinct,
     failure::Failure,
-    groups, in_turns,
+    groups,
 };
 use geminga_core::Topic;
 
@@ -141,26 +143,26 @@ impl Group<'_> {
         client.session.check_subscription(Action::Describe, &name, &self.subscription)?;
         let topic = client.session.cached_topic(&name);
         let queue = topic.as_deref().and_then(|topic| Some((topic, self.seen(topic)?)));
-        let mut reads = Vec::new();
-        for partition_index in distinct(asked.partitions, |index| *index) {
-            let asked = queue.as_ref().and_then(|(topic, subscription)| {
-                Some(((*topic, subscription), partition(topic, partition_index).ok()?))
-            });
-            reads.push(async move {
-                let cursor = match asked {
-                    Some((of, id)) => client.session.cursor_state(of, id.segment).await?,
-                    None => None,
-                };
-                let (start_offset, lag) = cursor.map_or((-1, -1), |cursor| {
-                    (cursor.mark_delete_next.cast_signed(), cursor.backlog_messages.cast_signed())
-                });
-                Ok(ShareOffset { partition_index, start_offset, lag, ..Default::default() })
-            });
+        let (indexes, mut cursors) = (distinct(asked.partitions, |index| *index), BTreeMap::new());
+        if let Some((topic, subscription)) = &queue {
+            let segments: Vec<u32> = indexes
+                .iter()
+                .filter_map(|index| Some(partition(topic, *index).ok()?.segment))
+                .collect();
+            let states = client.session.cursor_states((*topic, subscription), &segments).await?;
+            cursors = segments.into_iter().zip(states).collect::<BTreeMap<_, _>>();
         }
+        let partitions = indexes.into_iter().map(|partition_index| {
+            let cursor = cursors.remove(&partition_index.cast_unsigned()).flatten();
+            let (start_offset, lag) = cursor.map_or((-1, -1), |cursor| {
+                (cursor.mark_delete_next.cast_signed(), cursor.backlog_messages.cast_signed())
+            });
+            ShareOffset { partition_index, start_offset, lag, ..Default::default() }
+        });
         Ok(ShareOffsetsOfTopic {
             topic_name: asked.topic_name,
             topic_id: topic.as_ref().map_or(0, |topic| client.uuid_of(topic.id)),
-            partitions: in_turns(reads).await.into_iter().collect::<Result<_, Failure>>()?,
+            partitions: partitions.collect(),
         })
     }
 

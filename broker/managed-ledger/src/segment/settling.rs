@@ -219,6 +219,17 @@ impl Settling {
         self.waiting.iter().chain(sent).map(|waiting| &waiting.change)
     }
 
+    /// Whether the cursor's durable state is its latest: no change of it is in flight, and the claim is confirmed (O3).
+    fn is_current(&self, id: SubscriptionId) -> bool {
+        self.shared.resources.client.lease_status().confirmed()
+            && self.in_flight().all(|change| match change {
+                Resolved::Create(of, _) | Resolved::Remove(of) | Resolved::Record(of, _) => {
+                    *of != id
+                }
+                Resolved::Recall(_) => true,
+            })
+    }
+
     /// The pending acks and pending commits that are not durable yet.
     pub(super) fn acks_in_flight(&self) -> impl Iterator<Item = &PendingAck> {
         self.in_flight().filter_map(|change| match change {
@@ -269,6 +280,13 @@ impl Settling {
                     && let Record::Acked(acked) = &mut decided.record
                 {
                     acked.by_policy = by_policy;
+                }
+                if let Resolved::Record(_, decided) = &resolved
+                    && cursor.has_committed(&decided.record)
+                    && self.is_current(id)
+                {
+                    self.shared.metrics().unchanged_commits.inc();
+                    return Err(Ok(cursor.mark_delete_next()));
                 }
                 Ok(resolved)
             }

@@ -141,6 +141,43 @@ fn assert_committed(log: &ManagedLedger, cursor: u64, offset: i64, metadata: &st
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_commit_is_written_unless_the_durable_cursor_has_it_and_no_change_is_in_flight() {
+    let world = World::new().await;
+    let node = world.node_with(|_| {});
+    let log = node.load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    fill(&log, 10).await;
+    let writes = async |commit: &Commit| {
+        let (before, commit) = (node.metrics.settles.get(), commit.clone());
+        log.settle(SUB, Settlement::Commit { commit, back: false }).await.expect("committed");
+        node.metrics.settles.get() - before
+    };
+    let mut last = Commit::default();
+    let changes: [fn(&mut Commit); 5] = [
+        |commit| commit.offset = 3,
+        |commit| commit.fence = 2,
+        |commit| commit.metadata = "text".into(),
+        |commit| commit.leader_epoch = 1,
+        |commit| commit.offset = 12,
+    ];
+    for change in changes {
+        change(&mut last);
+        assert_eq!([writes(&last).await, writes(&last).await], [1, 0], "{last:?}");
+    }
+    fill(&log, 5).await;
+    assert_eq!(writes(&last).await, 1, "the offset was beyond the end");
+    assert_committed(&log, 12, 12, "text");
+
+    let _in_flight = commit(&log, 12, "other", false);
+    writes(&last).await;
+    assert_committed(&log, 12, 12, "text");
+    let _in_flight = commit(&log, 14, "", false);
+    assert_eq!(commit(&log, 14, "", false).await.expect("committed"), Offset(14));
+    assert_committed(&log, 14, 14, "");
+    assert_eq!(node.metrics.unchanged_commits.get(), 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_commit_moves_the_cursor_as_far_as_it_can_and_is_read_as_it_was_given_also_by_the_next_owner()
  {
     // From deltas, and from snapshots.

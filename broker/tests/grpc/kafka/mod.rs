@@ -6,6 +6,7 @@ mod across;
 pub(crate) mod adapter;
 mod bad_input;
 mod chunks;
+mod commits;
 mod compaction;
 pub(crate) mod configs;
 mod data;

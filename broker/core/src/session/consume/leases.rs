@@ -150,19 +150,23 @@ impl Session {
         subscription::settle_admitted(&self.shared, &self.connection, of, request).await.map(drop)
     }
 
-    /// The position and the backlog of a subscription on a segment.
+    /// The position and the backlog of a subscription on each of these segments.
     ///
     /// # Errors
     /// PERMISSION_DENIED; an error of the segment's owner.
     #[boxed]
-    pub async fn cursor_state(
+    pub async fn cursor_states(
         &self,
         (topic, subscription): (&Topic, &Subscription),
-        segment: u32,
-    ) -> Result<Option<CursorState>, Refusal> {
+        segments: &[u32],
+    ) -> Result<Vec<Option<CursorState>>, Refusal> {
         self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
-        let (id, call) = (topic.segment(segment)?, describe_cursor(subscription));
-        Ok(relay::ask(&self.shared, id, call).await?.cursor)
+        let mut calls = Vec::with_capacity(segments.len());
+        for segment in segments {
+            calls.push(Ok((topic.segment(*segment)?, describe_cursor(subscription))));
+        }
+        let replies = relay::ask_all(&self.shared, calls, None).await;
+        replies.into_iter().map(|reply| reply.map(|reply| reply.cursor)).collect()
     }
 
     /// Whether a consumer is attached, or has pulled a moment ago, on any segment. Loads no segment.

@@ -4,6 +4,8 @@
 mod expiry;
 pub(super) mod external;
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream};
 use geminga_proto::{
     access::Action,
@@ -26,10 +28,7 @@ use crate::{
     errors::Refusal,
     feature_level::Feature,
     ownership::ExternalRead,
-    relay::{
-        self,
-        calls::{CommitReply, ReadCommitReply},
-    },
+    relay::{self, REQUESTS_AT_ONCE, calls::ReadCommitReply},
     subscription::FENCE,
     transactions::principal_of,
 };
@@ -39,6 +38,26 @@ const NO_OFFSET: i64 = -1;
 /// The offsets by which clients such as kafkajs reset a group to the start or the end of the log.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = NO_OFFSET;
+
+/// The cursor of a subscription on one segment.
+#[derive(Clone, Copy, Debug)]
+pub struct CursorOf<'a> {
+    pub topic: &'a Topic,
+    pub subscription: &'a Subscription,
+    pub segment: u32,
+}
+
+/// The effect of a commit.
+#[derive(Clone, Copy, Debug)]
+pub enum CommitKind<'a> {
+    /// It stores the offset. The offsets -2 and -1 move the cursor to the start and the end of the log.
+    Plain,
+    /// It stores an offset that takes effect when the holder's open transaction commits (TX15). Of several commits, the one that was
+    /// stored last counts.
+    InTransaction { holder: &'a Holder, is_confirmed: bool },
+    /// It removes the committed offset, and has only a fence. The cursor stays where it is.
+    Clear,
+}
 
 /// The external consumer that reads a segment.
 #[derive(Debug)]
@@ -53,21 +72,22 @@ pub struct Presence {
     pub client: Option<u32>,
 }
 
-/// The result of a commit in a transaction.
+/// The result of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub enum PendingCommit {
-    /// It takes effect when the transaction commits.
+pub enum Committed {
+    /// It is durable.
     Stored,
-    /// Nothing was stored. Reads of this offset were not stamped until now, so a successor of the member may have read it. The caller
+    /// Only in a transaction: nothing was stored. Reads of this offset were not stamped until now, so a successor of the member may have read it. The caller
     /// checks that it is still the group's coordinator and the member still current, and repeats the commit as confirmed.
     NeedsConfirmation,
 }
 
-/// The result of a read that excludes pending commits.
+/// The result of a read of a committed offset.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StableOffset {
-    /// As [`Session::committed_offset`].
+    /// None if the consumer has to choose its own start. A subscription that native consumers have used always has an offset: the
+    /// position of its cursor. Other negative offsets come back as they were given: kafkajs commits -2 for "earliest".
     Stable(Option<Commit>),
     /// A transaction that has not ended may still change the offset.
     Pending,
@@ -82,25 +102,91 @@ impl Refusal {
 }
 
 impl Session {
-    /// Stores an offset, and returns once it is durable. A commit is never applied after one with a higher fence. The offsets -2
-    /// and -1 move the cursor to the start and the end of the log.
+    /// Stores offsets with one call to each owner, and returns their results in order. A commit is never applied after one with a
+    /// higher fence, and one that changes nothing is not written again (C7).
     ///
     /// # Errors
-    /// CONSUMER_EXISTS if native consumers are attached; BUSY with a [`Refusal::fence`] for an outdated commit.
-    #[boxed]
-    pub async fn commit_offset(
+    /// CONSUMER_EXISTS if native consumers are attached; BUSY with a [`Refusal::fence`] for an outdated commit. In a transaction, a
+    /// read with a higher stamp also outdates a commit; and TXN_FENCED, TXN_NOT_OPEN or TXN_UNKNOWN.
+    pub async fn commit_offsets(
         &self,
-        of: (&Topic, &Subscription),
-        segment: u32,
-        commit: Commit,
-    ) -> Result<(), Refusal> {
-        let moves_to = match commit.offset {
-            EARLIEST => Some(SubscriptionStart::Earliest.into()),
-            LATEST => Some(SubscriptionStart::Latest.into()),
-            _ => None,
+        commits: &[(CursorOf<'_>, Commit)],
+        kind: CommitKind<'_>,
+    ) -> Vec<Result<Committed, Refusal>> {
+        // An older owner would take a commit in a transaction for a plain one.
+        let is_pending = matches!(kind, CommitKind::InTransaction { .. });
+        let feature = if is_pending { Feature::Transactions } else { Feature::Kafka };
+        if let Err(refusal) = self.shared.require(feature).await {
+            return vec![Err(refusal); commits.len()];
+        }
+        let mut results = Vec::with_capacity(commits.len());
+        for some in commits.chunks(REQUESTS_AT_ONCE) {
+            let calls = self.authorized(
+                Action::Consume,
+                some.iter().map(|(of, commit)| (*of, self.commit_call(of, commit, kind))),
+            );
+            for reply in relay::ask_all(&self.shared, calls, None).await {
+                results.push(reply.map(|reply| match is_pending && !reply.is_stored {
+                    true => Committed::NeedsConfirmation,
+                    false => Committed::Stored,
+                }));
+            }
+        }
+        results
+    }
+
+    fn commit_call(
+        &self,
+        of: &CursorOf<'_>,
+        commit: &Commit,
+        kind: CommitKind<'_>,
+    ) -> CommitOffset {
+        let call = CommitOffset {
+            name: of.subscription.name.as_str().to_owned(),
+            subscription: of.subscription.id.0,
+            commit: Some(commit.clone()),
+            ..CommitOffset::default()
         };
-        let asked = CommitOffset { commit: Some(commit), moves_to, ..CommitOffset::default() };
-        self.ask_commit(of, segment, asked).await.map(drop)
+        match kind {
+            CommitKind::Plain => {
+                let moves_to = match commit.offset {
+                    EARLIEST => Some(SubscriptionStart::Earliest.into()),
+                    LATEST => Some(SubscriptionStart::Latest.into()),
+                    _ => None,
+                };
+                CommitOffset { moves_to, ..call }
+            }
+            CommitKind::InTransaction { holder, is_confirmed } => CommitOffset {
+                transaction: Some(TransactionRef { by: Some(By::Holder(holder.clone())) }),
+                principal: principal_of(&self.connection).to_owned(),
+                confirmed: is_confirmed,
+                ..call
+            },
+            CommitKind::Clear => {
+                let fence = commit.fence;
+                let none =
+                    Commit { offset: NO_OFFSET, leader_epoch: -1, fence, ..Commit::default() };
+                CommitOffset { commit: Some(none), ..call }
+            }
+        }
+    }
+
+    /// Each call with its segment, or its refusal. Neighbours of one subscription share the check of the grant.
+    fn authorized<'a, C>(
+        &self,
+        action: Action,
+        calls: impl Iterator<Item = (CursorOf<'a>, C)>,
+    ) -> Vec<Result<(SegmentId, C), Refusal>> {
+        let mut allowed = None;
+        let checked = calls.map(|(of, call)| -> Result<(SegmentId, C), Refusal> {
+            let ids = Some((of.topic.id, of.subscription.id));
+            if allowed != ids {
+                self.check_subscription(action, &of.topic.name, &of.subscription.name)?;
+                allowed = ids;
+            }
+            Ok((of.topic.segment(of.segment)?, call))
+        });
+        checked.collect()
     }
 
     /// Notes a read that this broker has served. It shows where the client's group began, if a [`Presence`] names the same `client`.
@@ -111,113 +197,37 @@ impl Session {
         }
     }
 
-    /// Stores an offset that takes effect when the holder's open transaction commits (TX15), and returns once it is durable. Of
-    /// several commits, the one that was stored last counts.
+    /// Reads committed offsets with one call to each owner, and returns them in order.
     ///
-    /// # Errors
-    /// As [`Self::commit_offset`], where a commit is also outdated by a [`Self::stable_offset`] with a higher stamp; TXN_FENCED,
-    /// TXN_NOT_OPEN or TXN_UNKNOWN.
-    #[boxed]
-    pub async fn commit_offset_in(
-        &self,
-        of: (&Topic, &Subscription),
-        segment: u32,
-        commit: Commit,
-        holder: Holder,
-        is_confirmed: bool,
-    ) -> Result<PendingCommit, Refusal> {
-        // An older owner would take it for a plain commit.
-        self.shared.require(Feature::Transactions).await?;
-        let asked = CommitOffset {
-            commit: Some(commit),
-            transaction: Some(TransactionRef { by: Some(By::Holder(holder)) }),
-            principal: principal_of(&self.connection).to_owned(),
-            confirmed: is_confirmed,
-            ..CommitOffset::default()
-        };
-        let is_stored = self.ask_commit(of, segment, asked).await?.is_stored;
-        Ok(if is_stored { PendingCommit::Stored } else { PendingCommit::NeedsConfirmation })
-    }
-
-    async fn ask_commit(
-        &self,
-        (topic, subscription): (&Topic, &Subscription),
-        segment: u32,
-        asked: CommitOffset,
-    ) -> Result<CommitReply, Refusal> {
-        self.check_subscription(Action::Consume, &topic.name, &subscription.name)?;
-        self.shared.require(Feature::Kafka).await?;
-        let call = CommitOffset {
-            name: subscription.name.to_string(),
-            subscription: subscription.id.0,
-            ..asked
-        };
-        relay::ask(&self.shared, topic.segment(segment)?, call).await
-    }
-
-    /// Removes the committed offset of a segment. The cursor stays where it is.
-    ///
-    /// # Errors
-    /// As [`Self::commit_offset`].
-    #[boxed]
-    pub async fn clear_offset(
-        &self,
-        of: (&Topic, &Subscription),
-        segment: u32,
-        fence: u64,
-    ) -> Result<(), Refusal> {
-        let none = Commit { offset: NO_OFFSET, leader_epoch: -1, fence, ..Commit::default() };
-        let asked = CommitOffset { commit: Some(none), ..CommitOffset::default() };
-        self.ask_commit(of, segment, asked).await.map(drop)
-    }
-
-    /// The committed offset; none if the consumer has to choose its own start. A subscription that native consumers have used always
-    /// has one: the position of its cursor. Other negative offsets come back as they were given: kafkajs commits -2 for "earliest".
+    /// With a `stamp` it waits briefly for commits that are pending in transactions. From then on, such a commit is refused if its
+    /// fence is lower than the stamp (TX15). Where no transaction has ever committed an offset, this writes nothing.
     ///
     /// # Errors
     /// PERMISSION_DENIED; SEGMENT_NOT_FOUND; an error of the segment's owner.
-    #[boxed]
-    pub async fn committed_offset(
+    pub async fn committed_offsets(
         &self,
-        of: (&Topic, &Subscription),
-        segment: u32,
-    ) -> Result<Option<Commit>, Refusal> {
-        Ok(offset_in(self.read_commit(of, segment, None).await?, of.1))
-    }
-
-    /// As [`Self::committed_offset`], after a brief wait for commits that are pending in transactions. From then on, such a commit is
-    /// refused if its fence is lower than `stamp` (TX15). Where no transaction has ever committed an offset, this writes nothing.
-    ///
-    /// # Errors
-    /// As [`Self::committed_offset`].
-    #[boxed]
-    pub async fn stable_offset(
-        &self,
-        of: (&Topic, &Subscription),
-        segment: u32,
-        stamp: u64,
-    ) -> Result<StableOffset, Refusal> {
-        let reply = self.read_commit(of, segment, Some(stamp)).await?;
-        Ok(match reply.commit_is_pending {
-            true => StableOffset::Pending,
-            false => StableOffset::Stable(offset_in(reply, of.1)),
-        })
-    }
-
-    async fn read_commit(
-        &self,
-        (topic, subscription): (&Topic, &Subscription),
-        segment: u32,
+        cursors: &[CursorOf<'_>],
         stamp: Option<u64>,
-    ) -> Result<ReadCommitReply, Refusal> {
-        self.check_subscription(Action::Describe, &topic.name, &subscription.name)?;
-        let call = ReadCommit {
-            name: subscription.name.to_string(),
-            subscription: subscription.id.0,
-            stable: stamp.is_some(),
-            stamp: stamp.unwrap_or(0),
-        };
-        relay::ask(&self.shared, topic.segment(segment)?, call).await
+    ) -> Vec<Result<StableOffset, Refusal>> {
+        let calls =
+            self.authorized(Action::Describe, cursors.iter().map(|of| (*of, read_call(of, stamp))));
+        let replies = relay::ask_all(&self.shared, calls, None).await;
+        let offsets = replies.into_iter().zip(cursors).map(|(reply, of)| {
+            reply.map(|reply| match reply.commit_is_pending {
+                true => StableOffset::Pending,
+                false => StableOffset::Stable(offset_in(reply, of.subscription)),
+            })
+        });
+        offsets.collect()
+    }
+}
+
+fn read_call(of: &CursorOf<'_>, stamp: Option<u64>) -> ReadCommit {
+    ReadCommit {
+        name: of.subscription.name.as_str().to_owned(),
+        subscription: of.subscription.id.0,
+        stable: stamp.is_some(),
+        stamp: stamp.unwrap_or(0),
     }
 }
 
@@ -234,20 +244,22 @@ fn offset_in(reply: ReadCommitReply, subscription: &Subscription) -> Option<Comm
 }
 
 impl CoreHandle {
-    /// Tells a segment's owner which external consumer reads it. The owner shows the consumer, and refuses native ones meanwhile.
-    /// False: native consumers are attached already.
-    ///
-    /// # Errors
-    /// An error of the segment's owner.
+    /// Tells the owners of segments which external consumers read them. An owner shows the consumer, and refuses native ones meanwhile.
+    /// Returns whether an owner that answered `within` this time has native consumers already.
     #[boxed]
     pub async fn announce_presence(
         &self,
-        (segment, subscription): (SegmentId, SubscriptionId),
-        Presence { consumer, valid_ms, group, client }: Presence,
-    ) -> Result<bool, Refusal> {
-        let subscription = subscription.0;
-        let attend = Attend { subscription, member: consumer, for_ms: valid_ms, group, client };
-        Ok(relay::ask(&self.shared, segment, attend).await?.has_no_native_consumer)
+        readers: Vec<(SegmentId, SubscriptionId, Presence)>,
+        within: Duration,
+    ) -> bool {
+        let mut calls = Vec::with_capacity(readers.len());
+        for (segment, subscription, Presence { consumer, valid_ms, group, client }) in readers {
+            let subscription = subscription.0;
+            let attend = Attend { subscription, member: consumer, for_ms: valid_ms, group, client };
+            calls.push(Ok((segment, attend)));
+        }
+        let replies = relay::ask_all(&self.shared, calls, Some(within)).await;
+        replies.into_iter().flatten().any(|reply| !reply.has_no_native_consumer)
     }
 
     /// Whether native consumers are attached on any segment. Loads no segment.

@@ -41,7 +41,11 @@ use super::{
     machine::{Event, Machine, Replayed},
     outcomes::Decision,
 };
-use crate::{context::SharedContext, errors::Refusal, transactions::ask};
+use crate::{
+    context::SharedContext,
+    errors::Refusal,
+    transactions::{ask, gather},
+};
 
 /// While anything is open: the interval for timeouts, for gauges, and for records that no answer waits for.
 const TICK: Duration = Duration::from_millis(200);
@@ -338,8 +342,10 @@ async fn send_marker(
     marker: Marker,
 ) -> (TxnId, SegmentId) {
     let mut backoff = MARKER_BACKOFF;
+    let call = Call::Marker(marker);
+    let mut asked = gather::ask(&context, segment, call.clone(), MARKER_TIMEOUT).boxed();
     loop {
-        match timeout(MARKER_TIMEOUT, ask(&context, segment, Call::Marker(marker.clone()))).await {
+        match timeout(MARKER_TIMEOUT, asked).await {
             Ok(Ok(_) | Err(Refusal { reason: Reason::TopicNotFound, .. })) => {
                 return (txn, segment);
             }
@@ -349,5 +355,7 @@ async fn send_marker(
             }
         }
         sleep(backoff.next_pause()).await;
+        // Alone, so that a segment that is stuck does not hide the answers of the others.
+        asked = ask(&context, segment, call.clone());
     }
 }

@@ -389,6 +389,8 @@ impl Calls {
 
     fn count(&self, to: u64, call: &Call, reply: &[u8]) {
         let reply = reply.get(PREFIX_BYTES..).and_then(|bytes| SegmentReply::decode(bytes).ok());
+        let reply =
+            reply.and_then(|mut all| all.outcomes.pop().map_or(Some(all), |last| last.reply));
         let is_stale = self.stale_since(Instant::now()) == Some(to);
         match call {
             Call::Marker(_) => {
@@ -430,6 +432,8 @@ impl Unary {
     fn new(head: Parts, body: Bytes) -> Self {
         let message = body.get(PREFIX_BYTES..).filter(|_| head.uri.path().ends_with("/Ask"));
         let request = message.and_then(|message| SegmentRequest::decode(message).ok());
+        // The requests of a batch are of one kind.
+        let request = request.map(|mut request| request.batch.pop().unwrap_or(request));
         let segment = request.as_ref().map(|request| (request.topic, request.segment));
         let verb = request.and_then(|request| request.verb);
         let commits_offset = matches!(verb, Some(Verb::CommitOffset(_)));
