@@ -69,6 +69,44 @@ async fn a_full_disk_at_one_bookie_stops_nothing_and_space_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn bookies_with_two_disks_use_both_and_do_not_start_without_one() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let bookie = |name: &str| BookieSpec {
+        settings: vec![
+            ("bookie-extra-data-dirs", directory.path().join(name).display().to_string()),
+            ("bookie-syncs-per-second-max", "500".to_owned()),
+        ],
+        ..BookieSpec::default()
+    };
+    let bookies = Vec::from(["0", "1", "2"].map(bookie));
+    let mut cluster =
+        Cluster::start(ClusterSpec { bookies, brokers: 1, ..ClusterSpec::default() }).await;
+    let load = Load::start(&cluster, "orders", 8).await;
+    eventually("both disks store entries", async || {
+        let page = cluster.metrics("bookie-0").await?;
+        let adds = page.lines().filter(|line| line.starts_with("geminga_bookie_adds_total{disk="));
+        (adds.filter(|line| !line.ends_with(" 0")).count() == 2).then_some(())
+    })
+    .await;
+    cluster.kill("bookie-0");
+    let (second, unmounted) = (directory.path().join("0"), directory.path().join("unmounted"));
+    fs::rename(&second, &unmounted).expect("it is moved");
+    cluster.start_member("bookie-0");
+    eventually("the bookie gives up", async || {
+        cluster.process("bookie-0").has_ended().then_some(())
+    })
+    .await;
+    let log = cluster.process("bookie-0").log();
+    assert!(log.contains("disk 1 cannot be used"), "{log}");
+    fs::remove_dir_all(&second).expect("the start has created it");
+    fs::rename(&unmounted, &second).expect("it is moved back");
+    cluster.start_member("bookie-0");
+    cluster.ready("bookie-0").await;
+    load.goes_on("the disk is back").await;
+    load.finish(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_read_from_the_start_while_it_is_offloaded_and_its_ledgers_deleted() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let s3 = S3::start(directory.path()).await;

@@ -219,7 +219,7 @@ def dashboard_faults(prometheus: Prometheus, file: str, board: Json) -> Iterator
             legend = set(re.findall(r"\{\{(\w+)\}\}", target.get("legendFormat", "")))
             for labels in prometheus.series(query)[:1]:
                 # Only the bookies inside a standalone have that label.
-                if missing := legend - {"bookie"} - labels.keys():
+                if missing := legend - {"bookie", "disk"} - labels.keys():
                     yield f"{where}: no label {missing} for its legend"
 
 
@@ -239,7 +239,7 @@ def rule_faults(prometheus: Prometheus) -> Iterator[str]:
         for series in test["input_series"]:
             metric, labels = series["series"].split("{")
             real = {label for one in prometheus.series(metric) for label in one}
-            if unknown := set(re.findall(r'(\w+)="', labels)) - {"bookie"} - real:
+            if unknown := set(re.findall(r'(\w+)="', labels)) - {"bookie", "disk"} - real:
                 yield f"the test '{test['name']}': {metric} has no {unknown}"
 
 

@@ -276,7 +276,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
+            {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}{{ with $labels.disk }} (disk {{ . }}){{ end }}
             is {{ $value | humanizePercentage }} full, and accepts no new messages from 90%
           runbook: docs/operate/alerts.md#gemingadiskfilling
 
@@ -286,13 +286,13 @@ groups:
           geminga_bookie_disk_used_permille{geminga_cluster=~".*"} / 1000 >= 0.9
           or (
             geminga_bookie_disk_used_permille{geminga_cluster=~".*"} / 1000 >= 0.85
-            and on (geminga_cluster, instance, bookie) ALERTS{geminga_cluster=~".*", alertname="GemingaDiskFull"}
+            and on (geminga_cluster, instance, bookie, disk) ALERTS{geminga_cluster=~".*", alertname="GemingaDiskFull"}
           )
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
+            {{ $labels.geminga_cluster }}: the disk of {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}{{ with $labels.disk }} (disk {{ . }}){{ end }}
             is {{ $value | humanizePercentage }} full, and accepts no new messages
           runbook: docs/operate/alerts.md#gemingadiskfull
 
@@ -313,7 +313,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}{{ with $labels.disk }} (disk {{ . }}){{ end }}
             found corrupted data
           runbook: docs/operate/alerts.md#gemingadatadamaged
 
@@ -322,7 +322,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}{{ with $labels.disk }} (disk {{ . }}){{ end }}
             received conflicting contents for one entry
           runbook: docs/operate/alerts.md#gemingawritersconflict
 
@@ -331,7 +331,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }}{{ with $labels.bookie }} (bookie {{ . }}){{ end }}{{ with $labels.disk }} (disk {{ . }}){{ end }}
             refuses to drop much of what it stores
           runbook: docs/operate/alerts.md#gemingagarbagecollectionstopped
 

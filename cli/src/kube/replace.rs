@@ -23,7 +23,7 @@ use crate::{Code, Failure, Format, StopSignals, output};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 const AFTER_HELP: &str = "\
-The operator deletes the bookie's volume claim and its pod, even if their node is gone. The bookie starts on an empty volume, and
+The operator deletes all of the bookie's volume claims and its pod, even if their node is gone. The bookie starts empty, and
 the other bookies copy its ledgers back. The operator refuses if the bookie is running, or may have the last copy of a message.
 
 Exit codes: 0 the bookie runs again, 7 not within the timeout, 4 refused, 3 there is no such bookie";
