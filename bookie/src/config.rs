@@ -44,17 +44,18 @@ pub struct BookieConfig {
     pub file_rows_max: usize,
     /// The interval at which the bookie looks for files that need maintenance.
     pub maintenance_interval: Duration,
-    /// Entries that live longer than this move from their journal file to a run, sorted by ledger.
+    /// An interleaved journal file moves to runs, sorted by ledger, when its first entries are this old.
     pub move_after: Duration,
     /// Bytes of entries that are moved at once, and kept in memory for it.
     pub move_bytes: u64,
+    /// Shorter spans of a ledger make a journal file interleaved.
     /// Runs with fewer bytes per ledger on average are merged once, many at a time.
     pub short_bytes: u64,
     /// Extent tables that together have fewer rows are merged at each checkpoint. Larger ones are merged in the background.
     pub small_table_rows: u64,
     /// Every stored byte is verified against its checksum once per this period.
     pub check_every: Duration,
-    /// The maximum I/O rate of compaction and scrubbing, in bytes per second, while the disk has free space.
+    /// The I/O rate of compaction and scrubbing, in bytes per second, unless they need more to keep up or to free a full disk.
     pub maintenance_bytes_per_second: u64,
     /// The maximum number of freed journal files kept for reuse, besides the reserve. Fewer are kept if the journal writes little.
     pub free_files_max: usize,
@@ -135,7 +136,7 @@ impl Default for BookieConfig {
             checkpoint_rows_max: 1_000_000,
             file_rows_max: 500_000,
             maintenance_interval: Duration::from_secs(5),
-            move_after: Duration::from_secs(3_600),
+            move_after: Duration::from_secs(15),
             move_bytes: 128 << 20,
             short_bytes: 64 << 10,
             small_table_rows: 100_000,

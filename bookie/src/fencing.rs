@@ -750,6 +750,12 @@ impl Ledgers {
         self.tables.get(&file).map_or(0, BTreeMap::len) + frozen
     }
 
+    /// The rows of a file that no checkpoint has taken yet.
+    #[must_use]
+    pub fn table(&self, file: u64) -> Option<&MemoryTable> {
+        self.tables.get(&file)
+    }
+
     /// Changes when a look-up on disk has to be repeated.
     #[must_use]
     pub fn version(&self) -> u64 {

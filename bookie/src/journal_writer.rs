@@ -227,7 +227,8 @@ impl JournalWriter {
                 written => Some(written?),
             }
         };
-        if matches!(self.batch.last(), Some((Item::Seal { .. }, _))) {
+        if let Some((Item::Seal { rolls, .. }, _)) = self.batch.last() {
+            self.owes_empty |= *rolls;
             self.current = None;
         }
         self.complete(place);
@@ -294,7 +295,7 @@ impl JournalWriter {
                 | Item::Tombstone { answer, .. }
                 | Item::MovedAway { answer, .. }
                 | Item::Barrier { answer }
-                | Item::Seal { answer } => drop(answer.send(Ok(()))),
+                | Item::Seal { answer, .. } => drop(answer.send(Ok(()))),
             }
         }
     }
@@ -326,6 +327,7 @@ impl JournalWriter {
             current.first_live,
         );
         let started = Instant::now();
+        self.shared.scheduler.note_journal_write(started);
         let length = bytes.len();
         let (file, number, position) = (&current.file, current.number, current.position);
         let written = self.shared.run_here(|shared| {
@@ -452,7 +454,7 @@ fn refuse(shared: &BookieState, batch: Batch, adds: &AddAnswer, others: &Unknown
             Item::Fence { answer, .. }
             | Item::Tombstone { answer, .. }
             | Item::Barrier { answer }
-            | Item::Seal { answer } => {
+            | Item::Seal { answer, .. } => {
                 let _gone = answer.send(Err(others.clone()));
             }
         }

@@ -10,7 +10,7 @@
 //! fencing.rs        one step: fence checked, entry pending, place in the journal's order taken (D2)
 //! journal_writer.rs group, one write, one sync, and only then OK (D1, D4)
 //! ledger_storage/   the entry's row: in memory tables, then in tables on disk at a checkpoint (D5)
-//! `maintenance/`         moves entries that outlive their journal file to runs, sorted by ledger; verifies checksums
+//! `maintenance/`         moves interleaved entries to runs, sorted by ledger; verifies checksums
 //! ```
 //! Each of a bookie's disks has all of this to itself, and `placement.rs` gives each ledger one disk (D14).
 //! Startup is in `start.rs`, and the replay plan in `journal/replay.rs` (D3, D4).
@@ -32,6 +32,7 @@ pub mod ledger_set;
 pub mod metrics;
 mod newer;
 mod placement;
+mod scheduler;
 mod throttle;
 pub mod validity;
 

@@ -30,6 +30,8 @@ geminga_runtime::metrics! {
         /// At the last count.
         pub live_bytes: Gauge = "geminga_bookie_live_bytes", "Bytes of live entries";
         pub moved_bytes: Counter = "geminga_bookie_moved_bytes", "Bytes of entries compacted into sorted runs";
+        pub unsorted_bytes: Gauge = "geminga_bookie_unsorted_bytes", "Bytes of entries in sealed journal files that wait to be sorted";
+        pub io_waits: Counter = "geminga_bookie_io_waits", "Disk operations of readers and maintenance that waited in favor of the journal";
         pub checked_bytes: Counter = "geminga_bookie_checked_bytes", "Stored bytes verified by scrubbing";
         /// These two stay for old dashboards.
         reads_cached: Counter = "geminga_bookie_reads_cached", "Always 0: bookies have no write cache";

@@ -36,6 +36,7 @@ use crate::{
     gc_judge,
     journal::queue::{Item, Queue},
     metrics::BookieMetrics,
+    scheduler::Scheduler,
     storage_files::{
         checkpoint::{Checkpoint, FileInfo, Mark},
         files::Files,
@@ -205,6 +206,7 @@ pub(crate) type Disks = Arc<[Arc<BookieState>]>;
 #[derive(Debug)]
 pub(crate) struct BookieState {
     parts: Parts,
+    pub(crate) scheduler: Scheduler,
     /// Wakes the journal's thread.
     pub(crate) journal_thread_wake: Condvar,
     /// Wakes the journal's task, if the journal has no thread.
@@ -264,6 +266,7 @@ impl BookieState {
         feature_level: u32,
     ) -> Arc<Self> {
         Arc::new(Self {
+            scheduler: Scheduler::new(parts.metrics.io_waits.clone()),
             journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
@@ -370,13 +373,22 @@ impl BookieState {
 
     /// Seals the current journal file, so that the next group starts another. Returns false if the journal does not answer.
     pub(crate) async fn seal(&self) -> bool {
+        self.end_file(false).await
+    }
+
+    /// As [`Self::seal`], and an idle journal starts the next file too, since the file with the newest group cannot be moved.
+    pub(crate) async fn roll(&self) -> bool {
+        self.end_file(true).await
+    }
+
+    async fn end_file(&self, rolls: bool) -> bool {
         let sealed = {
             let mut core = self.core();
             if core.ended {
                 return false;
             }
             let (answer, sealed) = oneshot::channel();
-            self.push(&mut core, Item::Seal { answer });
+            self.push(&mut core, Item::Seal { answer, rolls });
             sealed
         };
         until(Instant::now() + INTERNAL_TIMEOUT, sealed).await.is_ok()

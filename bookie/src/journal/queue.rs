@@ -35,8 +35,8 @@ pub(crate) enum Item {
     MovedAway { ledger: LedgerId, answer: Synced },
     /// Nothing to write: wait for what was accepted before.
     Barrier { answer: Synced },
-    /// Like a barrier, but later items go to another file.
-    Seal { answer: Synced },
+    /// Like a barrier, but later items go to another file. If it `rolls` and none comes, an empty group starts that file.
+    Seal { answer: Synced, rolls: bool },
 }
 
 impl Item {

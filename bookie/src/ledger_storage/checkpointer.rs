@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::{
     index,
+    interleaving::Interleaving,
     live::find_dead,
     table_io::{small_tables, write_counting, write_entry_rows, write_extents},
 };
@@ -38,7 +39,7 @@ use crate::{
 const INTERVAL_WHEN_SHORT: Duration = Duration::from_secs(1);
 /// A checkpoint is written when the journal has grown by this multiple of the checkpoint's size, which is 40 MB for a million
 /// ledgers.
-const JOURNAL_PER_CHECKPOINT: u64 = 8;
+pub(crate) const JOURNAL_PER_CHECKPOINT: u64 = 8;
 /// The number of ledgers or files that are copied per lock acquisition.
 const PER_LOCK: usize = 1_000;
 
@@ -203,8 +204,9 @@ struct Written {
     bytes: u64,
     indexes: Indexes,
     extents: ExtentTables,
-    /// Files whose own row tables this checkpoint is the first to refer to, and files that it is the first to record as dead.
-    with_rows: BTreeSet<u64>,
+    /// Files whose own row tables this checkpoint is the first to refer to, each with whether it is interleaved.
+    with_rows: BTreeMap<u64, bool>,
+    /// Files that it is the first to record as dead.
     dead: Vec<u64>,
     moves: Vec<Arc<Move>>,
     doubts: u64,
@@ -228,12 +230,14 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
         let core = shared.core();
         (Arc::clone(&core.indexes), Arc::clone(&core.extents))
     };
-    let (mut with_rows, mut extents, mut merged) = (BTreeSet::new(), None, 0);
+    let (mut with_rows, mut extents, mut merged) = (BTreeMap::new(), None, 0);
     if checkpoint.format == BY_FILE {
         let mut found = Extents::default();
         for (file, rows) in &rows {
             if write_rows(shared, *file, rows, &mut found)? {
-                with_rows.insert(*file);
+                let mut spans = Interleaving::new(shared.config.short_bytes);
+                rows.iter().for_each(|(key, row)| spans.add(key.0, row));
+                with_rows.insert(*file, spans.is_interleaved());
             }
         }
         found.0.extend(moves.iter().flat_map(|moved| &moved.extents));
@@ -293,7 +297,7 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
 fn collect(
     shared: &BookieState,
     checkpoint: &mut Checkpoint,
-    with_rows: &BTreeSet<u64>,
+    with_rows: &BTreeMap<u64, bool>,
     moves: &[Arc<Move>],
 ) -> Vec<u64> {
     loop {
@@ -324,7 +328,9 @@ fn collect(
         moves.iter().flat_map(|moved| moved.sources.iter().copied()).collect();
     let mut dead = Vec::new();
     for (number, info) in &mut checkpoint.files {
-        info.has_rows |= with_rows.contains(number);
+        if let Some(&is_interleaved) = with_rows.get(number) {
+            (info.has_rows, info.joined) = (true, !is_interleaved);
+        }
         info.dead |= sources.contains(number);
         if info.dead && info.dead_at.is_none() {
             info.dead_at = Some(checkpoint.sequence);
@@ -371,9 +377,9 @@ fn install(shared: &BookieState, written: Written) {
     for moved in &moves {
         core.files.extend(moved.runs.iter().cloned());
     }
-    for number in with_rows {
+    for (number, is_interleaved) in with_rows {
         if let Some(info) = core.files.get_mut(&number) {
-            info.has_rows = true;
+            (info.has_rows, info.joined) = (true, !is_interleaved);
             info.live = written.live.get(&number).copied().unwrap_or(0); // until they are counted
         }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod checkpointer;
 mod index;
+pub(crate) mod interleaving;
 pub(crate) mod live;
 pub(crate) mod look_up;
 pub(crate) mod read;

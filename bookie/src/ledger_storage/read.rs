@@ -8,6 +8,7 @@ use geminga_ledger::{
 };
 use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::disk::is_refusal;
+use tokio::time::Instant;
 
 use super::{
     look_up::{View, look_up},
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::{
     fencing::Row,
+    scheduler::OPERATION_BYTES,
     state::{BookieState, Core},
 };
 
@@ -91,13 +93,19 @@ pub(crate) fn fetch(
     wanted: &[Wanted],
 ) -> Vec<Got> {
     let ReadRequest { ledger, range, bytes_max, .. } = *request;
+    if request.deadline <= Instant::now() {
+        return vec![Got::Unknown(Unknown::Timeout)]; // its caller has left, and others wait for the disk
+    }
     let mut unknown = wanted.iter().filter_map(|wanted| match wanted {
         Wanted::Unknown(id) => Some(*id),
         _ => None,
     });
     let found = match (unknown.next(), unknown.next_back()) {
         (None, _) => Ok(BTreeMap::new()),
-        (Some(first), last) => look_up(shared, view, ledger, first, last.unwrap_or(first)),
+        (Some(first), last) => {
+            let _permit = shared.scheduler.admit(OPERATION_BYTES);
+            look_up(shared, view, ledger, first, last.unwrap_or(first))
+        }
     };
     let row = |wanted: &Wanted| match (wanted, &found) {
         (Wanted::At(id, row), _) => Some((*id, *row)),

@@ -1,17 +1,24 @@
 //! Reads the bytes of rows into one pooled buffer, with one call for each span of adjacent rows. Blocking.
 //!
-//! The gaps that a span includes are at most a sixteenth of its entries. Long spans are read in whole blocks, which bypasses the
-//! page cache and saves its copy. The journal wrote such entries directly too, so the cache would not have them.
+//! A span includes gaps of about a block, which the device reads anyway, and others up to a sixteenth of its entries. Long spans are
+//! read in whole blocks, which bypasses the page cache and saves its copy. Short ones are requested from the device together.
 
 use std::{io, ops::Range};
 
 use bytes::Bytes;
-use geminga_runtime::disk::{BLOCK_BYTES, DIRECT_READ_BYTES_MIN, is_refusal};
+use geminga_runtime::disk::{BLOCK_BYTES, is_refusal};
 
-use crate::{fencing::Row, state::BookieState};
+use crate::{
+    fencing::Row,
+    journal::format::{GROUP_HEADER_BYTES, RECORD_HEADER_BYTES},
+    scheduler::OPERATION_BYTES,
+    state::BookieState,
+};
 
-/// Short spans that are at most this far apart are requested from the device together.
-const PREFETCH_GAP_BYTES_MAX: u64 = 128 << 10;
+/// A span of this length is worth waiting for by itself.
+const LONG_BYTES: usize = 256 << 10;
+/// The longest gap between the last entry of a group and the first of the next.
+const PADDING_BYTES: u64 = (BLOCK_BYTES + GROUP_HEADER_BYTES + RECORD_HEADER_BYTES) as u64;
 
 /// One call to the disk.
 #[derive(Debug)]
@@ -22,30 +29,24 @@ struct Span {
     positions: Range<u64>,
     /// Its place in the buffer.
     at: usize,
+    is_long: bool,
 }
 
 impl Span {
     fn len(&self) -> usize {
         (self.positions.end - self.positions.start) as usize
     }
-
-    fn is_long(&self) -> bool {
-        self.len() >= DIRECT_READ_BYTES_MIN
-    }
 }
 
 /// Returns the bytes of each row, which are cut short where its file ends, and the number of bytes read for them.
 pub(crate) fn read(shared: &BookieState, rows: &[Row]) -> (Vec<io::Result<Bytes>>, u64) {
-    let spans = plan(rows);
-    prefetch(shared, &spans);
+    let piece_bytes = shared.scheduler.piece_bytes();
+    let spans = plan(rows, piece_bytes.min(LONG_BYTES));
     let mut buffer = shared.buffers.take(spans.last().map_or(0, |last| last.at + last.len()));
-    let fill = |span: &Span| {
-        let into = &mut buffer[span.at..span.at + span.len()];
-        shared.files.get(span.file)?.read_at(into, span.positions.start)
-    };
-    let filled: Vec<io::Result<usize>> = spans.iter().map(fill).collect();
+    let filled = fill(shared, &spans, piece_bytes, &mut buffer);
     let buffer = buffer.freeze();
-    let (mut found, mut bytes) = (Vec::with_capacity(rows.len()), 0);
+    let mut found: Vec<io::Result<Bytes>> = Vec::with_capacity(rows.len());
+    let mut bytes = 0;
     for (span, filled) in spans.into_iter().zip(filled) {
         match (filled, &rows[span.rows]) {
             (Ok(filled), rows) => {
@@ -67,7 +68,67 @@ pub(crate) fn read(shared: &BookieState, rows: &[Row]) -> (Vec<io::Result<Bytes>
             (Err(_), rows) => found.extend(rows.iter().map(|row| read_one(shared, row))),
         }
     }
+    let wanted: usize = found.iter().flatten().map(Bytes::len).sum();
+    if buffer.len() > wanted + wanted / 8 {
+        pack(shared, &mut found, wanted);
+    }
     (found, bytes)
+}
+
+/// Returns the bytes read for each span.
+fn fill(
+    shared: &BookieState,
+    spans: &[Span],
+    piece_bytes: usize,
+    buffer: &mut [u8],
+) -> Vec<io::Result<usize>> {
+    let mut filled: Vec<io::Result<usize>> = Vec::with_capacity(spans.len());
+    while filled.len() < spans.len() {
+        let rest = &spans[filled.len()..];
+        let (short, cost) = short_spans(rest, piece_bytes);
+        let _permit = if short == 0 { None } else { shared.scheduler.admit(cost) };
+        // The kernel fetches them all at once, and does not read ahead of pages that it already has.
+        for span in &rest[..short] {
+            if let Ok(file) = shared.files.get(span.file) {
+                file.prefetch(span.positions.clone());
+            }
+        }
+        for span in &rest[..short.max(1)] {
+            let (into, start) = (&mut buffer[span.at..span.at + span.len()], span.positions.start);
+            filled.push(match shared.files.get(span.file) {
+                Ok(file) if span.is_long => shared.scheduler.read(&*file, into, start),
+                Ok(file) => file.read_at(into, start),
+                Err(error) => Err(error),
+            });
+        }
+    }
+    filled
+}
+
+/// The number of leading short spans that fit into a piece, and their cost in bytes.
+fn short_spans(spans: &[Span], piece_bytes: usize) -> (usize, usize) {
+    let (mut count, mut cost) = (0, 0);
+    for span in spans {
+        let with_span = cost + span.len().max(OPERATION_BYTES);
+        if span.is_long || with_span > piece_bytes {
+            break;
+        }
+        (count, cost) = (count + 1, with_span);
+    }
+    (count, cost)
+}
+
+/// Copies entries to a buffer without gaps, since their holders are charged only for their own bytes.
+fn pack(shared: &BookieState, entries: &mut [io::Result<Bytes>], bytes: usize) {
+    let (mut buffer, mut at) = (shared.buffers.take(bytes), 0usize);
+    for entry in entries.iter().flatten() {
+        buffer[at..at + entry.len()].copy_from_slice(entry);
+        at += entry.len();
+    }
+    let mut rest = buffer.freeze();
+    for entry in entries.iter_mut().flatten() {
+        *entry = rest.split_to(entry.len());
+    }
 }
 
 /// Reads exactly the bytes of one row.
@@ -81,7 +142,7 @@ fn end(row: &Row) -> u64 {
     row.position + u64::from(row.length)
 }
 
-fn plan(rows: &[Row]) -> Vec<Span> {
+fn plan(rows: &[Row], long_bytes: usize) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     let mut wanted = 0;
     for (index, row) in rows.iter().enumerate() {
@@ -90,20 +151,22 @@ fn plan(rows: &[Row]) -> Vec<Span> {
             Some(span)
                 if span.file == row.file
                     && span.positions.end <= row.position
-                    && end(row) - span.positions.start <= wanted + wanted / 16 =>
+                    && (row.position - span.positions.end <= PADDING_BYTES
+                        || end(row) - span.positions.start <= wanted + wanted / 16) =>
             {
                 (span.rows.end, span.positions.end) = (index + 1, end(row));
             }
             _ => {
                 wanted = u64::from(row.length);
                 let (rows, positions) = (index..index + 1, row.position..end(row));
-                spans.push(Span { rows, file: row.file, positions, at: 0 });
+                spans.push(Span { rows, file: row.file, positions, at: 0, is_long: false });
             }
         }
     }
     let (mut at, block) = (0usize, BLOCK_BYTES as u64);
     for span in &mut spans {
-        if span.is_long() {
+        span.is_long = span.len() >= long_bytes;
+        if span.is_long {
             let Range { start, end } = span.positions;
             span.positions = start - start % block..end.next_multiple_of(block);
             at = at.next_multiple_of(BLOCK_BYTES);
@@ -114,32 +177,25 @@ fn plan(rows: &[Row]) -> Vec<Span> {
     spans
 }
 
-/// Without this hint, each short span of a file that is not cached would wait for the device by itself.
-fn prefetch(shared: &BookieState, spans: &[Span]) {
-    let is_near = |a: &Span, b: &Span| {
-        let gap = b.positions.start.checked_sub(a.positions.end);
-        let is_close = a.file == b.file && gap.is_some_and(|gap| gap <= PREFETCH_GAP_BYTES_MAX);
-        is_close && !a.is_long() && !b.is_long()
-    };
-    for near in spans.chunk_by(is_near) {
-        if let [first, .., last] = near
-            && let Ok(file) = shared.files.get(first.file)
-        {
-            file.prefetch(first.positions.start..last.positions.end);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
+    #[test]
+    fn short_spans_are_requested_together_as_far_as_the_journal_allows() {
+        let row = |n: u64| Row { file: 1, position: n * 100_000, length: 1_000, digest: 0 };
+        let spans = plan(&(0..100).map(row).collect::<Vec<Row>>(), LONG_BYTES);
+        assert!(spans.iter().all(|span| span.len() == 1_000), "without the gaps");
+        assert_eq!(short_spans(&spans, usize::MAX).0, 100);
+        assert_eq!(short_spans(&spans, 4 * OPERATION_BYTES).0, 4);
+    }
+
     proptest! {
         #[test]
-        fn spans_cover_every_row_and_at_most_a_tenth_more(
-            steps in prop::collection::vec((0..20u8, 0..5_000u64, 0..19u32), 1..60)
+        fn spans_cover_every_row_and_at_most_a_tenth_more_than_their_blocks(
+            steps in prop::collection::vec((0..20u8, 0..50_000u64, 0..19u32), 1..60)
         ) {
             let (mut file, mut position, mut rows) = (1, 0, Vec::new());
             for (jump, gap, bits) in steps {
@@ -151,7 +207,7 @@ mod tests {
                 rows.push(Row { file, position, length: 40 + (1 << bits), digest: 0 });
                 position += 40 + (1 << bits);
             }
-            let (spans, mut next, mut at) = (plan(&rows), 0, 0);
+            let (spans, mut next, mut at) = (plan(&rows, LONG_BYTES), 0, 0);
             for span in &spans {
                 prop_assert!(span.rows.start == next && span.at >= at);
                 (next, at) = (span.rows.end, span.at + span.len());
@@ -161,7 +217,7 @@ mod tests {
                 }
             }
             prop_assert_eq!(next, rows.len());
-            let wanted: usize = rows.iter().map(|row| row.length as usize).sum();
+            let wanted: usize = rows.iter().map(|row| row.length as usize + PADDING_BYTES as usize).sum();
             prop_assert!(spans.iter().map(Span::len).sum::<usize>() * 10 <= wanted * 11);
         }
     }

@@ -1,9 +1,8 @@
 //! Chooses the files to compact next. Pure.
 //!
-//! Entries that live for an hour move to runs, which are sorted by ledger. Entries that are deleted earlier are never written
-//! twice, because their journal file is reused as it is. In addition, mostly dead files are compacted, so that disk usage stays
-//! below twice the live data. With thousands of active ledgers, each has little data in a run; such runs are merged once, many at a
-//! time.
+//! Interleaved journal files move to runs, which are sorted by ledger, and take small runs along. Other journal files stay as they
+//! are. In addition, mostly dead files are compacted, so that disk usage stays below twice the live data. With thousands of active
+//! ledgers, each has little data in a run; such runs are merged once, many at a time.
 
 use std::time::Duration;
 
@@ -14,25 +13,27 @@ use crate::journal::format::Kind;
 pub(super) struct File {
     pub(super) number: u64,
     pub(super) kind: Kind,
-    /// The time since the file received its last entry.
+    /// The time that its oldest entries have waited, as far as it is known.
     pub(super) age: Duration,
     /// Bytes of live entries.
     pub(super) live: u64,
-    /// A run with little data per ledger on average.
+    /// An interleaved journal file, or a run with little data per ledger on average.
     pub(super) is_short: bool,
     /// False for a file of the first format, whose live bytes are known only once it is moved.
     pub(super) is_counted: bool,
+    /// It is damaged or about to be deleted, so no sort takes it along.
+    pub(super) stays: bool,
 }
 
 /// The thresholds for moving a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Entries stay this long in their journal file.
+    /// Interleaved entries stay this long in their journal file.
     pub(super) move_after: Duration,
     /// Bytes of entries that one move takes.
     pub(super) move_bytes: u64,
     pub(super) file_bytes: u64,
-    /// Journal files are moved sooner if their total size exceeds this.
+    /// Interleaved files are moved sooner if their total size exceeds this.
     pub(super) journal_bytes: u64,
     /// Whether mostly dead files may be moved. False if the last such move freed nothing and no data has been deleted since.
     pub(super) may_free: bool,
@@ -54,7 +55,7 @@ const JOIN_MIN: usize = 8;
 /// The purpose of a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Aim {
-    /// The files' entries are long-lived.
+    /// The files are interleaved.
     #[default]
     Sort,
     /// The files are mostly dead.
@@ -86,24 +87,23 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
     files.sort_by_key(|file| file.number);
     let (journal, runs): (Vec<File>, Vec<File>) =
         files.into_iter().partition(|file| file.kind == Kind::Journal);
-    let crowded = journal.len() as u64 * limits.file_bytes > limits.journal_bytes;
+    let unsorted = journal.iter().filter(|file| file.is_short);
+    let crowded = unsorted.clone().count() as u64 * limits.file_bytes > limits.journal_bytes;
     let is_old = |file: &&File| crowded || file.age >= limits.move_after;
-    let mut old: Vec<File> = journal.iter().filter(is_old).copied().collect();
+    let mut old: Vec<File> = unsorted.filter(is_old).copied().collect();
     if !limits.may_sort {
-        old.sort_by_key(|file| (file.live, file.number));
-        let deadest = freeing(u64::MAX, &old, limits);
+        let runs = runs.iter().filter(|_| limits.may_free);
+        let mut all: Vec<File> = journal.iter().chain(runs).filter(is_old).copied().collect();
+        all.sort_by_key(|file| (file.live, file.number));
+        let deadest = freeing(u64::MAX, &all, limits);
         if !deadest.is_empty() {
-            return Choice { files: deadest, aim: Aim::Sort };
+            return Choice { files: deadest, aim: Aim::Free };
         }
         old.retain(|file| !file.is_counted);
     }
-    let chosen = fitting(&old, limits);
-    let bytes: u64 = old[..chosen].iter().map(|file| file.live).sum();
-    // A run is worth writing when it would be nearly full, or when its entries have waited twice the required time.
-    let waited = old.first().is_some_and(|oldest| oldest.age >= 2 * limits.move_after);
-    if bytes >= limits.file_bytes / 2 || waited || crowded {
-        let files = old[..chosen].iter().map(|file| file.number).collect();
-        return Choice { files, aim: Aim::Sort };
+    if !old.is_empty() {
+        old.truncate(fitting(&old, limits));
+        return Choice { files: with_small_runs(old, runs, limits), aim: Aim::Sort };
     }
     let short = runs.iter().filter(|file| file.is_short).map(|file| file.number);
     let most = usize::try_from(limits.space_files).unwrap_or(FILES_MAX).min(FILES_MAX);
@@ -112,6 +112,23 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
         return Choice { files, aim: Aim::Join };
     }
     Choice::default()
+}
+
+/// Adds the smallest runs while they fit into the last run that the sort writes anyway. Each is at most twice the size of all before
+/// it, so the number of small runs and the number of times that an entry moves are both logarithmic.
+fn with_small_runs(mut files: Vec<File>, mut runs: Vec<File>, limits: &Limits) -> Vec<u64> {
+    let mut bytes: u64 = files.iter().map(|file| file.live).sum();
+    let bytes_max = bytes.next_multiple_of(limits.file_bytes * 15 / 16).min(limits.move_bytes);
+    runs.retain(|run| !run.stays && run.live < limits.file_bytes / 2);
+    runs.sort_by_key(|run| (run.live, run.number));
+    for run in runs {
+        if run.live > 2 * bytes || bytes + run.live > bytes_max || files.len() >= FILES_MAX {
+            break;
+        }
+        bytes += run.live;
+        files.push(run);
+    }
+    files.iter().map(|file| file.number).collect()
 }
 
 /// The number of these files that fit into one move.
@@ -165,8 +182,9 @@ mod tests {
             kind,
             age: Duration::from_secs(60 * minutes),
             live,
-            is_short: false,
+            is_short: kind == Kind::Journal,
             is_counted: true,
+            stays: false,
         }
     }
 
@@ -176,9 +194,18 @@ mod tests {
         assert!(choose(vec![journal(1, 59, 90), journal(2, 50, 90)], 1, &LIMITS).is_empty());
         let files = vec![journal(2, 61, 90), journal(1, 62, 90), journal(3, 60, 90)];
         assert_eq!(choose(files, 1, &LIMITS), [1, 2], "as many as one move takes");
-        assert!(choose(vec![journal(1, 61, 9)], 1, &LIMITS).is_empty(), "not worth a file yet");
-        assert_eq!(choose(vec![journal(1, 120, 9)], 1, &LIMITS), [1]);
+        let contiguous = File { is_short: false, ..journal(1, 999, 90) };
+        assert!(choose(vec![contiguous], 1, &LIMITS).is_empty());
         assert!(choose(vec![file(1, Kind::Run, 999, 90)], 1, &LIMITS).is_empty());
+    }
+
+    #[test]
+    fn a_sort_takes_along_the_small_runs_of_about_its_size() {
+        let run = |number, live| file(number, Kind::Run, 0, live);
+        let files = vec![run(1, 45), run(2, 12), run(3, 5), file(4, Kind::Journal, 60, 3)];
+        assert_eq!(choose(files, 1, &LIMITS), [4, 3, 2]);
+        let files = vec![run(1, 30), file(2, Kind::Journal, 60, 80)];
+        assert_eq!(choose(files, 1, &LIMITS), [2], "they would need two runs");
     }
 
     #[test]

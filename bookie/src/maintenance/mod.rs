@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! choose.rs   chooses the files to move (pure)
-//! moving.rs   entries that outlive their journal file -> runs, sorted by ledger
+//! sealing.rs  ends an interleaved journal file that is not full in time
+//! moving.rs   entries of interleaved or mostly dead files -> runs, sorted by ledger
 //! merging.rs  tables of extents -> fewer, without the rows of files that are gone
 //! former.rs   removes the files of an earlier incarnation of the directory
 //! checking.rs verifies checksums, and lists damaged ledgers for repair
@@ -15,8 +16,9 @@ mod choose;
 mod former;
 mod merging;
 mod moving;
+mod sealing;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -24,9 +26,13 @@ use self::choose::{Aim, Choice};
 use crate::{
     disk_guard,
     fencing::DiskLevel,
-    ledger_storage::{checkpointer::goes_on_later, live::find_dead},
+    journal::format::Kind,
+    ledger_storage::{
+        checkpointer::{self, goes_on_later},
+        live::find_dead,
+    },
     state::BookieState,
-    storage_files::checkpoint::BY_FILE,
+    storage_files::checkpoint::{BY_FILE, FileInfo},
     throttle::Throttle,
 };
 
@@ -38,6 +44,10 @@ const FREE_TENTHS: u64 = 2;
 const HEADROOM_PART: u64 = 16;
 /// Entries are sorted only while this many files still fit below the threshold.
 const HEADROOM_FILES: u64 = 4;
+/// A file with damaged entries is sorted this much later, since they may become readable or be copied again.
+const DAMAGED_STAYS: Duration = Duration::from_secs(3_600);
+/// The period over which the arrival of interleaved entries is measured.
+const RECENT_SECONDS: u64 = 20;
 
 /// The task's state between rounds. It may be lost with the process.
 #[derive(Debug)]
@@ -47,12 +57,22 @@ pub(crate) struct Memory {
     tables_checked: Instant,
     /// The numbers of dropped ledgers and of files when a move last failed to free any file.
     freed_nothing: Option<(u64, usize)>,
+    /// The journal's newest group when its open file was last judged.
+    judged_group: u64,
+    /// Files were moved, and are released by the next checkpoint (D5(b)).
+    owes_checkpoint: bool,
 }
 
 impl Memory {
     pub(crate) fn new(shared: &BookieState) -> Self {
         let throttle = Throttle::new(shared.config.maintenance_bytes_per_second);
-        Self { throttle, tables_checked: Instant::now(), freed_nothing: None }
+        Self {
+            throttle,
+            tables_checked: Instant::now(),
+            freed_nothing: None,
+            judged_group: 0,
+            owes_checkpoint: false,
+        }
     }
 }
 
@@ -82,21 +102,20 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
         return Ok(()); // until every node can read the new format (U2)
     }
     merging::remake(shared).await?;
+    if std::mem::take(&mut memory.owes_checkpoint) {
+        checkpointer::run_once(shared).await?;
+    }
     loop {
+        let headroom = disk_guard::headroom(shared, &shared.core());
+        if headroom >= HEADROOM_FILES * shared.config.journal_file_bytes {
+            sealing::seal_if_due(shared, &mut memory.judged_group).await?;
+        }
         shared.run(&shared.maintenance_io, find_dead).await?;
         if !shared.core().counted.is_known() {
             return Ok(()); // a checkpoint is counting right now
         }
         merging::merge(shared).await?;
-        let (disk_level, written) = {
-            let core = shared.core();
-            (core.disk_level, core.written_per_second)
-        };
-        let budget = match disk_level {
-            DiskLevel::Writable => shared.config.maintenance_bytes_per_second.max(2 * written),
-            DiskLevel::RecoveryOnly | DiskLevel::Full => u64::MAX,
-        };
-        memory.throttle.set(budget);
+        memory.throttle.set(bytes_per_second(shared));
         let now = |shared: &BookieState| {
             let core = shared.core();
             (core.ledgers.drops(), core.files.values().filter(|info| !info.dead).count())
@@ -110,12 +129,31 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
         let Some(runs) = moving::run(shared, files, aim, &mut memory.throttle).await? else {
             break;
         };
+        memory.owes_checkpoint = true;
         if aim == Aim::Free && runs >= count {
             memory.freed_nothing = Some(now(shared));
         }
+        checking::check(shared, memory).await?; // a busy bookie always has something to sort
     }
     former::remove_one(shared).await?;
     checking::check(shared, memory).await
+}
+
+/// The I/O rate of maintenance. A move counts each byte twice, and sorting has to be faster than interleaved entries arrive.
+fn bytes_per_second(shared: &BookieState) -> u64 {
+    let since_ms = shared.clock.now().0.saturating_sub(RECENT_SECONDS * 1_000);
+    let core = shared.core();
+    if core.disk_level != DiskLevel::Writable {
+        return u64::MAX;
+    }
+    let recent = core.files.values().filter(|info| info.sealed_ms >= since_ms && is_unsorted(info));
+    let arriving = recent.map(|info| info.live).sum::<u64>() / RECENT_SECONDS;
+    shared.config.maintenance_bytes_per_second.max(2 * core.written_per_second).max(4 * arriving)
+}
+
+/// Files with rows in index files count as unsorted, since only their move removes those.
+fn is_unsorted(info: &FileInfo) -> bool {
+    info.kind == Kind::Journal && (!info.joined || !info.ledgers.runs().is_empty())
 }
 
 /// Chooses the files to move, with their statistics. None while an earlier move waits for its checkpoint.
@@ -131,7 +169,8 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
     if !core.moves.is_empty() {
         return Choice::default();
     }
-    let (mut files, mut others) = (Vec::new(), 0);
+    let damaged: BTreeSet<u64> = core.ledgers.all_damaged().values().map(|row| row.file).collect();
+    let (mut files, mut others, mut unsorted_bytes) = (Vec::new(), 0, 0u64);
     for (&number, info) in &core.files {
         if info.dead {
             continue; // it only waits for its release
@@ -143,13 +182,24 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
             others += 1;
             continue;
         }
-        let filled = Duration::from_millis(now.saturating_sub(info.sealed_ms));
+        let since = |ms: u64| Duration::from_millis(now.saturating_sub(ms));
+        let filled = if damaged.contains(&number) {
+            since(info.sealed_ms).saturating_sub(DAMAGED_STAYS)
+        } else {
+            since(info.begun_ms.unwrap_or(u64::MAX).min(info.sealed_ms))
+        };
         // Data that is about to be deleted anyway is not rewritten.
         let goes = 2 * info.leaving > info.live;
         let age = if goes { Duration::ZERO } else { filled };
         // Rows that are in index files are not counted.
         let live = if info.has_rows { info.live } else { config.journal_file_bytes };
-        let is_short = !goes && !info.joined && info.live < info.ledgers_live * config.short_bytes;
+        let is_short = match info.kind {
+            Kind::Journal => is_unsorted(info),
+            Kind::Run => {
+                !goes && !info.joined && info.live < info.ledgers_live * config.short_bytes
+            }
+        };
+        unsorted_bytes += if is_unsorted(info) && !goes { info.live } else { 0 };
         files.push(choose::File {
             number,
             kind: info.kind,
@@ -157,8 +207,10 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
             live,
             is_short,
             is_counted: info.has_rows,
+            stays: goes || damaged.contains(&number),
         });
     }
+    shared.metrics.unsorted_bytes.set(unsorted_bytes as i64);
     let headroom = disk_guard::headroom(shared, &core);
     let (free, total) = core.space;
     let disk_level = (free + shared.files.free_bytes()).saturating_sub(total / 10 * FREE_TENTHS);

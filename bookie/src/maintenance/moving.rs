@@ -1,4 +1,4 @@
-//! Compaction: moves entries that outlived their files to runs, sorted by ledger. A reader that is far behind then reads one file
+//! Compaction: moves the live entries of files to runs, sorted by ledger. A reader that is far behind then reads one file
 //! after another.
 //!
 //! ```text
@@ -18,10 +18,7 @@ use crate::{
     auto_recovery::list_ledgers,
     crash_points::CrashPoint,
     fencing::Row,
-    journal::{
-        format::{GroupBuilder, Kind, RECORD_HEADER_BYTES},
-        scan,
-    },
+    journal::format::{self, GroupBuilder, Kind, RECORD_HEADER_BYTES},
     ledger_storage::{
         checkpointer::{self, goes_on_later},
         look_up::{rows_of, scan_rows},
@@ -38,10 +35,12 @@ use crate::{
     throttle::Throttle,
 };
 
-/// Bytes that one job of the I/O thread reads.
+/// Bytes of a file that one job of the I/O thread reads.
 const JOB_BYTES: u64 = 4 << 20;
 /// Bytes of a group of a run: large ones waste little.
 const GROUP_BYTES: u64 = 1 << 20;
+/// A run is synced after this many groups, because one large sync would delay the journal's syncs.
+const SYNC_GROUPS: u64 = 8;
 
 /// Moves the live entries of these files, in parts that fit into memory. Returns the number of runs, or none if the disk has no
 /// space for them or for the checkpoint.
@@ -155,7 +154,7 @@ async fn read_part(
         return Err(io::Error::new(io::ErrorKind::InvalidData, "entries cannot be read now"));
     }
     // Of two copies the one in the newer file stays.
-    entries[known..].sort_by(|a, b| a.key.cmp(&b.key).then(b.file.cmp(&a.file)));
+    entries[known..].sort_unstable_by(|a, b| a.key.cmp(&b.key).then(b.file.cmp(&a.file)));
     entries.dedup_by_key(|entry| entry.key);
     Ok(next)
 }
@@ -164,13 +163,14 @@ async fn read_part(
 /// bytes.
 pub(super) async fn read_all(
     shared: &Arc<BookieState>,
-    mut rows: Vec<(RowKey, Row)>,
+    rows: Vec<(RowKey, Row)>,
     throttle: &mut Throttle,
     mut take: impl FnMut(Read, u64),
 ) -> io::Result<()> {
-    while !rows.is_empty() {
-        let rest = rows.split_off(job(&rows));
-        let part = std::mem::replace(&mut rows, rest);
+    let mut rest = &rows[..];
+    while !rest.is_empty() {
+        let part = rest[..job(rest)].to_vec();
+        rest = &rest[part.len()..];
         let bytes = part.iter().map(|(_, row)| u64::from(row.length)).sum();
         take(shared.run(&shared.maintenance_io, move |shared| read(shared, &part)).await?, bytes);
         throttle.spend(bytes).await;
@@ -195,12 +195,8 @@ pub(super) async fn list_for_repair(shared: &Arc<BookieState>, damaged: &[Ledger
 
 /// The number of these rows that one job reads.
 fn job(rows: &[(RowKey, Row)]) -> usize {
-    let mut bytes = 0;
-    let more = rows.iter().take_while(|(_, row)| {
-        bytes += u64::from(row.length);
-        bytes <= JOB_BYTES
-    });
-    more.count().max(1)
+    let end = rows.first().map_or(0, |(_, first)| first.position + JOB_BYTES);
+    rows.iter().take_while(|(_, row)| row.position + u64::from(row.length) <= end).count().max(1)
 }
 
 /// The live rows of a file, ordered by position. None if the file was released.
@@ -452,7 +448,8 @@ async fn fill(
     throttle: &mut Throttle,
 ) -> io::Result<Vec<EntryRow>> {
     let file_bytes = shared.config.journal_file_bytes;
-    let (mut rows, mut position, mut groups) = (Vec::new(), 0u64, 0);
+    let (mut rows, mut position, mut groups) = (Vec::new(), 0u64, 0u64);
+    let mut lengths: Vec<usize> = Vec::new();
     let mut buffer = BlockBuffer::default();
     while rows.len() < shared.config.file_rows_max {
         let mut group = GroupBuilder::new(std::mem::take(&mut buffer));
@@ -479,10 +476,13 @@ async fn fill(
         groups += 1;
         let bytes = group.finish_in_run(&shared.identity.nonce, number, groups);
         let (target, length) = (Arc::clone(file), bytes.len() as u64);
+        lengths.push(bytes.len());
         let work = move |shared: &BookieState| {
-            target.write_all_at(&bytes, position)?;
+            shared.scheduler.write(&*target, &bytes, position)?;
             shared.crash.pass(CrashPoint::RunWritten)?;
-            target.sync()?; // one large sync would delay the journal's syncs
+            if groups.is_multiple_of(SYNC_GROUPS) {
+                target.sync()?;
+            }
             Ok(bytes)
         };
         buffer = shared.run(&shared.maintenance_io, work).await?;
@@ -491,15 +491,36 @@ async fn fill(
     }
     let target = Arc::clone(file);
     let finish = move |shared: &BookieState| {
+        target.sync()?;
         write_entry_rows(shared, number, &rows)?;
-        let nonce = &shared.identity.nonce;
-        let found =
-            scan::scan(&*target, Kind::Run, number, 0, nonce).map_err(|_| unread("a run"))?;
-        if found.groups.iter().map(|group| group.records.len()).sum::<usize>() != rows.len() {
+        if read_back(shared, number, &*target, &lengths, buffer) != Some(rows.len()) {
             return Err(unread("a run"));
         }
         shared.crash.pass(CrashPoint::RunSynced)?;
         Ok(rows)
     };
     shared.run(&shared.maintenance_io, finish).await
+}
+
+/// Counts the records in a run's groups, which have these lengths, on the device. None if a group is not sound. Blocking.
+fn read_back(
+    shared: &BookieState,
+    number: u64,
+    file: &dyn DiskFile,
+    lengths: &[usize],
+    mut buffer: BlockBuffer,
+) -> Option<usize> {
+    file.evict().ok()?;
+    let (mut position, mut records) = (0u64, 0usize);
+    for &length in lengths {
+        buffer.resize(length);
+        let mut read = || shared.scheduler.read(file, &mut buffer, position);
+        let filled = read().or_else(|_| read()).ok()?; // a read may fail transiently
+        let group = &buffer[..filled];
+        let header = format::peek(Kind::Run, group, &shared.identity.nonce, number)
+            .filter(|header| format::crc_fits(group, header))?;
+        records += format::records(group, &header).ok()??.len();
+        position += length as u64;
+    }
+    Some(records)
 }

@@ -43,7 +43,7 @@ pub(crate) struct FileInfo {
     pub(crate) dead_at: Option<u64>,
     /// For a run: the journal file that was current when the run was created.
     pub(crate) copied_at: Option<u64>,
-    /// For a run: it was merged from many runs, so that each ledger's entries are contiguous.
+    /// A move would not make it faster to read: a run was merged from many runs, and a journal file is not interleaved.
     pub(crate) joined: bool,
     /// The times at which it received its last entry, and at which its checksums were last verified, in milliseconds since 1970.
     pub(crate) sealed_ms: u64,
@@ -55,6 +55,8 @@ pub(crate) struct FileInfo {
     pub(crate) leaving: u64,
     /// The number of ledgers with live entries at the last count.
     pub(crate) ledgers_live: u64,
+    /// For a journal file: when maintenance first saw entries in it while it was written; in memory only.
+    pub(crate) begun_ms: Option<u64>,
 }
 
 /// The position of the newest group that the checkpoint covers. Replay starts there.
@@ -285,6 +287,7 @@ impl Checkpoint {
                 live: 0,
                 leaving: 0,
                 ledgers_live: 0,
+                begun_ms: None,
             };
             Some((file.number, info))
         };
@@ -538,6 +541,7 @@ mod tests {
             leaving: 0,
             joined: true,
             ledgers_live: 0,
+            begun_ms: None,
         };
         let row = Row { file: 2, position: 70, length: 9, digest: u32::MAX };
         let summary = LedgerSummary {

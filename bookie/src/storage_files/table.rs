@@ -30,6 +30,8 @@ const BLOCK_BYTES: usize = 4096;
 const BLOCK_HEADER_BYTES: usize = 8;
 const TRAILER_BYTES: usize = 32;
 const WRITE_BYTES: usize = 64 * BLOCK_BYTES;
+/// The most blocks that a look-up reads in one call.
+const READ_BLOCKS: usize = 16;
 
 /// Ledger and entry that a row is found under.
 pub(crate) type RowKey = (LedgerId, EntryId);
@@ -185,17 +187,25 @@ impl<R: TableRow> Table<R> {
         let mut found = Vec::new();
         // Rows with this ledger and entry may start in the block before the first block that begins with them.
         let start = self.first_keys.partition_point(|key| *key < from).saturating_sub(1);
-        for block in start..self.first_keys.len() {
-            if self.first_keys[block] > to {
-                break;
-            }
-            found.extend(
-                self.block(block)?
-                    .into_iter()
-                    .filter(|row| from <= row.place() && row.place() <= to),
-            );
+        let end = self.first_keys.partition_point(|key| *key <= to);
+        for block in (start..end).step_by(READ_BLOCKS) {
+            let rows = self.blocks(block, READ_BLOCKS.min(end - block))?.into_iter().flatten();
+            found.extend(rows.filter(|row| from <= row.place() && row.place() <= to));
         }
         Ok(found)
+    }
+
+    /// Adjacent blocks, in one call if the first copy has them all.
+    fn blocks(&self, first: usize, count: usize) -> io::Result<Vec<Vec<R>>> {
+        let together = |copy: &Arc<dyn DiskFile>| -> io::Result<Vec<Vec<R>>> {
+            let mut bytes = vec![0u8; count * BLOCK_BYTES];
+            Self::read_exact(&**copy, &mut bytes, (first * BLOCK_BYTES) as u64)?;
+            bytes.chunks(BLOCK_BYTES).map(Self::parse_block).collect()
+        };
+        match self.copies.first().filter(|_| count > 1).map(together) {
+            Some(Ok(blocks)) => Ok(blocks),
+            Some(Err(_)) | None => (first..first + count).map(|block| self.block(block)).collect(),
+        }
     }
 
     /// All rows, block by block.
@@ -236,7 +246,11 @@ impl<R: TableRow> Table<R> {
     fn read_block(file: &dyn DiskFile, block: usize) -> io::Result<Vec<R>> {
         let mut bytes = vec![0u8; BLOCK_BYTES];
         Self::read_exact(file, &mut bytes, (block * BLOCK_BYTES) as u64)?;
-        let mut input = &bytes[..];
+        Self::parse_block(&bytes)
+    }
+
+    fn parse_block(bytes: &[u8]) -> io::Result<Vec<R>> {
+        let mut input = bytes;
         let (crc, count) = (input.get_u32_le(), input.get_u32_le() as usize);
         if crc != crc32c(&bytes[4..]) || count > Self::ROWS_PER_BLOCK {
             return Err(Self::bad("block checksum"));

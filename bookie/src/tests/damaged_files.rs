@@ -28,7 +28,9 @@ async fn one_flipped_bit_in_a_journal_file_of_the_first_format_never_becomes_abs
     world.disk.flip_bit(&journal, (4 * 4096 + 200) * 8).expect("within");
     world.at_level(3).await;
     let bookie = world.started().await;
-    tokio::time::sleep(Duration::from_secs(3_600)).await;
+    tokio::time::sleep(Duration::from_secs(3_000)).await;
+    assert!(world.names("journal-").contains(&journal), "a damaged file is kept for an hour");
+    tokio::time::sleep(Duration::from_secs(1_000)).await;
     assert!(!world.names("journal-").contains(&journal), "it moved");
     held(&bookie, 1, 0..60).await;
 }

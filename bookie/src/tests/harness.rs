@@ -55,6 +55,7 @@ pub(super) struct World {
     pub(super) metrics: BookieMetrics,
     pub(super) journal_io: Io,
     pub(super) read_io: Io,
+    pub(super) maintenance_io: Io,
 }
 
 impl World {
@@ -81,6 +82,7 @@ impl World {
             id: "b1".to_owned(),
             journal_file_bytes: 64 << 10,
             group_bytes_max: 16 << 10,
+            move_after: Duration::from_secs(3_600),
             start_timeout: Duration::from_secs(5),
             ..BookieConfig::default()
         };
@@ -95,6 +97,7 @@ impl World {
             metrics: BookieMetrics::default(),
             journal_io: Io::inline(),
             read_io: Io::inline(),
+            maintenance_io: Io::inline(),
             clock: Arc::new(ManualClock::new(Timestamp(1_000))),
         }
     }
@@ -116,7 +119,7 @@ impl World {
             disk,
             journal_io: self.journal_io.clone(),
             read_io: self.read_io.clone(),
-            maintenance_io: Io::inline(),
+            maintenance_io: self.maintenance_io.clone(),
             store: self.seen_store.clone().unwrap_or_else(|| Arc::new(self.store.clone())),
             clock: self.clock.clone(),
             random: self.random.clone(),

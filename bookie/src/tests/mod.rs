@@ -2,6 +2,7 @@
 //! and several bookies that repair each other.
 
 mod audits;
+mod backlogs;
 mod cluster;
 mod cookies;
 mod costs;

@@ -12,6 +12,7 @@ use std::{
     io::{self, IoSlice},
     num::NonZeroU64,
     ops::Range,
+    os::unix::fs::FileExt,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
@@ -178,6 +179,23 @@ impl DiskFile for JournalFile {
             }
         }
         self.owes_sync.store(true, Ordering::Release);
+        self.cached.write_all_at(bytes, position)
+    }
+
+    fn write_unsynced_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        let end = position.saturating_add(bytes.len() as u64);
+        {
+            let mut tail = self.tail.lock();
+            tail.end = tail.end.max(end);
+        }
+        self.owes_sync.store(true, Ordering::Release);
+        if let Some(direct) = self.direct_for(bytes, position, BLOCK_BYTES) {
+            self.allocate(position..end);
+            match direct.write_all_at(bytes, position) {
+                Err(error) if is_not_offered(&error) => self.refused.store(true, Ordering::Relaxed),
+                written => return written.map_err(with_context),
+            }
+        }
         self.cached.write_all_at(bytes, position)
     }
 

@@ -66,7 +66,7 @@ impl DiskNode {
             maintenance_interval: Duration::from_millis(500 + random.below(10_000)),
             move_after: Duration::from_secs([0, 5, 30][random.below(3) as usize]),
             move_bytes: 20_000 + random.below(200_000),
-            short_bytes: [0, 2_000][random.below(2) as usize],
+            short_bytes: [0, 2_000, 64 << 10][random.below(3) as usize],
             small_table_rows: [4, 1_000][random.below(2) as usize],
             check_every: Duration::from_secs(10 + random.below(100)),
             take_new_incarnation: true,
