@@ -10,11 +10,13 @@
 //! was set). So data that a wrong clock makes look old enough for a rule really *is* that old when it is deleted, up to an age of a
 //! day. docs/operate/tiering.md describes the effect of each kind of wrong clock.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use geminga_proto::policies::TIME_MAX_MS;
-use geminga_runtime::clock::SharedClock;
-use parking_lot::Mutex;
+use geminga_runtime::{clock::SharedClock, counts::GlobalMutex};
 use tokio::time::Instant;
 
 /// Two clocks that differ by no more than this are considered to agree.
@@ -69,7 +71,9 @@ pub(crate) struct Timekeeper {
     clock: SharedClock,
     began: Instant,
     proven: Duration,
-    history: Mutex<History>,
+    history: GlobalMutex<History>,
+    /// The history's `lead_ms` while the clock shows no other; else the lowest number.
+    steady_lead_ms: AtomicI64,
 }
 
 /// The offset of wall time from elapsed time, the time since which it has held, and whether it was different before.
@@ -89,13 +93,29 @@ impl Timekeeper {
         let since = clock.passed().unwrap_or_default();
         let lead_ms = lead_ms(clock.now().0, since);
         let history = History { lead_ms, since, was_set: false, other: None };
-        Self { clock, began, proven, history: Mutex::new(history) }
+        Self {
+            clock,
+            began,
+            proven,
+            history: GlobalMutex::new(history),
+            steady_lead_ms: AtomicI64::new(lead_ms),
+        }
     }
 
     /// Now.
     pub(crate) fn moment(&self) -> Moment {
         let (wall_ms, passed) = (self.clock.now().0, self.passed());
-        self.history.lock().at(wall_ms, passed, self.proven)
+        let mut history = self.history.lock();
+        let moment = history.at(wall_ms, passed, self.proven);
+        self.steady_lead_ms.store(history.other.map_or(history.lead_ms, |_| i64::MIN), Relaxed);
+        moment
+    }
+
+    /// The time of [`Self::moment`]. It takes no lock while the clock runs steadily.
+    pub(crate) fn now_ms(&self) -> u64 {
+        let wall_ms = self.wall_ms();
+        let jump_ms = lead_ms(wall_ms, self.passed()).abs_diff(self.steady_lead_ms.load(Relaxed));
+        if jump_ms <= DIFFERENCE_MS_MAX { wall_ms } else { self.moment().now_ms }
     }
 
     /// The wall clock as it is, even after a jump. Deliveries follow it.

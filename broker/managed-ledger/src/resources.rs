@@ -1,5 +1,7 @@
 //! Resources that all segments of a broker share: stores and clients, budgets, metrics and the time. They refer to no segment.
 
+pub(crate) mod sweeper;
+
 use std::sync::{
     Arc,
     atomic::{AtomicU32, AtomicU64, Ordering},
@@ -14,6 +16,7 @@ use geminga_proto::{
 use geminga_runtime::{budget::ByteBudget, clock::SharedClock, random::Random, tasks::Tasks};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::sweeper::Sweeper;
 use crate::{
     cache::{CatchUpCache, TailCache},
     cold::{ColdReader, ColdStorage, Lru},
@@ -76,6 +79,7 @@ pub(crate) struct Resources {
     /// The rows of index ledgers, by ledger id.
     pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
     pub(crate) time: Timekeeper,
+    pub(crate) sweeper: Sweeper,
     /// Each segment that takes a part of `due_times_bytes` holds a clone.
     pub(crate) due_times_users: Arc<()>,
     pub(crate) due_indexes: Arc<DueIndexBudget>,
@@ -115,6 +119,7 @@ impl Resources {
             offload_bytes: ByteBudget::new(offload_bytes),
             chapters: Lru::new(CHAPTERS_BYTES),
             time: Timekeeper::new(clock, config.clock_proven),
+            sweeper: Sweeper::default(),
             due_times_users: Arc::default(),
             due_indexes: DueIndexBudget::new(config.due_times_bytes / 2),
             compaction: Arc::new(Semaphore::new(1)),

@@ -11,6 +11,7 @@ use std::{
 };
 
 use geminga_proto::ids::Offset;
+use geminga_runtime::counts::GlobalMutex;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -31,7 +32,7 @@ pub(crate) struct TailCache {
     /// `bytes_max` divided among the holders.
     share: AtomicU64,
     /// Locked before any of their batches.
-    holders: Mutex<Holders>,
+    holders: GlobalMutex<Holders>,
 }
 
 /// The segments that have batches in the cache.
@@ -42,7 +43,7 @@ struct Holders {
     turn: u64,
 }
 
-/// One segment's part of the cache. Only the segment's task inserts and expires.
+/// One segment's part of the cache. Only the segment's task inserts.
 #[derive(Debug)]
 pub(crate) struct Tail {
     cache: Arc<TailCache>,
@@ -67,7 +68,7 @@ impl TailCache {
             segment_bytes_max: segment_bytes_max.min(bytes_max),
             bytes: AtomicU64::new(0),
             share: AtomicU64::new(bytes_max),
-            holders: Mutex::default(),
+            holders: GlobalMutex::default(),
         }
     }
 
@@ -103,11 +104,13 @@ impl TailCache {
         }
     }
 
-    fn set_holder(&self, id: u64, batches: Option<&Arc<Mutex<Batches>>>) {
+    /// Follows a change of `is_holder`. It reads that again, because an insert and an expiry may race.
+    fn update_holder(&self, id: u64, batches: &Arc<Mutex<Batches>>) {
         let tails = &mut self.holders.lock().tails;
-        match batches {
-            Some(batches) => tails.insert(id, Arc::clone(batches)),
-            None => tails.remove(&id),
+        let is_holder = batches.lock().is_holder;
+        match is_holder {
+            true => tails.insert(id, Arc::clone(batches)),
+            false => tails.remove(&id),
         };
         self.share.store(self.bytes_max / tails.len().max(1) as u64, Relaxed);
     }
@@ -133,7 +136,7 @@ impl Tail {
         let was_holder = std::mem::replace(&mut own.is_holder, true);
         drop(own);
         if !was_holder {
-            cache.set_holder(self.id, Some(&self.own));
+            cache.update_holder(self.id, &self.own);
         }
         if cache.bytes() > cache.bytes_max {
             cache.reclaim(self.id);
@@ -155,7 +158,7 @@ impl Tail {
         own.is_holder = own.aged.is_some();
         if !own.is_holder {
             drop(own);
-            self.cache.set_holder(self.id, None);
+            self.cache.update_holder(self.id, &self.own);
         }
     }
 
@@ -175,7 +178,8 @@ impl Tail {
 
 impl Drop for Tail {
     fn drop(&mut self) {
-        self.cache.set_holder(self.id, None);
+        self.own.lock().is_holder = false;
+        self.cache.update_holder(self.id, &self.own);
         self.cache.evict(&mut self.own.lock(), |_| true);
     }
 }

@@ -112,6 +112,15 @@ impl Window {
         }
     }
 
+    /// Whether [`Self::expire_wrapping`] or [`Self::expire_sessions`] may forget a producer.
+    pub(crate) fn may_expire(&self, expired_ms: u64, idle_ms: u64) -> bool {
+        self.producers.len() > IDLE_MAX
+            || self
+                .producers
+                .iter()
+                .any(|(id, one)| one.is_idle_since(if wraps(id) { expired_ms } else { idle_ms }))
+    }
+
     /// Replays the batch with which a producer of this rule began. The window's earlier state for it had been forgotten by then
     /// (DD2).
     pub fn replay_beginning(&mut self, id: &ProducerId, lo: u64, at_ms: u64) {

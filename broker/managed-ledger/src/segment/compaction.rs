@@ -97,6 +97,11 @@ impl Compacting {
         self.running.is_some()
     }
 
+    /// Whether none runs, and no check waits for the end of a pause.
+    pub(super) fn is_quiet(&self) -> bool {
+        !self.due && !self.is_running()
+    }
+
     /// Requests a check, because a compaction may have become due.
     pub(super) fn look_again(&mut self) {
         self.due = true;

@@ -18,7 +18,7 @@ impl ManagedLedger {
 }
 
 impl Shared {
-    fn keeps_ledgers_open(&self) -> bool {
+    pub(super) fn keeps_ledgers_open(&self) -> bool {
         let is_noted = self.clients_until.lock().is_some_and(|until| Instant::now() < until);
         (is_noted || self.is_followed()) && self.resources.client.lease_status().may_lapse()
     }
@@ -34,7 +34,7 @@ impl Owner {
         // An unresolved transaction needs the ledgers as they are.
         if !(data.is_open() || log.is_open())
             || self.life.is_to_rest()
-            || !self.life.is_idle_for(self.shared.config().idle_after)
+            || !self.life.is_idle_for(self.shared.config().idle_after, Duration::ZERO)
             || !self.shared.unresolved_transactions().is_empty()
         {
             return;
@@ -46,6 +46,16 @@ impl Owner {
             self.publishing.lane.want_roll();
             self.life.rested();
         }
+    }
+
+    /// Whether [`Self::check_idleness`] may close a ledger after this time.
+    pub(super) fn may_rest_in(&self, time: Duration) -> bool {
+        let (data, log) = (&self.publishing.lane, &self.settling.lane);
+        let closes = match self.shared.keeps_ledgers_open() {
+            true => data.is_open() && self.publishing.counts().records > 0,
+            false => data.is_open() || log.is_open(),
+        };
+        closes && self.life.is_idle_for(self.shared.config().idle_after, time)
     }
 
     /// Opens a ledger that no entry waits for yet. After a failure the next tick asks again.

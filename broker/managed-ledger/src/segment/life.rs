@@ -53,15 +53,11 @@ impl Life {
         self.wakes += u32::from(std::mem::take(&mut self.rests));
     }
 
-    pub(super) fn was_used_since(&self, at: Instant) -> bool {
-        self.last_activity >= at
-    }
-
-    /// Whether the segment has been unused for this long. The time is multiplied by four each time the segment had to reopen its
-    /// ledgers.
-    pub(super) fn is_idle_for(&self, time: Duration) -> bool {
+    /// Whether the segment has been unused for this long, or will have been after `ahead`. The time is multiplied by four each time the
+    /// segment had to reopen its ledgers.
+    pub(super) fn is_idle_for(&self, time: Duration, ahead: Duration) -> bool {
         let longer = time.saturating_mul(4u32.saturating_pow(self.wakes));
-        self.last_activity.elapsed() >= longer.min(IDLE_MAX.max(time))
+        self.last_activity.elapsed() + ahead >= longer.min(IDLE_MAX.max(time))
     }
 
     pub(super) fn go_to_rest(&mut self) {

@@ -240,27 +240,31 @@ impl Owner {
 
     /// Whether the open ledger should be closed, so that a trim can free it: half of it is below the log start; it is large, and
     /// neither a subscription nor the retention keeps any of it; or it holds values that a compaction has replaced and that must be deleted in time.
-    pub(super) fn has_waste_in_open_ledger(&self) -> bool {
+    /// The answer is for the moment `now`, which lies `ahead`.
+    pub(super) fn has_waste_in_open_ledger(&self, ahead: Duration, now: Moment) -> bool {
         let list = self.changes.list();
         let Some(open) = list.data.last().filter(|row| row.is_open()) else { return false };
         let (policy, counts) = (self.shared.policy.borrow().clone(), self.publishing.counts());
         let half = open.base_offset.advance(counts.records / 2);
         let erases = policy.as_ref().is_some_and(|policy| policy.compaction.lag_max_ms.is_some());
-        self.publishing.is_open_for(WASTE_AGE_MIN)
+        self.publishing.is_open_for(WASTE_AGE_MIN.saturating_sub(ahead))
             && (half < self.shared.view.log_start()
                 || (erases && open.base_offset < list.compacted_to)
                 || (self.shared.view.open_bytes() >= WASTE_BYTES_MIN
-                    && self.is_open_ledger_drained()))
+                    && self.is_open_ledger_drained(now)))
     }
 
     /// Whether it has messages, and neither a subscription nor the retention keeps any.
-    fn is_open_ledger_drained(&self) -> bool {
+    fn is_open_ledger_drained(&self, now: Moment) -> bool {
         let (policy, counts) = (self.shared.policy.borrow().clone(), self.publishing.counts());
-        counts.records > 0 && self.decide_by(policy, |now| plan::frees_open(now, counts))
+        counts.records > 0
+            && self.decide_by(policy, |present| {
+                plan::frees_open(&plan::Situation { now, ..present.clone() }, counts)
+            })
     }
 
     pub(super) fn roll_if_drained(&mut self) {
-        if self.is_open_ledger_drained() {
+        if self.is_open_ledger_drained(self.shared.resources.moment()) {
             self.publishing.lane.want_roll();
         }
     }

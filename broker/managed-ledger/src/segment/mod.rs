@@ -37,6 +37,7 @@ mod replay;
 mod retained;
 mod settle;
 mod settling;
+mod sleep;
 mod split;
 mod storage;
 mod traffic;
@@ -175,7 +176,7 @@ impl Shared {
     }
 
     fn now_ms(&self) -> u64 {
-        self.resources.moment().now_ms
+        self.resources.time.now_ms()
     }
 
     /// The shared fields of new ledgers' header entries, once every version in the cluster can read them (U2).
@@ -309,6 +310,6 @@ pub(crate) fn start(
     shared
         .resources
         .tasks
-        .spawn("segment", Box::new(owner).run(received, shared.policy.subscribe()));
+        .spawn_in_turns("segment", Box::new(owner).run(received, shared.policy.subscribe()));
     ManagedLedger { shared, commands }
 }

@@ -34,6 +34,7 @@ use super::{
     quota::Quota,
     replay::Replay,
     settling::Settling,
+    sleep::{Sleep, whole_ticks},
     split::Split,
     unload::Unloading,
     zones,
@@ -49,8 +50,6 @@ use crate::{
 const SMALL_PART: u64 = 64;
 /// A small ledger may span the age of the log divided by this.
 const REACH_PART: u32 = 16;
-/// An idle segment's pause between ticks grows by the configured one for this many loaded segments.
-const SEGMENTS_PER_TICK: i64 = 10_000;
 
 pub(super) struct Owner {
     pub(super) shared: Arc<Shared>,
@@ -79,6 +78,9 @@ struct Waits {
     policy: Changed<Option<TierPolicy>>,
     alarm: Alarm,
     ticked_at: Instant,
+    /// Only the last tick's own work has happened since it.
+    is_idle: bool,
+    sleep: Option<Sleep>,
     due: (Instant, Due),
     /// An event was applied since the last [`Owner::progress`].
     has_changed: bool,
@@ -130,7 +132,9 @@ impl Owner {
             policy: Changed::new(policy),
             alarm: Alarm::default(),
             ticked_at,
-            due: self.next_due(ticked_at),
+            is_idle: false,
+            sleep: None,
+            due: (ticked_at, Due::Tick),
             has_changed: true,
         };
         poll_fn(|context| self.poll(&mut waits, context)).await;
@@ -150,13 +154,18 @@ impl Owner {
                 has_commands = self.take_commands(waits, context);
             }
             if std::mem::take(&mut waits.has_changed) {
+                if !waits.is_idle && waits.sleep.is_some() {
+                    self.resume_ticks(waits);
+                }
                 self.progress();
                 if self.is_closed() {
                     break;
                 }
-                waits.due = self.next_due(waits.ticked_at);
+                waits.due = self.next_due(waits);
             }
-            waits.has_changed = self.poll_lanes(context) || self.poll_seldom(waits, context);
+            let has_lane_event = self.poll_lanes(context);
+            waits.is_idle &= !has_lane_event;
+            waits.has_changed = has_lane_event || self.poll_seldom(waits, context);
             let has_more = waits.has_changed || (has_commands && self.takes_commands());
             if !has_more {
                 return Poll::Pending;
@@ -177,7 +186,7 @@ impl Owner {
             let next =
                 waits.commands_filter.poll(context, |context| waits.commands.poll_recv(context));
             let Poll::Ready(command) = next else { return false };
-            waits.has_changed = true;
+            (waits.has_changed, waits.is_idle) = (true, false);
             let Some(command) = command else {
                 self.life.abandon();
                 self.begin_close(None);
@@ -218,6 +227,7 @@ impl Owner {
     /// Applies one event that no single message causes, and returns whether there was one. A wait for work that is not running
     /// costs one comparison.
     fn poll_seldom(&mut self, waits: &mut Waits, context: &mut Context<'_>) -> bool {
+        let mut stays_idle = false;
         if let Some(done) = ready_now(self.changes.finished(), context) {
             self.finish(done);
         } else if ready_now(waits.policy.next(), context).is_some() {
@@ -231,12 +241,16 @@ impl Owner {
         } else if let Some(found) = ready_now(self.expiry.searched(), context) {
             self.searched(found);
         } else if let Some(found) = ready_now(self.log_start.searched(), context) {
+            stays_idle = waits.is_idle && found.is_ok();
             self.log_start_searched(found);
         } else if let Some(found) = ready_now(self.publishing.names.searched(), context) {
             self.publishing.names_found(found);
         } else if waits.lease_status.poll_unpin(context).is_ready() {
             self.life.forget_probes();
             waits.lease_status = self.lease_status_changes();
+        } else if waits.sleep.as_mut().is_some_and(|it| it.outdated.poll_unpin(context).is_ready())
+        {
+            waits.sleep = None; // the skipped tick is due now
         } else {
             let (due_at, due) = waits.due;
             if waits.alarm.poll_until(context, Some(due_at)).is_pending() {
@@ -249,16 +263,19 @@ impl Owner {
                 Due::Timeout => self.timed_out(),
                 Due::Tick => {
                     waits.ticked_at = Instant::now();
+                    waits.sleep = if waits.is_idle { self.plan_sleep() } else { None };
+                    stays_idle = true;
                     self.on_tick();
                 }
             }
         }
+        waits.is_idle = stays_idle;
         self.read_clock(); // such an event may take long
         true
     }
 
     /// The work that is due first, and its time.
-    fn next_due(&self, ticked_at: Instant) -> (Instant, Due) {
+    fn next_due(&self, waits: &Waits) -> (Instant, Due) {
         let others = [
             (self.quota.hold_ends(), Due::Held),
             (self.probe_at(), Due::Probe),
@@ -266,19 +283,16 @@ impl Owner {
             (self.timeout_at(), Due::Timeout),
         ];
         let others = others.into_iter().filter_map(|(at, due)| Some((at?, due)));
-        others.fold((ticked_at + self.tick_pause(ticked_at), Due::Tick), Ord::min)
+        let pause = waits.sleep.as_ref().map_or(self.shared.config().tick, |sleep| sleep.pause);
+        others.fold((waits.ticked_at + pause, Due::Tick), Ord::min)
     }
 
-    /// The pause after the last tick. Idle segments without a policy share a fixed number of ticks a second, however many they are.
-    fn tick_pause(&self, ticked_at: Instant) -> Duration {
-        let tick = self.shared.config().tick;
-        let more = u32::try_from(self.shared.metrics().segments.get() / SEGMENTS_PER_TICK);
-        let more = more.unwrap_or(0);
-        let is_usual = more == 0
-            || self.life.was_used_since(ticked_at)
-            || self.publishing.takes_only_markers()
-            || self.shared.policy.borrow().is_some();
-        if is_usual { tick } else { tick * (1 + more) }
+    /// Ends a sleep as if no tick had been skipped.
+    fn resume_ticks(&mut self, waits: &mut Waits) {
+        waits.sleep = None;
+        waits.ticked_at += whole_ticks(waits.ticked_at.elapsed(), self.shared.config().tick);
+        // A snapshot must not show connected producers as last seen before the sleep.
+        self.publishing.watch_names();
     }
 
     /// Whether more batches and changes may wait here. Beyond the limit the command queue fills up, and callers get `Busy`.
@@ -384,7 +398,7 @@ impl Owner {
         // A ledger for markers is rolled to find out whether the disks take messages again.
         if self.publishing.is_open_for(self.roll_age())
             || self.publishing.is_full()
-            || self.has_waste_in_open_ledger()
+            || self.has_waste_in_open_ledger(Duration::ZERO, self.shared.resources.moment())
             || self.publishing.takes_only_markers()
         {
             self.publishing.lane.want_roll();
@@ -407,7 +421,7 @@ impl Owner {
 
     /// The age at which the open ledger is rolled. A small ledger may grow older if the log reaches far back, so that a slow topic
     /// does not accumulate ever more ledgers. Retention then keeps data at most a sixteenth too long.
-    fn roll_age(&self) -> Duration {
+    pub(super) fn roll_age(&self) -> Duration {
         let config = self.shared.config();
         let is_small = self.publishing.counts().bytes < config.roll_bytes / SMALL_PART;
         let oldest = self.changes.list().data.first().map(|row| row.counts.first_publish_ms);

@@ -14,7 +14,6 @@ use super::{Command, ManagedLedger, owner::Owner};
 use crate::{
     change::Current,
     limits,
-    list::Counts,
     moment::Moment,
     offload::plan::{self, Plan, Situation},
 };
@@ -101,7 +100,7 @@ impl Owner {
         }
         let (now, proven) = (self.shared.resources.moment(), self.shared.config().clock_proven);
         let not_due = self.not_due_at(now);
-        let maintenance_in = first_time(|time| {
+        let maintenance_in = first_time(Duration::from_millis(TIME_MAX_MS), |time| {
             let then = now.after(time, proven);
             self.policy_has_work(then) || (not_due > 0 && self.not_due_at(then) < not_due)
         });
@@ -115,12 +114,13 @@ impl Owner {
         self.shared.dues.lock().not_due_of(&OffsetSet::default(), backlog, now.now_ms)
     }
 
-    /// For a closed segment. A later moment never turns a yes into a no.
-    fn policy_has_work(&self, now: Moment) -> bool {
+    /// A later moment never turns a yes into a no.
+    pub(super) fn policy_has_work(&self, now: Moment) -> bool {
         let Some(policy) = self.shared.policy.borrow().clone() else { return false };
         let (list, end) = (self.changes.list(), self.shared.stable_offset());
         let start = self.shared.view.log_start().max(list.external_log_start);
-        let expires = |cutoff_ms| self.may_have_expired(&Counts::default(), end, cutoff_ms);
+        let open = *self.shared.open_counts.lock();
+        let expires = |cutoff_ms| self.may_have_expired(&open, end, cutoff_ms);
         limits::expires_before(&policy, now).is_some_and(expires)
             || self.cutoff_to_search(self.start_rule(&policy), start, now).is_some()
             || self.may_be_due(&policy, now)
@@ -131,9 +131,9 @@ impl Owner {
     }
 }
 
-/// The first whole second from which a condition holds, up to the longest time of a policy.
-fn first_time(holds: impl Fn(Duration) -> bool) -> Option<Duration> {
-    let (mut low, mut high) = (0, TIME_MAX_MS / 1_000);
+/// The first whole second from which a condition holds, up to `longest`.
+pub(super) fn first_time(longest: Duration, holds: impl Fn(Duration) -> bool) -> Option<Duration> {
+    let (mut low, mut high) = (0, longest.as_secs());
     if !holds(Duration::from_secs(high)) {
         return None;
     }

@@ -57,6 +57,10 @@ impl Names {
         }
     }
 
+    pub(in crate::segment) fn next_look(&self) -> Instant {
+        self.next_look
+    }
+
     /// Waits for the search for names without an owner to finish. Cancel-safe.
     pub(in crate::segment) async fn searched(&mut self) -> Found {
         take_outcome(&mut self.search).await

@@ -7,6 +7,7 @@ use super::{Answer, Publishing};
 use crate::{
     dedup::{Open, OpenRefused, Opened, ProducerId, SESSION_PREFIX, new_session, wraps},
     error::ProducerError,
+    moment::Moment,
     types::{ProducerIdentity, ProducerOpen, ProducerOpened},
 };
 
@@ -183,10 +184,19 @@ impl Publishing {
 
     /// Sessions that ended long ago are forgotten.
     pub(in crate::segment) fn expire_sessions(&mut self) {
-        let (config, now) = (self.shared.config(), self.shared.resources.moment());
-        let [idle_ms, expired_ms] = [config.session_idle, config.wrapping_producer_idle]
-            .map(|idle| now.before(idle.as_millis() as u64).unwrap_or(0));
+        let [idle_ms, expired_ms] = self.session_cutoffs(self.shared.resources.moment());
         self.window.expire_sessions(idle_ms);
         self.window.expire_wrapping(expired_ms, idle_ms);
+    }
+
+    pub(in crate::segment) fn may_expire_sessions(&self, now: Moment) -> bool {
+        let [idle_ms, expired_ms] = self.session_cutoffs(now);
+        self.window.may_expire(expired_ms, idle_ms)
+    }
+
+    fn session_cutoffs(&self, now: Moment) -> [u64; 2] {
+        let config = self.shared.config();
+        [config.session_idle, config.wrapping_producer_idle]
+            .map(|idle| now.before(idle.as_millis() as u64).unwrap_or(0))
     }
 }
