@@ -1,4 +1,4 @@
-//! The standalone's Kafka listener: its address, and the error when it cannot bind.
+//! The standalone's Kafka listener: its address, the error when it cannot bind, and the work of a Produce.
 
 use std::{
     io::{Read, Write},
@@ -6,7 +6,12 @@ use std::{
     path::Path,
 };
 
-use crate::harness::{Standalone, TIMEOUT, geminga, text};
+use bytes::BufMut;
+
+use crate::{
+    harness::{Standalone, TIMEOUT, geminga, text},
+    work::{ALLOCATIONS, POLLS, metric},
+};
 
 fn start(data: &Path, kafka_listen: &str) -> Standalone {
     Standalone::try_start_at(data, 1, "127.0.0.1:0", &[("GEMINGA_KAFKA_LISTEN", kafka_listen)])
@@ -79,5 +84,70 @@ fn wrong_settings_are_refused_with_their_name_and_what_is_expected() {
         let error = text(&output.stderr);
         assert_eq!(output.status.code(), Some(USAGE), "{name}={value}: {error}");
         assert!(error.contains(&format!("kafka.{name}")) && error.contains(says), "{error}");
+    }
+}
+
+const PARTITIONS: i32 = 100;
+
+/// One record of an idempotent producer.
+fn batch(sequence: i32) -> Vec<u8> {
+    let mut checked: Vec<u8> = vec![0; 22]; // attributes, last offset and timestamps
+    checked.put_i64(7);
+    checked.put_i16(0);
+    checked.put_i32(sequence);
+    checked.put_i32(1);
+    checked.put_slice(&[14, 0, 0, 0, 1, 2, b'v', 0]);
+    let mut batch: Vec<u8> = vec![0; 8];
+    batch.put_u32(checked.len() as u32 + 9);
+    batch.put_i32(-1);
+    batch.put_u8(2);
+    batch.put_u32(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &checked) as u32);
+    [batch, checked].concat()
+}
+
+/// Stores a batch in each partition of the topic `t`, with one request.
+fn produce(stream: &mut TcpStream, sequence: i32) {
+    // Produce, version 3, correlation id 7, no client id, no transactional id, all acks.
+    let mut request: Vec<u8> = vec![0, 0, 0, 3, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
+    request.put_i32(30_000);
+    request.put_slice(&[0, 0, 0, 1, 0, 1, b't']);
+    request.put_i32(PARTITIONS);
+    let batch = batch(sequence);
+    for index in 0..PARTITIONS {
+        request.put_i32(index);
+        request.put_u32(batch.len() as u32);
+        request.put_slice(&batch);
+    }
+    let length = (request.len() as u32).to_be_bytes().to_vec();
+    stream.write_all(&[length, request].concat()).expect("writable");
+    let mut answer: Vec<u8> = vec![0; 19 + 22 * PARTITIONS as usize + 4];
+    stream.read_exact(&mut answer).expect("an answer");
+    for (index, partition) in (0..PARTITIONS).zip(answer[19..].chunks(22)) {
+        let mut expected = index.to_be_bytes().to_vec();
+        expected.put_i16(0);
+        expected.put_i64(i64::from(sequence));
+        assert_eq!(partition[..14], expected[..], "its index, no error, and its offset");
+    }
+}
+
+#[test]
+fn a_batch_among_a_hundred_takes_12_allocations_and_no_task_poll_or_global_lock_of_its_own() {
+    const LOCKS: &str = "geminga_process_global_locks_total";
+    const REQUESTS: i32 = 40;
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = start(data.path(), "127.0.0.1:0");
+    server.ok(&["topic", "create", "t", "--segments", &PARTITIONS.to_string()]);
+    let mut stream = TcpStream::connect(server.kafka.as_ref().expect("named")).expect("it listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
+    (0..10).for_each(|sequence| produce(&mut stream, sequence));
+    let (first, before) = (server.metrics(), server.metrics());
+    (10..10 + REQUESTS).for_each(|sequence| produce(&mut stream, sequence));
+    let after = server.metrics();
+    for (name, most) in [(POLLS, 0.9), (ALLOCATIONS, 12.0), (LOCKS, 0.9)] {
+        let of_a_scrape = metric(&before, name) - metric(&first, name);
+        let total = metric(&after, name) - metric(&before, name) - of_a_scrape;
+        let count = total / f64::from(REQUESTS * PARTITIONS);
+        println!("{name}: {count:.2}");
+        assert!(count <= most, "{name}: {count:.2} for each batch");
     }
 }

@@ -1,12 +1,9 @@
 //! Appends one batch of a Kafka producer to a segment of this broker.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use futures::{FutureExt, future::BoxFuture};
 use geminga_core::{
-    Appended, EncodedBatch, Holder, Producer, Refusal, RelayedReceipt, RuleCheck, STALE_EPOCH,
-    Topic,
+    Appended, EncodedBatch, Holder, LogView, Producer, Refusal, RelayedReceipt, RuleCheck,
+    STALE_EPOCH, Sending, Topic,
 };
 use geminga_kafka_protocol::Code;
 use geminga_proto::{names::NamespaceName, reason::Reason, v1::PayloadFormat};
@@ -20,8 +17,19 @@ use super::{
     transactions,
 };
 
-/// The pending outcome of a batch that is queued in order.
-pub(super) type Appending = BoxFuture<'static, Result<RelayedReceipt, Failure>>;
+/// The settings of a topic that shape its receipts.
+#[derive(Clone, Copy)]
+pub(super) struct ReceiptForm {
+    view: LogView,
+    has_append_time: bool,
+}
+
+impl ReceiptForm {
+    pub(super) fn of(topic: &Topic) -> Self {
+        let kept = Kept::of(topic);
+        Self { view: kept.view(), has_append_time: kept.has_append_time() }
+    }
+}
 
 /// Refuses a batch for its size, before it is relayed or decoded.
 pub(super) fn check_size(client: &Client, kept: Kept<'_>, batch: &Bytes) -> Result<(), Failure> {
@@ -52,19 +60,18 @@ pub(super) fn holder_of(
     Ok(Some(transactions::holder(namespace, transactional_id, producer)))
 }
 
-/// Returns once the batch is queued in order, with the pause that the topic's rate asks of its producer. `follows`: an earlier
-/// batch of that producer has no receipt.
+/// Returns once the batch is queued in order. `follows`: an earlier batch of its producer has no receipt.
 pub(super) async fn send(
     client: &Client,
     (topic, producer): (&Topic, Producer<'_>),
     mut payload: Bytes,
     (follows, holder): (bool, Option<Holder>),
-) -> Result<(Appending, Duration), Failure> {
+) -> Result<Sending, Failure> {
     let kept = Kept::of(topic);
     let Checked { rules, traceparent, contested_schema_id } =
         records::check(producer.rule_check(), &payload).await?;
     if let Some(id) = contested_schema_id {
-        payload = producer.rename_copied_headers(payload, id).await.map_err(not_sent)?;
+        payload = Box::pin(producer.rename_copied_headers(payload, id)).await.map_err(not_sent)?;
         check_size(client, kept, &payload)?;
     }
     let payload = configs::stored_form(client, kept, payload).await?;
@@ -80,19 +87,23 @@ pub(super) async fn send(
         rules,
         traceparent,
     };
-    let sending = producer.send(batch).await.map_err(not_sent)?;
-    let (throttle, view, has_append_time) = (sending.throttle, kept.view(), kept.has_append_time());
-    let outcome = async move {
-        let appended = sending.receipt().await.map_err(not_stored)?;
-        Ok(RelayedReceipt {
-            base_offset: appended.offset.0.cast_signed(),
-            append_time_ms: if has_append_time { append_time_ms(&appended).await } else { None },
-            log_start: appended.log_start(view).cast_signed(),
-            throttle_ms: throttle.as_millis() as u32,
-            ..RelayedReceipt::default()
-        })
-    };
-    Ok((outcome.boxed(), throttle))
+    producer.send(batch).await.map_err(not_sent)
+}
+
+/// Waits until the batch is stored.
+pub(super) async fn receipt(
+    sending: Sending,
+    form: ReceiptForm,
+) -> Result<RelayedReceipt, Failure> {
+    let throttle_ms = sending.throttle.as_millis() as u32;
+    let appended = sending.receipt().await.map_err(not_stored)?;
+    Ok(RelayedReceipt {
+        base_offset: appended.offset.0.cast_signed(),
+        append_time_ms: if form.has_append_time { append_time_ms(&appended).await } else { None },
+        log_start: appended.log_start(form.view).cast_signed(),
+        throttle_ms,
+        ..RelayedReceipt::default()
+    })
 }
 
 /// A batch that is sent again is answered with the timestamp of its first copy, as long as that can be read.

@@ -1,60 +1,66 @@
 //! Produce. A connection's batches are handed over in order, locally or to their owners, and their receipts are awaited later.
+//! The partitions of a topic are authorized and routed together.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+mod receipts;
+mod unanswered;
+
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{
-    FutureExt,
-    future::{BoxFuture, ready},
-};
+use futures::{FutureExt, future::BoxFuture};
 use geminga_kafka_protocol::{
     Code,
-    messages::{
-        ProducePartition, ProduceRequest, ProduceResponse, ProducedPartition, ProducedTopic,
-        RecordError,
-    },
+    messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic},
 };
 use geminga_proto::KAFKA_APPLICATIONS_SINCE;
 use geminga_records::kafka::Batch;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep_until},
+};
 
+use self::{
+    receipts::{Pending, Receipts},
+    unanswered::Unanswered,
+};
 use super::{
-    append::{self, Appending},
+    AT_ONCE,
+    append::{self, ReceiptForm},
     client::Client,
     configs::Kept,
     failure::Failure,
-    in_turns, records, relay,
+    in_turns, records,
     transactions::Added,
 };
-use geminga_core::{Activity, BatchRelay, Holder, Publisher, RelayedBatch, Routed, config::KAFKA};
+use geminga_core::{
+    Activity, BatchRelay, Holder, Producer, Publisher, RelayedBatch, Relaying, Routed, Sending,
+    config::KAFKA,
+};
 
 /// Older versions carry older formats of batches.
 const VERSION_MIN: i16 = 3;
 /// The first version whose clients know TRANSACTION_ABORTABLE, and the first that adds its partitions to their transaction.
 const ABORTABLE_SINCE: i16 = 11;
 const ADDS_SINCE: i16 = 12;
-/// Partitions of which a connection remembers a batch without a receipt.
-const UNANSWERED_MAX: usize = 10_000;
-/// The time for which such a batch is remembered: its producer may have stored it through another connection, and the segment may
-/// have forgotten the producer since.
-const UNANSWERED_KEPT: Duration = Duration::from_secs(300);
 /// A batch that is less than half of its request is copied: in the caches it would keep all of that alive.
 const SHARED_PARTS: usize = 2;
 
 /// For this long after a throttle, a connection that relays has one request in flight: it learns of the next throttle only by the answer.
 const THROTTLE_REMEMBERED: Duration = Duration::from_secs(1);
 
-/// A producer's id, epoch and sequence.
-type Numbers = (u64, u16, u32);
-type Unanswered = BTreeMap<(String, i32), (Numbers, Instant)>;
+/// The parts of a request that all its topics share.
+#[derive(Clone, Copy)]
+struct Envelope<'a> {
+    client: &'a Client,
+    transactional_id: Option<&'a str>,
+    bytes: usize,
+}
 
 /// A connection's state for producing.
 #[derive(Default)]
 pub(super) struct Producing {
-    /// By topic and partition, the oldest batch of an idempotent producer that has no receipt. A segment takes any sequence from a
-    /// producer that it does not know, but not one that would overtake this.
-    unanswered: Arc<Mutex<Unanswered>>,
+    unanswered: Unanswered,
     /// The end of the latest throttle.
     throttled_until: Arc<Mutex<Option<Instant>>>,
     relay: BatchRelay,
@@ -70,7 +76,6 @@ impl Producing {
         (version, bytes): (i16, usize),
     ) -> BoxFuture<'static, io::Result<Option<ProduceResponse>>> {
         let (refused, wants_answer) = (check(&request, version), request.acks != 0);
-        let mut topics = Vec::with_capacity(request.topic_data.len());
         let transactional_id = request.transactional_id.as_deref();
         let adds_to = transactional_id.filter(|_| version >= ADDS_SINCE && refused.is_ok());
         let not_added = match adds_to {
@@ -78,82 +83,27 @@ impl Producing {
             None => None,
         };
         let added = adds_to.map(|_| self.added.clone());
-        for data in request.topic_data {
-            let highest = data.partition_data.iter().map(|data| data.index).max().unwrap_or(0);
-            let topic = match &refused {
-                Ok(()) => publisher(client, &data.name, highest).await,
-                Err(failure) => Err(failure.clone()),
-            };
-            let mut joins = match (&topic, transactional_id, &not_added) {
-                (_, _, Some(failure)) => vec![Err(failure.clone()); data.partition_data.len()],
-                (Ok(topic), Some(id), None) if data.partition_data.len() > 1 => {
-                    Box::pin(join_all(client, topic, id, &data.partition_data)).await
-                }
-                _ => Vec::new(),
+        let (refused, envelope) =
+            (not_added.or(refused.err()), Envelope { client, transactional_id, bytes });
+        let mut receipts = Receipts::default();
+        for topics in request.topic_data.chunks(AT_ONCE) {
+            match &refused {
+                Some(failure) => topics.iter().for_each(|data| receipts.refuse(data, failure)),
+                None => self.send_topics(envelope, topics, &mut receipts).await,
             }
-            .into_iter();
-            let mut partitions = Vec::with_capacity(data.partition_data.len());
-            for ProducePartition { index, mut records } in data.partition_data {
-                let batch = records.0.pop().unwrap_or_default();
-                let batch = if batch.len() * SHARED_PARTS < bytes {
-                    Bytes::copy_from_slice(&batch)
-                } else {
-                    batch
-                };
-                let follows = topic.as_ref().is_ok_and(|_| self.note(&data.name, index, &batch));
-                let appending = match (&topic, joins.next()) {
-                    (Ok(_), Some(Err(failure))) => Err(failure),
-                    (Ok(topic), _) => {
-                        self.send(client, (topic, index), batch, (follows, transactional_id)).await
-                    }
-                    (Err(failure), _) => Err(failure.clone()),
-                };
-                partitions
-                    .push((index, appending.unwrap_or_else(|failure| ready(Err(failure)).boxed())));
-            }
-            topics.push((data.name, partitions));
         }
-        let (client, unanswered) = (client.clone(), Arc::clone(&self.unanswered));
+        let (client, unanswered) = (client.clone(), self.unanswered.clone());
         let relayed_throttle = (!self.relay.is_empty()).then(|| Arc::clone(&self.throttled_until));
         let answer = async move {
-            let (mut response, mut has_failed) = (ProduceResponse::default(), false);
-            for (name, partitions) in topics {
-                let mut produced = ProducedTopic {
-                    name,
-                    partition_responses: Vec::with_capacity(partitions.len()),
-                };
-                for (index, appending) in partitions {
-                    let mut answer = ProducedPartition {
-                        index,
-                        base_offset: -1,
-                        ..ProducedPartition::default()
-                    };
-                    match appending.await {
-                        Ok(stored) => {
-                            (answer.base_offset, answer.log_start_offset) =
-                                (stored.base_offset, stored.log_start);
-                            answer.log_append_time_ms = stored.append_time_ms.unwrap_or(-1);
-                            response.throttle_time_ms =
-                                response.throttle_time_ms.max(stored.throttle_ms.cast_signed());
-                            unanswered.lock().remove(&(produced.name.clone(), index));
-                        }
-                        Err(mut failure) => {
-                            if failure.code == Code::INVALID_TXN_STATE {
-                                failure.code = outside_transaction(version, added.as_ref());
-                            }
-                            let named = |&batch_index| RecordError {
-                                batch_index,
-                                batch_index_error_message: None,
-                            };
-                            answer.record_errors = failure.records.iter().map(named).collect();
-                            ((answer.error_code, answer.error_message), has_failed) =
-                                (client.tell(failure), true)
-                        }
-                    }
-                    produced.partition_responses.push(answer);
+            let mut has_failed = false;
+            let report = |mut failure: Failure| {
+                if failure.code == Code::INVALID_TXN_STATE {
+                    failure.code = outside_transaction(version, added.as_ref());
                 }
-                response.responses.push(produced);
-            }
+                has_failed = true;
+                client.tell(failure)
+            };
+            let response = receipts.response(&unanswered, report).await;
             if let Some(until) = relayed_throttle {
                 throttle(&until, Duration::from_millis(response.throttle_time_ms as u64));
             }
@@ -185,42 +135,103 @@ impl Producing {
         self.relay = BatchRelay::default();
     }
 
-    /// Notes a batch as without a receipt, and says whether an earlier one of its producer is.
-    fn note(&self, topic: &str, index: i32, batch: &Bytes) -> bool {
-        let Some(numbers @ (id, epoch, _)) = Batch::of(batch).ok().and_then(Batch::producer) else {
-            return false;
-        };
-        let mut unanswered = self.unanswered.lock();
-        if unanswered.len() >= UNANSWERED_MAX {
-            unanswered.pop_first();
+    /// Routes all partitions before it sends the first batch, so that those which are not loaded load together.
+    async fn send_topics(
+        &mut self,
+        envelope: Envelope<'_>,
+        topics: &[ProduceTopic],
+        receipts: &mut Receipts,
+    ) {
+        let mut publishers = Vec::with_capacity(topics.len());
+        for data in topics {
+            publishers.push(publisher(envelope.client, data).await);
         }
-        let now = Instant::now();
-        let (oldest, since) = unanswered.entry((topic.to_owned(), index)).or_insert((numbers, now));
-        if (oldest.0, oldest.1) != (id, epoch) || now - *since > UNANSWERED_KEPT {
-            (*oldest, *since) = (numbers, now);
+        let mut routes = Vec::with_capacity(topics.len());
+        for (data, publisher) in topics.iter().zip(&publishers) {
+            let segments: Vec<u32> =
+                data.partition_data.iter().map(|data| data.index.cast_unsigned()).collect();
+            routes.push(match publisher {
+                Ok(publisher) => publisher.producers(&segments),
+                Err(_) => Vec::new(),
+            });
         }
-        *oldest != numbers
+        for (at, producers) in routes.into_iter().enumerate() {
+            let data = &topics[at];
+            match &publishers[at] {
+                Ok(publisher) => {
+                    self.send_topic(envelope, (publisher, producers), data, receipts).await
+                }
+                Err(failure) => receipts.refuse(data, failure),
+            }
+        }
     }
 
-    async fn send(
+    async fn send_topic<'a>(
         &mut self,
-        client: &Client,
-        (publisher, index): (&Publisher<'_>, i32),
-        batch: Bytes,
-        (follows, transactional_id): (bool, Option<&str>),
-    ) -> Result<Appending, Failure> {
-        let (topic, segment) = (publisher.topic(), index.cast_unsigned());
-        let kept = Kept::of(topic);
-        append::check_size(client, kept, &batch)?;
+        envelope: Envelope<'_>,
+        (publisher, mut producers): (&'a Publisher<'a>, Vec<Option<Producer<'a>>>),
+        data: &ProduceTopic,
+        receipts: &mut Receipts,
+    ) {
+        let (client, topic, partitions) =
+            (envelope.client, publisher.topic(), &data.partition_data);
+        let (messages, bytes) = size_of_batches(partitions);
+        client.session.note_activity(Activity::producer(&topic.name), messages, bytes);
+        let joins = match envelope.transactional_id {
+            Some(id) if partitions.len() > 1 => {
+                Box::pin(join_all(client, publisher, &producers, id, partitions)).await
+            }
+            _ => Vec::new(),
+        };
+        let (form, now) = (ReceiptForm::of(topic), Instant::now());
+        let mut all = Vec::with_capacity(partitions.len());
+        receipts.local.reserve(partitions.len().min(topic.segments.len()));
+        for (at, ProducePartition { index, records }) in partitions.iter().enumerate() {
+            consume_budget().await;
+            let batch = match records.0.last() {
+                Some(batch) if batch.len() * SHARED_PARTS < envelope.bytes => {
+                    Bytes::copy_from_slice(batch)
+                }
+                batch => batch.cloned().unwrap_or_default(),
+            };
+            let follows = self.unanswered.note((topic.id, *index), &batch, now);
+            let route = (publisher, index.cast_unsigned(), producers[at].take());
+            let sent = match joins.get(at) {
+                Some(Err(failure)) => Err(failure.clone()),
+                _ => self.send(envelope, route, (batch, follows), &mut receipts.local).await,
+            };
+            let pending = match sent {
+                Ok(None) => Pending::Local(topic.id, form),
+                Ok(Some(relaying)) => Pending::Relayed(topic.id, relaying),
+                Err(failure) => Pending::Failed(failure),
+            };
+            all.push((*index, pending));
+        }
+        receipts.topics.push((data.name.clone(), all));
+    }
+
+    /// Adds the batch to `local`, or returns it as relayed.
+    async fn send<'a>(
+        &mut self,
+        Envelope { client, transactional_id, .. }: Envelope<'_>,
+        (publisher, segment, loaded): (&'a Publisher<'a>, u32, Option<Producer<'a>>),
+        (batch, follows): (Bytes, bool),
+        local: &mut Vec<Sending>,
+    ) -> Result<Option<Relaying>, Failure> {
+        let topic = publisher.topic();
+        append::check_size(client, Kept::of(topic), &batch)?;
         let holder = append::holder_of(&client.namespace, transactional_id, &batch)?;
-        let messages = Batch::of(&batch).map_or(0, Batch::count).into();
-        client.session.note_activity(Activity::producer(&topic.name), messages, batch.len() as u64);
-        match publisher.producer(KAFKA, segment).await? {
+        let routed = match loaded {
+            Some(producer) => Routed::Local(producer),
+            None => Box::pin(publisher.producer(KAFKA, segment)).await?,
+        };
+        match routed {
             Routed::Local(producer) => {
-                let (appending, pause) =
+                let sending =
                     append::send(client, (topic, producer), batch, (follows, holder)).await?;
-                throttle(&self.throttled_until, pause);
-                Ok(appending)
+                throttle(&self.throttled_until, sending.throttle);
+                local.push(sending);
+                Ok(None)
             }
             Routed::Remote(owner) => {
                 // An older owner does not check the records of a relayed batch.
@@ -232,11 +243,20 @@ impl Producing {
                 let topic = topic.name.to_string();
                 let batch =
                     RelayedBatch { topic, segment, batch, follows, transactional_id, namespace };
-                let relaying = Box::pin(self.relay.send(&client.session, owner, batch)).await?;
-                Ok(async move { relay::outcome(relaying.receipt().await?) }.boxed())
+                Ok(Some(Box::pin(self.relay.send(&client.session, owner, batch)).await?))
             }
         }
     }
+}
+
+/// Their messages and bytes.
+fn size_of_batches(partitions: &[ProducePartition]) -> (u64, u64) {
+    let (mut messages, mut bytes) = (0, 0);
+    for batch in partitions.iter().filter_map(|data| data.records.0.last()) {
+        messages += u64::from(Batch::of(batch).map_or(0, Batch::count));
+        bytes += batch.len() as u64;
+    }
+    (messages, bytes)
 }
 
 /// Lets the partitions that this broker owns join the transaction at the same time. Batches are sent one by one, and each would
@@ -244,18 +264,23 @@ impl Producing {
 async fn join_all(
     client: &Client,
     publisher: &Publisher<'_>,
+    producers: &[Option<Producer<'_>>],
     transactional_id: &str,
     partitions: &[ProducePartition],
 ) -> Vec<Result<(), Failure>> {
-    let joins = partitions.iter().map(|ProducePartition { index, records }| async move {
+    let joins = (0..partitions.len()).map(|at| async move {
+        let ProducePartition { index, records } = &partitions[at];
         let batch = records.0.last().cloned().unwrap_or_default();
-        if let Some(holder) = append::holder_of(&client.namespace, Some(transactional_id), &batch)?
-            && let Routed::Local(producer) =
-                publisher.producer(KAFKA, index.cast_unsigned()).await?
+        let holder = append::holder_of(&client.namespace, Some(transactional_id), &batch)?;
+        let Some(holder) = holder else { return Ok(()) };
+        if let Some(producer) = &producers[at] {
+            producer.join(&holder).await?;
+        } else if let Routed::Local(producer) =
+            publisher.producer(KAFKA, index.cast_unsigned()).await?
         {
             producer.join(&holder).await?;
         }
-        Ok(())
+        Ok::<(), Failure>(())
     });
     in_turns(joins.collect()).await
 }
@@ -290,10 +315,7 @@ fn check(request: &ProduceRequest, version: i16) -> Result<(), Failure> {
     }
 }
 
-async fn publisher<'a>(
-    client: &'a Client,
-    name: &str,
-    highest: i32,
-) -> Result<Publisher<'a>, Failure> {
-    Ok(client.session.publisher(&client.name_of(name)?, highest.max(0).cast_unsigned()).await?)
+async fn publisher<'a>(client: &'a Client, data: &ProduceTopic) -> Result<Publisher<'a>, Failure> {
+    let highest = data.partition_data.iter().map(|data| data.index).fold(0, i32::max);
+    Ok(client.session.publisher(&client.name_of(&data.name)?, highest.cast_unsigned()).await?)
 }

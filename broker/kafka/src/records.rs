@@ -8,7 +8,10 @@ use geminga_core::{INFLATE_INLINE_BYTES_MAX, Producer, RuleCheck, inflate_elsewh
 use geminga_kafka_protocol::Code;
 use geminga_records::kafka::{Batch, INFLATED_BYTES_MAX, Record, Unfit};
 use geminga_runtime::telemetry::TraceContext;
-use tokio::{task::yield_now, time::sleep};
+use tokio::{
+    task::{coop::consume_budget, yield_now},
+    time::sleep,
+};
 
 use super::failure::Failure;
 
@@ -17,6 +20,8 @@ const FREE_RATIO: usize = 100;
 const FREE_BYTES: usize = 6 << 20;
 /// The pause holds such a connection to 256 MB of inflated records a second.
 const BYTES_PER_MICROSECOND: usize = 256;
+/// After inflating a larger batch, the connection yields to other tasks. The smaller ones of a request reach their segments together.
+const UNYIELDING_BYTES_MAX: usize = 16 << 10;
 
 /// A batch whose records are all valid.
 pub(super) struct Checked {
@@ -47,7 +52,9 @@ pub(super) async fn check(rules: RuleCheck, payload: &Bytes) -> Result<Checked, 
         inspected = Box::pin(inflate_elsewhere(check)).await;
     }
     if Batch::of(payload).is_ok_and(|batch| batch.codec() != 0) {
+        let is_small = inspected.as_ref().is_ok_and(|it| it.inflated_bytes <= UNYIELDING_BYTES_MAX);
         match pause_for(payload.len(), inspected.as_ref()) {
+            Duration::ZERO if is_small => consume_budget().await,
             Duration::ZERO => yield_now().await,
             pause => sleep(pause).await,
         }

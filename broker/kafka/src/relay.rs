@@ -88,11 +88,13 @@ async fn append_relayed(
         };
         // Copied, because the batch is in a receive buffer that the caches would keep alive.
         let batch = Bytes::copy_from_slice(&batch);
-        append::send(&client, (publisher.topic(), producer), batch, (follows, holder)).await
+        let topic = publisher.topic();
+        let sending = append::send(&client, (topic, producer), batch, (follows, holder)).await?;
+        Ok::<_, Failure>(append::receipt(sending, append::ReceiptForm::of(topic)))
     };
     let sent = sent.await;
     let receipt = async move {
-        let outcome = async { sent?.0.await }.await;
+        let outcome = async { sent?.await }.await;
         outcome.unwrap_or_else(|Failure { code, message, records }| RelayedReceipt {
             code: code.0.into(),
             message,

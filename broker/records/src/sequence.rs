@@ -53,11 +53,27 @@ impl WrappingSequence {
     /// producer has no receipt, so it must not begin with this one.
     #[must_use]
     pub fn new(place: Option<(u64, u16, u32)>, count: u32, follows: bool) -> Self {
+        Self::named_by(Self::name_of, place, count, follows)
+    }
+
+    /// The name of the idempotent producer with this id.
+    #[must_use]
+    pub fn name_of(id: u64) -> Bytes {
+        format!("{WRAPPING_PREFIX}{id}").into()
+    }
+
+    /// As [`Self::new`], for a caller that remembers the result of [`Self::name_of`].
+    #[must_use]
+    pub fn named_by(
+        name_of: impl FnOnce(u64) -> Bytes,
+        place: Option<(u64, u16, u32)>,
+        count: u32,
+        follows: bool,
+    ) -> Self {
         let (producer, lo) = match place {
-            Some((id, epoch, number)) => (
-                format!("{WRAPPING_PREFIX}{id}").into(),
-                (u64::from(epoch) << Self::EPOCH_SHIFT) + u64::from(number) + 1,
-            ),
+            Some((id, epoch, number)) => {
+                (name_of(id), (u64::from(epoch) << Self::EPOCH_SHIFT) + u64::from(number) + 1)
+            }
             None => (Bytes::from_static(Self::ANONYMOUS.as_bytes()), 1),
         };
         Self { producer, prev: u64::from(follows), lo, hi: lo + u64::from(count.max(1)) - 1 }

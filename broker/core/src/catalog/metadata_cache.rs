@@ -18,8 +18,7 @@ use geminga_proto::{
     storage::v1::{SubscriptionValue, TopicValue},
     v1::SubscriptionType,
 };
-use geminga_runtime::{tasks::Tasks, watch};
-use parking_lot::Mutex;
+use geminga_runtime::{counts::GlobalMutex, tasks::Tasks, watch};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
@@ -51,7 +50,7 @@ pub(crate) struct Listed {
 /// The metadata cache. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct MetadataCache {
-    store_watch: Arc<Mutex<Cached>>,
+    store_watch: Arc<GlobalMutex<Cached>>,
     topics: watch::Sender<u64>,
     subscriptions: watch::Sender<u64>,
     /// Followers of a topic, and of the topics of a namespace.

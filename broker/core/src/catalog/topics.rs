@@ -153,10 +153,18 @@ impl Topic {
         self.kafka.deleted_below.get(&segment).copied().unwrap_or(0).into()
     }
 
+    /// Only a split moves a range away from the place of its number.
+    pub(crate) fn range_of(&self, segment: u32) -> Option<&SegmentRange> {
+        match self.segments.get(segment as usize)? {
+            range if range.segment == segment => Some(range),
+            _ => self.segments.iter().find(|range| range.segment == segment),
+        }
+    }
+
     /// The origin that is recorded in a segment's ledgers.
     #[must_use]
     pub fn origin_of(&self, segment: u32) -> Origin {
-        let range = self.segments.iter().find(|range| range.segment == segment);
+        let range = self.range_of(segment);
         Origin {
             topic_name: self.name.to_string(),
             layout_epoch: self.layout_epoch,
@@ -274,7 +282,7 @@ impl Topic {
     /// # Errors
     /// SEGMENT_NOT_FOUND.
     pub fn segment(&self, segment: u32) -> Result<SegmentId, Refusal> {
-        if self.segments.iter().any(|s| s.segment == segment) {
+        if (segment as usize) < self.segments.len() {
             return Ok(SegmentId { topic: self.id, segment });
         }
         let message = format!("topic {} has no segment {segment}", self.name);

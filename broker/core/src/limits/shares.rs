@@ -18,7 +18,7 @@ use std::{
 };
 
 use geminga_proto::reason::Reason;
-use parking_lot::Mutex;
+use geminga_runtime::counts::GlobalMutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{sync::Notify, time::Instant};
 
@@ -134,7 +134,7 @@ pub const OBJECTS_BYTES_MAX: &str = "objects_bytes_max";
 pub(crate) struct Shares {
     common: Arc<Common>,
     weights: BTreeMap<String, u64>,
-    known: Arc<Mutex<Known>>,
+    known: Arc<GlobalMutex<Known>>,
 }
 
 #[derive(Debug, Default)]
@@ -149,6 +149,8 @@ struct Common {
     totals: [u64; POOLS],
     used: [AtomicU64; POOLS],
     freed: [Notify; POOLS],
+    /// The callers that wait for `freed`. Without one, a release takes no lock.
+    waiters: [AtomicU64; POOLS],
     pipelined_bytes: u64,
     last_publisher: AtomicU64,
     began: Instant,
@@ -174,6 +176,24 @@ struct Holder {
     /// Those bytes when the latest alarm began.
     objects_at_alarm: AtomicU64,
     queues: [tokio::sync::Mutex<()>; POOLS],
+    /// The callers in `queues`.
+    waiters: [AtomicU64; POOLS],
+}
+
+/// Counts a waiting caller until it is dropped.
+struct Waiter<'a>(&'a AtomicU64);
+
+impl<'a> Waiter<'a> {
+    fn among(waiters: &'a AtomicU64) -> Self {
+        waiters.fetch_add(1, SeqCst);
+        Self(waiters)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
 }
 
 /// The tenant whose share a request uses. The default has no limits.
@@ -234,6 +254,7 @@ impl Shares {
             ],
             used: Default::default(),
             freed: Default::default(),
+            waiters: Default::default(),
             pipelined_bytes: limits.pipelined_bytes,
             last_publisher: AtomicU64::new(0),
             began: Instant::now(),
@@ -244,7 +265,7 @@ impl Shares {
             fair_shares: Part::ALL.map(|part| part.bytes(&limits.parts).into()),
             oversized_bytes: limits.memory_bytes / 4,
         };
-        let known = Arc::new(Mutex::new(Known::default()));
+        let known = Arc::new(GlobalMutex::new(Known::default()));
         let (memory, reported) = (&metrics.memory, Arc::clone(&known));
         memory.limit.set(i64::try_from(limits.memory_bytes).unwrap_or(i64::MAX));
         memory.objects_limit.set(i64::try_from(limits.objects_bytes_max).unwrap_or(i64::MAX));
@@ -282,6 +303,7 @@ impl Shares {
             objects: Default::default(),
             objects_at_alarm: AtomicU64::new(0),
             queues: Default::default(),
+            waiters: Default::default(),
         });
         known.holders.insert(name.to_owned(), Arc::clone(&holder));
         Tenant { holder: Some(holder), only_for_objects: false }
@@ -328,7 +350,9 @@ impl Holder {
     fn release(&self, pool: Pool, amount: u64) {
         self.held[pool as usize].fetch_sub(amount, SeqCst);
         self.common.used[pool as usize].fetch_sub(amount, SeqCst);
-        self.common.freed[pool as usize].notify_waiters();
+        if self.common.waiters[pool as usize].load(SeqCst) > 0 {
+            self.common.freed[pool as usize].notify_waiters();
+        }
     }
 
     /// Objects are never revoked, so a few tenants that leak them leave almost nothing. Small tenants may then exceed the total.
@@ -409,7 +433,7 @@ impl Tenant {
     /// None if it would have to wait, or other requests of this tenant are waiting.
     pub(crate) fn try_take(&self, pool: Pool, amount: u64) -> Option<Share> {
         let takes = |holder: &Arc<Holder>| {
-            holder.queues[pool as usize].try_lock().is_ok() && holder.take(pool, amount)
+            holder.waiters[pool as usize].load(SeqCst) == 0 && holder.take(pool, amount)
         };
         self.limited().is_none_or(takes).then(|| Share { of: self.clone(), pool, amount })
     }
@@ -441,6 +465,8 @@ impl Tenant {
         }
         if let Some(holder) = self.limited() {
             holder.common.reached.inc();
+            let _of_tenant = Waiter::among(&holder.waiters[pool as usize]);
+            let _of_all = Waiter::among(&holder.common.waiters[pool as usize]);
             let _first = holder.queues[pool as usize].lock().await;
             loop {
                 let freed = pin!(holder.common.freed[pool as usize].notified());

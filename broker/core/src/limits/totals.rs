@@ -28,6 +28,8 @@ pub(crate) struct Totals {
     reported: Mutex<BTreeMap<(String, String), u64>>,
     /// The tenants at their limit of stored bytes, each with the refusal of its publishes.
     full: RwLock<BTreeMap<TenantName, Refusal>>,
+    /// Spares the lock while there is none.
+    is_any_full: AtomicBool,
     /// The tenants whose stored bytes were counted in full while the broker started, or needed no count.
     counted: RwLock<BTreeSet<TenantName>>,
     has_started: AtomicBool,
@@ -71,7 +73,10 @@ impl Totals {
             })
         });
         let now: BTreeMap<_, _> = refusals.collect();
-        let before = std::mem::replace(&mut *self.full.write(), now.clone());
+        let mut full = self.full.write();
+        self.is_any_full.store(!now.is_empty(), Relaxed);
+        let before = std::mem::replace(&mut *full, now.clone());
+        drop(full);
         for (tenant, refusal) in now.iter().filter(|(tenant, _)| !before.contains_key(tenant)) {
             tracing::warn!(%tenant, %refusal, "tenant has reached its limit of stored bytes; refusing its publishes");
         }
@@ -98,6 +103,9 @@ impl Totals {
     /// # Errors
     /// STORAGE_QUOTA.
     pub(crate) fn check_storage(&self, tenant: &TenantName) -> Result<(), Refusal> {
+        if !self.is_any_full.load(Relaxed) {
+            return Ok(());
+        }
         self.full.read().get(tenant).cloned().map_or(Ok(()), Err)
     }
 

@@ -60,7 +60,7 @@ use geminga_proto::{
     storage::v1::SegmentSummary,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{boxed, tasks::Tasks, waits::PollOnWake, watch};
+use geminga_runtime::{boxed, counts::GlobalMutex, tasks::Tasks, waits::PollOnWake, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -166,7 +166,7 @@ struct Inner {
     unloaded: UnloadedSegments,
     confirmed: Confirmed,
     /// Bundles on their way to another broker, with that broker.
-    leaving: Mutex<BTreeMap<Bundle, Member>>,
+    leaving: GlobalMutex<BTreeMap<Bundle, Member>>,
     /// Bundles that another broker announced to give to this one, and the time until which it has to do so.
     expected: Mutex<BTreeMap<Bundle, Instant>>,
     /// Topics that a producer has named since the last sample.
@@ -241,7 +241,7 @@ impl Ownership {
             memory: SegmentMemory::new(bytes_max),
             unloaded: UnloadedSegments::default(),
             confirmed: Confirmed::default(),
-            leaving: Mutex::default(),
+            leaving: GlobalMutex::default(),
             expected: Mutex::default(),
             named_topics: Mutex::default(),
             active_topics: Mutex::default(),
@@ -508,6 +508,28 @@ impl Ownership {
     /// As [`Self::loaded`], for a client: the segment stays in memory.
     pub(crate) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
         self.inner.registry.used(id)
+    }
+
+    /// The segments that [`Self::find`] would find here without a wait. Its locks are taken once for all of them.
+    pub(crate) fn used_all(&self, ids: &[SegmentId]) -> Vec<Option<Arc<Segment>>> {
+        let leaving: BTreeSet<Bundle> = self.inner.leaving.lock().keys().copied().collect();
+        let mut found = self.inner.registry.used_all(ids);
+        if !leaving.is_empty() {
+            for segment in &mut found {
+                segment.take_if(|segment| leaving.contains(&self.bundle(segment.id())));
+            }
+        }
+        found
+    }
+
+    /// Begins the load that [`Self::find`] would begin, so that those of one request run together.
+    pub(crate) fn begin_load(&self, id: SegmentId) {
+        if self.claimed_elsewhere(id).is_none()
+            && self.leaving(id).is_none()
+            && matches!(self.inner.registry.ask(id), Turn::Load(_))
+        {
+            self.inner.parts.tasks.spawn("segment load", self.clone().load(id));
+        }
     }
 
     /// Ends the segment's streams and forgets it, so that it can be deleted or served elsewhere.

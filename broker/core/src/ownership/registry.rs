@@ -6,7 +6,7 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     reason::Reason,
 };
-use geminga_runtime::{backoff::Backoff, watch};
+use geminga_runtime::{backoff::Backoff, counts::GlobalMutex, watch};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ const STABLE: Duration = Duration::from_secs(10);
 const HOLDERS_AT_REST: usize = 2;
 /// Its task, and its wait for the segment's end.
 const HOLDERS_PER_DISPATCHER: usize = 2;
+const LOOKUPS_PER_LOCK: usize = 256;
 
 pub(super) type LoadResult = Option<Result<Arc<Segment>, Refusal>>;
 
@@ -37,7 +38,7 @@ pub(super) enum Turn {
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
-    slots: Mutex<BTreeMap<SegmentId, Slot>>,
+    slots: GlobalMutex<BTreeMap<SegmentId, Slot>>,
     /// The topics of the segments that have left service or failed to load.
     departures: Mutex<ChangedTopics>,
     /// The last time at which one left without a summary.
@@ -64,6 +65,14 @@ enum State {
         until: Instant,
         refusal: Refusal,
     },
+}
+
+impl Slot {
+    fn used(&mut self, now: Instant) -> Option<Arc<Segment>> {
+        let State::Served { segment, used_at, .. } = &mut self.state else { return None };
+        *used_at = now;
+        Some(Arc::clone(segment))
+    }
 }
 
 impl Registry {
@@ -208,12 +217,17 @@ impl Registry {
 
     /// As [`Self::loaded`], for a client.
     pub(super) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
-        let mut slots = self.slots.lock();
-        let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
-            return None;
-        };
-        *used_at = Instant::now();
-        Some(Arc::clone(segment))
+        self.slots.lock().get_mut(&id)?.used(Instant::now())
+    }
+
+    /// As [`Self::used`], for each of them.
+    pub(super) fn used_all(&self, ids: &[SegmentId]) -> Vec<Option<Arc<Segment>>> {
+        let mut found = Vec::with_capacity(ids.len());
+        for ids in ids.chunks(LOOKUPS_PER_LOCK) {
+            let (mut slots, now) = (self.slots.lock(), Instant::now());
+            found.extend(ids.iter().map(|id| slots.get_mut(id)?.used(now)));
+        }
+        found
     }
 
     pub(super) fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {

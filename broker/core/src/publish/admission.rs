@@ -144,6 +144,23 @@ impl Admission {
         Some(self.reserved(of_broker, Some((of_connection, of_tenant)), Duration::ZERO))
     }
 
+    /// As [`Self::try_admit`], for a batch from [`Self::of_request`]. A rate is left to [`Self::admit`], which finds the throttle.
+    pub(crate) fn try_admit_in_request(
+        &mut self,
+        shared: &Context,
+        segment: &Segment,
+    ) -> Option<Reserved> {
+        if awaits_count(shared, segment)
+            || check_storage(shared, segment).is_err()
+            || segment.rates().publish().iter().any(Option::is_some)
+            || segment.ledger().holds_publishes()
+        {
+            return None;
+        }
+        let of_broker = shared.publish_bytes.try_acquire(self.held_bytes)?;
+        Some(self.reserved(of_broker, None, Duration::ZERO))
+    }
+
     /// Takes the bytes from the budgets of `sender`, of its tenant and of the broker. Without a `sender` only the broker's counts:
     /// the request holds the other two already, or is the broker's own. No policy limits an internal sender.
     ///

@@ -90,8 +90,7 @@ impl KeyCheck {
         {
             return Self::default();
         }
-        let ranges = topic.is_placed_by_ranges().then_some(&topic.segments);
-        let range = ranges.and_then(|all| all.iter().find(|range| range.segment == segment));
+        let range = topic.range_of(segment).filter(|_| topic.is_placed_by_ranges());
         Self {
             writer,
             partitioner: topic.partitioner,
@@ -152,7 +151,7 @@ impl KeyCheck {
 /// a split must not lock any of them out.
 pub(super) fn has_rule(shared: &Context, topic: &Topic) -> bool {
     let is_by_modulo = topic.partitioner != Partitioner::Unspecified && topic.segments.len() > 1;
-    (is_by_modulo || topic.segments_without_splits() > 1)
+    (is_by_modulo || topic.range_of(1).is_some_and(|second| second.split.is_none()))
         && (topic.partitioner != Partitioner::Pulsar || topic.kafka.strict_publish)
         && shared.feature_level.get() >= KAFKA_APPLICATIONS_SINCE
 }

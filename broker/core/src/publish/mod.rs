@@ -31,7 +31,7 @@ use crate::{
     listener::Connection,
 };
 
-pub(crate) use admission::{Admission, Overload};
+pub(crate) use admission::{Admission, Overload, Reserved};
 pub(crate) use admission::{Appending, not_stored_in_time, stops_pipelining};
 pub(crate) use backed_up::serve as serve_stream;
 pub use inflate::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};

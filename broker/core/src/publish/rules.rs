@@ -203,6 +203,11 @@ impl RuleCheck {
         Err(self.out_of_bounds.iter().map(|(place, _)| *place).fold(refusal, named))
     }
 
+    /// Whether [`Self::admit`] has nothing to refuse or to decide.
+    pub(crate) fn is_passed(&self) -> bool {
+        self.verdict().is_ok() && !self.keys.needs_admission()
+    }
+
     /// Decides about a batch whose records it has seen. Returns the topic, if it had to be read from the store.
     ///
     /// # Errors

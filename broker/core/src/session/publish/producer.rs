@@ -1,18 +1,22 @@
 //! Publishes batches that a client has encoded and numbered itself. They are stored unchanged.
 //!
 //! ```text
-//! Session::publisher ─► Publisher::producer ─► Producer::send ─► Sending::receipt
-//!   authorize             route, load            rules, slot, admission, span, append
+//! Session::publisher ─► Publisher::producers ─► Producer::send ─► Sending::receipt
+//!   authorize             route, load             rules, slot, admission, span, append
 //! ```
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use geminga_managed_ledger::{PublishBatch, PublishError};
 use geminga_metadata::{IdBlocks, keys};
 use geminga_proto::{
     access::Action,
-    ids::Offset,
+    ids::{Offset, SegmentId},
     internal::v1::{Holder, TransactionRef, transaction_ref::By},
     names::TopicName,
     reason::Reason,
@@ -32,7 +36,7 @@ use crate::{
     feature_level::Feature,
     limits::{Pool, ProducerSlot, RequestKind, RequestMemory, Share},
     ownership::Segment,
-    publish::{self, Admission, Appending, Overload, Writer},
+    publish::{self, Admission, Appending, Overload, Reserved, Writer},
     schemas,
     session::{CoreHandle, LogView, Routed, Session, consume::reader::log_start},
     storage_errors,
@@ -48,7 +52,9 @@ const PRODUCER_IDS_AT_ONCE: u64 = 10_000;
 #[derive(Debug)]
 pub struct Publisher<'a> {
     session: &'a Session,
-    topic: Topic,
+    topic: Arc<Topic>,
+    /// The id and the name of the first idempotent producer. A request seldom has another.
+    first_producer: OnceLock<(u64, Bytes)>,
 }
 
 /// A segment of such a topic that this broker owns.
@@ -195,9 +201,12 @@ impl Session {
     ) -> Result<Publisher<'_>, Refusal> {
         let request = PublishRequest { topic: name.to_string(), ..PublishRequest::default() };
         self.counted(self.shared.authorizer.check(self.connection.pass(), &request))?;
-        let topic = self.counted(self.find_topic(name, highest).await)?;
+        let topic = match self.shared.metadata_cache.topic_named(name) {
+            Some(cached) if (highest as usize) < cached.segments.len() => cached,
+            _ => Arc::new(self.counted(Box::pin(self.find_topic(name, highest)).await)?),
+        };
         default_retention::note_use_by(&self.shared, &self.connection, &topic).await;
-        Ok(Publisher { session: self, topic })
+        Ok(Publisher { session: self, topic, first_producer: OnceLock::new() })
     }
 }
 
@@ -211,6 +220,30 @@ impl Publisher<'_> {
     #[must_use]
     pub fn rule_check(&self, segment: u32) -> RuleCheck {
         RuleCheck::of(&self.session.shared, &self.topic, segment, Writer::Kafka)
+    }
+
+    /// Routes the segments of a request at once. Each one that is not loaded here needs [`Self::producer`]; its load begins now.
+    #[must_use]
+    pub fn producers(&self, segments: &[u32]) -> Vec<Option<Producer<'_>>> {
+        let (ownership, topic) = (&self.session.shared.ownership, self.topic.id);
+        let ids: Vec<SegmentId> =
+            segments.iter().map(|&segment| SegmentId { topic, segment }).collect();
+        let found = ownership.used_all(&ids).into_iter().zip(ids);
+        let producers = found.map(|(loaded, id)| {
+            self.topic.segment(id.segment).ok()?;
+            if loaded.is_none() {
+                ownership.begin_load(id);
+            }
+            Some(Producer { publisher: self, segment: loaded? })
+        });
+        producers.collect()
+    }
+
+    fn name_of(&self, id: u64) -> Bytes {
+        match self.first_producer.get_or_init(|| (id, WrappingSequence::name_of(id))) {
+            (first, name) if *first == id => name.clone(),
+            _ => WrappingSequence::name_of(id),
+        }
     }
 
     /// # Errors
@@ -264,38 +297,70 @@ impl Producer<'_> {
     /// SCHEMA_VIOLATION, RATE_LIMITED, BUSY; those of [`Self::join`]. Nothing was stored.
     pub async fn send(self, batch: EncodedBatch) -> Result<Sending, Refusal> {
         let session = self.publisher.session;
-        session.counted(self.append(batch).await)
-    }
-
-    async fn append(self, batch: EncodedBatch) -> Result<Sending, Refusal> {
-        let Self { publisher: Publisher { session, topic }, segment } = self;
-        let EncodedBatch { format, payload, count, producer, holder, follows, rules, traceparent } =
-            batch;
-        let shared = &session.shared;
-        shared.require(Feature::Kafka).await?;
-        if schemas::validates(&segment) {
-            let batch = Batch {
-                format: format.into(),
-                payload: payload.clone(),
-                count,
-                ..Batch::default()
-            };
-            schemas::validate(shared, &segment, batch).await?;
-        }
-        if let Some(changed) = rules.admit(shared, &segment).await? {
-            session.until_cached(&changed).await;
-        }
-        let txn = match holder {
-            Some(holder) => Some(join(session, &segment, holder).await?),
-            None => None,
+        let needs_no_check = batch.holder.is_none()
+            && batch.rules.is_passed()
+            && !schemas::validates(&self.segment)
+            && session.shared.feature_level.get() >= Feature::Kafka.requirement().0;
+        let txn = if needs_no_check {
+            None
+        } else {
+            session.counted(Box::pin(self.check(&batch)).await)?
         };
-        let WrappingSequence { producer, prev, lo, hi } =
-            WrappingSequence::new(producer, count, follows);
-        let slot = segment.producer_slot(Some(producer.clone()))?;
+        let (shared, segment) = (&session.shared, &self.segment);
+        let sequence = WrappingSequence::named_by(
+            |id| self.publisher.name_of(id),
+            batch.producer,
+            batch.count,
+            batch.follows,
+        );
+        let slot = session.counted(segment.producer_slot(Some(sequence.producer.clone())))?;
         segment.unordered_clients().note(crate::ownership::Callers::Kafka);
         segment.note_producer_call();
-        let admission = Admission::of_request(count, payload.len() as u64, &session.connection);
-        let reserved = admission.admit(shared, &segment, None, Overload::Throttle).await?;
+        let mut admission =
+            Admission::of_request(batch.count, batch.payload.len() as u64, &session.connection);
+        let reserved = match admission.try_admit_in_request(shared, segment) {
+            Some(reserved) => reserved,
+            None => session.counted(
+                Box::pin(admission.admit(shared, segment, None, Overload::Throttle)).await,
+            )?,
+        };
+        Ok(self.append(batch, sequence, txn, reserved, slot))
+    }
+
+    /// The checks that may have to wait. Returns the batch's transaction.
+    async fn check(&self, batch: &EncodedBatch) -> Result<Option<TxnId>, Refusal> {
+        let (session, segment) = (self.publisher.session, &self.segment);
+        let shared = &session.shared;
+        shared.require(Feature::Kafka).await?;
+        if schemas::validates(segment) {
+            let batch = Batch {
+                format: batch.format.into(),
+                payload: batch.payload.clone(),
+                count: batch.count,
+                ..Batch::default()
+            };
+            schemas::validate(shared, segment, batch).await?;
+        }
+        if let Some(changed) = batch.rules.admit(shared, segment).await? {
+            session.until_cached(&changed).await;
+        }
+        match batch.holder.clone() {
+            Some(holder) => join(session, segment, holder).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn append(
+        self,
+        batch: EncodedBatch,
+        sequence: WrappingSequence,
+        txn: Option<TxnId>,
+        reserved: Reserved,
+        slot: ProducerSlot,
+    ) -> Sending {
+        let Self { publisher: Publisher { session, topic, .. }, segment } = self;
+        let EncodedBatch { format, payload, count, traceparent, .. } = batch;
+        let WrappingSequence { producer, prev, lo, hi } = sequence;
         let throttle = reserved.throttle;
         let (permit, publishing) = reserved.begin(&segment, &traceparent);
         let batch = PublishBatch {
@@ -322,8 +387,8 @@ impl Producer<'_> {
         };
         let appending = publishing.append(&segment, batch);
         let deleted_below = topic.deleted_below(segment.id().segment);
-        let shared = Arc::clone(shared);
-        Ok(Sending { throttle, shared, segment, deleted_below, appending, slot })
+        let shared = Arc::clone(&session.shared);
+        Sending { throttle, shared, segment, deleted_below, appending, slot }
     }
 }
 
@@ -334,8 +399,13 @@ impl Sending {
     /// DEADLINE_EXCEEDED or SEGMENT_FENCED if it may be stored; otherwise the reason why it is not.
     pub async fn receipt(self) -> Result<Appended, Refusal> {
         let Self { shared, segment, deleted_below, appending, slot, .. } = self;
-        let Appending { stored, publishing } = appending;
-        let stored = match timeout(shared.config.limits.unary_deadline, stored).await {
+        let Appending { mut stored, publishing } = appending;
+        // Most batches of a request are stored with its first one, and need no timer.
+        let in_time = match (&mut stored).now_or_never() {
+            Some(outcome) => Ok(outcome),
+            None => timeout(shared.config.limits.unary_deadline, stored).await,
+        };
+        let stored = match in_time {
             Ok(stored) => stored.map_err(|error| refusal(&error)),
             Err(_) => Err(publish::not_stored_in_time()),
         };
