@@ -16,7 +16,7 @@ pub(crate) use backlog::BacklogTable;
 use std::sync::atomic::AtomicU64;
 pub(crate) use totals::TotalOf;
 
-use geminga_runtime::metrics::Counted;
+use geminga_runtime::metrics::{Counted, DurationHistogram};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{
@@ -68,8 +68,8 @@ geminga_runtime::metrics! {
         pub publish_messages: Counter = "geminga_broker_publish_messages", "Messages stored";
         /// As sent.
         pub publish_bytes: Counter = "geminga_broker_publish_bytes", "Payload bytes stored";
-        pub publish_duration: Histogram = "geminga_broker_publish_duration" in Seconds,
-            "Publish latency, from a batch's arrival to its receipt", seconds();
+        pub publish_duration: DurationHistogram = "geminga_broker_publish_duration" in Seconds,
+            "Publish latency, from a batch's arrival to its receipt", DurationHistogram::new(SECONDS.as_slice());
         pub publish_duplicates: Counter = "geminga_broker_publish_duplicates", "Duplicate batches, which were not stored again";
         pub publish_throttled: Counter<f64, AtomicU64> = "geminga_broker_publish_throttled" in Seconds,
             "Time that batches waited for their topic's publish rate";
@@ -189,5 +189,8 @@ impl Metrics {
 
 /// Buckets from 100 us to 26 s.
 fn seconds() -> Histogram {
-    Histogram::new(exponential_buckets(0.000_1, 2.0, 19))
+    Histogram::new(SECONDS.iter().copied())
 }
+
+static SECONDS: std::sync::LazyLock<Vec<f64>> =
+    std::sync::LazyLock::new(|| exponential_buckets(0.000_1, 2.0, 19).collect());

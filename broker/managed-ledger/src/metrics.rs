@@ -5,7 +5,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
 };
 
-use geminga_runtime::telemetry::duration_histogram;
+use geminga_runtime::{metrics::DurationHistogram, telemetry::duration_histogram};
 
 /// Why publishing to a segment is refused or waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -22,8 +22,7 @@ geminga_runtime::metrics! {
         pub appends: Counter = "geminga_managed_ledger_appends", "Batches appended and acknowledged";
         pub publish_refused: Family<Because, Counter> = "geminga_managed_ledger_publish_refused", "Batches and producers refused";
         pub publish_held: Family<Because, Counter> = "geminga_managed_ledger_publish_held", "Batches and producers made to wait";
-        pub append_duration: Histogram = "geminga_managed_ledger_append_duration" in Seconds, "Append, from batch to acknowledgement",
-            duration_histogram();
+        pub append_duration: DurationHistogram = "geminga_managed_ledger_append_duration" in Seconds, "Append, from batch to acknowledgement";
         /// Of data and cursor-log ledgers.
         pub rolls: Counter = "geminga_managed_ledger_rolls", "Ledger rollovers";
         pub chapters: Counter = "geminga_managed_ledger_chapters", "Index ledgers created for runs of old ledgers"; // M6
@@ -74,6 +73,7 @@ geminga_runtime::metrics! {
         pub evicted_messages: Counter = "geminga_managed_ledger_evicted_messages", "Messages evicted by a quota";
         pub time_index_read_bytes: Counter = "geminga_managed_ledger_time_index_read_bytes",
             "Bytes read to index the timestamps of ledgers that had no index";
+        pub ticks: Counter = "geminga_managed_ledger_ticks", "Times that a segment was woken to check its policy and timeouts";
         pub segments: Gauge = "geminga_managed_ledger_segments", "Segments in service";
     }
     init = Self::start_at_zero;

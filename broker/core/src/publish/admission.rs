@@ -315,7 +315,7 @@ impl Publishing {
         match outcome {
             Ok(_) if !self.is_counted => {}
             Ok(stored) => {
-                metrics.publish_duration.observe(self.began.elapsed().as_secs_f64());
+                metrics.publish_duration.observe(self.began.elapsed());
                 if stored.duplicate {
                     metrics.publish_duplicates.inc();
                 } else {

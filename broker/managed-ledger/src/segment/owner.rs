@@ -395,6 +395,7 @@ impl Owner {
     }
 
     fn on_tick(&mut self) {
+        self.shared.metrics().ticks.inc();
         // A ledger for markers is rolled to find out whether the disks take messages again.
         if self.publishing.is_open_for(self.roll_age())
             || self.publishing.is_full()

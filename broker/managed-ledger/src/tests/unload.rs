@@ -1,4 +1,4 @@
-//! The summary of an unloaded segment, and the time of its next work (O11).
+//! The summary of an unloaded segment, and the time of its next work (O11). A loaded idle segment sleeps until that time.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -71,4 +71,45 @@ async fn a_summary_never_outlives_the_next_takeover_and_is_in_no_backup() {
     let _next = node.load().await;
     log.store_summary(late, summary).await.expect("answered");
     assert_eq!(stored().await, StoredSummary::Unknown);
+}
+
+/// A segment with a backlog that expires after two hours, once its ledgers have closed.
+async fn idle(node: &Node) -> ManagedLedger {
+    let log = node.load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    Producer::named(&log, "p", 1).await.store(&log, 3).await;
+    log.set_policy(TierPolicy { ttl_ms: Some(2 * HOUR_MS), ..TierPolicy::default() });
+    pass(700.0).await;
+    log
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_segment_is_not_woken_until_its_next_work_is_due() {
+    let world = World::new().await;
+    let node = world.node();
+    let log = idle(&node).await;
+    assert!(world.list().await.data.iter().all(|row| !row.is_open()));
+    assert_eq!(node.metrics.cache_bytes.get(), 0);
+    let ticks = node.metrics.ticks.get();
+    assert!(ticks < 12, "{ticks} of 70 ticks");
+    pass(2_800.0).await;
+    assert_eq!(node.metrics.ticks.get(), ticks);
+    pass(3_690.0).await;
+    assert_eq!(log.mark_delete_next(SUB), Some(offset(0)));
+    pass(25.0).await;
+    assert_eq!(log.mark_delete_next(SUB), Some(log.next_offset()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sleeping_segment_follows_the_clock_and_a_deletion_within_a_tick() {
+    for is_by_clock in [true, false] {
+        let world = World::new().await;
+        let log = idle(&world.node()).await;
+        match is_by_clock {
+            true => world.clock.jump((3 * HOUR_MS).cast_signed()),
+            false => log.delete_below(log.next_offset()),
+        }
+        pass(11.0).await;
+        assert_eq!(log.mark_delete_next(SUB), Some(log.next_offset()));
+    }
 }

@@ -135,7 +135,7 @@ impl Publishing {
         self.shared.traffic.note_batch(batch.payload.len() as u64);
         let metrics = self.shared.metrics();
         metrics.appends.inc();
-        metrics.append_duration.observe((self.lane.now() - batch.taken_at).as_secs_f64());
+        metrics.append_duration.observe(self.lane.now() - batch.taken_at);
         let publish_time_ms = Some(batch.header.publish_time_ms);
         let stored =
             StoredBatch { base_offset: base, header: batch.header, payload: batch.payload };
