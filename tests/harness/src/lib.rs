@@ -7,6 +7,7 @@
 
 mod access;
 mod balancer;
+mod cgroup;
 mod cluster;
 mod etcd;
 pub mod history;
@@ -23,6 +24,7 @@ mod tools;
 
 pub use access::Access;
 pub use balancer::Balancer;
+pub use cgroup::Cgroup;
 pub use cluster::{BookieSpec, Cluster, ClusterSpec, geminga, http_get};
 pub use etcd::Etcd;
 pub use listeners::{Addressing, Listeners};

@@ -1,8 +1,7 @@
 //! Ends a process that exceeds a memory limit, as a container's limit does.
 
 use std::{
-    env, fmt, fs,
-    path::{Path, PathBuf},
+    fmt, fs,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -14,7 +13,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::Process;
+use super::{Cgroup, Process};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -30,7 +29,7 @@ impl MemoryCap {
     /// Call it right after the start: a cgroup does not count the memory that a process brings along.
     pub fn on(process: &Process, limit_bytes: u64) -> Self {
         let pid = process.pid();
-        let cgroup = Cgroup::around(pid, limit_bytes);
+        let cgroup = Cgroup::limit_memory(process, limit_bytes);
         let (peak_bytes, is_watchdog) = (Arc::new(AtomicU64::new(0)), cgroup.is_none());
         let (peak, (stops_sampler, stopped)) = (Arc::clone(&peak_bytes), mpsc::channel());
         let sampler = thread::spawn(move || {
@@ -71,44 +70,4 @@ fn anonymous_bytes(pid: Pid) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
-}
-
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    /// Moves the process into a new child of this test's own cgroup, or of the one that `CGROUP` names. The parent is not changed.
-    fn around(pid: Pid, limit_bytes: u64) -> Option<Self> {
-        let parent = match env::var_os("CGROUP") {
-            Some(named) if named == "off" => return None,
-            Some(named) => named.into(),
-            None => own_cgroup(&fs::read_to_string("/proc/self/cgroup").ok()?)?,
-        };
-        let (pid, limit) = (pid.as_raw_nonzero().to_string(), limit_bytes.to_string());
-        let directory = parent.join(format!("geminga-{pid}"));
-        fs::create_dir(&directory).ok()?;
-        let cgroup = Self(directory);
-        // Version 2, or else version 1.
-        cgroup.set("memory.max", &limit).or_else(|| cgroup.set("memory.limit_in_bytes", &limit))?;
-        cgroup.set("memory.swap.max", "0").or_else(|| cgroup.set("memory.swappiness", "0"))?;
-        cgroup.set("cgroup.procs", &pid)?;
-        Some(cgroup)
-    }
-
-    fn set(&self, name: &str, value: &str) -> Option<()> {
-        let file = Some(self.0.join(name)).filter(|file| file.exists())?;
-        fs::write(file, value).ok()
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        let _or_its_process_still_runs = fs::remove_dir(&self.0);
-    }
-}
-
-fn own_cgroup(listed: &str) -> Option<PathBuf> {
-    let below = |root: &str, marker: &str| {
-        listed.lines().find_map(|line| Some(Path::new(root).join(line.split_once(marker)?.1)))
-    };
-    below("/sys/fs/cgroup/memory", ":memory:/").or_else(|| below("/sys/fs/cgroup", "0::/"))
 }
