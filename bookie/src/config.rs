@@ -138,7 +138,7 @@ impl Default for BookieConfig {
             maintenance_interval: Duration::from_secs(5),
             move_after: Duration::from_secs(15),
             move_bytes: 128 << 20,
-            short_bytes: 64 << 10,
+            short_bytes: 56 << 10, // below the SDKs' full batches, and 18 reads for a MiB
             small_table_rows: 100_000,
             check_every: Duration::from_secs(14 * 24 * 3_600),
             maintenance_bytes_per_second: 50 << 20,

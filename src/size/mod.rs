@@ -105,7 +105,7 @@ pub(crate) fn run(args: &Args, format: Format) -> Result<(), Failure> {
     }
     if plan.is_rewritten {
         output::note(
-            "Disk writes are doubled, because a bookie writes data again that it keeps for more than an hour.",
+            "Disk traffic is counted four times, because a bookie sorts batches below 56 KiB. A larger --batch-bytes avoids that.",
         );
     }
     if args.workload.copies == 1 {

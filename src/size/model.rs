@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_bookie::BookieConfig;
 use geminga_broker::config::{Limits, Prices, Work};
 
 use super::{Machines, Workload};
@@ -12,8 +13,8 @@ const PLANNED: f64 = 0.5;
 const FILLED_MAX: f64 = 0.8;
 /// A bookie's files stay below this multiple of its live data.
 const OVERHEAD_MAX: f64 = 2.0;
-/// A bookie writes data again that it keeps for longer.
-const REWRITTEN_AFTER: Duration = Duration::from_secs(3_600);
+/// Sorted data is written to the journal, read, written to a run, and read back.
+const SORTED_TRANSFERS: f64 = 4.0;
 /// The messages and bytes a second that are planned for one segment.
 const SEGMENT_MESSAGES: f64 = 20_000.0;
 const SEGMENT_BYTES: f64 = 20.0 * 1024.0 * 1024.0;
@@ -63,7 +64,7 @@ pub(super) struct Plan {
     pub(super) segments: Count,
     /// The reads and writes of one bookie's disk.
     pub(super) disk_bytes_per_second: u64,
-    /// Whether that counts each copy twice, because the bookies keep it for long.
+    /// Whether that includes sorting, because the batches are small.
     pub(super) is_rewritten: bool,
     /// The size that one bookie's disk needs.
     pub(super) disk_bytes: u64,
@@ -98,8 +99,9 @@ pub(super) fn plan(workload: &Workload, machines: &Machines) -> Result<Plan, Uns
 
     let kept = workload.time_on_bookies.unwrap_or(workload.retention);
     let (stored, copied) = (bytes * copies, work.times(copies));
-    let is_rewritten = kept > REWRITTEN_AFTER;
-    let disk_traffic = stored * (if is_rewritten { 2.0 } else { 1.0 }) + offloaded;
+    let is_rewritten =
+        workload.batch_bytes.max(workload.message_bytes) < BookieConfig::default().short_bytes;
+    let disk_traffic = stored * (if is_rewritten { SORTED_TRANSFERS } else { 1.0 }) + offloaded;
     let of_peak = workload.average_rate.map_or(1.0, |average| average as f64 / rate);
     let live = stored * of_peak * kept.as_secs_f64();
     let space = live * OVERHEAD_MAX / FILLED_MAX;

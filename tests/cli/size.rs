@@ -129,13 +129,13 @@ fn rates_take_a_suffix_and_the_network_a_fraction() {
 }
 
 #[test]
-fn size_notes_doubled_writes_and_a_single_copy() {
+fn size_notes_sorting_and_a_single_copy() {
     for (flags, is_noted) in
-        [("--retention 1h --copies 2", false), ("--retention 61m --copies 1", true)]
+        [("--batch-bytes 56KiB --copies 2", false), ("--batch-bytes 55KiB --copies 1", true)]
     {
         let notes = text(&size(&format!("--rate 1 {flags}")).stderr);
         assert_eq!(
-            ["doubled", "--copies 1"].map(|words| notes.contains(words)),
+            ["sorts", "--copies 1"].map(|words| notes.contains(words)),
             [is_noted; 2],
             "{notes}"
         );
