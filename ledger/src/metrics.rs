@@ -16,6 +16,7 @@ geminga_runtime::metrics! {
         /// They received neither the entry nor enough explicit "no" answers.
         pub recovery_aborts: Counter = "geminga_ledger_recovery_aborts", "Ledger recovery attempts that were aborted and must be repeated"; // R3
         pub read_damage: Counter = "geminga_ledger_read_damage", "Entry copies that a reader found missing or damaged on a bookie"; // RD4
+        pub speculative_reads: Counter = "geminga_ledger_speculative_reads", "Slow reads that were also sent to another bookie"; // RD5
     }
 }
 

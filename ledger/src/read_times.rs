@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use geminga_proto::ids::Incarnation;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Reads that are remembered of each bookie.
 const WINDOW: usize = 64;
@@ -11,6 +12,10 @@ const WINDOW: usize = 64;
 const NEEDED: usize = 20;
 /// Bookies remembered; past that it starts afresh.
 const BOOKIES_MAX: usize = 1_024;
+/// The number of reads that pay for one speculative read.
+const SPECULATION_COST: u32 = 20;
+/// The speculative reads that may be sent before they are paid for.
+const SPECULATION_BURST: u32 = 2;
 
 /// Large reads are timed apart, because the p95 of mostly small reads would have each large one sent twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,10 +38,14 @@ pub(crate) type ReadKind = (Incarnation, ReadSize);
 struct Window {
     times: Vec<Duration>,
     next: usize,
+    /// The reads that must still end to pay for the speculative ones so far.
+    debt: u32,
+    answered_at: Option<Instant>,
 }
 
 impl Window {
     fn note(&mut self, time: Duration) {
+        self.debt = self.debt.saturating_sub(1);
         if self.times.len() < WINDOW {
             self.times.push(time);
         } else {
@@ -65,16 +74,39 @@ impl ReadTimes {
     /// Omitting it, or treating it as an answer, would make the bookie seem faster with each speculative read, until all reads are
     /// sent twice.
     pub(crate) fn note_unanswered(&self, kind: ReadKind, time: Duration) {
-        self.note(kind, time * 2);
+        self.update(kind, |window| window.note(time * 2));
     }
 
     /// A read was answered after so long.
     pub(crate) fn note(&self, kind: ReadKind, time: Duration) {
+        self.update(kind, |window| {
+            window.note(time);
+            window.answered_at = Some(Instant::now());
+        });
+    }
+
+    /// Counts a speculative read for a slow read of this kind; false if too many were sent.
+    pub(crate) fn try_speculate(&self, kind: ReadKind) -> bool {
+        self.update(kind, |window| {
+            let is_allowed = window.debt + SPECULATION_COST <= SPECULATION_BURST * SPECULATION_COST;
+            window.debt += if is_allowed { SPECULATION_COST } else { 0 };
+            is_allowed
+        })
+    }
+
+    /// The time of the bookie's last answer to any read, or `asked_at` if that is later.
+    pub(crate) fn quiet_since(&self, bookie: Incarnation, asked_at: Instant) -> Instant {
+        let windows = self.0.lock();
+        let of_bookie = windows.range((bookie, ReadSize::Small)..=(bookie, ReadSize::Large));
+        of_bookie.filter_map(|(_, window)| window.answered_at).fold(asked_at, Instant::max)
+    }
+
+    fn update<T>(&self, kind: ReadKind, change: impl FnOnce(&mut Window) -> T) -> T {
         let mut windows = self.0.lock();
         if windows.len() >= BOOKIES_MAX && !windows.contains_key(&kind) {
             windows.clear();
         }
-        windows.entry(kind).or_default().note(time);
+        change(windows.entry(kind).or_default())
     }
 
     /// The delay before a second bookie is asked: this bookie's p95, at least `floor`, or `unknown` while it has none (RD5).

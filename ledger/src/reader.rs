@@ -46,6 +46,8 @@ pub(crate) struct Silent(Mutex<BTreeMap<Incarnation, Instant>>);
 
 /// The time for which a bookie that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
+/// A bookie counts as frozen if it answers no read for its p95 and this many times `speculative_after`.
+const FROZEN_AFTER: u32 = 5;
 
 impl Silent {
     pub(crate) fn note(&self, bookie: Incarnation) {
@@ -95,7 +97,17 @@ impl LedgerReader {
         let (mut next_ask, size) = (Instant::now(), ReadSize::of(bytes_max));
         loop {
             // The next bookie is asked when no answer is awaited, or the last one takes longer than it usually does (RD5).
-            if wait.is_empty() || (Instant::now() >= next_ask && !rest.is_empty()) {
+            let mut is_due = wait.is_empty();
+            if let Some(&(slow, since)) = asked.last()
+                && Instant::now() >= next_ask
+                && !rest.is_empty()
+            {
+                match self.speculate((slow, size), since) {
+                    Ok(()) => is_due = true,
+                    Err(later) => next_ask = later,
+                }
+            }
+            if is_due {
                 let Some((slot, to)) = rest.pop() else { break };
                 let now = Instant::now();
                 asked.push((to, now));
@@ -129,9 +141,11 @@ impl LedgerReader {
             }
             if !entries.is_empty() {
                 for (slower, since) in asked {
-                    self.client.read_times.note_unanswered((slower, size), since.elapsed());
-                    if since.elapsed() >= self.client.parts.config.speculative_after {
+                    let quiet = self.client.read_times.quiet_since(slower, since).elapsed();
+                    if quiet >= self.client.parts.config.speculative_after {
                         self.client.silent.note(slower);
+                    } else {
+                        self.client.read_times.note_unanswered((slower, size), since.elapsed());
                     }
                 }
                 self.report(metadata, range.first, &damaged);
@@ -144,6 +158,20 @@ impl LedgerReader {
             Some(why) => Err(ReadError::Unavailable { ledger, entry, why: why.to_string() }),
             None => Err(ReadError::Damaged { ledger, entry }),
         }
+    }
+
+    /// Allows a speculative read for one that was sent at `since`, or returns the time to try again. A busy bookie is slow for all
+    /// its reads, and repeating them all would make the others as busy. So only the reads of a frozen bookie are repeated without
+    /// a limit (RD5).
+    fn speculate(&self, kind @ (bookie, _): ReadKind, since: Instant) -> Result<(), Instant> {
+        let (parts, times) = (&self.client.parts, &self.client.read_times);
+        let quiet_max = self.timeout(kind) + parts.config.speculative_after * FROZEN_AFTER;
+        let frozen_at = times.quiet_since(bookie, since) + quiet_max;
+        if Instant::now() < frozen_at && !times.try_speculate(kind) {
+            return Err(frozen_at);
+        }
+        parts.metrics.speculative_reads.inc();
+        Ok(())
     }
 
     fn timeout(&self, kind: ReadKind) -> Duration {

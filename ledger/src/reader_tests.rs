@@ -191,3 +191,52 @@ async fn a_second_bookie_is_asked_after_the_p95_of_the_first() {
     };
     assert_eq!(tokio::join!(read, second).0.expect("readable").len(), 1);
 }
+
+/// Sends 200 reads at once to a bookie that answers one in each `step`, or none. The others answer at once. Returns the reads that
+/// the others got, the time for all, and whether the bookie is asked last afterwards.
+async fn burst_of_reads(step: Option<Duration>) -> (u64, Duration, bool) {
+    let world = closed_world().await;
+    let metadata = world.metadata().await.value;
+    let (scripted, mut calls) = crate::bookie_rpc::scripted::ScriptedBookies::new();
+    let client = world.client_with(Some(Arc::new(scripted)), |_| {});
+    let reader = client.reader(LEDGER);
+    let (_, usual) = reader.order(&metadata, EntryId(0))[0];
+    let reads = (0..200).map(|_| reader.read(&metadata, range(0, 0), 1));
+    let mut reads = std::pin::pin!(futures::future::try_join_all(reads));
+    let mut ticks = tokio::time::interval(step.unwrap_or(SILENT_FOR));
+    let (start, mut queue, mut repeated) = (Instant::now(), Vec::new(), 0);
+    loop {
+        let call = tokio::select! {
+            biased;
+            read = &mut reads => {
+                read.expect("readable");
+                return (repeated, start.elapsed(), client.silent.is_silent(usual));
+            }
+            Some(call) = calls.recv() => {
+                if call.to() == usual {
+                    queue.push(call);
+                    continue;
+                }
+                repeated += 1;
+                call
+            }
+            _ = ticks.tick(), if step.is_some() && !queue.is_empty() => queue.remove(0),
+        };
+        let to = call.to().0;
+        call.pass_on(&world.bookies[&to]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_in_twenty_reads_of_a_busy_bookie_is_repeated_and_it_is_still_asked_first() {
+    let (repeated, _, is_avoided) = burst_of_reads(Some(Duration::from_millis(10))).await;
+    assert!((1..=2 + 200 / 20).contains(&repeated), "{repeated}");
+    assert!(!is_avoided);
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_reads_of_a_frozen_bookie_are_repeated_long_before_their_deadline() {
+    let (repeated, time, is_avoided) = burst_of_reads(None).await;
+    assert_eq!((repeated, is_avoided), (200, true));
+    assert!(time < Duration::from_millis(310), "{time:?}");
+}
