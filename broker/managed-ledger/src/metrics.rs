@@ -36,6 +36,7 @@ geminga_runtime::metrics! {
             "Batches behind the tail that were read from bookies or cold storage";
         pub cache_bytes: Gauge = "geminga_managed_ledger_cache_bytes", "Bytes kept in memory at the tail";
         pub catch_up_bytes: Gauge = "geminga_managed_ledger_catch_up_bytes", "Bytes kept in memory behind the tail";
+        pub reads_ahead: Gauge = "geminga_managed_ledger_reads_ahead", "Read-ahead requests in flight to bookies and cold storage";
         pub settles: Counter = "geminga_managed_ledger_settles", "Settles made durable";
         pub settle_entries: Counter = "geminga_managed_ledger_settle_entries", "Cursor-log entries written";
         pub unchanged_commits: Counter = "geminga_managed_ledger_unchanged_commits", "Offset commits that were stored already, and wrote nothing";

@@ -1,6 +1,7 @@
 //! Reads by offset: finds the ledger and the entry, and reads from memory, or else from bookies or objects (`read/place.rs`). Runs
 //! outside the owner task, on a view of the confirmed entries (RD2).
 
+mod ahead;
 mod cached;
 mod chapters;
 pub(crate) mod chunks;

@@ -1,33 +1,53 @@
 //! The catch-up cache keeps everything that was fetched from bookies or objects until its reader has passed it, and decides when to
-//! read ahead. The batches of one fetch are a *run*. Readers have no identity: a read shows where one of them is.
+//! read ahead. The batches of one fetch are a *run*. Readers have no identity: a read continues the one that ended where it begins.
 //!
 //! ```text
-//! | passed | passed | needed   | needed | being fetched
-//!                        ^ a reader
+//! | passed | passed | needed   | needed | requested | requested |
+//!                   |    ^ a reader, and its window             |
 //! ```
-//! Passed runs serve other readers and redeliveries for a short time, and are evicted first.
+//! Passed runs serve other readers and redeliveries for a short time, and are evicted first. Segments are spread over shards, each
+//! with its own lock. The memory bound and the order of eviction span all shards.
 
+mod ahead;
+mod shard;
 #[cfg(test)]
 mod tests;
+mod window;
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use geminga_proto::ids::{LedgerId, Offset};
 use geminga_runtime::watch;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::{Notify, Semaphore, SemaphorePermit},
+    time::Instant,
+};
 
-use super::{Collected, scaled, size};
+use self::{
+    ahead::Credit,
+    shard::Contents,
+    window::{Step, Window},
+};
+pub(crate) use self::{
+    ahead::{ReadAhead, Reservation},
+    window::Source,
+};
+use super::{Collected, size};
 use crate::types::StoredBatch;
 
-/// After this time without a read, a needed run counts as passed, and a passed run expires.
+/// After this time without a read, a needed run counts as passed, and a passed run or a reader expires.
 const KEPT: Duration = Duration::from_secs(10);
-/// The most memory ahead of one reader, in bytes.
-const WINDOW_BYTES_MAX: u64 = 4 << 20;
-/// The window is this part of what was fetched in sequence, so a reader that stops wastes no more than that.
-const WINDOW_PART: u64 = 16;
-/// The most runs ahead of its reader that one read looks at.
-const RUNS_AHEAD_MAX: usize = 8;
+const SHARDS: usize = 16;
+/// The fewest misses that may read objects at the same time.
+const OBJECT_MISSES_MIN: u64 = 4;
 
 /// Identifies a sequence of batches: a segment's log, or one ledger of its compacted view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,53 +63,29 @@ type Key = (LogKey, Offset);
 #[derive(Debug)]
 pub(crate) struct CatchUpCache {
     bytes_max: u64,
+    shards: Vec<Shard>,
+    /// The memory of all requests that read ahead.
+    reserved_bytes: AtomicU64,
+    /// Their number: to objects, and to bookies.
+    requests: [AtomicU64; 2],
+    object_misses: Semaphore,
+}
+
+/// The counts are copies that can be read without the lock.
+#[derive(Debug, Default)]
+struct Shard {
     contents: Mutex<Contents>,
-}
-
-#[derive(Debug, Default)]
-struct Contents {
-    /// By their first offset. They do not overlap.
-    runs: BTreeMap<Key, Run>,
-    needed: Queue,
-    passed: Queue,
-    turns: u64,
-    fetches: BTreeMap<Key, Fetch>,
-    /// The expected size of all reads ahead that are in flight.
-    fetching_bytes: u64,
-}
-
-/// Runs by their last use.
-#[derive(Debug, Default)]
-struct Queue {
-    runs: BTreeMap<u64, (Key, Instant)>,
-    bytes: u64,
-}
-
-/// All batches between two offsets. In a compacted view they may have gaps.
-#[derive(Debug)]
-struct Run {
-    end: Offset,
-    batches: Vec<Arc<StoredBatch>>,
-    bytes: u64,
-    /// The bytes that were fetched in sequence, up to its end.
-    sequential_bytes: u64,
-    /// A read ahead has begun at its end. If that fails, the reader meets the error itself.
-    is_continued: bool,
-    is_needed: bool,
-    /// Its key in the queue.
-    turn: u64,
-}
-
-#[derive(Debug)]
-struct Fetch {
-    expected_end: Offset,
-    /// Closes when the fetch has ended.
-    ended: watch::Receiver<()>,
+    bytes: AtomicU64,
+    needed_bytes: AtomicU64,
+    windows: AtomicU64,
+    /// The rank of the run to evict next; 0 if it has none.
+    victim: AtomicU64,
 }
 
 /// The action after a cache miss.
 pub(crate) enum Begun {
-    Fetch(Fetching),
+    /// The batches from the offset on are in the cache, or on their way.
+    Fetch(Fetching, Offset),
     /// Another fetch brings the offset. The caller looks again when the channel closes.
     Wait(watch::Receiver<()>),
 }
@@ -98,32 +94,61 @@ pub(crate) enum Begun {
 pub(crate) struct Fetching {
     cache: Arc<CatchUpCache>,
     key: Key,
-    /// The batches from here on are in the cache, or on their way.
-    pub(crate) limit: Offset,
-    reserved_bytes: u64,
     /// None if an earlier fetch from the same offset is still in flight.
     ended: Option<watch::Sender<()>>,
 }
 
-/// A fetch for the caller to run in the background.
-pub(crate) struct ReadAhead {
-    pub(crate) fetching: Fetching,
-    pub(crate) offsets: Range<Offset>,
-    pub(crate) bytes: usize,
+/// The circumstances of a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadNote {
+    pub(crate) from: Offset,
+    /// Nothing is read ahead from here on.
+    pub(crate) end: Offset,
+    pub(crate) source: Source,
+    pub(crate) has_waited: bool,
 }
 
 impl CatchUpCache {
     pub(crate) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, contents: Mutex::default() }
+        let turns = Arc::<AtomicU64>::default();
+        let contents = || Mutex::new(Contents::new(Arc::clone(&turns)));
+        Self {
+            bytes_max,
+            shards: (0..SHARDS)
+                .map(|_| Shard { contents: contents(), ..Shard::default() })
+                .collect(),
+            reserved_bytes: AtomicU64::new(0),
+            requests: Default::default(),
+            object_misses: Semaphore::new(((bytes_max / 4) >> 20).max(OBJECT_MISSES_MIN) as usize),
+        }
     }
 
+    /// The memory of the runs, and of the requests that read ahead.
     pub(crate) fn bytes(&self) -> u64 {
-        self.contents.lock().bytes()
+        self.sum(|shard| &shard.bytes) + self.reserved_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The number of requests that read ahead.
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// The memory that the readers' windows divide. The rest is for what misses bring.
+    fn windows_bytes_max(&self) -> u64 {
+        self.bytes_max / 4 * 3
+    }
+
+    fn shard(&self, segment: u64) -> &Shard {
+        &self.shards[segment as usize % SHARDS]
+    }
+
+    fn sum(&self, count: fn(&Shard) -> &AtomicU64) -> u64 {
+        self.shards.iter().map(|shard| count(shard).load(Ordering::Relaxed)).sum()
     }
 
     /// Adds cached batches to the read, up to the first one that is missing.
     pub(crate) fn read(&self, log: LogKey, collected: &mut Collected) {
-        let contents = self.contents.lock();
+        let contents = self.shard(log.segment).contents.lock();
         while !collected.quota.is_used_up()
             && let Some((_, run)) = contents.holding(log, collected.quota.next)
             && collected.extend(&run.batches)
@@ -139,195 +164,144 @@ impl CatchUpCache {
         expected: Range<Offset>,
         may_wait: bool,
     ) -> Begun {
-        let (mut contents, from) = (self.contents.lock(), expected.start);
+        let (mut contents, from) = (self.shard(log.segment).contents.lock(), expected.start);
         if may_wait && contents.holding(log, from).is_some() {
             return Begun::Wait(watch::channel(()).1); // it has arrived since the miss
         }
-        match contents.fetch_of(log, from).filter(|_| may_wait) {
-            Some(fetch) => Begun::Wait(fetch.ended.clone()),
-            None => Begun::Fetch(self.fetching(&mut contents, log, expected, 0)),
+        if let Some(fetch) = contents.fetch_of(log, from).filter(|_| may_wait) {
+            return Begun::Wait(fetch.ended.clone());
         }
+        let key = (log, from);
+        let ended = contents.register(key, expected.end, None);
+        Begun::Fetch(Fetching { cache: Arc::clone(self), key, ended }, contents.limit(key))
     }
 
-    fn fetching(
-        self: &Arc<Self>,
-        contents: &mut Contents,
-        log: LogKey,
-        expected: Range<Offset>,
-        reserved_bytes: u64,
-    ) -> Fetching {
-        let key = (log, expected.start);
-        let limit = next_start(&contents.runs, key).min(next_start(&contents.fetches, key));
-        let ended = (!contents.fetches.contains_key(&key)).then(|| {
-            let (sender, ended) = watch::channel(());
-            contents.fetches.insert(key, Fetch { expected_end: expected.end.min(limit), ended });
-            sender
-        });
-        contents.fetching_bytes += reserved_bytes;
-        Fetching { cache: Arc::clone(self), key, limit, reserved_bytes, ended }
+    /// Waits until a miss may read from objects. It gets a block of 1 MiB however little its reader has budgeted, so such blocks in
+    /// flight are limited to a quarter of the cache's size.
+    pub(crate) async fn object_miss(&self) -> SemaphorePermit<'_> {
+        self.object_misses.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Notes a read that began at `from`. Returns a fetch if too little is cached ahead of its reader, and below `end`.
+    /// Notes a read, and moves its reader's window. Returns a read ahead if the window has free space and none is running.
     pub(crate) fn note_read(
         self: &Arc<Self>,
         log: LogKey,
-        from: Offset,
         read: &Collected,
-        end: Offset,
+        note: ReadNote,
     ) -> Option<ReadAhead> {
-        let (contents, now) = (&mut *self.contents.lock(), Instant::now());
+        let ReadNote { from, end, source, has_waited } = note;
         // A reader with little credit comes back for the rest of a batch.
         let (next, reached) = (read.quota.next, read.quota.next.min(read.quota.until));
-        let before = contents.holding(log, Offset(from.0.saturating_sub(1)));
-        let mut at = before.map_or(from, |(key, _)| key.1);
-        // Half of the cache is for needed runs, and is divided among their readers.
-        let needed_max = self.bytes_max / 2;
-        let window_max = WINDOW_BYTES_MAX.min(needed_max / (contents.needed.runs.len() as u64 + 1));
-        let (mut last, mut window, mut ahead, mut runs_ahead) = (None, 0, 0, 0);
-        while let Some((key, run)) = contents.holding(log, at) {
-            if key.1 < next {
-                window = window_max.min(run.sequential_bytes / WINDOW_PART);
-            } else {
-                runs_ahead += 1;
-            }
-            let unread = run.end.0.saturating_sub(next.max(key.1).0);
-            ahead += scaled(run.bytes, unread, run.end.0 - key.1.0);
-            (last, at) = (Some(key), run.end);
-            contents.enqueue(key, at > reached, now);
-            if ahead > window / 2 || runs_ahead == RUNS_AHEAD_MAX {
-                return None;
-            }
-        }
-        let (key, bytes) = (last?, window - ahead);
-        let taken: u64 = read.batches.iter().map(|batch| size(batch)).sum();
-        // A smaller window would cut the reader's next read short.
-        let is_useful = window >= taken.min(window_max) && at < end;
-        let fits = contents.needed.bytes + contents.fetching_bytes + bytes <= needed_max;
-        if !is_useful || !fits || contents.fetch_of(log, at).is_some() {
-            return None;
-        }
-        let run = contents.runs.get_mut(&key).filter(|run| !run.is_continued)?;
-        let count = run.batches.len() as u64;
-        let batches = Some(scaled(count, bytes, run.bytes)).filter(|batches| *batches > 0)?;
-        let offsets = at..at.advance(scaled(at.0 - key.1.0, batches, count)).min(end);
-        run.is_continued = true;
-        let fetching = self.fetching(contents, log, offsets.clone(), bytes);
-        Some(ReadAhead { fetching, offsets, bytes: bytes as usize })
+        let bytes: u64 = read.batches.iter().map(|batch| size(batch)).sum();
+        let average = bytes.checked_div(read.batches.len() as u64)?;
+        let (windows, now) = (self.sum(|shard| &shard.windows), Instant::now());
+        self.shard(log.segment).change(|contents| {
+            let reader = contents.take_reader(log, from..next);
+            let (position, mut progress) = reader.unwrap_or((next, Default::default()));
+            let old = read.batches.iter().take_while(|batch| batch.end() <= position);
+            let new_bytes = bytes - old.map(|batch| size(batch)).sum::<u64>();
+            let of_run = contents.before(log, next).and_then(|(_, run)| run.batch_bytes());
+            let batch_bytes = of_run.unwrap_or(average);
+            let step = Step { source, batch_bytes, bytes, new_bytes, has_waited };
+            let windows = (windows + u64::from(!progress.wants_window)).max(1);
+            let window = progress.advance(step, self.windows_bytes_max() / windows);
+            // At the end, a reader leaves its share to the others.
+            progress.wants_window &= next < end;
+            contents.put_reader((log, next), progress, now);
+            let window_bytes = reader.map(|_| window.map_or(0, |window| window.bytes));
+            let (at, free) = contents.mark(log, position.min(from)..reached, window_bytes, now)?;
+            self.fill(contents, (log, at), window.filter(|_| at < end)?, free)
+        })
     }
 
-    /// Frees the runs that nobody reads any more.
-    pub(crate) fn expire(&self) {
-        let (mut contents, now) = (self.contents.lock(), Instant::now());
-        let expired = |queue: &Queue| queue.oldest().filter(|(_, at)| now - *at >= KEPT);
-        while let Some((key, _)) = expired(&contents.passed) {
-            contents.remove(key);
+    /// Gives the free part of a window to the read ahead at the key, which it begins if there is none.
+    fn fill(
+        self: &Arc<Self>,
+        contents: &mut Contents,
+        key: Key,
+        window: Window,
+        free: u64,
+    ) -> Option<ReadAhead> {
+        let ((log, at), request, bytes) = (key, window.request(free)?, free as i64);
+        if let Some(fetch) = contents.fetches.get_mut(&key) {
+            let credit = fetch.credit.as_mut().filter(|credit| credit.bytes < bytes)?;
+            (credit.window, credit.bytes) = (window, bytes);
+            credit.raised.notify_one();
+            return None;
         }
-        while let Some((key, _)) = expired(&contents.needed) {
-            contents.enqueue(key, false, now);
+        // This shard's copy does not show the runs that the reader has just passed.
+        let copy = self.shard(log.segment).needed_bytes.load(Ordering::Relaxed);
+        let needed = self.sum(|shard| &shard.needed_bytes) - copy + contents.queues.needed.bytes;
+        let taken = needed + self.reserved_bytes.load(Ordering::Relaxed);
+        if taken + request > self.windows_bytes_max() || contents.fetch_of(log, at).is_some() {
+            return None;
         }
+        let (last, _) = contents.before(log, at)?;
+        let run = contents.runs.get_mut(&last).filter(|run| !run.is_continued)?;
+        run.is_continued = true;
+        let (batch_bytes, raised) = (run.batch_bytes()?, Arc::new(Notify::new()));
+        let credit = Credit { window, bytes, raised: Arc::clone(&raised) };
+        let ended = contents.register(key, at.advance(at.0 - last.1.0), Some(credit));
+        let fetching = Fetching { cache: Arc::clone(self), key, ended };
+        Some(ReadAhead { fetching, raised, batch_bytes })
+    }
+
+    /// Evicts runs until the cache is within its bound. The caller holds no lock.
+    fn evict(&self) {
+        let rank = |shard: &&Shard| shard.victim.load(Ordering::Relaxed);
+        while self.bytes() > self.bytes_max
+            && let Some(shard) = self.shards.iter().filter(|shard| rank(shard) > 0).min_by_key(rank)
+        {
+            let _freed_without_the_lock = shard.change(|contents| {
+                let (_, key) = contents.queues.victim()?;
+                contents.remove(key)
+            });
+        }
+    }
+
+    /// Frees the runs that nobody reads any more in a segment's shard, and forgets the segment's idle readers.
+    pub(crate) fn expire(&self, segment: u64) {
+        let now = Instant::now();
+        self.shard(segment).change(|contents| {
+            contents.expire(now);
+            contents.forget_readers(segment, |read_at| now - read_at >= KEPT);
+        });
     }
 
     /// Frees the runs of a segment that is unloaded.
     pub(crate) fn forget(&self, segment: u64) {
+        self.shard(segment).change(|contents| contents.forget(segment));
+    }
+}
+
+impl Shard {
+    fn change<T>(&self, change: impl FnOnce(&mut Contents) -> T) -> T {
         let mut contents = self.contents.lock();
-        let first = (LogKey { segment, compacted: None }, Offset(0));
-        while let Some((&key, _)) = contents.runs.range(first..).next()
-            && key.0.segment == segment
-        {
-            contents.remove(key);
-        }
+        let result = change(&mut contents);
+        let queues = &contents.queues;
+        self.bytes.store(queues.needed.bytes + queues.passed.bytes, Ordering::Relaxed);
+        self.needed_bytes.store(queues.needed.bytes, Ordering::Relaxed);
+        self.windows.store(contents.windows as u64, Ordering::Relaxed);
+        self.victim.store(queues.victim().map_or(0, |(rank, _)| rank), Ordering::Relaxed);
+        result
     }
 }
 
 impl Fetching {
-    /// Caches the fetched batches, apart from those that other fetches brought meanwhile.
-    pub(crate) fn done(self, mut batches: Vec<Arc<StoredBatch>>) {
-        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
-        let (mut contents, log) = (self.cache.contents.lock(), self.key.0);
-        let (mut from, mut sequential_bytes) = (self.key.1.min(first.base_offset), 0);
-        while let Some((_, run)) = contents.holding(log, from) {
-            from = run.end;
+    /// Caches the fetched batches, unless they alone exceed the bound.
+    pub(crate) fn done(self, batches: Vec<Arc<StoredBatch>>) {
+        let (cache, key) = (&self.cache, self.key);
+        if batches.iter().map(|batch| size(batch)).sum::<u64>() <= cache.bytes_max {
+            cache.shard(key.0.segment).change(|contents| contents.insert(key, batches));
+            cache.evict();
         }
-        if let Some((_, before)) = contents.holding(log, Offset(from.0.saturating_sub(1))) {
-            sequential_bytes = before.sequential_bytes;
-        }
-        let (key, end) = ((log, from), last.end().min(next_start(&contents.runs, (log, from))));
-        batches.retain(|batch| batch.end() > from && batch.base_offset < end);
-        let bytes = batches.iter().map(|batch| size(batch)).sum();
-        if from >= end || bytes > self.cache.bytes_max {
-            return;
-        }
-        while contents.bytes() + bytes > self.cache.bytes_max
-            && let Some((oldest, _)) = contents.passed.oldest().or(contents.needed.oldest())
-        {
-            contents.remove(oldest);
-        }
-        sequential_bytes += bytes;
-        let (is_continued, is_needed) = (false, false);
-        let run = Run { end, batches, bytes, sequential_bytes, is_continued, is_needed, turn: 0 };
-        contents.runs.insert(key, run);
-        contents.enqueue(key, true, Instant::now());
     }
 }
 
 impl Drop for Fetching {
     fn drop(&mut self) {
-        let mut contents = self.cache.contents.lock();
-        contents.fetching_bytes -= self.reserved_bytes;
         if self.ended.is_some() {
-            contents.fetches.remove(&self.key);
+            self.cache.shard(self.key.0.segment).contents.lock().fetches.remove(&self.key);
         }
     }
-}
-
-impl Contents {
-    fn bytes(&self) -> u64 {
-        self.needed.bytes + self.passed.bytes
-    }
-
-    fn holding(&self, log: LogKey, offset: Offset) -> Option<(Key, &Run)> {
-        let (key, run) = self.runs.range(..=(log, offset)).next_back()?;
-        (key.0 == log && offset < run.end).then_some((*key, run))
-    }
-
-    /// The fetch in flight that probably brings the offset.
-    fn fetch_of(&self, log: LogKey, offset: Offset) -> Option<&Fetch> {
-        let (key, fetch) = self.fetches.range(..=(log, offset)).next_back()?;
-        (key.0 == log && (key.1 == offset || offset < fetch.expected_end)).then_some(fetch)
-    }
-
-    /// Moves a run to the end of one of the queues.
-    fn enqueue(&mut self, key: Key, is_needed: bool, now: Instant) {
-        let Some(run) = self.runs.get_mut(&key) else { return };
-        if run.is_needed { &mut self.needed } else { &mut self.passed }.remove(run);
-        self.turns += 1;
-        (run.is_needed, run.turn) = (is_needed, self.turns);
-        let queue = if is_needed { &mut self.needed } else { &mut self.passed };
-        queue.runs.insert(run.turn, (key, now));
-        queue.bytes += run.bytes;
-    }
-
-    fn remove(&mut self, key: Key) {
-        if let Some(run) = self.runs.remove(&key) {
-            if run.is_needed { &mut self.needed } else { &mut self.passed }.remove(&run);
-        }
-    }
-}
-
-impl Queue {
-    fn oldest(&self) -> Option<(Key, Instant)> {
-        self.runs.first_key_value().map(|(_, oldest)| *oldest)
-    }
-
-    fn remove(&mut self, run: &Run) {
-        if self.runs.remove(&run.turn).is_some() {
-            self.bytes -= run.bytes;
-        }
-    }
-}
-
-/// The first offset above the key's at which an item of the same log begins.
-fn next_start<T>(items: &BTreeMap<Key, T>, (log, offset): Key) -> Offset {
-    let next = items.range((log, offset.advance(1))..).next().filter(|(key, _)| key.0 == log);
-    next.map_or(Offset(u64::MAX), |(key, _)| key.1)
 }

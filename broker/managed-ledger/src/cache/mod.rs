@@ -9,13 +9,15 @@ use std::sync::Arc;
 use geminga_proto::ids::Offset;
 
 pub(crate) use self::{
-    catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead},
+    catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead, ReadNote, Reservation, Source},
     tail::{Tail, TailCache},
 };
 use crate::types::StoredBatch;
 
 /// The memory of a batch beyond its payload and its index.
 const OVERHEAD_BYTES: u64 = 512;
+/// The approximate memory of a batch beyond its stored entry, which has a header too.
+pub(crate) const DECODED_BYTES: u64 = OVERHEAD_BYTES - 128;
 
 /// The memory that a cached batch takes, in bytes.
 fn size(batch: &StoredBatch) -> u64 {

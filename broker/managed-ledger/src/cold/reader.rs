@@ -7,7 +7,7 @@ use geminga_proto::ids::{EntryId, LedgerId, Offset, SegmentId};
 use geminga_runtime::boxed;
 
 use super::{
-    format::{self, FOOTER_BYTES, ObjectDamage, ObjectId, Row},
+    format::{self, FOOTER_BYTES, ObjectDamage, ObjectId, ROW_BYTES, Row},
     lru::Lru,
     store::{ColdError, ColdStorage},
 };
@@ -16,6 +16,9 @@ use crate::{
     list::{Object, Offload},
     metrics::ManagedLedgerMetrics,
 };
+
+/// The rows of an index that are fetched with its footer. A longer index takes a second request.
+const ROWS_WITH_FOOTER: u64 = 1_024;
 
 /// Cold storage as readers of a broker share it: with what was fetched lately, bounded.
 #[derive(Debug)]
@@ -38,6 +41,11 @@ impl ObjectLedger {
     pub(crate) fn id(&self, part: usize) -> ObjectId {
         let (segment, ledger, uuid) = (self.segment, self.ledger, self.offload.uuid);
         ObjectId { segment, ledger, uuid, part: part as u32 }
+    }
+
+    /// The position of the object that holds the entry.
+    pub(crate) fn part_of(&self, entry: EntryId) -> usize {
+        self.objects().partition_point(|object| object.first_entry <= entry).saturating_sub(1)
     }
 
     fn objects(&self) -> &[Object] {
@@ -84,8 +92,7 @@ impl ColdReader {
         range: EntryRange,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, ReadError> {
-        let after = ledger.objects().partition_point(|object| object.first_entry <= range.first);
-        let part = after.saturating_sub(1);
+        let part = ledger.part_of(range.first);
         let rows = self.index(ledger, part).await?;
         let at = rows.partition_point(|row| row.first_entry <= range.first).saturating_sub(1);
         let wanted = rows[at..].iter().take_while(|row| row.first_entry <= range.last);
@@ -131,6 +138,9 @@ impl ColdReader {
         let bytes = bytes.map_err(|error| read_error(ledger.ledger, &error))?;
         self.metrics.object_read_bytes.inc_by(bytes.len() as u64);
         for row in rows {
+            if row != first {
+                tokio::task::yield_now().await; // other tasks wait for one block at most
+            }
             let at = (row.position - range.start) as usize;
             let block = bytes.slice(at..at + row.length as usize);
             let block = Arc::new(format::decode_block(&id, row, block).inspect_err(|damage| {
@@ -179,9 +189,14 @@ impl ColdReader {
         let tail = object.bytes.checked_sub(FOOTER_BYTES as u64).ok_or_else(short)?;
         let unread = |error: ColdError| read_error(ledger.ledger, &error);
         let name = id.name();
-        let footer = self.storage.read(&name, tail..object.bytes).await.map_err(unread)?;
+        let start = tail.saturating_sub(object.entries.min(ROWS_WITH_FOOTER) * ROW_BYTES as u64);
+        let mut before = self.storage.read(&name, start..object.bytes).await.map_err(unread)?;
+        let footer = before.split_off((tail - start) as usize);
         let footer = format::decode_footer(&id, object.bytes, &footer)?;
-        let index = self.storage.read(&name, footer.index_position..tail).await.map_err(unread)?;
+        let index = match footer.index_position.checked_sub(start) {
+            Some(at) => before.slice(at as usize..),
+            None => self.storage.read(&name, footer.index_position..tail).await.map_err(unread)?,
+        };
         let rows = format::decode_index(&id, &footer, &index)?;
         let entries: u64 = rows.iter().map(|row| u64::from(row.entries)).sum();
         if (footer.first_entry, entries) != (object.first_entry, object.entries) {

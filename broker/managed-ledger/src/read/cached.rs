@@ -7,7 +7,7 @@ use geminga_runtime::boxed;
 
 use super::{View, fetch::Plan};
 use crate::{
-    cache::{Begun, Collected, Fetching, LogKey, Quota, ReadAhead, scaled},
+    cache::{Begun, Collected, Fetching, LogKey, Quota, ReadNote, Source, scaled},
     error::ReadError,
     list::Listed,
     types::StoredBatch,
@@ -15,6 +15,8 @@ use crate::{
 
 /// The number of other fetches that one read waits for. They may fail, or end before its offset.
 const WAITS_MAX: u32 = 2;
+/// A read that has this many bytes, and half of its limit, sends no further request for the rest.
+const LARGE_READ_BYTES: usize = 256 << 10;
 
 impl View {
     /// Batches from the one that contains `from` on, all below `end`.
@@ -70,7 +72,7 @@ impl View {
     ) -> Result<(), ReadError> {
         let (cache, metrics) = (&self.resources.catch_up, &self.resources.metrics);
         let log = LogKey { segment: self.number, compacted: compacted.map(|listed| listed.id) };
-        let (from, end) = (read.quota.next, read.quota.end);
+        let Quota { next: from, end, bytes_left: bytes_max, .. } = read.quota;
         let (mut waits, mut has_fetched) = (0, false);
         loop {
             let before = read.batches.len();
@@ -80,14 +82,15 @@ impl View {
                 break;
             }
             let Quota { next, until, bytes_left: bytes, .. } = read.quota;
-            if compacted.is_none() && has_fetched && self.tail.get(next).is_some() {
+            let is_at_tail = compacted.is_none() && has_fetched && self.tail.get(next).is_some();
+            if is_at_tail || bytes_max - bytes >= bytes.max(LARGE_READ_BYTES) {
                 break;
             }
-            let until = until.min(self.uncached_until(compacted, next, end));
+            let until = until.min(self.uncached_until(compacted.is_some(), next, end));
             let spanned = if compacted.is_some() { 1 } else { self.offsets_in(bytes, next, end) };
             let expected = next..until.min(Offset(next.0.saturating_add(spanned)));
-            let fetching = match cache.begin(log, expected, waits < WAITS_MAX) {
-                Begun::Fetch(fetching) => fetching,
+            let (fetching, limit) = match cache.begin(log, expected, waits < WAITS_MAX) {
+                Begun::Fetch(fetching, limit) => (fetching, limit),
                 Begun::Wait(_) if has_fetched => break,
                 Begun::Wait(mut ended) => {
                     let _closed = ended.changed().await;
@@ -95,7 +98,7 @@ impl View {
                     continue;
                 }
             };
-            let plan = Plan { from: next, until, bytes, end };
+            let plan = Plan { from: next, until: until.min(limit), bytes, end };
             match self.fetch_into_cache(compacted, plan, fetching).await {
                 Ok(batches) if !batches.is_empty() => _ = read.extend(&batches),
                 Err(error) if read.batches.is_empty() => return Err(error),
@@ -105,8 +108,13 @@ impl View {
             has_fetched = true;
         }
         metrics.cache_misses.inc_by(read.batches.len() as u64);
-        let uncached_until = self.uncached_until(compacted, from, end);
-        if let Some(ahead) = cache.note_read(log, from, read, uncached_until) {
+        let note = ReadNote {
+            from,
+            end: self.uncached_until(compacted.is_some(), from, end),
+            source: self.source(compacted, read.quota.next),
+            has_waited: has_fetched || waits > 0,
+        };
+        if let Some(ahead) = cache.note_read(log, read, note) {
             self.read_ahead(compacted.cloned(), ahead, end);
         }
         if compacted.is_none() {
@@ -115,16 +123,14 @@ impl View {
         Ok(())
     }
 
-    /// A failure is dropped: the reader meets it when it gets there.
-    fn read_ahead(self: &Arc<Self>, compacted: Option<Listed>, ahead: ReadAhead, end: Offset) {
-        let ReadAhead { fetching, offsets, bytes } = ahead;
-        let plan = Plan { from: offsets.start, until: offsets.end, bytes, end };
-        let (view, tasks) = (Arc::clone(self), &self.resources.tasks);
-        let stopping = tasks.token();
-        tasks.spawn("read-ahead", async move {
-            let fetch = view.fetch_into_cache(compacted.as_ref(), plan, fetching);
-            stopping.run_until_cancelled(fetch).await;
-        });
+    /// The storage that holds the offset.
+    fn source(&self, compacted: Option<&Listed>, offset: Offset) -> Source {
+        let Some(cold) = self.resources.cold_storage() else { return Source::Bookies };
+        let list = self.list();
+        match compacted.or_else(|| list.holding(offset)).map_or(0, Listed::object_only) {
+            0 => Source::Bookies,
+            _ => Source::Objects { block_bytes: cold.config().block_bytes as u64 },
+        }
     }
 
     #[boxed]
@@ -134,21 +140,33 @@ impl View {
         plan: Plan,
         fetching: Fetching,
     ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
-        let plan = Plan { until: plan.until.min(fetching.limit), ..plan };
-        let batches = self.fetch_batches(compacted, plan).await?;
-        let largest = batches.iter().map(|batch| batch.payload.len() as u64).max();
-        self.fetched_batch_bytes.store(largest.unwrap_or(0), Ordering::Relaxed);
-        let batches: Vec<_> = batches.into_iter().map(Arc::new).collect();
+        let _permit = match self.source(compacted, plan.from) {
+            Source::Bookies => None,
+            Source::Objects { .. } => Some(self.resources.catch_up.object_miss().await),
+        };
+        let batches = self.share(self.fetch_batches(compacted, plan).await?);
         fetching.done(batches.clone());
-        let metrics = &self.resources.metrics;
-        metrics.catch_up_misses.inc_by(batches.len() as u64);
-        metrics.catch_up_bytes.set(self.resources.catch_up.bytes() as i64);
+        self.report_catch_up();
         Ok(batches)
     }
 
+    /// Counts fetched batches, and prepares them for the cache.
+    pub(super) fn share(&self, batches: Vec<StoredBatch>) -> Vec<Arc<StoredBatch>> {
+        let largest = batches.iter().map(|batch| batch.payload.len() as u64).max();
+        self.fetched_batch_bytes.store(largest.unwrap_or(0), Ordering::Relaxed);
+        self.resources.metrics.catch_up_misses.inc_by(batches.len() as u64);
+        batches.into_iter().map(Arc::new).collect()
+    }
+
+    pub(super) fn report_catch_up(&self) {
+        let (cache, metrics) = (&self.resources.catch_up, &self.resources.metrics);
+        metrics.catch_up_bytes.set(cache.bytes() as i64);
+        metrics.reads_ahead.set(cache.requests() as i64);
+    }
+
     /// The offset at which a reader at `from` reaches the tail cache, or else the end.
-    fn uncached_until(&self, compacted: Option<&Listed>, from: Offset, end: Offset) -> Offset {
-        let tail = self.tail.start_above(from).filter(|_| compacted.is_none());
+    pub(super) fn uncached_until(&self, is_compacted: bool, from: Offset, end: Offset) -> Offset {
+        let tail = self.tail.start_above(from).filter(|_| !is_compacted);
         tail.map_or(end, |tail| tail.min(end))
     }
 
@@ -187,9 +205,9 @@ impl View {
         let resources = &self.resources;
         self.tail.expire();
         self.expire_scans();
-        resources.catch_up.expire();
+        resources.catch_up.expire(self.number);
         resources.metrics.cache_bytes.set(resources.tails.bytes() as i64);
-        resources.metrics.catch_up_bytes.set(resources.catch_up.bytes() as i64);
+        self.report_catch_up();
     }
 }
 

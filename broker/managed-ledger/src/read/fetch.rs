@@ -36,8 +36,8 @@ pub(super) struct Plan {
     pub(super) end: Offset,
 }
 
-/// The state of a fetch from one ledger.
-struct Fetched {
+/// The state of a fetch.
+pub(super) struct Fetched {
     batches: Vec<StoredBatch>,
     bytes: u64,
     next: Offset,
@@ -175,7 +175,11 @@ impl View {
     }
 
     /// False: the entry does not continue the log.
-    fn add_entry(&self, fetched: &mut Fetched, entry: &Entry) -> Result<bool, ReadError> {
+    pub(super) fn add_entry(
+        &self,
+        fetched: &mut Fetched,
+        entry: &Entry,
+    ) -> Result<bool, ReadError> {
         let (header, payload) = match entry_header::decode(&entry.payload) {
             Ok(decoded) => decoded,
             Err(HeaderError::Newer(newer)) => return Err(newer.into()),
@@ -205,9 +209,15 @@ impl View {
 }
 
 impl Fetched {
-    fn new(next: Offset, is_compacted: bool) -> Self {
+    pub(super) fn new(next: Offset, is_compacted: bool) -> Self {
         let (batches, lost, unreadable) = (Vec::new(), None, None);
         Self { batches, bytes: 0, next, skipped: 0, lost, unreadable, is_compacted }
+    }
+
+    /// Takes the batches so far.
+    pub(super) fn take(&mut self) -> Vec<StoredBatch> {
+        self.bytes = 0;
+        std::mem::take(&mut self.batches)
     }
 
     fn bytes_left(&self, plan: &Plan) -> u64 {

@@ -15,6 +15,7 @@ use super::{View, damaged};
 use crate::{
     cold::{
         ColdReader, ObjectLedger,
+        format::Row,
         marker::{self, Purpose},
     },
     error::{ReadError, TierError},
@@ -239,6 +240,16 @@ impl View {
         };
         let answer = cold.locate(objects, offset).await;
         Some(self.judge_damage(objects, answer).await)
+    }
+
+    /// The blocks of the object that holds the entry; none if the ledger is read from bookies.
+    pub(super) async fn blocks_around(
+        &self,
+        place: &Place,
+        entry: EntryId,
+    ) -> Result<Option<Arc<Vec<Row>>>, ReadError> {
+        let (None, Some(objects)) = (&place.metadata, &place.objects) else { return Ok(None) };
+        self.cold(objects)?.index(objects, objects.part_of(entry)).await.map(Some)
     }
 
     /// Checks that this broker's cold storage is the cluster's (X6).

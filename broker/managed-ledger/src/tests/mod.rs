@@ -24,6 +24,7 @@ mod offload_faults;
 mod outage;
 mod pending_acks;
 mod pulsar;
+mod read_ahead;
 mod read_counts;
 mod redelivery;
 mod retention;

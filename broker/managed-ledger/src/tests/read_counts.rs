@@ -123,7 +123,11 @@ async fn bookies_read_each_byte_once_for_every_batch_size_window_and_number_of_r
 #[tokio::test(start_paused = true)]
 async fn each_byte_of_an_object_is_read_once_without_a_block_cache() {
     let mut world = World::new().await;
-    let config = ColdStorageConfig { block_bytes: 8_000, ..ColdStorageConfig::default() };
+    let config = ColdStorageConfig {
+        block_bytes: 8_000,
+        object_bytes: 400_000,
+        ..ColdStorageConfig::default()
+    };
     world.cold = Some(ColdStorage::over_parts(Arc::new(InMemory::new()), "", "test", config));
     let node = world.node_with(small_caches);
     let log = node.load().await;

@@ -15,7 +15,7 @@ fn complete(fetching: Fetching, offsets: Range<u64>) {
 }
 
 fn fill(cache: &Arc<CatchUpCache>, offsets: Range<u64>) {
-    let Begun::Fetch(fetching) = begin(cache, offsets.clone()) else { panic!("nobody fetches") };
+    let Begun::Fetch(fetching, _) = begin(cache, offsets.clone()) else { panic!("nobody fetches") };
     complete(fetching, offsets);
 }
 
@@ -23,7 +23,9 @@ fn fill(cache: &Arc<CatchUpCache>, offsets: Range<u64>) {
 fn read(cache: &Arc<CatchUpCache>, from: u64, messages: usize) -> (Vec<u64>, Option<ReadAhead>) {
     let mut read = Collected::new(Quota::new(Offset(from), END, usize::MAX, messages));
     cache.read(LOG, &mut read);
-    let ahead = cache.note_read(LOG, Offset(from), &read, END);
+    let note =
+        ReadNote { from: Offset(from), end: END, source: Source::Bookies, has_waited: false };
+    let ahead = cache.note_read(LOG, &read, note);
     (read.batches.iter().map(|batch| batch.base_offset.0).collect(), ahead)
 }
 
@@ -41,7 +43,7 @@ async fn a_fast_reader_does_not_evict_the_batch_that_a_slow_one_is_in() {
     assert_eq!(read(&cache, 275, 100).0, [270, 280, 290]);
     for left in [1_000, 0] {
         tokio::time::sleep(KEPT).await;
-        cache.expire();
+        cache.expire(LOG.segment);
         assert_eq!(cache.bytes(), left);
     }
 }
@@ -49,10 +51,12 @@ async fn a_fast_reader_does_not_evict_the_batch_that_a_slow_one_is_in() {
 #[tokio::test(start_paused = true)]
 async fn readers_wait_for_the_fetch_that_brings_their_offset_and_no_batch_is_kept_twice() {
     let cache = Arc::new(CatchUpCache::new(100_000));
-    let Begun::Fetch(later) = begin(&cache, 30..60) else { panic!("the first one fetches") };
+    let Begun::Fetch(later, _) = begin(&cache, 30..60) else { panic!("the first one fetches") };
     let Begun::Wait(ended) = begin(&cache, 59..60) else { panic!("it is within that fetch") };
-    let Begun::Fetch(earlier) = begin(&cache, 0..100) else { panic!("it is before that fetch") };
-    assert_eq!(earlier.limit, Offset(30));
+    let Begun::Fetch(earlier, limit) = begin(&cache, 0..100) else {
+        panic!("it is before that fetch")
+    };
+    assert_eq!(limit, Offset(30));
     assert!(ended.has_changed().is_ok());
     complete(later, 30..60);
     assert!(ended.has_changed().is_err());
@@ -63,13 +67,39 @@ async fn readers_wait_for_the_fetch_that_brings_their_offset_and_no_batch_is_kep
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_ahead_begins_after_sixteen_times_its_size_and_is_not_repeated_if_it_fails() {
+async fn a_read_ahead_begins_after_sixteen_times_its_window_and_is_not_repeated_if_it_fails() {
     let cache = Arc::new(CatchUpCache::new(100_000));
-    for base in (0..160).step_by(10) {
+    for base in (0..=320).step_by(10) {
         fill(&cache, base..base + 10);
-        let ahead = read(&cache, base, 10).1.map(|ahead| ahead.offsets);
-        assert_eq!(ahead, (base == 150).then_some(Offset(160)..Offset(170)));
+        let ahead = read(&cache, base, 10).1.map(|ahead| ahead.position());
+        assert_eq!(ahead, (base == 320).then_some(Offset(330)));
     }
-    assert!(read(&cache, 150, 10).1.is_none());
-    assert_eq!(cache.contents.lock().fetching_bytes, 0);
+    assert!(read(&cache, 320, 10).1.is_none());
+    fill(&cache, 330..360);
+    assert!(read(&cache, 350, 10).1.is_some(), "a reader that skips a little keeps its window");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_is_cached_on_both_sides_of_a_run_that_came_meanwhile() {
+    let cache = Arc::new(CatchUpCache::new(100_000));
+    let Begun::Fetch(around, _) = begin(&cache, 0..10) else { panic!("nobody fetches") };
+    fill(&cache, 20..30);
+    complete(around, 0..50);
+    assert_eq!((read(&cache, 0, 100).0, cache.bytes()), (vec![0, 10, 20, 30, 40], 5_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn segments_share_the_bound_but_no_lock() {
+    let cache = Arc::new(CatchUpCache::new(3_000));
+    let other = LogKey { segment: 2, compacted: None };
+    let Begun::Fetch(fetching, _) = cache.begin(other, Offset(0)..END, true) else {
+        panic!("nobody fetches")
+    };
+    complete(fetching, 0..20);
+    let locked = cache.shard(other.segment).contents.lock();
+    fill(&cache, 0..10);
+    assert_eq!(read(&cache, 0, 3).0, [0]);
+    drop(locked);
+    fill(&cache, 10..20);
+    assert_eq!((read(&cache, 0, 100).0, cache.bytes()), (vec![0, 10], 2_000));
 }
