@@ -23,6 +23,7 @@ mod config;
 pub mod dedup;
 mod delayed_spans;
 mod due_blocks;
+mod group_commit;
 mod length;
 mod metrics;
 mod moment;

@@ -21,6 +21,7 @@ use crate::{
     cache::{CatchUpCache, TailCache},
     cold::{ColdReader, ColdStorage, Lru},
     config::ManagedLedgerConfig,
+    group_commit::GroupCommit,
     list::Listed,
     metrics::ManagedLedgerMetrics,
     moment::{Moment, Timekeeper},
@@ -61,6 +62,8 @@ pub struct ManagedLedgersParts {
 pub(crate) struct Resources {
     pub(crate) client: LedgerClient,
     pub(crate) store: SharedStore,
+    /// The same store, for the requests of loads.
+    pub(crate) grouped: GroupCommit,
     pub(crate) random: Random,
     pub(crate) tasks: Tasks,
     pub(crate) config: ManagedLedgerConfig,
@@ -111,6 +114,7 @@ impl Resources {
                 LEDGER_IDS_BLOCK,
                 base,
             ),
+            grouped: GroupCommit::new(store.clone()),
             feature_level: Arc::default(),
             owners_of_names: Owners::default(),
             tails: Arc::new(TailCache::new(config.cache_bytes, config.segment_cache_bytes)),

@@ -12,7 +12,7 @@ use geminga_ledger::{
     CloseVerdict, LedgerMetadata, LedgerState, ReadError as LedgerReadError, Recovered,
     RecoveryError, RecoveryStart, Versioned, bookie_rpc::EntryRange, judge_recovery,
 };
-use geminga_metadata::{Committed, Compare, KeyValue, Op, Revision, Txn, commit, keys};
+use geminga_metadata::{Committed, Compare, KeyValue, Op, Revision, Txn, keys};
 use geminga_proto::{
     ids::{EntryId, Epoch, LedgerId, Offset, SegmentId, generation_base_64},
     storage::v1::{EntryHeader, SegmentSummary},
@@ -85,9 +85,9 @@ impl Takeover<'_> {
     /// One try. None means that another node changed the keys that were read; try again.
     async fn attempt(&self) -> Result<Option<Taken>, LoadError> {
         let Self { segment, claim, .. } = *self;
-        let store = &self.resources.store;
+        let store = &self.resources.grouped;
         let list_key = keys::segment_list(segment);
-        let (_, found) = store.get(&list_key).await?;
+        let found = store.get(&list_key).await?;
         let Some(found) = found else { return Err(LoadError::NotFound) };
         let mut list = List::decode(&found.value)?;
         let read_epoch = list.epoch;
@@ -116,14 +116,14 @@ impl Takeover<'_> {
         }
         txn = txn.then(Op::put(list_key.clone(), encode(&list)?));
 
-        let revision = match commit(store, &txn, &self.resources.tasks.token()).await {
+        let revision = match store.commit(&txn, &self.resources.tasks.token()).await {
             Committed::Done(revision) => revision,
             Committed::Conflict { found, .. } => {
                 if claim.is_some_and(|claim| !holds(found.first(), claim)) {
                     return Err(LoadError::ClaimLost);
                 }
                 // The conflict may be an earlier attempt at this same transaction (MD3), which its nonce shows.
-                let (_, now) = store.get(&list_key).await?;
+                let now = store.get(&list_key).await?;
                 match now {
                     Some(now) if carries(&now, &nonce) => now.mod_revision,
                     _ => return Ok(None),
@@ -156,7 +156,7 @@ impl Takeover<'_> {
         if ledger_keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (_, found) = self.resources.store.get_many(&ledger_keys).await?;
+        let found = self.resources.grouped.get_many(&ledger_keys).await?;
         let started = open.into_iter().zip(found).map(|((log, listed), found)| {
             let missing = || format!("listed ledger {} does not exist", listed.id);
             let found = found.ok_or_else(|| LoadError::Damaged(missing()))?;
@@ -289,7 +289,7 @@ impl Takeover<'_> {
                     txn = txn.and(recovered.txn.clone());
                 }
             }
-            match commit(&self.resources.store, &txn, &self.resources.tasks.token()).await {
+            match self.resources.grouped.commit(&txn, &self.resources.tasks.token()).await {
                 Committed::Done(revision) => return Ok(Taken { list, revision, summary: None }),
                 Committed::Conflict { found, .. } => {
                     let now = found.first().cloned().flatten();

@@ -90,7 +90,7 @@ impl View {
             }
         }
         for some in missing.chunks(TXN_OPS_MAX) {
-            let Ok((_, found)) = self.resources.store.get_many(some).await else { return };
+            let Ok(found) = self.resources.grouped.get_many(some).await else { return };
             for found in found.iter().flatten().flat_map(LedgerMetadata::from_key_value) {
                 self.remember(found.value);
             }
@@ -136,7 +136,7 @@ impl View {
     async fn fetch(&self, id: LedgerId) -> Result<Arc<LedgerMetadata>, ReadError> {
         let unavailable =
             |error: geminga_metadata::StoreError| ReadError::Unavailable(error.to_string());
-        let (_, found) = self.resources.store.get(&keys::ledger(id)).await.map_err(unavailable)?;
+        let found = self.resources.grouped.get(&keys::ledger(id)).await.map_err(unavailable)?;
         let Some(found) = found else { return Err(self.judge_absence(id).await) };
         let metadata =
             LedgerMetadata::from_key_value(&found).map_err(|error| damaged(id, error))?;

@@ -14,6 +14,7 @@ mod dedup;
 mod delayed;
 mod entries;
 mod failures;
+mod group_commit;
 mod harness;
 mod kafka;
 mod life;
