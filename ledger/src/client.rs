@@ -30,7 +30,7 @@ use crate::{
     reader::{LedgerReader, SharedSilent},
     recovery::{ClosedLedger, Recovered, RecoveryError, RecoveryStart},
     verdict::listing_op,
-    writer::{ClientMemory, LedgerWriter},
+    writer::{ClientMemory, Drains, LedgerWriter},
 };
 
 /// The dependencies and settings of a client.
@@ -53,6 +53,7 @@ pub struct LedgerClientParts {
 pub struct LedgerClient {
     pub(crate) parts: Arc<LedgerClientParts>,
     pub(crate) memory: Arc<ClientMemory>,
+    pub(crate) drains: Arc<Drains>,
     pub(crate) silent: SharedSilent,
     pub(crate) read_times: Arc<ReadTimes>,
     pub(crate) fenced: Arc<AtomicU64>,
@@ -97,6 +98,7 @@ impl LedgerClient {
         let gauge = parts.metrics.held_bytes.clone();
         Self {
             memory: Arc::new(ClientMemory::new(parts.config.client_bytes_max, gauge)),
+            drains: Arc::default(),
             parts: Arc::new(parts),
             silent: Arc::default(),
             read_times: Arc::default(),

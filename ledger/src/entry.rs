@@ -154,7 +154,7 @@ impl Entry {
     ///
     /// # Errors
     /// [`EntryDamage::Length`].
-    pub fn parse(bytes: Bytes) -> Result<Self, EntryDamage> {
+    pub fn parse(mut bytes: Bytes) -> Result<Self, EntryDamage> {
         let short = EntryDamage::Length { got: bytes.len(), expected: ENTRY_HEADER_BYTES };
         if bytes.len() < ENTRY_HEADER_BYTES {
             return Err(short);
@@ -170,7 +170,8 @@ impl Entry {
         if bytes.len() != expected {
             return Err(EntryDamage::Length { got: bytes.len(), expected });
         }
-        let payload = Payload::from(bytes.slice(ENTRY_HEADER_BYTES..));
+        bytes.advance(ENTRY_HEADER_BYTES);
+        let payload = Payload::from(bytes);
         Ok(Self { ledger, id, lac, acc_length, payload, digest })
     }
 

@@ -7,17 +7,14 @@
 use std::{
     collections::VecDeque,
     fmt,
-    pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
 };
 
-use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, stream::FuturesUnordered};
+use geminga_runtime::waits::Alarm;
 use parking_lot::Mutex;
-use tokio::{
-    sync::oneshot,
-    time::{Instant, Sleep, sleep_until},
-};
+use tokio::{sync::oneshot, time::Instant};
 
 use super::{AddAnswer, AddRequest, Answer, BookieRpc, Unknown};
 
@@ -32,8 +29,9 @@ struct InFlight<T> {
     /// The tag and deadline of add number `first` and of all later ones. None once an add is answered.
     waiting: VecDeque<Option<(T, Instant)>>,
     first: u64,
-    /// Ends no later than the earliest deadline. It is left running when that add is answered.
-    timer: Pin<Box<Sleep>>,
+    /// No later than the earliest deadline. It stays when that add is answered.
+    due_at: Instant,
+    alarm: Alarm,
     /// The futures that [`BookieRpc::submit`] returned.
     driven: FuturesUnordered<Answer<()>>,
 }
@@ -42,41 +40,64 @@ struct InFlight<T> {
 struct Mailbox {
     answers: VecDeque<(u64, AddAnswer)>,
     waker: Option<Waker>,
+    /// Fewer answers than this do not wake, if they are all OK.
+    awaited: usize,
 }
 
 impl<T> Adds<T> {
     /// Sends an add through [`BookieRpc::submit`], so the caller must have sealed or verified the entry. Call [`Self::poll_next`]
     /// afterwards.
     pub fn send(&mut self, bookie: &dyn BookieRpc, request: AddRequest, tag: T) {
-        let deadline = request.deadline;
+        let reply = self.expect(request.deadline, tag);
+        if let Some(future) = bookie.submit(request, reply) {
+            self.drive(future);
+        }
+    }
+
+    /// Polls a future that [`BookieRpc::submit`] returned.
+    pub(super) fn drive(&mut self, future: Answer<()>) {
+        if let Some(adds) = &mut self.0 {
+            adds.driven.push(future);
+        }
+    }
+
+    /// Registers an add that the caller submits.
+    pub(super) fn expect(&mut self, deadline: Instant, tag: T) -> AddReply {
         let adds = self.0.get_or_insert_with(|| {
             Box::new(InFlight {
                 mailbox: Arc::default(),
                 waiting: VecDeque::new(),
                 first: 0,
-                timer: Box::pin(sleep_until(deadline)),
+                due_at: deadline,
+                alarm: Alarm::default(),
                 driven: FuturesUnordered::new(),
             })
         });
-        if deadline < adds.timer.deadline() {
-            adds.timer.as_mut().reset(deadline);
-        }
+        adds.due_at = adds.due_at.min(deadline);
         let number = adds.first + adds.waiting.len() as u64;
         adds.waiting.push_back(Some((tag, deadline)));
-        let reply = AddReply(Some(Route::Mailbox(Arc::clone(&adds.mailbox), number)));
-        adds.driven.extend(bookie.submit(request, reply));
+        AddReply(Some(Route::Mailbox(Arc::clone(&adds.mailbox), number)))
     }
 
     /// The next answer. Pending while there is none, also if nothing is in flight.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<(T, AddAnswer)> {
+        self.poll_after(1, context)
+    }
+
+    /// As [`Self::poll_next`], but the task is woken only by this many answers, or by one that is not OK.
+    pub(crate) fn poll_after(
+        &mut self,
+        answers: usize,
+        context: &mut Context<'_>,
+    ) -> Poll<(T, AddAnswer)> {
         let Some(adds) = &mut self.0 else { return Poll::Pending };
         while !adds.driven.is_empty() && adds.driven.poll_next_unpin(context).is_ready() {}
         while !adds.waiting.is_empty() {
-            if let Some((number, answer)) = adds.next_answer(context) {
+            if let Some((number, answer)) = adds.next_answer(answers, context) {
                 let Some(tag) = adds.remove(number) else { continue }; // it has timed out
                 return Poll::Ready((tag, answer));
             }
-            std::task::ready!(adds.timer.poll_unpin(context));
+            std::task::ready!(adds.alarm.poll_until(context, Some(adds.due_at)));
             adds.expire();
         }
         Poll::Pending
@@ -90,9 +111,10 @@ impl<T> Adds<T> {
 }
 
 impl<T> InFlight<T> {
-    /// Takes an answer, or else asks to be woken by the next one.
-    fn next_answer(&self, context: &Context<'_>) -> Option<(u64, AddAnswer)> {
+    /// Takes an answer, or else asks to be woken.
+    fn next_answer(&self, awaited: usize, context: &Context<'_>) -> Option<(u64, AddAnswer)> {
         let mut mailbox = self.mailbox.lock();
+        mailbox.awaited = awaited;
         let answer = mailbox.answers.pop_front();
         if answer.is_none() && !mailbox.waker.as_ref().is_some_and(|w| w.will_wake(context.waker()))
         {
@@ -129,9 +151,7 @@ impl<T> InFlight<T> {
             }
         }
         drop(mailbox);
-        if let Some(next) = next {
-            self.timer.as_mut().reset(next);
-        }
+        self.due_at = next.unwrap_or(now);
     }
 }
 
@@ -163,7 +183,7 @@ impl AddReply {
         self.leave(answer).into_iter().for_each(Waker::wake);
     }
 
-    /// Answers, but leaves it to the caller to wake the sender. Of several answers to one sender, only the first returns a waker.
+    /// Answers, but leaves it to the caller to wake the sender. Of several answers to one sender, only one returns a waker.
     #[must_use]
     pub fn leave(&mut self, answer: AddAnswer) -> Option<Waker> {
         self.0.take()?.deliver(answer)
@@ -175,7 +195,11 @@ impl Route {
         match self {
             Self::Mailbox(mailbox, number) => {
                 let mut mailbox = mailbox.lock();
+                let is_ok = matches!(answer, AddAnswer::Ok);
                 mailbox.answers.push_back((number, answer));
+                if is_ok && mailbox.answers.len() < mailbox.awaited {
+                    return None;
+                }
                 mailbox.waker.take()
             }
             Self::Channel(sender) => {
@@ -196,5 +220,24 @@ impl Drop for AddReply {
     fn drop(&mut self) {
         let gone = |route: Route| route.deliver(AddAnswer::Unknown(Unknown::Disconnected));
         self.0.take().and_then(gone).into_iter().for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sender_is_woken_by_the_acks_that_it_awaits_or_by_any_refusal() {
+        let deadline = Instant::now() + Duration::from_secs(5);
+        for (first, wakes) in [(AddAnswer::Ok, false), (AddAnswer::Fenced, true)] {
+            let mut adds: Adds<()> = Adds::default();
+            let (mut one, mut other) = (adds.expect(deadline, ()), adds.expect(deadline, ()));
+            assert!(adds.poll_after(2, &mut Context::from_waker(Waker::noop())).is_pending());
+            assert_eq!(one.leave(first).is_some(), wakes);
+            assert_eq!(other.leave(AddAnswer::Ok).is_some(), !wakes);
+        }
     }
 }

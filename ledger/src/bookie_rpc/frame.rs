@@ -24,7 +24,7 @@ pub const PRELUDE_BYTES: usize = 16;
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest header, bytes: a LIST answer of about two million runs.
 pub const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The version of the frames that this code speaks.
+/// The version of the prelude. The protocol version, which the handshake negotiates, decides the kinds that may be sent.
 pub const FRAME_VERSION: u8 = 1;
 
 /// Payload parts below this are copied next to their headers: cheaper than a vector element of their own, bytes.
@@ -48,18 +48,22 @@ pub enum Kind {
     ReadLac = 5,
     List = 6,
     Ledgers = 7,
+    Writes = 8,
     AddReply = 17,
     FenceReply = 19,
     ReadReply = 20,
     ReadLacReply = 21,
     ListReply = 22,
     LedgersReply = 23,
+    Stored = 24,
     Ping = 32,
     Pong = 33,
 }
 
 impl Kind {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 17] = [
+        Self::Writes,
+        Self::Stored,
         Self::Add,
         Self::WriteLac,
         Self::Fence,
@@ -254,6 +258,17 @@ impl Outbox {
         self.tail[crc_at..crc_at + 4].copy_from_slice(&crc.to_le_bytes());
         self.remaining += PRELUDE_BYTES + headers;
         Ok(())
+    }
+
+    /// Allocates for a frame of which this many bytes are copied.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.tail.reserve(PRELUDE_BYTES + bytes);
+    }
+
+    /// The bytes that [`Self::put`] copies of this part.
+    #[must_use]
+    pub fn copied_of(part: &Bytes) -> usize {
+        if part.len() < COPIED_BELOW { part.len() } else { 0 }
     }
 
     /// A part of the payload; not copied unless it is small.

@@ -13,11 +13,11 @@ use std::io;
 use bytes::{Buf, BufMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::frame::FRAME_VERSION;
+use super::wire_batches::BATCHES_SINCE;
 
 const MAGIC: &[u8; 8] = b"GMNGBOOK";
 /// Versions of the protocol that this code speaks.
-pub const VERSIONS: (u16, u16) = (FRAME_VERSION as u16, FRAME_VERSION as u16);
+pub const VERSIONS: (u16, u16) = (1, BATCHES_SINCE);
 /// The longest cluster id and the longest reason, bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
@@ -174,7 +174,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_of_the_same_cluster_is_welcome() {
-        assert!(matches!(meet("c1", "c1", true).await, (Ok(1), true)));
+        assert!(matches!(meet("c1", "c1", true).await, (Ok(2), true)));
+    }
+
+    #[tokio::test]
+    async fn either_side_speaks_version_1_with_a_peer_that_knows_no_other() {
+        let (mut near, mut far) = duplex(64);
+        near.write_all(b"GMNGBOOK\x01\x00\x01\x00\x02\x00c1").await.expect("capacity");
+        assert!(matches!(answer(&mut far, "c1", true).await, Ok(1)));
+        assert!(matches!(ask(&mut near, "c1").await, Ok(1)), "it reads that answer");
     }
 
     #[tokio::test]
@@ -199,7 +207,7 @@ mod tests {
         let mut reported = Vec::new();
         near.read_to_end(&mut reported).await.expect("readable");
         assert_eq!(reported[8], OTHER_VERSION);
-        assert!(String::from_utf8_lossy(&reported).contains("speaks 1 to 1, asked for 7 to 9"));
+        assert!(String::from_utf8_lossy(&reported).contains("speaks 1 to 2, asked for 7 to 9"));
     }
 
     #[tokio::test]

@@ -1,10 +1,12 @@
 //! The bookie RPC interface: the requests that a ledger client can send to a bookie, and the three classes of answer ("Messages and
 //! answers").
 //!
-//! Every implementation (in-process loopback, remote over one ordered stream, scripted, faulty) passes the same conformance suite,
+//! Every implementation (in-process loopback, remote over TCP, scripted, faulty) passes the same conformance suite,
 //! and follows these rules:
-//! - Calls to one handle are *sent* in the order in which the methods are called: a method enqueues before it returns, and
-//!   its future only waits for the answer. Dropping the future abandons the answer, not the request.
+//! - A method enqueues before it returns, and its future only waits for the answer. Dropping the future abandons the answer, not
+//!   the request.
+//! - A ledger's plain adds, FENCE and READ_LAC are *sent* in the order of the calls to one handle, and behind earlier WRITE_LACs
+//!   unless they are adds. Other requests are ordered only behind those that were answered.
 //! - Every future ends by the request's deadline, with `Unknown` at the latest. Nothing waits for ever.
 //! - Only `Absent` and `Fenced` are definite answers; `Unknown` is never turned into either.
 
@@ -22,6 +24,7 @@ pub mod serve;
 mod transfer;
 mod verified;
 mod wire;
+mod wire_batches;
 mod wire_values;
 
 use std::{fmt, sync::Arc};
@@ -302,7 +305,7 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer>;
     /// READ_LAC: the highest LAC received so far.
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer>;
-    /// The number of answers so far, to any request; 0 if they are not counted.
+    /// A number that grows when answers to any request arrive; 0 if they are not counted.
     fn answers(&self) -> u64 {
         0
     }

@@ -2,15 +2,18 @@
 
 use std::{
     future::{Future as _, poll_fn},
-    io,
-    pin::pin,
-    task::Poll,
+    io::{self, IoSlice},
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::frame::{FrameError, Inbox, Kind, Outbox};
+
+/// The most slices of one write. An entry takes two.
+const SLICES_MAX: usize = 256;
 
 /// The bytes that one transfer moved.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,7 +35,7 @@ pub(super) async fn transfer(
     let reads = inbox.is_some();
     let mut write = pin!(async {
         if writes {
-            return writer.write_buf(outbox).await;
+            return poll_fn(|context| poll_write(writer, outbox, context)).await;
         }
         writer.flush().await?; // TLS keeps what the socket did not take
         std::future::pending().await
@@ -67,6 +70,22 @@ pub(super) async fn transfer(
         Poll::Ready(Ok(moved))
     })
     .await
+}
+
+fn poll_write(
+    writer: &mut (impl AsyncWrite + Unpin),
+    outbox: &mut Outbox,
+    context: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
+    let written = if outbox.chunk().len() == outbox.remaining() {
+        ready!(Pin::new(writer).poll_write(context, outbox.chunk()))?
+    } else {
+        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+        let count = outbox.chunks_vectored(&mut slices);
+        ready!(Pin::new(writer).poll_write_vectored(context, &slices[..count]))?
+    };
+    outbox.advance(written);
+    Poll::Ready(Ok(written))
 }
 
 /// Queues a keep-alive frame.

@@ -402,15 +402,15 @@ fn ask(
     }
 }
 
-fn remaining_ms(deadline: Instant, now: Instant) -> u64 {
+pub(super) fn remaining_ms(deadline: Instant, now: Instant) -> u64 {
     deadline.saturating_duration_since(now).min(DEADLINE_MAX).as_millis() as u64
 }
 
-fn deadline(remaining_ms: u64, now: Instant) -> Instant {
+pub(super) fn deadline(remaining_ms: u64, now: Instant) -> Instant {
     now + Duration::from_millis(remaining_ms).min(DEADLINE_MAX)
 }
 
-fn message<M: Message + Default>(header: Bytes) -> Result<M, FrameError> {
+pub(super) fn message<M: Message + Default>(header: Bytes) -> Result<M, FrameError> {
     M::decode(header).map_err(|_| FrameError::Malformed("header"))
 }
 
@@ -424,7 +424,7 @@ fn range(first: Option<u64>, last: Option<u64>) -> Result<Option<EntryRange>, Fr
     }
 }
 
-fn put_entry(entry: &Entry, out: &mut Outbox) {
+pub(super) fn put_entry(entry: &Entry, out: &mut Outbox) {
     out.put_slice(&entry.header());
     out.put(&entry.payload.head);
     out.put(&entry.payload.body);

@@ -6,6 +6,9 @@ use crate::{
     bookie_rpc::{
         EntryAnswer, EntrySet,
         frame::{FRAME_BYTES_MAX, HEADER_BYTES_MAX, Inbox},
+        wire_batches::{
+            StoredIds, WRITES_MAX, decode_stored, decode_writes, encode_writes, is_write,
+        },
     },
     entry::Payload,
 };
@@ -161,6 +164,39 @@ fn any_reply() -> impl Strategy<Value = Reply> {
 
 proptest! {
     #[test]
+    fn writes_come_out_of_one_frame_with_the_adds_first(
+        requests in prop::collection::vec((any::<u64>(), any_request(Instant::now())), 0..40), piece in 1usize..900,
+    ) {
+        let mut writes: Vec<(u64, Request)> = requests.into_iter().filter(|(_, request)| is_write(request)).collect();
+        if let Some((_, Request::Add(add))) = writes.first_mut() {
+            add.entry.payload.trace = TraceContext::parse("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01").ok();
+        }
+        let (now, mut out, mut back) = (Instant::now(), Outbox::default(), Vec::new());
+        encode_writes(&writes, now, &mut out).expect("within the limits");
+        let mut frames = through(&mut out, piece).expect("whole frames");
+        decode_writes(frames.remove(0), now, &mut back).expect("decodes");
+        writes.sort_by_key(|(_, request)| !matches!(request, Request::Add(_)));
+        prop_assert_eq!(writes.len(), back.len());
+        for (sent, got) in writes.iter().zip(&back) {
+            prop_assert!(same(&sent.1, &got.1));
+            if let (Request::Add(a), Request::Add(b)) = (&sent.1, &got.1) {
+                let rest = |add: &AddRequest| (remaining_ms(add.deadline, now), add.entry.payload.trace.map(|t| t.to_string()));
+                prop_assert_eq!((sent.0, rest(a)), (got.0, rest(b)));
+            }
+        }
+    }
+
+    #[test]
+    fn stored_ids_come_back_in_their_order(ids: Vec<u64>) {
+        let (mut stored, mut out, mut back) = (StoredIds::default(), Outbox::default(), Vec::<u64>::new());
+        ids.iter().for_each(|id| stored.push(*id));
+        stored.encode(&mut out).expect("within the limits");
+        let frame = through(&mut out, 7).expect("a whole frame").remove(0);
+        decode_stored(frame, |id| { back.push(id); Ok(()) }).expect("decodes");
+        prop_assert_eq!(back, ids);
+    }
+
+    #[test]
     fn decode_gives_back_the_request_that_encode_took(
         request in any_request(Instant::now()), id: u64, piece in 1usize..900,
     ) {
@@ -214,7 +250,10 @@ proptest! {
         let (header, payload) = (Bytes::from(header), Bytes::from(payload));
         let frame = Frame { kind: KINDS[kind], header, payload };
         let _ = Request::decode(frame.clone(), Instant::now());
-        let _ = Reply::decode(frame);
+        let _ = Reply::decode(frame.clone());
+        let frame = Frame { header: frame.header.encode_to_vec().into(), ..frame }; // as field 1
+        let _ = decode_writes(frame.clone(), Instant::now(), &mut Vec::new());
+        let _ = decode_stored(frame, |_| Ok(()));
     }
 
     #[test]
@@ -366,4 +405,15 @@ fn a_read_answer_beyond_a_frame_ends_early() {
         panic!("a read answer");
     };
     assert_eq!(answer.entries, [EntryAnswer::Held(entry(0)), EntryAnswer::Held(entry(1))]);
+}
+
+#[test]
+fn a_frame_with_too_many_writes_is_malformed() {
+    let lac = Request::WriteLac { to: Incarnation(1), ledger: LedgerId(1), lac: EntryId(1) };
+    for count in [WRITES_MAX, WRITES_MAX + 1] {
+        let (now, mut out) = (Instant::now(), Outbox::default());
+        encode_writes(&vec![(0, lac.clone()); count], now, &mut out).expect("small");
+        let frame = through(&mut out, usize::MAX).expect("a whole frame").remove(0);
+        assert_eq!(decode_writes(frame, now, &mut Vec::new()).is_ok(), count == WRITES_MAX);
+    }
 }

@@ -143,6 +143,8 @@ pub struct WriterCore {
     /// dead bookies that are still registered would replace each other endlessly.
     fruitless: u32,
     next_wish: Instant,
+    /// The cluster's draining bookies.
+    draining: Vec<Incarnation>,
     lac_sent: Option<EntryId>,
     last_activity: Instant,
     /// Memory for all writers is short, and this writer holds at least its share (W5).
@@ -154,7 +156,7 @@ pub struct WriterCore {
     actions: Vec<Action>,
 }
 
-/// A healthy ledger compares its slots with the registrations this much less often than one with a gap.
+/// A ledger on a draining bookie looks for a replacement this much less often than one with a gap.
 const HEALTHY_LOOK_FACTOR: u32 = 5;
 /// While memory is short, an acknowledged add that a slot has not answered is overdue after this fraction (as a divisor) of its
 /// deadline.
@@ -193,6 +195,7 @@ impl WriterCore {
             short_since: None,
             look_after: now,
             fruitless: 0,
+            draining: Vec::new(),
             lac_sent: lac,
             last_activity: now,
             pressed: false,
@@ -343,6 +346,26 @@ impl WriterCore {
         }
     }
 
+    /// Reports the bookies that are draining. If one of them holds a slot, a replacement is sought from `at` on (EC1).
+    pub fn on_draining(&mut self, draining: Vec<Incarnation>, at: Instant) {
+        if !self.has_wish() {
+            self.next_wish = at;
+        }
+        self.draining = draining;
+    }
+
+    /// The number of OK answers that the owner may gather before it reports them: while all is well, fewer than a quorum change
+    /// nothing. The last copy's answer is always timed by itself, which shows a slow bookie (EC1).
+    #[must_use]
+    pub fn acks_awaited(&self) -> usize {
+        let quorum = self.metadata.value.quorum;
+        let Some((_, oldest)) = self.in_flight.oldest() else { return 1 };
+        let is_well = quorum.ack() < quorum.write()
+            && oldest.copies.iter().all(|copy| matches!(copy, Copy::Sending(_)))
+            && self.slots.iter().all(SlotState::is_hopeful);
+        if is_well { quorum.ack() } else { 1 }
+    }
+
     /// Time passed; call at `next_timer`.
     pub fn on_timer(&mut self, now: Instant) {
         for slot in 0..self.slots.len() {
@@ -382,7 +405,7 @@ impl WriterCore {
             at(slot.retry_at);
         }
         if self.phase == Phase::Serving && self.sealing.is_none() {
-            at(Some(self.next_wish));
+            at(self.has_wish().then_some(self.next_wish));
             at(self.overdue_at());
             if self.slots.iter().any(|slot| slot.failing_since.is_some()) {
                 let matures = self

@@ -8,10 +8,18 @@
 //! ```
 //! A writer that already holds memory must leave as much free as it then holds, and at least an eighth of the limit. So however
 //! much memory stuck writers hold, the others get their entries through. The more writers there are, the less each may hold.
+//! No lock is taken unless a writer waits.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+};
 
-use parking_lot::Mutex;
+use geminga_runtime::counts::GlobalMutex;
+use parking_lot::MutexGuard;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::Notify;
 
@@ -23,15 +31,18 @@ const FIRST_ENTRIES: usize = 8;
 pub(crate) struct ClientMemory {
     limit: usize,
     gauge: Gauge,
-    state: Mutex<State>,
+    /// Bytes held or set aside.
+    taken: AtomicUsize,
+    /// Writers that hold something.
+    holders: AtomicUsize,
+    /// The length of the line. A writer sets it before it reads `taken`, and reads it after it lowers `taken`, so no grant is missed.
+    in_line: AtomicUsize,
+    state: GlobalMutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    held: usize,
     set_aside: usize,
-    /// Writers that hold something.
-    holders: usize,
     /// Waiting writers, in arrival order.
     line: BTreeMap<u64, Waiting>,
     next_place: u64,
@@ -50,7 +61,22 @@ struct Waiting {
 
 impl ClientMemory {
     pub(crate) fn new(limit: usize, gauge: Gauge) -> Self {
-        Self { limit, gauge, state: Mutex::default() }
+        let [taken, holders, in_line] = [0; 3].map(AtomicUsize::new);
+        Self { limit, gauge, taken, holders, in_line, state: GlobalMutex::new(State::default()) }
+    }
+
+    /// None while nobody is in the line.
+    fn line(&self) -> Option<MutexGuard<'_, State>> {
+        (self.in_line.load(SeqCst) > 0).then(|| self.state.lock())
+    }
+
+    /// Takes `bytes` in place of those that were `set_aside` for a writer that holds `own`, if they fit.
+    fn claim(&self, own: usize, bytes: usize, set_aside: usize) -> bool {
+        let claim = |taken: usize| {
+            let others = taken - set_aside;
+            (bytes <= set_aside || self.fits(others, own, bytes)).then_some(others + bytes)
+        };
+        self.taken.fetch_update(SeqCst, SeqCst, claim).is_ok()
     }
 
     /// Whether a writer that holds `own` may take `bytes` while `taken` are in use in total. If nothing is in use, any size fits:
@@ -63,9 +89,10 @@ impl ClientMemory {
     /// Grants freed memory to the waiting writers whose entries fit, in arrival order. A writer that needs more than is free does
     /// not block those behind it.
     fn serve(&self, state: &mut State) {
-        let State { held, set_aside, line, .. } = state;
+        let State { set_aside, line, .. } = state;
+        self.in_line.store(line.len(), SeqCst);
         for waiting in line.values_mut().filter(|waiting| !waiting.set_aside) {
-            if self.fits(*held + *set_aside, waiting.own, waiting.bytes) {
+            if self.claim(waiting.own, waiting.bytes, 0) {
                 *set_aside += waiting.bytes;
                 waiting.set_aside = true;
                 waiting.capacity.notify_waiters();
@@ -96,22 +123,25 @@ impl Share {
 
     /// Takes bytes for an entry, if enough memory is free.
     pub(super) fn take(&mut self, bytes: usize) -> bool {
-        let mut state = self.memory.state.lock();
-        let set_aside = self.set_aside(&state);
-        let taken = state.held + state.set_aside - set_aside;
-        if bytes > set_aside && !self.memory.fits(taken, self.held, bytes) {
+        let mut state = self.memory.line();
+        if let Some(state) = &mut state {
+            self.memory.serve(state); // memory that another thread has just freed goes to them first
+        }
+        let set_aside = state.as_ref().map_or(0, |state| self.set_aside(state));
+        if !self.memory.claim(self.held, bytes, set_aside) {
             return false;
         }
-        state.set_aside -= set_aside;
-        if let Some(place) = self.place.take() {
-            state.line.remove(&place);
-            self.capacity.notify_waiters(); // another caller of this writer may still wait: it takes a new place
+        if self.held == 0 && bytes > 0 {
+            self.memory.holders.fetch_add(1, SeqCst);
         }
-        state.held += bytes;
-        state.holders += usize::from(self.held == 0 && bytes > 0);
         self.held += bytes;
         self.memory.gauge.inc_by(bytes as i64);
-        self.note_held(&mut state);
+        if let (Some(state), Some(place)) = (&mut state, self.place.take()) {
+            state.set_aside -= set_aside;
+            state.line.remove(&place);
+            self.capacity.notify_waiters(); // another caller of this writer may still wait: it takes a new place
+            self.memory.serve(state);
+        }
         true
     }
 
@@ -124,7 +154,8 @@ impl Share {
             return true;
         }
         state.set_aside -= set_aside;
-        let fits = self.memory.fits(state.held + state.set_aside, self.held, bytes);
+        self.memory.taken.fetch_sub(set_aside, SeqCst);
+        let fits = self.memory.claim(self.held, bytes, 0);
         state.set_aside += if fits { bytes } else { 0 };
         let place = *self.place.get_or_insert(state.next_place);
         state.next_place = state.next_place.max(place + 1);
@@ -136,19 +167,23 @@ impl Share {
 
     /// Gives back what this writer took.
     pub(super) fn give_back(&mut self, bytes: usize) {
-        let mut state = self.memory.state.lock();
-        state.held -= bytes;
         self.held -= bytes;
-        state.holders -= usize::from(self.held == 0 && bytes > 0);
+        self.memory.taken.fetch_sub(bytes, SeqCst);
+        if self.held == 0 && bytes > 0 {
+            self.memory.holders.fetch_sub(1, SeqCst);
+        }
         self.memory.gauge.dec_by(bytes as i64);
-        self.note_held(&mut state);
+        if let Some(mut state) = self.memory.line() {
+            self.note_held(&mut state);
+        }
     }
 
     /// This writer takes no more.
     pub(super) fn leave(&mut self) {
-        let mut state = self.memory.state.lock();
+        let Some(mut state) = self.memory.line() else { return };
         let set_aside = self.set_aside(&state);
         state.set_aside -= set_aside;
+        self.memory.taken.fetch_sub(set_aside, SeqCst);
         self.place.take().map(|place| state.line.remove(&place));
         self.memory.serve(&mut state);
     }
@@ -157,10 +192,11 @@ impl Share {
     /// share, so that few ledgers lose a copy. Near the limit it applies to every writer, and it always applies to a writer that
     /// waits for memory.
     pub(super) fn is_pressed(&self) -> bool {
-        let (state, limit) = (self.memory.state.lock(), self.memory.limit);
-        let taken = state.held + state.set_aside;
-        let leads = taken >= limit / 2 && self.held * state.holders >= state.held;
-        let waits = self.place.is_some() && self.set_aside(&state) == 0;
+        let (state, limit) = (self.memory.line(), self.memory.limit);
+        let taken = self.memory.taken.load(SeqCst);
+        let held = taken - state.as_ref().map_or(0, |state| state.set_aside);
+        let leads = taken >= limit / 2 && self.held * self.memory.holders.load(SeqCst) >= held;
+        let waits = self.place.is_some() && state.is_some_and(|state| self.set_aside(&state) == 0);
         self.held > 0 && (leads || waits || taken >= limit - limit / FIRST_ENTRIES)
     }
 
@@ -228,9 +264,9 @@ mod tests {
                     }
                 }
                 let state = memory.state.lock();
-                prop_assert!(state.held + state.set_aside <= LIMIT);
-                prop_assert_eq!(state.held, shares.iter().map(Share::held).sum::<usize>());
-                prop_assert_eq!(state.holders, shares.iter().filter(|s| s.held() > 0).count());
+                prop_assert!(memory.taken.load(SeqCst) <= LIMIT);
+                prop_assert_eq!(memory.taken.load(SeqCst) - state.set_aside, shares.iter().map(Share::held).sum::<usize>());
+                prop_assert_eq!(memory.holders.load(SeqCst), shares.iter().filter(|s| s.held() > 0).count());
                 let set_aside = state.line.values().filter(|w| w.set_aside).map(|w| w.bytes);
                 prop_assert_eq!(state.set_aside, set_aside.sum::<usize>());
             }
@@ -248,7 +284,7 @@ mod tests {
             prop_assert_eq!(wanted, [None; 6]);
             drop(shares);
             let state = memory.state.lock();
-            prop_assert_eq!((state.held, state.set_aside, state.holders, state.line.len()), (0, 0, 0, 0));
+            prop_assert_eq!((memory.taken.load(SeqCst), state.set_aside, memory.holders.load(SeqCst), state.line.len()), (0, 0, 0, 0));
             prop_assert_eq!(memory.gauge.get(), 0);
         }
 
@@ -274,13 +310,22 @@ mod tests {
             for (share, bytes) in shares.iter_mut().zip(held) {
                 share.take(bytes);
             }
-            let taken = memory.state.lock().held;
+            let taken = memory.taken.load(SeqCst);
             let pressed = shares.iter().filter(|share| share.is_pressed()).count();
             prop_assert_eq!(pressed > 0, taken >= LIMIT / 2);
             if taken >= LIMIT - LIMIT / FIRST_ENTRIES {
                 prop_assert_eq!(pressed, shares.iter().filter(|share| share.held() > 0).count());
             }
         }
+    }
+
+    #[test]
+    fn no_lock_is_taken_while_no_writer_waits() {
+        let (memory, mut shares) = shares(1);
+        assert!(shares[0].reserve(10) && shares[0].take(10));
+        let _held_throughout = memory.state.lock();
+        assert!(shares[0].take(10) && !shares[0].is_pressed());
+        shares[0].give_back(20);
     }
 
     #[test]

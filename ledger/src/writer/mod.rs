@@ -10,6 +10,7 @@
 mod appender;
 mod change;
 pub mod core;
+mod drains;
 mod memory;
 mod owner;
 mod slot;
@@ -32,11 +33,11 @@ use tokio::{
     time::Instant,
 };
 
-pub(crate) use self::memory::ClientMemory;
 pub use self::{
     appender::Appender,
     types::{AppendError, AppendFuture, Poison, SealError, Sealed},
 };
+pub(crate) use self::{drains::Drains, memory::ClientMemory};
 use self::{memory::Share, owner::Owner, types::Outcome};
 use crate::{
     client::LedgerClient,

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Append, AppendQueue, change,
     core::{Action, ChangeOutcome, WriterCore},
+    drains::{self, Draining},
     types::{AppendError, Poison, SealError, Sealed},
 };
 use crate::{
@@ -35,7 +36,7 @@ use crate::{
 /// While bookies owe answers, the owner checks the client's memory this often, because other writers may have filled it.
 const OWED_TURN: Duration = Duration::from_secs(1);
 /// A read of the registrations that takes longer counts as a store that does not answer.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// An idle writer keeps space for this many entries.
 const PENDING_KEPT: usize = 16;
 
@@ -58,6 +59,7 @@ pub(super) struct Owner {
     /// The bytes of the core's entries that are charged to the writer's memory (W5).
     charged: usize,
     signal: PollOnWake<'static, Event>,
+    draining: Draining,
     is_confirmed: bool,
     /// The last handle is gone.
     is_abandoned: bool,
@@ -88,6 +90,8 @@ enum Event {
     /// A handle has a request.
     Asked,
     Listed,
+    /// The set of draining bookies has changed.
+    Draining,
 }
 
 impl Owner {
@@ -98,10 +102,11 @@ impl Owner {
         urgent: bool,
     ) -> Self {
         let config = Arc::new(client.parts.config.clone());
-        let token = client.parts.tasks.token();
+        let (token, draining) = (client.parts.tasks.token(), drains::subscribe(&client));
         Self {
             core: WriterCore::new(metadata, config, Instant::now()),
-            signal: signal(&shared, &token, true),
+            signal: signal(&shared, &token, draining.clone(), true),
+            draining,
             token,
             client,
             shared,
@@ -165,10 +170,13 @@ impl Owner {
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Event> {
         if let Poll::Ready(event) = self.signal.poll_unpin(context) {
-            if let Event::LeaseStatus(is_confirmed) = event {
-                self.is_confirmed = is_confirmed;
+            match event {
+                Event::LeaseStatus(is_confirmed) => self.is_confirmed = is_confirmed,
+                Event::Draining => self.draining.mark_unchanged(),
+                _ => {}
             }
-            self.signal = signal(&self.shared, &self.token, self.is_confirmed);
+            self.signal =
+                signal(&self.shared, &self.token, self.draining.clone(), self.is_confirmed);
             return Poll::Ready(event);
         }
         if !self.jobs.is_empty()
@@ -182,7 +190,9 @@ impl Owner {
     /// Gives the core the bookies' answers, and returns whether there were any.
     fn take_answers(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         let mut any = false;
-        while let Poll::Ready(((entry, slot, from), answer)) = self.adds.poll_next(context) {
+        while let Poll::Ready(((entry, slot, from), answer)) =
+            self.adds.poll_after(self.core.acks_awaited(), context)
+        {
             self.core.on_answered(entry, slot, from, answer, now);
             any = true;
         }
@@ -247,6 +257,11 @@ impl Owner {
             }
             Event::Asked => self.take_requests(now),
             Event::Listed => {}
+            Event::Draining => {
+                let spread_ms = drains::interval(&self.client.parts.config).as_millis() as u64;
+                let delay = Duration::from_millis(self.client.parts.random.below(spread_ms + 1));
+                self.core.on_draining(self.draining.borrow().to_vec(), now + delay);
+            }
         }
     }
 
@@ -440,6 +455,7 @@ fn bookie<'a>(
 fn signal(
     shared: &Arc<AppendQueue>,
     token: &CancellationToken,
+    mut draining: Draining,
     is_confirmed: bool,
 ) -> PollOnWake<'static, Event> {
     let (shared, token) = (Arc::clone(shared), token.clone());
@@ -451,6 +467,7 @@ fn signal(
             () = lease.until_provisional(), if is_confirmed => Event::LeaseStatus(false),
             () = lease.until_confirmed(), if !is_confirmed => Event::LeaseStatus(true),
             () = shared.wake.notified() => Event::Asked,
+            Ok(()) = draining.changed() => Event::Draining,
         }
     })
 }

@@ -1,6 +1,10 @@
 //! A writer over memory bookies: the public path, and what single failures do to it.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    task::{Context, Wake},
+    time::Duration,
+};
 
 use geminga_metadata::TxnOutcome;
 use geminga_proto::ids::{Epoch, Incarnation};
@@ -613,4 +617,48 @@ async fn an_append_that_was_answered_before_anybody_looked_was_not_refused() {
     close(&world, &writer).await;
     let late = writer.append(payload("late"));
     assert_eq!(late.refused(), Some(AppendError::Ended));
+}
+
+#[derive(Default)]
+struct Wakes(AtomicUsize);
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_writer_with_a_healthy_ensemble_is_never_woken() {
+    let world = World::new(3).await;
+    let (mut appender, wakes) = (world.create().await.appender(), Arc::new(Wakes::default()));
+    let waker = geminga_runtime::waits::waker_of(Arc::clone(&wakes));
+    appender.poll(&mut Context::from_waker(&waker), Instant::now());
+    pass(600.0).await;
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+    drop(appender);
+    world.tasks.idle().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_writer_leaves_a_draining_bookie_once_there_is_another() {
+    use geminga_metadata::{Op, Txn, keys};
+    use geminga_proto::storage::v1::Available;
+    use prost::Message as _;
+
+    let mut world = World::new(3).await;
+    let writer = world.create().await;
+    append(&writer, 0..5).await;
+    pass(60.0).await;
+    for (bookie, spare_after) in [(1u32, 0.0), (2, 60.0)] {
+        let value =
+            Available { format: 1, incarnation: bookie, draining: true, ..Available::default() };
+        let put = Op::put(keys::available(&format!("b{bookie}")), value.encode_to_vec());
+        world.store.txn(Txn::new().then(put)).await.expect("the store answers");
+        pass(spare_after).await;
+        world.add_bookie(bookie + 3).await;
+        pass(12.0).await;
+        let slots = writer.metadata().value.last_fragment().slots.clone();
+        assert!(!slots.contains(&Some(Incarnation(bookie))), "{slots:?}");
+    }
 }

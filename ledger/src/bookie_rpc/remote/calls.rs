@@ -1,4 +1,4 @@
-//! The requests to one bookie that wait to be sent or to be answered. Pure.
+//! The requests of one connection that wait to be sent or to be answered. Pure.
 //!
 //! ```text
 //! push --> queue --next--> in flight ---answer--> completed
@@ -7,7 +7,8 @@
 //! ```
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
+    task::Waker,
     time::Duration,
 };
 
@@ -23,6 +24,18 @@ use crate::bookie_rpc::{
 const CALL_BYTES: usize = 256;
 /// A WRITE_LAC that could not be sent for this long is dropped, since a later one supersedes it.
 const WRITE_LAC_FOR: Duration = Duration::from_secs(5);
+/// The calls in a [`Block`].
+const BLOCK_CALLS: u64 = 32;
+/// The requests for which a list keeps memory after a burst.
+pub(super) const IDLE_CAPACITY: usize = 128;
+
+/// The bytes that a request is charged until it is answered.
+pub(super) fn charge(request: &Request) -> usize {
+    match request {
+        Request::Add(add) => CALL_BYTES + add.entry.encoded_len(),
+        _ => CALL_BYTES,
+    }
+}
 
 /// The caller that waits for an answer.
 #[derive(Debug)]
@@ -39,10 +52,10 @@ pub(super) enum Waiter {
 
 impl Waiter {
     /// False if the answer is to another kind of request.
-    fn sender(self, reply: Reply) -> bool {
+    fn answer(self, reply: Reply, wakers: &mut Vec<Waker>) -> bool {
         // Sending fails if the caller has dropped the future: it wants no answer.
         match (self, reply) {
-            (Self::Add(waiter), Reply::Add(answer)) => waiter.send(answer),
+            (Self::Add(mut waiter), Reply::Add(answer)) => wakers.extend(waiter.leave(answer)),
             (Self::Fence(waiter), Reply::Fence(answer)) => drop(waiter.send(answer)),
             (Self::Read(waiter), Reply::Read(answer)) => drop(waiter.send(answer)),
             (Self::ReadLac(waiter), Reply::ReadLac(answer)) => drop(waiter.send(answer)),
@@ -73,102 +86,88 @@ impl Waiter {
 struct Call {
     /// The incarnation the request names; usually, not always, that of the connection.
     to: Incarnation,
-    /// None once it is on its way.
-    request: Option<Request>,
     waiter: Waiter,
     deadline: Instant,
     bytes: usize,
 }
 
-/// The pending requests to one bookie; see the module documentation.
+/// Calls with consecutive ids. They share one allocation, and one check of their deadlines.
 #[derive(Debug)]
-pub(super) struct Calls {
-    bytes_max: usize,
-    bytes: usize,
-    next_id: u64,
-    calls: BTreeMap<u64, Call>,
-    /// Not sent yet, in the order of the calls; some may have expired meanwhile.
-    queue: VecDeque<u64>,
-    deadlines: BTreeSet<(Instant, u64)>,
-    /// Since when at least one request waits, without a break.
-    waiting_since: Option<Instant>,
+struct Block {
+    calls: Vec<Option<Call>>,
+    ended: u64,
+    /// No call here has an earlier deadline.
+    earliest: Instant,
 }
 
-/// The outcome of pushing a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pushed {
-    /// The queue is full, and the request was refused.
-    Full,
-    /// The request is queued. `wake` means that the connection's task may be sleeping past the time that this request needs, and
-    /// must be woken.
-    Taken { wake: bool },
+/// The pending requests of one connection; see the module documentation.
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    next_id: u64,
+    /// By id, divided by [`BLOCK_CALLS`].
+    blocks: BTreeMap<u64, Block>,
+    /// The newest requests, which are not sent yet. None for one that has expired.
+    queue: VecDeque<Option<Request>>,
+    waiting: usize,
+    /// No call has an earlier deadline.
+    earliest: Option<Instant>,
+    /// Since when at least one request waits, without a break.
+    waiting_since: Option<Instant>,
+    /// The charges of the calls that have ended, for the owner to take.
+    pub(super) freed_bytes: usize,
+    /// The senders of answered adds, for the owner to wake.
+    pub(super) wakers: Vec<Waker>,
 }
 
 impl Calls {
-    pub(super) fn new(bytes_max: usize) -> Self {
-        Self {
-            bytes_max,
-            bytes: 0,
-            next_id: 1,
-            calls: BTreeMap::new(),
-            queue: VecDeque::new(),
-            deadlines: BTreeSet::new(),
-            waiting_since: None,
-        }
-    }
-
-    /// Enqueues a request. Adds fill at most 15/16 of the capacity, because a backlog of adds must not keep out the fences and
-    /// reads of a recovery.
-    pub(super) fn push(&mut self, request: Request, waiter: Waiter, now: Instant) -> Pushed {
-        let (to, deadline, payload) = match &request {
-            Request::Add(add) => (add.to, add.deadline, add.entry.encoded_len()),
-            Request::Fence(fence) => (fence.to, fence.deadline, 0),
-            Request::Read(read) => (read.to, read.deadline, 0),
+    /// Enqueues a request.
+    pub(super) fn push(&mut self, request: Request, waiter: Waiter, now: Instant) {
+        let (to, deadline) = match &request {
+            Request::Add(add) => (add.to, add.deadline),
+            Request::Fence(fence) => (fence.to, fence.deadline),
+            Request::Read(read) => (read.to, read.deadline),
             Request::ReadLac { to, deadline, .. }
             | Request::List { to, deadline, .. }
-            | Request::Ledgers { to, deadline, .. } => (*to, *deadline, 0),
-            Request::WriteLac { to, .. } => (*to, now + WRITE_LAC_FOR, 0),
+            | Request::Ledgers { to, deadline, .. } => (*to, *deadline),
+            Request::WriteLac { to, .. } => (*to, now + WRITE_LAC_FOR),
         };
-        let is_add = matches!(request, Request::Add(_));
-        let limit = self.bytes_max - if is_add { self.bytes_max / 16 } else { 0 };
-        let bytes = payload + CALL_BYTES;
-        if self.bytes + bytes > limit && self.bytes > 0 {
-            waiter.tell_unknown(Unknown::Busy);
-            return Pushed::Full;
-        }
-        self.bytes += bytes;
-        let id = self.next_id;
+        let block = self.blocks.entry(self.next_id / BLOCK_CALLS).or_insert_with(|| Block {
+            calls: Vec::with_capacity(BLOCK_CALLS as usize),
+            ended: 0,
+            earliest: deadline,
+        });
+        block.calls.push(Some(Call { to, waiter, deadline, bytes: charge(&request) }));
+        block.earliest = block.earliest.min(deadline);
+        self.earliest = Some(self.earliest.map_or(deadline, |earliest| earliest.min(deadline)));
+        self.queue.push_back(Some(request));
         self.next_id += 1;
-        let earlier = self.deadlines.first().is_none_or(|(first, _)| deadline < *first);
-        let wake = self.queue.is_empty() || earlier;
-        self.deadlines.insert((deadline, id));
-        self.queue.push_back(id);
-        self.calls.insert(id, Call { to, request: Some(request), waiter, deadline, bytes });
+        self.waiting += 1;
         self.waiting_since.get_or_insert(now);
-        Pushed::Taken { wake }
     }
 
     /// The next request to send, with its id.
     pub(super) fn next(&mut self) -> Option<(u64, Request)> {
-        while let Some(id) = self.queue.pop_front() {
-            let Some(call) = self.calls.get_mut(&id) else { continue }; // expired
-            let Some(request) = call.request.take() else { continue };
-            if matches!(call.waiter, Waiter::Nobody) {
+        loop {
+            let id = self.first_queued();
+            let Some(request) = self.queue.pop_front()? else { continue };
+            if matches!(request, Request::WriteLac { .. }) {
                 self.remove(id);
             }
             return Some((id, request));
         }
-        None
     }
 
     /// Hands an answer out; false if it is of another kind than the request. An answer to an expired request is ignored.
+    #[inline]
     pub(super) fn answer(&mut self, id: u64, reply: Reply) -> bool {
-        self.remove(id).is_none_or(|call| call.waiter.sender(reply))
+        self.remove(id).is_none_or(|call| call.waiter.answer(reply, &mut self.wakers))
     }
 
     /// Whether the request that waits under this id names the incarnation.
     pub(super) fn is_for(&self, id: u64, incarnation: Incarnation) -> bool {
-        self.calls.get(&id).is_some_and(|call| call.to == incarnation)
+        let block = self.blocks.get(&(id / BLOCK_CALLS));
+        let call = block.and_then(|block| block.calls.get((id % BLOCK_CALLS) as usize));
+        matches!(call, Some(Some(call)) if call.to == incarnation)
     }
 
     /// Ends one request with `Unknown`.
@@ -180,25 +179,34 @@ impl Calls {
 
     /// Ends the requests whose deadline has passed with `Unknown`.
     pub(super) fn expire(&mut self, now: Instant) {
-        while let Some((deadline, id)) = self.deadlines.first().copied() {
-            if deadline > now {
-                break;
-            }
+        if self.earliest.is_none_or(|earliest| earliest > now) {
+            return;
+        }
+        let mut expired: Vec<u64> = Vec::new();
+        for (number, block) in self.blocks.iter_mut().filter(|(_, block)| block.earliest <= now) {
+            let calls = (*number * BLOCK_CALLS..).zip(&block.calls);
+            let deadlines = calls.filter_map(|(id, call)| Some((id, call.as_ref()?.deadline)));
+            expired.extend(deadlines.clone().filter(|(_, at)| *at <= now).map(|(id, _)| id));
+            let earliest = deadlines.map(|(_, at)| at).filter(|at| *at > now).min();
+            block.earliest = earliest.unwrap_or(now);
+        }
+        self.earliest = self.blocks.values().map(|b| b.earliest).filter(|at| *at > now).min();
+        for id in expired {
             self.fail(id, Unknown::Timeout);
         }
     }
 
     /// Ends all requests with `Unknown`.
     pub(super) fn fail_all(&mut self, why: &Unknown) {
-        for (_, call) in std::mem::take(&mut self.calls) {
-            call.waiter.tell_unknown(why.clone());
+        let numbers: Vec<u64> = self.blocks.keys().copied().collect();
+        for id in numbers.into_iter().flat_map(|n| n * BLOCK_CALLS..(n + 1) * BLOCK_CALLS) {
+            self.fail(id, why.clone());
         }
-        *self = Self { next_id: self.next_id, ..Self::new(self.bytes_max) };
     }
 
-    /// When [`Self::expire`] has something to do.
+    /// A time before which [`Self::expire`] has nothing to do.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.earliest
     }
 
     /// Since when at least one request waits, without a break; none if none does.
@@ -206,13 +214,28 @@ impl Calls {
         self.waiting_since
     }
 
+    fn first_queued(&self) -> u64 {
+        self.next_id - self.queue.len() as u64
+    }
+
     fn remove(&mut self, id: u64) -> Option<Call> {
-        let call = self.calls.remove(&id)?;
-        self.deadlines.remove(&(call.deadline, id));
-        self.bytes -= call.bytes;
-        if self.calls.is_empty() {
-            self.waiting_since = None;
-            self.queue.clear();
+        let block = self.blocks.get_mut(&(id / BLOCK_CALLS))?;
+        let call = block.calls.get_mut((id % BLOCK_CALLS) as usize)?.take()?;
+        block.ended += 1;
+        if block.ended == BLOCK_CALLS {
+            self.blocks.remove(&(id / BLOCK_CALLS));
+        }
+        if let Some(at) = id.checked_sub(self.first_queued()) {
+            self.queue[at as usize] = None;
+            while let Some(None) = self.queue.front() {
+                self.queue.pop_front();
+            }
+        }
+        self.freed_bytes += call.bytes;
+        self.waiting -= 1;
+        if self.waiting == 0 {
+            (self.earliest, self.waiting_since) = (None, None);
+            self.queue.shrink_to(IDLE_CAPACITY);
         }
         Some(call)
     }
@@ -246,21 +269,20 @@ mod tests {
         /// For any sequence of events: every call gets exactly one answer, by its deadline at the latest; requests are sent in call
         /// order; and the charge equals the waiting requests.
         #[test]
-        fn every_call_is_answered_once_and_sent_in_order(steps in prop::collection::vec((0u8..6, 0u64..40), 1..80)) {
+        fn every_call_is_answered_once_and_sent_in_order(steps in prop::collection::vec((0u8..6, 0u64..40), 1..400)) {
             let mut now = Instant::now();
-            let mut calls = Calls::new(4_000);
+            let mut calls = Calls::default();
             let mut waiting = Vec::new();
-            let (mut sent, mut pushed) = (Vec::new(), 0);
+            let (mut sent, mut pushed, mut charged) = (Vec::new(), 0, 0usize);
             for (step, n) in steps {
                 match step {
                     0 | 1 => {
                         let deadline = now + Duration::from_millis(n);
                         let (sender, receiver) = oneshot::channel();
                         let request = add(pushed, n as usize * 10, deadline);
-                        match calls.push(request, Waiter::Add(sender.into()), now) {
-                            Pushed::Taken { .. } => waiting.push((deadline, receiver)),
-                            Pushed::Full => prop_assert!(calls.bytes + n as usize * 10 > 3_000),
-                        }
+                        charged += charge(&request);
+                        calls.push(request, Waiter::Add(sender.into()), now);
+                        waiting.push((deadline, receiver));
                         pushed += 1;
                     }
                     2 => if let Some((id, Request::Add(request))) = calls.next() {
@@ -290,10 +312,12 @@ mod tests {
                     }
                 }
                 waiting.retain(|(deadline, _)| *deadline < now + Duration::from_secs(3_000));
-                prop_assert_eq!(waiting.len(), calls.calls.len());
-                prop_assert_eq!(calls.bytes, calls.calls.values().map(|call| call.bytes).sum::<usize>());
-                prop_assert_eq!(calls.deadlines.len(), calls.calls.len());
-                prop_assert_eq!(calls.waiting_since().is_some(), !calls.calls.is_empty());
+                let left: Vec<&Call> = calls.blocks.values().flat_map(|block| block.calls.iter().flatten()).collect();
+                prop_assert_eq!(waiting.len(), left.len());
+                prop_assert_eq!(charged - calls.freed_bytes, left.iter().map(|call| call.bytes).sum::<usize>());
+                prop_assert!(left.iter().all(|call| calls.next_deadline().is_some_and(|at| at <= call.deadline)));
+                prop_assert!(calls.blocks.len() <= left.len() + 1);
+                prop_assert_eq!(calls.waiting_since().is_some(), !left.is_empty());
             }
         }
     }
@@ -301,21 +325,12 @@ mod tests {
     #[test]
     fn an_answer_of_another_kind_is_noticed() {
         let now = Instant::now();
-        let mut calls = Calls::new(4_000);
+        let mut calls = Calls::default();
         let (sender, receiver) = oneshot::channel();
         calls.push(add(0, 1, now), Waiter::Add(sender.into()), now);
         let (id, _) = calls.next().expect("queued");
         assert!(!calls.answer(id, Reply::ReadLac(LacAnswer::Known(None))));
         let receiver = receiver.now_or_never().expect("reported").expect("reported");
         assert_eq!(receiver, AddAnswer::Unknown(Unknown::Disconnected));
-    }
-
-    #[test]
-    fn a_backlog_of_adds_leaves_capacity_for_a_fence() {
-        let now = Instant::now();
-        let mut calls = Calls::new(100_000);
-        while calls.push(add(0, 1_000, now), Waiter::Nobody, now) != Pushed::Full {}
-        let lac = Request::ReadLac { to: Incarnation(1), ledger: LedgerId(1), deadline: now };
-        assert!(matches!(calls.push(lac, Waiter::Nobody, now), Pushed::Taken { .. }));
     }
 }

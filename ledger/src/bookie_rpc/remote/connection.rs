@@ -1,35 +1,56 @@
-//! The task that owns the connection to one bookie. In one loop it connects, sends queued requests, dispatches answers and checks
+//! The task that owns one connection to a bookie. In one loop it connects, sends queued requests, dispatches answers and checks
 //! deadlines. It ends with the connection; the next request starts a new task.
 
-use std::{io, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::poll_fn,
+    io,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    task::Waker,
+    time::Duration,
+};
 
 use bytes::Buf;
 use geminga_runtime::{
     backoff::Backoff,
     metrics::Counted,
     tls::{Member, Stream},
+    waits::{Alarm, PollOnWake},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 
-use super::{Peer, Unknown};
+use super::{
+    Unknown,
+    calls::{Calls, IDLE_CAPACITY, Waiter, charge},
+    link::{Link, Peer},
+};
 use crate::bookie_rpc::{
     AddAnswer, FenceAnswer, LacAnswer, ListAnswer,
     frame::{Frame, FrameError, Inbox, Kind, Outbox},
     handshake::{self, HandshakeError},
     transfer::{Moved, ping, transfer},
-    wire::Reply,
+    wire::{Reply, Request},
+    wire_batches::{BATCHES_SINCE, WRITES_MAX, decode_stored, encode_writes, is_write},
 };
 
 /// Frames are taken from the queue until so many bytes wait for the socket. Requests that are still queued can expire.
 const FLUSH_BYTES: usize = 256 * 1024;
+const OTHER_KIND: FrameError = FrameError::Malformed("an answer of another kind");
 
 /// Owns the connection. However its task ends, dropping it answers every request that still waits.
 pub(super) struct Connection {
-    peer: Arc<Peer>,
-    established: bool,
+    link: Arc<Link>,
+    /// The protocol version, once the handshake is done.
+    version: Option<u16>,
+    calls: Calls,
+    outbox: Outbox,
+    /// Lists that are empty between two steps, and kept for their memory.
+    submitted: Vec<(Request, Waiter)>,
+    sending: Vec<(u64, Request)>,
 }
 
 /// Why a connection ended.
@@ -58,85 +79,223 @@ enum End {
 }
 
 impl Connection {
-    pub(super) fn new(peer: Arc<Peer>) -> Self {
-        Self { peer, established: false }
+    pub(super) fn new(link: Arc<Link>) -> Self {
+        let (calls, outbox) = (Calls::default(), Outbox::default());
+        Self { link, version: None, calls, outbox, submitted: Vec::new(), sending: Vec::new() }
     }
 
     pub(super) async fn run(mut self) {
-        let token = self.peer.shared.tasks.token();
+        let token = self.link.peer.shared.tasks.token();
         let end = tokio::select! {
             biased;
-            () = token.cancelled() => End::Stopped,
+            () = PollOnWake::new(token.cancelled()) => End::Stopped,
             end = self.live() => end,
         };
-        let bookie = self.peer.incarnation.0;
-        if self.established {
+        let bookie = self.link.peer.incarnation.0;
+        if self.version.is_some() {
             tracing::info!(bookie, %end, "connection to bookie ended");
         } else {
-            self.peer.shared.metrics.connects_failed.inc();
+            self.link.peer.shared.metrics.connects_failed.inc();
             tracing::info!(bookie, %end, "bookie cannot be reached");
         }
         // The address may be stale, so request a new lookup. Such lookups are bounded.
         if !matches!(end, End::Idle | End::Stopped) {
-            self.peer.shared.resolver.look_again();
+            self.link.peer.shared.resolver.look_again();
         }
     }
 
     /// Over a stream whose handshake is done.
     #[cfg(test)]
-    pub(super) async fn run_over(mut self, stream: tokio::io::DuplexStream) -> String {
-        self.established = true;
-        let peer = Arc::clone(&self.peer);
+    pub(super) async fn run_over(
+        mut self,
+        stream: tokio::io::DuplexStream,
+        version: u16,
+    ) -> String {
+        self.version = Some(version);
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let Err(end) = converse(&peer, &mut reader, &mut writer).await;
+        let Err(end) = self.converse(&mut reader, &mut writer).await;
         end.to_string()
     }
 
     async fn live(&mut self) -> End {
-        let peer = Arc::clone(&self.peer);
-        let stream = {
-            let mut dial = pin!(dial(&peer));
+        let link = Arc::clone(&self.link);
+        let dialed = {
+            let mut dial = pin!(dial(&link.peer));
+            let mut alarm = Alarm::default();
             loop {
-                let next = peer.state.lock().calls.next_deadline();
-                let far = Instant::now() + peer.shared.config.connect_timeout;
+                self.take_submitted(Instant::now());
+                self.release();
+                let deadline = self.calls.next_deadline();
                 tokio::select! {
                     biased;
-                    stream = &mut dial => break stream,
-                    () = sleep_until(next.unwrap_or(far)) => {
-                        peer.state.lock().calls.expire(Instant::now());
-                    }
-                    () = peer.wake.notified() => {}
+                    dialed = &mut dial => break dialed,
+                    () = alarm.until(deadline) => {}
+                    () = poll_fn(|context| link.poll_submitted(context)) => {}
                 }
             }
         };
-        let stream = match stream {
-            Ok(stream) => stream,
+        let (stream, version) = match dialed {
+            Ok(dialed) => dialed,
             Err(end) => return end,
         };
-        self.established = true;
-        peer.state.lock().failures = 0;
-        let _counted = Counted::new(&peer.shared.metrics.connections);
+        self.version = Some(version);
+        link.state.lock().failures = 0;
+        let _counted = Counted::new(&link.peer.shared.metrics.connections);
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let Err(end) = converse(&peer, &mut reader, &mut writer).await;
+        let Err(end) = self.converse(&mut reader, &mut writer).await;
         end
+    }
+
+    /// Sends and receives until something ends the connection.
+    async fn converse(
+        &mut self,
+        reader: &mut (impl AsyncRead + Unpin),
+        writer: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<Infallible, End> {
+        let link = Arc::clone(&self.link);
+        let (peer, metrics) = (&*link.peer, &link.peer.shared.metrics);
+        let mut inbox = Inbox::new(peer.shared.buffers.clone());
+        let mut life = Life::new(Instant::now());
+        let (mut alarm, mut wake_at) = (Alarm::default(), None::<Instant>);
+        loop {
+            let now = Instant::now();
+            self.take_submitted(now);
+            self.fill_outbox(now);
+            self.release();
+            let (at, step) = life.next(self.calls.waiting_since(), peer);
+            match step {
+                _ if at > now => {}
+                Step::Silent => return Err(End::Silent),
+                Step::IdlePing if !peer.shared.resolver.is_registered(peer.incarnation) => {
+                    return Err(End::Idle);
+                }
+                Step::Ping | Step::IdlePing => {
+                    life.pinged = Some(now);
+                    ping(Kind::Ping, &mut self.outbox)?;
+                    continue;
+                }
+            }
+            // A running timer is only moved nearer. Otherwise it would move away and back for each frame.
+            let running = wake_at.filter(|at| *at > now);
+            wake_at = [Some(at), self.calls.next_deadline(), running].into_iter().flatten().min();
+            let moved = tokio::select! {
+                biased;
+                moved = transfer(reader, Some(&mut inbox), writer, &mut self.outbox) => moved?,
+                () = poll_fn(|context| link.poll_submitted(context)) => continue,
+                () = alarm.until(wake_at) => continue,
+            };
+            let Moved { read, written } = moved;
+            metrics.bytes_out.inc_by(written as u64);
+            let Some(count) = read else { continue };
+            if count == 0 {
+                return Err(End::Closed);
+            }
+            metrics.bytes_in.inc_by(count as u64);
+            life.heard(Instant::now());
+            while let Some(frame) = inbox.next_frame()? {
+                metrics.frames_in.inc();
+                self.hear(frame)?;
+            }
+        }
+    }
+
+    /// Queues the callers' requests, and ends those that are late.
+    fn take_submitted(&mut self, now: Instant) {
+        std::mem::swap(&mut self.link.state.lock().submitted, &mut self.submitted);
+        for (request, waiter) in self.submitted.drain(..) {
+            self.calls.push(request, waiter, now);
+        }
+        self.submitted.shrink_to(IDLE_CAPACITY);
+        self.calls.expire(now);
+    }
+
+    /// Encodes queued requests in order. Consecutive writes share a frame, if the bookie's version allows that.
+    fn fill_outbox(&mut self, now: Instant) {
+        let mut bytes = self.outbox.remaining();
+        while bytes < FLUSH_BYTES && self.sending.len() < WRITES_MAX {
+            let Some(next) = self.calls.next() else { break };
+            bytes += charge(&next.1);
+            self.sending.push(next);
+        }
+        let has_batches = self.version >= Some(BATCHES_SINCE);
+        let shares = |request: &Request| has_batches && is_write(request);
+        for frame in self.sending.chunk_by(|a, b| shares(&a.1) && shares(&b.1)) {
+            let encoded = match frame {
+                [(id, request)] if !shares(request) => request.encode(*id, now, &mut self.outbox),
+                writes => encode_writes(writes, now, &mut self.outbox),
+            };
+            let Err(error) = encoded else {
+                self.link.peer.shared.metrics.frames_out.inc();
+                continue;
+            };
+            for (id, _) in frame {
+                self.calls.fail(*id, Unknown::Refused(error.to_string()));
+            }
+        }
+        let is_all_refused = !self.sending.is_empty() && !self.outbox.has_remaining();
+        self.sending.clear();
+        self.sending.shrink_to(IDLE_CAPACITY);
+        if is_all_refused {
+            self.fill_outbox(now); // no write would bring the loop back for the rest
+        }
+    }
+
+    fn hear(&mut self, frame: Frame) -> Result<(), End> {
+        match frame.kind {
+            Kind::Pong => return Ok(()),
+            Kind::Ping => return Ok(ping(Kind::Pong, &mut self.outbox)?),
+            _ => {}
+        }
+        let (peer, calls) = (&self.link.peer, &mut self.calls);
+        peer.answers.fetch_add(1, Ordering::Relaxed);
+        if frame.kind == Kind::Stored {
+            let stored = |id: u64| {
+                if calls.answer(id, Reply::Add(AddAnswer::Ok)) { Ok(()) } else { Err(OTHER_KIND) }
+            };
+            return Ok(decode_stored(frame, stored)?);
+        }
+        let (id, reply) = Reply::decode(frame)?;
+        let moved = is_wrong_incarnation(&reply) && calls.is_for(id, peer.incarnation);
+        if !calls.answer(id, reply) {
+            return Err(End::Frame(OTHER_KIND));
+        }
+        // Another incarnation is running at the address, and would refuse every other request as well.
+        if moved { Err(End::Moved) } else { Ok(()) }
+    }
+
+    /// Gives back the charges of the calls that have ended, and wakes their senders.
+    fn release(&mut self) {
+        let bytes = std::mem::take(&mut self.calls.freed_bytes);
+        if bytes > 0 {
+            self.link.peer.bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.calls.wakers.drain(..).for_each(Waker::wake);
+            self.calls.wakers.shrink_to(IDLE_CAPACITY);
+        }
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let config = &self.peer.shared.config;
-        let mut state = self.peer.state.lock();
+        let config = &self.link.peer.shared.config;
+        let mut state = self.link.state.lock();
         let pause = Backoff::new(config.retry_min, config.retry_max).nth_pause(state.failures);
         let half = pause.as_micros() as u64 / 2;
-        let jitter = Duration::from_micros(self.peer.shared.random.below(half + 1));
+        let jitter = Duration::from_micros(self.link.peer.shared.random.below(half + 1));
         state.failures += 1;
         state.retry_at = Some(Instant::now() + pause - jitter);
         state.connected = false;
-        state.calls.fail_all(&Unknown::Disconnected);
+        state.waker = None;
+        let (submitted, now) = (std::mem::take(&mut state.submitted), Instant::now());
+        drop(state);
+        for (request, waiter) in submitted {
+            self.calls.push(request, waiter, now);
+        }
+        self.calls.fail_all(&Unknown::Disconnected);
+        self.release();
     }
 }
 
-async fn dial(peer: &Peer) -> Result<Stream, End> {
+async fn dial(peer: &Peer) -> Result<(Stream, u16), End> {
     let config = &peer.shared.config;
     let address = peer.shared.resolver.address(peer.incarnation).ok_or(End::NoAddress)?;
     let late = || io::Error::from(io::ErrorKind::TimedOut);
@@ -144,89 +303,9 @@ async fn dial(peer: &Peer) -> Result<Stream, End> {
     let mut stream = connect.await.unwrap_or_else(|_| Err(late())).map_err(End::Connect)?;
     let shake = handshake::ask(&mut stream, &config.cluster_id);
     let shaken = timeout(config.connect_timeout, shake).await;
-    shaken.unwrap_or_else(|_| Err(late().into()))?;
-    Ok(stream)
-}
-
-/// Sends and receives until something ends the connection; `Ok` never comes.
-async fn converse(
-    peer: &Peer,
-    reader: &mut (impl AsyncRead + Unpin),
-    writer: &mut (impl AsyncWrite + Unpin),
-) -> Result<std::convert::Infallible, End> {
-    let metrics = &peer.shared.metrics;
-    let (mut inbox, mut outbox) = (Inbox::new(peer.shared.buffers.clone()), Outbox::default());
-    let mut life = Life::new(Instant::now());
-    let mut timer = pin!(sleep_until(Instant::now()));
-    loop {
-        let at = {
-            let mut state = peer.state.lock();
-            let now = Instant::now();
-            state.calls.expire(now);
-            let mut frames = 0;
-            while outbox.remaining() < FLUSH_BYTES {
-                let Some((id, request)) = state.calls.next() else { break };
-                match request.encode(id, now, &mut outbox) {
-                    Ok(()) => frames += 1,
-                    Err(error) => state.calls.fail(id, Unknown::Refused(error.to_string())),
-                }
-            }
-            metrics.frames_out.inc_by(frames);
-            let (at, step) = life.next(state.calls.waiting_since(), peer);
-            let step = step.filter(|_| at <= now);
-            let deadline = state.calls.next_deadline();
-            drop(state);
-            match step {
-                None => deadline.map_or(at, |deadline| deadline.min(at)),
-                Some(Step::Ping) => {
-                    life.pinged = Some(now);
-                    ping(Kind::Ping, &mut outbox)?;
-                    continue;
-                }
-                Some(Step::End(end)) => return Err(end),
-            }
-        };
-        if timer.deadline() != at {
-            timer.as_mut().reset(at);
-        }
-        let moved = tokio::select! {
-            biased;
-            moved = transfer(reader, Some(&mut inbox), writer, &mut outbox) => moved?,
-            () = peer.wake.notified() => continue,
-            () = &mut timer => continue,
-        };
-        let Moved { read, written } = moved;
-        metrics.bytes_out.inc_by(written as u64);
-        let Some(count) = read else { continue };
-        if count == 0 {
-            return Err(End::Closed);
-        }
-        metrics.bytes_in.inc_by(count as u64);
-        life.heard(Instant::now());
-        while let Some(frame) = inbox.next_frame()? {
-            metrics.frames_in.inc();
-            hear(peer, frame, &mut outbox)?;
-        }
-    }
-}
-
-fn hear(peer: &Peer, frame: Frame, outbox: &mut Outbox) -> Result<(), End> {
-    match frame.kind {
-        Kind::Pong => Ok(()),
-        Kind::Ping => Ok(ping(Kind::Pong, outbox)?),
-        _ => {
-            let (id, reply) = Reply::decode(frame)?;
-            let moved = is_wrong_incarnation(&reply);
-            let mut state = peer.state.lock();
-            state.answers += 1;
-            let addressed_here = state.calls.is_for(id, peer.incarnation);
-            if !state.calls.answer(id, reply) {
-                return Err(FrameError::Malformed("an answer of another kind").into());
-            }
-            // Another incarnation is running at the address, and would refuse every other request as well.
-            if moved && addressed_here { Err(End::Moved) } else { Ok(()) }
-        }
-    }
+    let version = shaken.unwrap_or_else(|_| Err(late().into()))?;
+    stream.set_bulk();
+    Ok((stream, version))
 }
 
 fn is_wrong_incarnation(reply: &Reply) -> bool {
@@ -249,7 +328,8 @@ struct Life {
 
 enum Step {
     Ping,
-    End(End),
+    IdlePing,
+    Silent,
 }
 
 impl Life {
@@ -264,22 +344,17 @@ impl Life {
 
     /// The next step if the peer stays silent, and its time. While a request waits: a ping after half of `silence_max`, the
     /// end after all of it. Idle: a ping, or the end if the bookie is not registered.
-    fn next(&self, waiting_since: Option<Instant>, peer: &Peer) -> (Instant, Option<Step>) {
+    fn next(&self, waiting_since: Option<Instant>, peer: &Peer) -> (Instant, Step) {
         let config = &peer.shared.config;
         match (waiting_since, self.pinged) {
-            (Some(since), None) => {
-                (self.heard.max(since) + config.silence_max / 2, Some(Step::Ping))
-            }
+            (Some(since), None) => (self.heard.max(since) + config.silence_max / 2, Step::Ping),
             (Some(since), Some(pinged)) => {
                 let end = (self.heard.max(since) + config.silence_max)
                     .max(pinged + config.silence_max / 2);
-                (end, Some(Step::End(End::Silent)))
+                (end, Step::Silent)
             }
-            (None, Some(pinged)) => (pinged + config.silence_max, Some(Step::End(End::Silent))),
-            (None, None) if peer.shared.resolver.is_registered(peer.incarnation) => {
-                (self.heard + config.idle_ping, Some(Step::Ping))
-            }
-            (None, None) => (self.heard + config.idle_ping, Some(Step::End(End::Idle))),
+            (None, Some(pinged)) => (pinged + config.silence_max, Step::Silent),
+            (None, None) => (self.heard + config.idle_ping, Step::IdlePing),
         }
     }
 }

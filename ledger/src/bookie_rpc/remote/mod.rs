@@ -1,27 +1,33 @@
-//! Bookies in other processes: one ordered stream of frames per incarnation, opened when something is to be sent.
+//! Bookies in other processes. Each has connections for adds, chosen by ledger, and one for reads, so that no ack waits behind a
+//! large answer. A connection is opened when something is to be sent.
 //!
 //! ```text
-//! add, read, ... --push--> Calls (bounded, pure) --next--> Outbox ==socket==> serve
-//!      answer <--tell--------^ expire, fail_all            Inbox <==socket==    |
+//! add, read, ... --> Link (bounded) --> Calls (pure) --next--> Outbox ==socket==> serve
+//!      answer <---------------------------^ expire, fail_all    Inbox <==socket==    |
 //! ```
 //! A lost connection answers every waiting request with `Unknown(Disconnected)` at once. It changes no metadata: the writer
 //! decides what follows, and sends its adds again (EC1).
 
 mod calls;
 mod connection;
+mod link;
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::{FutureExt, future::ready};
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
 use geminga_runtime::{disk::Buffers, random::Random, tasks::Tasks, tls::Links};
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, oneshot},
-    time::Instant,
-};
+use tokio::{sync::oneshot, time::Instant};
 
-use self::calls::{Calls, Pushed, Waiter};
+use self::{
+    calls::Waiter,
+    link::{Link, Peer},
+};
 use super::{
     AddAnswer, AddReply, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer,
     FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
@@ -29,12 +35,18 @@ use super::{
 };
 use crate::metrics::RpcMetrics;
 
+/// A process opens one connection for adds to a bookie for this many cores, up to [`ADD_CONNECTIONS_MAX`].
+const CORES_PER_CONNECTION: usize = 4;
+pub(super) const ADD_CONNECTIONS_MAX: usize = 4;
+
 /// Settings of the connections to bookies.
 #[derive(Clone, Debug)]
 pub struct RemoteConfig {
     /// A bookie of another cluster refuses the connection.
     pub cluster_id: String,
     pub links: Links,
+    /// The connections to each bookie over which adds are spread.
+    pub add_connections: usize,
     /// Bytes queued for one bookie and on their way to it; beyond that a request is answered `Unknown(Busy)` at once.
     pub bytes_max: usize,
     /// The size of the pool for large answers of all bookies. Answers beyond it use new memory.
@@ -54,9 +66,11 @@ impl RemoteConfig {
     /// The defaults, for this cluster.
     #[must_use]
     pub fn new(cluster_id: impl Into<String>) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             cluster_id: cluster_id.into(),
             links: Links::default(),
+            add_connections: (cores / CORES_PER_CONNECTION).clamp(1, ADD_CONNECTIONS_MAX),
             bytes_max: 64 * 1024 * 1024,
             buffer_bytes: 64 * 1024 * 1024,
             connect_timeout: Duration::from_secs(2),
@@ -72,7 +86,7 @@ impl RemoteConfig {
 #[derive(Clone, Debug)]
 pub struct RemoteBookies {
     shared: Arc<RemoteParts>,
-    peers: Arc<Mutex<BTreeMap<Incarnation, Arc<Peer>>>>,
+    peers: Arc<Mutex<BTreeMap<Incarnation, Arc<Handle>>>>,
 }
 
 #[derive(Debug)]
@@ -83,25 +97,6 @@ struct RemoteParts {
     tasks: Tasks,
     metrics: RpcMetrics,
     buffers: Buffers,
-}
-
-/// One incarnation, as the requests see it.
-struct Peer {
-    incarnation: Incarnation,
-    shared: Arc<RemoteParts>,
-    state: Mutex<State>,
-    /// There is something new to send, or an earlier deadline.
-    wake: Notify,
-}
-
-struct State {
-    calls: Calls,
-    /// A task owns the connection, or is about to open it.
-    connected: bool,
-    /// No connection is attempted before this time.
-    retry_at: Option<Instant>,
-    failures: u32,
-    answers: u64,
 }
 
 /// Peers without a connection and without a handle are forgotten when there are more than this.
@@ -127,12 +122,12 @@ impl Bookies for RemoteBookies {
     fn bookie(&self, incarnation: Incarnation) -> Arc<dyn BookieRpc> {
         let mut peers = self.peers.lock();
         if peers.len() > PEERS_KEPT && !peers.contains_key(&incarnation) {
-            peers.retain(|_, peer| Arc::strong_count(peer) > 1);
+            peers.retain(|_, handle| Arc::strong_count(handle) > 1 || handle.is_connected());
         }
-        let peer = peers
+        let handle = peers
             .entry(incarnation)
-            .or_insert_with(|| Arc::new(Peer::new(incarnation, Arc::clone(&self.shared))));
-        Arc::new(Handle(Arc::clone(peer)))
+            .or_insert_with(|| Arc::new(Handle::new(incarnation, Arc::clone(&self.shared))));
+        Arc::<Handle>::clone(handle)
     }
 
     fn registered(&self) -> Vec<Incarnation> {
@@ -142,38 +137,44 @@ impl Bookies for RemoteBookies {
 
 /// The handle that [`RemoteBookies`] returns.
 #[derive(Debug)]
-struct Handle(Arc<Peer>);
-
-impl Peer {
-    fn new(incarnation: Incarnation, shared: Arc<RemoteParts>) -> Self {
-        let calls = Calls::new(shared.config.bytes_max);
-        let state = State { calls, connected: false, retry_at: None, failures: 0, answers: 0 };
-        Self { incarnation, shared, state: Mutex::new(state), wake: Notify::new() }
-    }
-
-    /// Enqueues a request, or answers it with the reason for refusing it.
-    fn send(self: &Arc<Self>, request: Request, waiter: Waiter) {
-        let now = Instant::now();
-        let mut state = self.state.lock();
-        if !state.connected && state.retry_at.is_some_and(|at| now < at) {
-            return waiter.tell_unknown(Unknown::Disconnected);
-        }
-        let Pushed::Taken { wake } = state.calls.push(request, waiter, now) else {
-            self.shared.metrics.busy.inc();
-            return;
-        };
-        let start = !std::mem::replace(&mut state.connected, true);
-        drop(state);
-        if start {
-            let connection = connection::Connection::new(Arc::clone(self));
-            self.shared.tasks.spawn("bookie connection", connection.run());
-        } else if wake {
-            self.wake.notify_one();
-        }
-    }
+struct Handle {
+    adds: Vec<Arc<Link>>,
+    reads: Arc<Link>,
 }
 
 impl Handle {
+    fn new(incarnation: Incarnation, shared: Arc<RemoteParts>) -> Self {
+        let count = shared.config.add_connections.max(1);
+        let (bytes, answers) = (Default::default(), Default::default());
+        let peer = Arc::new(Peer { incarnation, shared, bytes, answers });
+        let link = || Arc::new(Link { peer: Arc::clone(&peer), state: Mutex::default() });
+        Self { adds: (0..count).map(|_| link()).collect(), reads: link() }
+    }
+
+    fn is_connected(&self) -> bool {
+        self.adds.iter().chain([&self.reads]).any(|link| Arc::strong_count(link) > 1)
+    }
+
+    #[inline]
+    fn send(&self, request: Request, waiter: Waiter) {
+        let link = match &request {
+            // All bookies repair each other, and must not use up the connections that each of them allows.
+            Request::Add(add) if add.recovery => &self.adds[0],
+            Request::Add(add) => self.link_of(add.entry.ledger),
+            Request::Fence(FenceRequest { ledger, .. })
+            | Request::WriteLac { ledger, .. }
+            | Request::ReadLac { ledger, .. } => self.link_of(*ledger),
+            Request::Read(_) | Request::List { .. } | Request::Ledgers { .. } => &self.reads,
+        };
+        link.send(request, waiter);
+    }
+
+    /// Hashes the id, because the busy ledgers may be every second one.
+    fn link_of(&self, ledger: LedgerId) -> &Arc<Link> {
+        let hash = ledger.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        &self.adds[((hash * self.adds.len() as u64) >> 32) as usize]
+    }
+
     /// The request is in its place in the queue when this returns.
     fn call<T: Send + 'static>(
         &self,
@@ -182,7 +183,7 @@ impl Handle {
         unknown: fn(Unknown) -> T,
     ) -> Answer<T> {
         let (sender, receiver) = oneshot::channel();
-        self.0.send(request, waiter(sender));
+        self.send(request, waiter(sender));
         receiver
             .map(move |answer| answer.unwrap_or_else(|_| unknown(Unknown::Disconnected)))
             .boxed()
@@ -195,13 +196,13 @@ impl BookieRpc for Handle {
     }
 
     fn submit(&self, request: AddRequest, reply: AddReply) -> Option<Answer<()>> {
-        self.0.send(Request::Add(request), Waiter::Add(reply));
+        self.send(Request::Add(request), Waiter::Add(reply));
         None
     }
 
     /// Completes once it is queued. Its arrival is never confirmed.
     fn write_lac(&self, to: Incarnation, ledger: LedgerId, lac: EntryId) -> Answer<()> {
-        self.0.send(Request::WriteLac { to, ledger, lac }, Waiter::Nobody);
+        self.send(Request::WriteLac { to, ledger, lac }, Waiter::Nobody);
         ready(()).boxed()
     }
 
@@ -219,7 +220,7 @@ impl BookieRpc for Handle {
     }
 
     fn answers(&self) -> u64 {
-        self.0.state.lock().answers
+        self.reads.peer.answers.load(Ordering::Relaxed)
     }
 
     fn list(
@@ -242,12 +243,6 @@ impl BookieRpc for Handle {
     ) -> Answer<LedgersAnswer> {
         let request = Request::Ledgers { to, generation, range, deadline };
         self.call(request, Waiter::Ledgers, LedgersAnswer::Unknown)
-    }
-}
-
-impl fmt::Debug for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Peer").field("incarnation", &self.incarnation).finish_non_exhaustive()
     }
 }
 

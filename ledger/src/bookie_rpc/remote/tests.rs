@@ -82,7 +82,8 @@ impl Server {
 fn client(resolver: Arc<dyn Resolve>, cluster: &str) -> RemoteBookies {
     let metrics = RpcMetrics::default();
     let (random, tasks) = (Random::from_seed(1), Tasks::new("client"));
-    RemoteBookies::new(RemoteConfig::new(cluster), resolver, random, tasks, metrics)
+    let config = RemoteConfig { add_connections: 2, ..RemoteConfig::new(cluster) };
+    RemoteBookies::new(config, resolver, random, tasks, metrics)
 }
 
 fn entry(id: u64, bytes: usize) -> Entry {
@@ -230,20 +231,21 @@ impl FarEnd {
     }
 }
 
-/// A peer with a connection over a pipe of `pipe` bytes; its task tells why it ended.
+/// A peer with a connection of version 1 over a pipe of `pipe` bytes; its task tells why it ended.
 fn piped(pipe: usize, change: impl FnOnce(&mut RemoteConfig)) -> (Handle, FarEnd, Ended) {
     let addresses = Addresses::default();
     addresses.known.lock().insert(ME, "nowhere:1".to_owned());
-    let mut config = RemoteConfig::new("c1");
+    let mut config = RemoteConfig { add_connections: 1, ..RemoteConfig::new("c1") };
     change(&mut config);
     let tasks = Tasks::new("client");
     let (random, metrics) = (Random::from_seed(1), RpcMetrics::default());
     let bookies = RemoteBookies::new(config, Arc::new(addresses), random, tasks.clone(), metrics);
-    let peer = Arc::new(Peer::new(ME, Arc::clone(&bookies.shared)));
-    peer.state.lock().connected = true;
+    let handle = Handle::new(ME, Arc::clone(&bookies.shared));
+    handle.adds[0].state.lock().connected = true;
     let (near, far) = duplex(pipe);
-    let ended = tasks.spawn_returning("pipe", Connection::new(Arc::clone(&peer)).run_over(near));
-    (Handle(peer), FarEnd { stream: far, inbox: Inbox::default() }, ended)
+    let connection = Connection::new(Arc::clone(&handle.adds[0]));
+    let ended = tasks.spawn_returning("pipe", connection.run_over(near, 1));
+    (handle, FarEnd { stream: far, inbox: Inbox::default() }, ended)
 }
 
 type Ended = tokio::task::JoinHandle<String>;
@@ -258,7 +260,7 @@ async fn every_answer_comes_by_its_deadline_from_a_peer_that_takes_nothing() {
         assert_eq!(answer, AddAnswer::Unknown(Unknown::Timeout));
         assert_eq!(start.elapsed().as_millis().div_ceil(1_000), u128::from(n));
     }
-    assert_eq!(handle.0.state.lock().calls.next_deadline(), None, "nothing is left");
+    assert_eq!(handle.reads.peer.bytes.load(Ordering::Relaxed), 0, "nothing is left");
 }
 
 #[tokio::test(start_paused = true)]
@@ -296,6 +298,15 @@ async fn bytes_beyond_the_limit_are_busy_at_once_and_free_again_when_answered() 
     };
     assert_eq!(busy, AddAnswer::Unknown(Unknown::Busy));
     assert!((15..=30).contains(&waiting.len()), "{}", waiting.len());
+    for _ in 0..6 {
+        let lac = handle.read_lac(ME, LedgerId(1), Instant::now() + Duration::from_secs(60));
+        assert!(lac.now_or_never().is_none(), "adds leave capacity for a recovery");
+    }
+    for _ in 0..2 {
+        let (id, _) = far.request().await;
+        far.answer(id, AddAnswer::Ok).await;
+        assert_eq!(waiting.remove(0).await, AddAnswer::Ok);
+    }
     let (id, _) = far.request().await;
     far.answer(id, AddAnswer::Ok).await;
     assert_eq!(waiting.remove(0).await, AddAnswer::Ok);
@@ -314,7 +325,7 @@ async fn a_lost_connection_is_reported_at_once_and_the_next_one_waits_a_moment()
     }
     assert_eq!(start.elapsed(), Duration::ZERO);
     ended.await.expect("ended");
-    let at = handle.0.state.lock().retry_at.expect("a pause");
+    let at = handle.adds[0].state.lock().retry_at.expect("a pause");
     assert!((25..=50).contains(&at.duration_since(start).as_millis()), "{at:?}");
     assert_eq!(
         handle.add(add(9, 1, 60)).now_or_never(),
@@ -363,4 +374,65 @@ async fn all_callers_are_answered_when_the_process_stops() {
     tasks.abort();
     let disconnected = AddAnswer::Unknown(Unknown::Disconnected);
     assert_eq!(bookies.bookie(ME).add(add(0, 1, 60)).await, disconnected);
+}
+
+fn client_of(address: &str) -> RemoteBookies {
+    let addresses = Addresses::default();
+    addresses.known.lock().insert(ME, address.to_owned());
+    client(Arc::new(addresses), "c1")
+}
+
+/// With one worker, a plain wake-up would run the connection right after each sender.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_adds_of_tasks_that_are_ready_together_share_frames_both_ways() {
+    let server = Server::start(Arc::new(MemoryBookie::new(ME)), "127.0.0.1:0").await;
+    let bookies = client_of(&server.address);
+    let (remote, tasks) = (bookies.bookie(ME), server.tasks.clone());
+    let rounds = async move {
+        for id in 0..20 {
+            let mut senders = Vec::new();
+            for ledger in 0..30u64 {
+                let payload = Payload::from(Bytes::from(vec![3u8; 600]));
+                let entry = Entry::seal(LedgerId(2 * ledger), EntryId(id), None, 0, payload);
+                let (remote, request) =
+                    (Arc::clone(&remote), AddRequest { entry, ..add(0, 0, 60) });
+                senders
+                    .push(tasks.spawn_returning("add", async move { remote.add(request).await }));
+            }
+            for sender in senders {
+                assert_eq!(sender.await.expect("no panic"), AddAnswer::Ok);
+            }
+        }
+    };
+    server.tasks.spawn_returning("rounds", rounds).await.expect("no panic");
+    let metrics = &bookies.shared.metrics;
+    let frames = (metrics.frames_out.get(), metrics.frames_in.get());
+    assert!(frames.0 <= 100 && frames.1 <= 100, "{frames:?} frames for 600 adds");
+    assert_eq!(metrics.connections.get(), 2, "the ledgers are spread");
+}
+
+#[tokio::test]
+async fn an_add_is_acknowledged_while_the_answer_to_a_read_is_stuck() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let remote = client_of(&listener.local_addr().expect("bound").to_string()).bookie(ME);
+    let read = remote.read(ReadRequest {
+        to: ME,
+        ledger: LedgerId(1),
+        range: EntryRange { first: EntryId(0), last: EntryId(0) },
+        fence: false,
+        verify: false,
+        bytes_max: 1,
+        deadline: Instant::now() + Duration::from_secs(60),
+    });
+    let (mut stuck, _) = listener.accept().await.expect("the connection for reads");
+    crate::bookie_rpc::handshake::answer(&mut stuck, "c1", true).await.expect("welcome");
+    stuck.write_all(&[0; 3]).await.expect("the start of a frame");
+    let (bookie, tasks) = (Arc::new(MemoryBookie::new(ME)), Tasks::new("server"));
+    let (config, metrics) = (ServeConfig::new("c1"), RpcMetrics::default());
+    tokio::select! {
+        biased;
+        answer = read => panic!("{answer:?}"),
+        () = serve(listener, bookie, config, metrics, &tasks, tasks.token()) => panic!("it ended"),
+        answer = remote.add(add(0, 1, 60)) => assert_eq!(answer, AddAnswer::Ok),
+    }
 }

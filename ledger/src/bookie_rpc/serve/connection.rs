@@ -5,24 +5,25 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     io,
-    pin::pin,
     task::{Context, Poll},
 };
 
 use bytes::Buf;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use geminga_runtime::waits::{Alarm, PollOnWake};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    time::{Instant, sleep_until},
+    time::Instant,
 };
 
 use super::{Held, Server};
 use crate::{
     bookie_rpc::{
-        Adds, ReadRequest,
-        frame::{Frame, FrameError, Inbox, Kind, Outbox, PRELUDE_BYTES},
+        AddAnswer, AddReply, AddRequest, Adds, ReadRequest,
+        frame::{Frame, FrameError, Inbox, Kind, Outbox},
         transfer::{ping, transfer},
         wire::{Reply, Request},
+        wire_batches::{StoredIds, decode_writes},
     },
     entry::ENTRY_PAYLOAD_BYTES_MAX,
 };
@@ -40,6 +41,10 @@ const FENCING_READS_MIN: usize = 16;
 const LIST_BYTES: usize = 64 * 1024;
 /// The most answers that are processed before the socket is served again.
 const ANSWERS_PER_TURN: usize = 256;
+/// The same for adds, whose answers are small.
+const ADDS_PER_TURN: usize = 4_096;
+/// The requests for which a list keeps memory after a burst.
+const IDLE_CAPACITY: usize = 64;
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +76,11 @@ pub(super) struct Connection<'a> {
     answers: FuturesUnordered<BoxFuture<'static, Answered>>,
     /// Adds in flight, by their id and charge.
     adds: Adds<(u64, usize)>,
+    /// Verified adds of one read from the socket, which the bookie gets together, and their charge.
+    arrived: Vec<(AddRequest, AddReply)>,
+    arrived_bytes: usize,
+    /// The peer has sent a `Writes` frame, and so understands `Stored`.
+    has_batches: bool,
     outbox: Outbox,
     /// Requests that are not answered.
     held: Held,
@@ -88,6 +98,9 @@ impl<'a> Connection<'a> {
             shared,
             answers: FuturesUnordered::new(),
             adds: Adds::default(),
+            arrived: Vec::new(),
+            arrived_bytes: 0,
+            has_batches: false,
             outbox: Outbox::default(),
             held: Held::new(&shared.memory),
             reads_waiting: VecDeque::new(),
@@ -116,7 +129,9 @@ impl<'a> Connection<'a> {
         let mut heard = Instant::now();
         // The time since which answers have been waiting and the socket has accepted none.
         let mut stalled: Option<Instant> = None;
-        let mut timer = pin!(sleep_until(Instant::now()));
+        let (mut alarm, mut wake_at) = (Alarm::default(), None::<Instant>);
+        let mut closed = PollOnWake::new(closing.cancelled());
+        let mut requests: Vec<(u64, Request)> = Vec::new();
         loop {
             self.begin_reads()?;
             let here = self.held.bytes + self.outbox.remaining() < config.connection_bytes_max
@@ -133,22 +148,24 @@ impl<'a> Connection<'a> {
             } else if now >= heard + config.silence_max {
                 return Err(End::Silent);
             }
-            let at = heard + config.silence_max;
-            let at = cut_at.map_or(at, |cut| cut.min(at));
-            if timer.deadline() != at {
-                timer.as_mut().reset(at);
-            }
+            // A running timer is only moved nearer. Otherwise it would move away and back for each answer.
+            let (silent_at, running) = (heard + config.silence_max, wake_at.filter(|at| *at > now));
+            wake_at = [Some(silent_at), cut_at, running].into_iter().flatten().min();
             let inbox_now = reads.then_some(&mut inbox);
             let moved = tokio::select! {
                 biased;
-                () = closing.cancelled() => return Err(End::Closing),
-                answered = poll_fn(|context| poll_answer(&mut self.adds, &mut self.answers, context)) => {
+                () = &mut closed => return Err(End::Closing),
+                first = poll_fn(|context| self.adds.poll_next(context)) => {
+                    poll_fn(|context| Poll::Ready(self.answer_adds(first.clone(), context))).await?;
+                    continue;
+                }
+                Some(answered) = self.answers.next() => {
                     self.take_answers(answered)?;
                     continue;
                 }
                 moved = transfer(reader, inbox_now, writer, &mut self.outbox) => moved?,
                 () = memory.capacity(), if here && !reads => continue,
-                () = &mut timer => continue,
+                () = alarm.until(wake_at) => continue,
             };
             if moved.written > 0 {
                 metrics.bytes_out.inc_by(moved.written as u64);
@@ -162,22 +179,96 @@ impl<'a> Connection<'a> {
             heard = Instant::now();
             while let Some(frame) = inbox.next_frame()? {
                 metrics.frames_in.inc();
-                self.hear(frame, heard)?;
+                self.decode(frame, heard, &mut requests)?;
+                for (id, request) in requests.drain(..) {
+                    self.hear(id, request)?;
+                }
+            }
+            requests.shrink_to(IDLE_CAPACITY);
+            self.submit_arrived();
+        }
+    }
+
+    fn decode(
+        &mut self,
+        frame: Frame,
+        now: Instant,
+        requests: &mut Vec<(u64, Request)>,
+    ) -> Result<(), FrameError> {
+        match frame.kind {
+            Kind::Ping => ping(Kind::Pong, &mut self.outbox),
+            Kind::Pong => Ok(()),
+            Kind::Writes => {
+                self.has_batches = true;
+                decode_writes(frame, now, requests)
+            }
+            _ => {
+                let (id, request) = Request::decode(frame, now)?;
+                requests.push((id.unwrap_or_default(), request));
+                Ok(())
             }
         }
     }
 
-    /// Carries a request out. Requests keep their order, because each call to the bookie is enqueued when it returns.
-    fn hear(&mut self, frame: Frame, now: Instant) -> Result<(), End> {
-        match frame.kind {
-            Kind::Ping => return Ok(ping(Kind::Pong, &mut self.outbox)?),
-            Kind::Pong => return Ok(()),
-            _ => {}
+    /// Gathers consecutive adds. Requests keep their order, because each call to the bookie is enqueued when it returns.
+    fn hear(&mut self, id: u64, request: Request) -> Result<(), End> {
+        match request {
+            Request::Add(add) if add.entry.verify().is_ok() => {
+                let charge = add.entry.encoded_len() + REQUEST_BYTES;
+                let reply = self.adds.expect(add.deadline, (id, charge));
+                self.arrived.push((add, reply));
+                self.arrived_bytes += charge;
+                Ok(())
+            }
+            other => {
+                self.submit_arrived();
+                self.carry_out(id, other)
+            }
         }
-        let mut bytes = PRELUDE_BYTES + frame.header.len() + frame.payload.len() + REQUEST_BYTES;
-        let (id, request) = Request::decode(frame, now)?;
-        let bookie = &self.shared.bookie;
-        let id = id.unwrap_or_default();
+    }
+
+    fn submit_arrived(&mut self) {
+        if self.arrived.is_empty() {
+            return;
+        }
+        self.held.take(std::mem::take(&mut self.arrived_bytes));
+        for future in self.shared.bookie.submit_all(&mut self.arrived) {
+            self.adds.drive(future);
+        }
+        self.arrived.shrink_to(IDLE_CAPACITY);
+    }
+
+    /// Takes the answers to all adds that have one. Those that are stored share a frame.
+    fn answer_adds(
+        &mut self,
+        first: ((u64, usize), AddAnswer),
+        context: &mut Context<'_>,
+    ) -> Result<(), End> {
+        let others = std::iter::from_fn(|| match self.adds.poll_next(context) {
+            Poll::Ready(answered) => Some(answered),
+            Poll::Pending => None,
+        });
+        let (mut stored, mut bytes, mut frames) = (StoredIds::default(), 0usize, 0u64);
+        for ((id, charge), answer) in std::iter::once(first).chain(others).take(ADDS_PER_TURN) {
+            bytes += charge;
+            if self.has_batches && matches!(answer, AddAnswer::Ok) {
+                stored.push(id);
+            } else {
+                frames += 1;
+                Reply::Add(answer).encode(id, &mut self.outbox)?;
+            }
+        }
+        if !stored.is_empty() {
+            frames += 1;
+            stored.encode(&mut self.outbox)?;
+        }
+        self.held.give_back(bytes);
+        self.shared.metrics.frames_out.inc_by(frames);
+        Ok(())
+    }
+
+    fn carry_out(&mut self, id: u64, request: Request) -> Result<(), End> {
+        let (bookie, mut bytes) = (&self.shared.bookie, REQUEST_BYTES);
         let answer = match request {
             Request::WriteLac { to, ledger, lac } => {
                 // WRITE_LAC has no answer. It only has to take effect before the requests behind it.
@@ -192,14 +283,8 @@ impl<'a> Connection<'a> {
                 self.reads_waiting.insert(place, (id, read));
                 return self.begin_reads();
             }
-            Request::Add(add) => match add.entry.verify() {
-                Ok(()) => {
-                    self.held.take(bytes);
-                    self.adds.send(&**bookie, add, (id, bytes));
-                    return Ok(());
-                }
-                Err(_) => bookie.add(add).map(Reply::Add).boxed(), // the bookie refuses it, and counts that
-            },
+            // It is damaged. The bookie refuses it, and counts that.
+            Request::Add(add) => bookie.add(add).map(Reply::Add).boxed(),
             Request::Fence(fence) => {
                 bytes += fence.list.map_or(0, |_| LIST_BYTES);
                 bookie.fence(fence).map(Reply::Fence).boxed()
@@ -265,8 +350,7 @@ impl<'a> Connection<'a> {
     fn take_answers(&mut self, first: Answered) -> Result<(), End> {
         self.answer(first)?;
         for _ in 1..ANSWERS_PER_TURN {
-            let next = poll_fn(|context| poll_answer(&mut self.adds, &mut self.answers, context));
-            let Some(answered) = next.now_or_never() else { break };
+            let Some(Some(answered)) = self.answers.next().now_or_never() else { break };
             self.answer(answered)?;
         }
         Ok(())
@@ -282,20 +366,6 @@ impl<'a> Connection<'a> {
         self.shared.metrics.frames_out.inc();
         Ok(reply.encode(id, &mut self.outbox)?)
     }
-}
-
-/// The next answer to a request of any kind.
-fn poll_answer(
-    adds: &mut Adds<(u64, usize)>,
-    others: &mut FuturesUnordered<BoxFuture<'static, Answered>>,
-    context: &mut Context<'_>,
-) -> Poll<Answered> {
-    if let Poll::Ready(Some(answered)) = others.poll_next_unpin(context) {
-        return Poll::Ready(answered);
-    }
-    let answered =
-        |((id, charge), answer)| Answered { id, reply: Reply::Add(answer), charge, read: false };
-    adds.poll_next(context).map(answered)
 }
 
 /// The maximum size of the read's answer without its last entry, in bytes.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! serve --accept--> connection task (one each): handshake, then
-//!     Inbox --decode--> bookie.add(..), in order --> answers, as they come --encode--> Outbox
+//!     Inbox --decode--> the bookie, in order --> answers, as they come --encode--> Outbox
 //! ```
 //! A failure on one connection closes only that connection: bad bytes, a silent or slow peer, or even a panic.
 
@@ -34,8 +34,12 @@ use self::memory::InFlight;
 use super::{
     BookieRpc,
     handshake::{self, HandshakeError},
+    remote::ADD_CONNECTIONS_MAX,
 };
 use crate::metrics::RpcMetrics;
+
+/// The brokers and bookies that can be connected at once, each with all its connections.
+const NODES_MAX: usize = 1_024;
 
 /// Settings of the bookie's side.
 #[derive(Clone, Debug)]
@@ -70,7 +74,7 @@ impl ServeConfig {
         Self {
             cluster_id: cluster_id.into(),
             links: Links::default(),
-            connections_max: 1_024,
+            connections_max: NODES_MAX * (ADD_CONNECTIONS_MAX + 1),
             connection_bytes_max: 64 * 1024 * 1024,
             total_bytes_max: 512 * 1024 * 1024,
             answers_bytes_max: 1024 * 1024 * 1024,
@@ -202,7 +206,7 @@ async fn receive(shared: Arc<Server>, stream: TcpStream, place: Place) {
         shaken = timeout(config.handshake_timeout, shake) => shaken,
     };
     match shaken.unwrap_or_else(|_| Err(late().into())) {
-        Ok(_version) => {}
+        Ok(_version) => stream.set_bulk(),
         Err(HandshakeError::Io(error)) => {
             metrics.connects_failed.inc();
             tracing::debug!(%error, "connection ended before its handshake");

@@ -35,10 +35,18 @@ impl WriterCore {
             && self.tracker.short_of_quorum(hopeful).is_some()
     }
 
+    fn has_gap(&self) -> bool {
+        self.slots.iter().any(|slot| slot.holder.is_none() || slot.suspended || slot.slow)
+    }
+
+    /// Whether a slot should get another bookie once there is one.
+    pub(super) fn has_wish(&self) -> bool {
+        let holds = |bookie: &Incarnation| self.slots.iter().any(|s| s.holder == Some(*bookie));
+        self.has_gap() || self.draining.iter().any(holds)
+    }
+
     pub(super) fn wish_interval(&self) -> std::time::Duration {
-        let gap =
-            self.slots.iter().any(|slot| slot.holder.is_none() || slot.suspended || slot.slow);
-        self.config.look_interval * if gap { 1 } else { HEALTHY_LOOK_FACTOR }
+        self.config.look_interval * if self.has_gap() { 1 } else { HEALTHY_LOOK_FACTOR }
     }
 
     /// Looks for replacements if it is time to (EC1).
@@ -64,7 +72,7 @@ impl WriterCore {
             self.next_wish = self.next_wish.max(now + self.wish_interval());
         } else if urgent && now >= self.look_after {
             self.look(false);
-        } else if now >= self.next_wish {
+        } else if now >= self.next_wish && self.has_wish() {
             self.look(true);
         }
     }
