@@ -4,7 +4,7 @@
 mod receipts;
 mod unanswered;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -45,6 +45,8 @@ const ABORTABLE_SINCE: i16 = 11;
 const ADDS_SINCE: i16 = 12;
 /// A batch that is less than half of its request is copied: in the caches it would keep all of that alive.
 const SHARED_PARTS: usize = 2;
+/// Space for more pending batches is taken only once they have proved valid.
+const RESERVED_MAX: usize = 128;
 
 /// For this long after a throttle, a connection that relays has one request in flight: it learns of the next throttle only by the answer.
 const THROTTLE_REMEMBERED: Duration = Duration::from_secs(1);
@@ -151,7 +153,11 @@ impl Producing {
             let segments: Vec<u32> =
                 data.partition_data.iter().map(|data| data.index.cast_unsigned()).collect();
             routes.push(match publisher {
-                Ok(publisher) => publisher.producers(&segments),
+                Ok(publisher) => {
+                    let producers = publisher.producers(&segments);
+                    begin_loads(publisher, data, &producers, 0..AT_ONCE / topics.len());
+                    producers
+                }
                 Err(_) => Vec::new(),
             });
         }
@@ -185,9 +191,14 @@ impl Producing {
         };
         let (form, now) = (ReceiptForm::of(topic), Instant::now());
         let mut all = Vec::with_capacity(partitions.len());
-        receipts.local.reserve(partitions.len().min(topic.segments.len()));
+        receipts.local.reserve(producers.iter().flatten().count().min(RESERVED_MAX));
+        let mut loading_below = 0;
         for (at, ProducePartition { index, records }) in partitions.iter().enumerate() {
             consume_budget().await;
+            if producers[at].is_none() {
+                begin_loads(publisher, data, &producers, at.max(loading_below)..at + AT_ONCE);
+                loading_below = at + AT_ONCE;
+            }
             let batch = match records.0.last() {
                 Some(batch) if batch.len() * SHARED_PARTS < envelope.bytes => {
                     Bytes::copy_from_slice(batch)
@@ -246,6 +257,18 @@ impl Producing {
                 Ok(Some(Box::pin(self.relay.send(&client.session, owner, batch)).await?))
             }
         }
+    }
+}
+
+/// Begins to load the partitions at these places of a request that have no producer.
+fn begin_loads(
+    publisher: &Publisher<'_>,
+    data: &ProduceTopic,
+    producers: &[Option<Producer<'_>>],
+    places: Range<usize>,
+) {
+    for at in places.filter(|at| matches!(producers.get(*at), Some(None))) {
+        publisher.begin_load(data.partition_data[at].index.cast_unsigned());
     }
 }
 

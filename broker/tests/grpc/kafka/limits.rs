@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use geminga_proto::{admin::v1::SetPoliciesRequest, v1::Policies};
+use geminga_metadata::Fault;
+use geminga_proto::{admin::v1::SetPoliciesRequest, ids::SegmentId, v1::Policies};
 use tokio::time::Instant;
 
 use super::{front::front, *};
@@ -76,4 +77,48 @@ async fn an_unfinished_oversized_produce_at_the_owner_stops_no_relayed_batch() {
     let mut holder = Wire::to(&pair.other).await;
     holder.0.write_all(&unfinished).await.expect("read");
     assert_eq!(wire.produce("t", index, plain(&["x"])).await.0, Code::NONE);
+}
+
+/// One message for each of these partitions.
+fn partitions_of(name: &str, indexes: &[i32]) -> ProduceTopic {
+    let data =
+        |index: &i32| ProducePartition { index: *index, records: Records(vec![plain(&["x"])]) };
+    ProduceTopic { name: name.into(), partition_data: indexes.iter().map(data).collect() }
+}
+
+#[tokio::test]
+async fn the_partitions_of_a_produce_load_while_its_first_one_waits() {
+    const LONG: Duration = Duration::from_secs(600);
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.load_deadline = LONG;
+    })
+    .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    for topic in ["t", "u"] {
+        wire.create(topic, 3, &[]).await;
+    }
+    let first = SegmentId { topic: cluster.topic_id(TOPIC).await, segment: 0 };
+    cluster.store.inject_below(geminga_metadata::keys::segment_list(first), Fault::Slow(LONG));
+    let before = cluster.managed_metrics.segments.get();
+    let topic_data = vec![partitions_of("t", &[0, 1, 2]), partitions_of("u", &[0, 1, 2])];
+    wire.send(&ProduceRequest { acks: -1, topic_data, ..Default::default() }).await;
+    eventually("the others are loaded", async || {
+        cluster.managed_metrics.segments.get() >= before + 5
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn each_partition_of_a_large_produce_gets_its_own_outcome_in_order() {
+    let cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.create("t", 2, &[]).await;
+    let pair = [partitions_of("t", &[1, 2, 0, -1, 1]), partitions_of("missing", &[0])];
+    let topic_data: Vec<ProduceTopic> = pair.iter().cycle().take(40).cloned().collect();
+    let answer = wire.ask(ProduceRequest { acks: -1, topic_data, ..Default::default() }).await;
+    let partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let offsets: Vec<i64> = partitions.map(|partition| partition.base_offset).collect();
+    let expected: Vec<i64> = (0..20_i64).flat_map(|n| [2 * n, -1, n, -1, 2 * n + 1, -1]).collect();
+    assert_eq!(offsets, expected);
 }

@@ -222,7 +222,7 @@ impl Publisher<'_> {
         RuleCheck::of(&self.session.shared, &self.topic, segment, Writer::Kafka)
     }
 
-    /// Routes the segments of a request at once. Each one that is not loaded here needs [`Self::producer`]; its load begins now.
+    /// Routes the segments of a request at once. Each one that is not loaded here needs [`Self::producer`].
     #[must_use]
     pub fn producers(&self, segments: &[u32]) -> Vec<Option<Producer<'_>>> {
         let (ownership, topic) = (&self.session.shared.ownership, self.topic.id);
@@ -231,12 +231,16 @@ impl Publisher<'_> {
         let found = ownership.used_all(&ids).into_iter().zip(ids);
         let producers = found.map(|(loaded, id)| {
             self.topic.segment(id.segment).ok()?;
-            if loaded.is_none() {
-                ownership.begin_load(id);
-            }
             Some(Producer { publisher: self, segment: loaded? })
         });
         producers.collect()
+    }
+
+    /// Begins the load that [`Self::producer`] would wait for. The caller bounds the number of such loads.
+    pub fn begin_load(&self, segment: u32) {
+        if let Ok(id) = self.topic.segment(segment) {
+            self.session.shared.ownership.begin_load(id);
+        }
     }
 
     fn name_of(&self, id: u64) -> Bytes {
