@@ -12,6 +12,8 @@ pub const ITEMS_MAX: usize = 100_000;
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 /// Smaller records are copied into a response; larger ones are written without a copy.
 const COPIED_BELOW_BYTES: usize = 2_048;
+/// So many copied bytes get a buffer of their own, because one that grows copies them again.
+const OWN_BUFFER_BYTES: usize = 32 << 10;
 
 /// Bytes that are not a valid message of this type and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -350,6 +352,13 @@ impl Wire for Records {
 
     fn write(&self, to: &mut Writer) {
         to.length(Some(self.bytes()), 4);
+        let lengths = self.0.iter().map(Bytes::len);
+        let copied: usize = lengths.filter(|length| *length < COPIED_BELOW_BYTES).sum();
+        if copied >= OWN_BUFFER_BYTES {
+            to.done.push(std::mem::take(&mut to.open).freeze());
+            // With space for the fields that follow.
+            to.open.reserve(copied + COPIED_BELOW_BYTES);
+        }
         for piece in &self.0 {
             if piece.len() < COPIED_BELOW_BYTES {
                 to.open.put_slice(piece);

@@ -154,7 +154,9 @@ impl Pipeline {
             let request = self.requests.pop_front()?;
             let rest = EntryRange { first: entries.last()?.id.next(), last: request.range.last };
             let goes_on = decode(&self.view, &mut fetched, entries).await;
-            ahead = ahead.deliver(self.view.share(fetched.take()), reservation)?;
+            let batches = fetched.take();
+            self.view.note_fetched(&batches);
+            ahead = ahead.deliver(batches, reservation)?;
             if !goes_on {
                 return None;
             }

@@ -144,18 +144,17 @@ impl View {
             Source::Bookies => None,
             Source::Objects { .. } => Some(self.resources.catch_up.object_miss().await),
         };
-        let batches = self.share(self.fetch_batches(compacted, plan).await?);
+        let batches = self.fetch_batches(compacted, plan).await?;
+        self.note_fetched(&batches);
         fetching.done(batches.clone());
         self.report_catch_up();
         Ok(batches)
     }
 
-    /// Counts fetched batches, and prepares them for the cache.
-    pub(super) fn share(&self, batches: Vec<StoredBatch>) -> Vec<Arc<StoredBatch>> {
+    pub(super) fn note_fetched(&self, batches: &[Arc<StoredBatch>]) {
         let largest = batches.iter().map(|batch| batch.payload.len() as u64).max();
         self.fetched_batch_bytes.store(largest.unwrap_or(0), Ordering::Relaxed);
         self.resources.metrics.catch_up_misses.inc_by(batches.len() as u64);
-        batches.into_iter().map(Arc::new).collect()
     }
 
     pub(super) fn report_catch_up(&self) {

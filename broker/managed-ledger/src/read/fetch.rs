@@ -1,7 +1,7 @@
 //! Fetches batches from bookies or objects. A fetch begins at the entry that holds its first offset, asks for no more entries than
 //! it needs, and returns all that it got.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
@@ -38,7 +38,7 @@ pub(super) struct Plan {
 
 /// The state of a fetch.
 pub(super) struct Fetched {
-    batches: Vec<StoredBatch>,
+    batches: Vec<Arc<StoredBatch>>,
     bytes: u64,
     next: Offset,
     /// Entries without a wanted batch.
@@ -62,7 +62,7 @@ impl View {
     ) -> Result<Vec<StoredBatch>, ReadError> {
         let mut batches = self.fetch_batches(None, Plan { from, until: end, bytes, end }).await?;
         batches.retain(|batch| batch.base_offset < end);
-        Ok(batches)
+        Ok(batches.into_iter().map(Arc::unwrap_or_clone).collect())
     }
 
     /// Batches of a ledger of the compacted view, which may be none; or else batches of the log.
@@ -71,7 +71,7 @@ impl View {
         &self,
         compacted: Option<&Listed>,
         plan: Plan,
-    ) -> Result<Vec<StoredBatch>, ReadError> {
+    ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
         let from = plan.from;
         let mut fetched = Fetched::new(from, compacted.is_some());
         let result = match compacted {
@@ -215,7 +215,7 @@ impl Fetched {
     }
 
     /// Takes the batches so far.
-    pub(super) fn take(&mut self) -> Vec<StoredBatch> {
+    pub(super) fn take(&mut self) -> Vec<Arc<StoredBatch>> {
         self.bytes = 0;
         std::mem::take(&mut self.batches)
     }
@@ -243,7 +243,7 @@ impl Fetched {
 
     fn push(&mut self, batch: StoredBatch, bytes: usize) {
         (self.next, self.bytes) = (batch.end(), self.bytes + bytes as u64);
-        self.batches.push(batch);
+        self.batches.push(Arc::new(batch));
     }
 
     /// The next readable batch begins at this offset, so any messages before it were in lost or unreadable entries.
