@@ -19,6 +19,7 @@ mod rounds;
 mod sizing;
 mod subscriptions;
 mod tiering;
+mod throttled_disk;
 
 use std::time::Duration;
 
