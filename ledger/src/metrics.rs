@@ -1,12 +1,13 @@
 //! Metrics of the ledger client.
 
-use prometheus_client::metrics::{counter::Counter, gauge::Gauge, histogram::Histogram};
+use geminga_runtime::metrics::DurationHistogram;
+use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 geminga_runtime::metrics! {
     /// The crate's metrics.
     pub struct ClientMetrics {
-        pub append_duration: Histogram = "geminga_ledger_append_duration" in Seconds, "Time from append to acknowledgement",
-            Histogram::new([0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0]);
+        pub append_duration: DurationHistogram = "geminga_ledger_append_duration" in Seconds, "Time from append to acknowledgement",
+            DurationHistogram::new(&[0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0]);
         pub append_bytes: Counter = "geminga_ledger_append_bytes", "Payload bytes acknowledged";
         pub held_bytes: Gauge = "geminga_ledger_held_bytes", "Payload bytes held in memory until every bookie has answered"; // W5
         pub ensemble_changes: Counter = "geminga_ledger_ensemble_changes", "Ensemble changes by writers"; // EC3

@@ -339,7 +339,7 @@ impl Owner {
     fn confirm(&mut self, entry: EntryId, now: Instant) {
         let Some(pending) = self.pending.pop_front() else { return };
         let metrics = &self.client.parts.metrics;
-        metrics.append_duration.observe((now - pending.at).as_secs_f64());
+        metrics.append_duration.observe(now - pending.at);
         metrics.append_bytes.inc_by(pending.payload_bytes);
         self.answer(pending, Ok(entry));
         if self.pending.is_empty() {
