@@ -18,6 +18,7 @@ pub mod ensemble;
 pub mod entry;
 pub mod metadata;
 pub mod metrics;
+mod near;
 mod quorum;
 mod read_times;
 mod reader;

@@ -112,7 +112,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "broker.zone",
         Broker,
         "",
-        "The broker's zone; it reads first from bookies with the same bookie.zone. Empty: unknown",
+        "The broker's zone; it reads first from bookies with the same bookie.zone, and serves Kafka consumers with the same client.rack. Empty: unknown",
     ),
     setting(
         "broker.auto_create_topics",

@@ -238,6 +238,10 @@ impl Peers {
         steps.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))
     }
 
+    pub(crate) async fn segments(&self, address: &str) -> Result<SegmentsClient<Channel>, Refusal> {
+        Ok(SegmentsClient::new(self.channel(address, &Tenant::default()).await?))
+    }
+
     pub(crate) async fn publisher(
         &self,
         address: &str,

@@ -12,7 +12,8 @@ use geminga_proto::{
     ids::{SegmentId, SubscriptionId, TopicId},
     internal::v1::{
         AwaitTopologyReply, AwaitTopologyRequest, PresenceReply, PresenceRequest, ReportReply,
-        ReportRequest, SegmentOutcome, SegmentReply, SegmentRequest, Waiting,
+        ReportRequest, SegmentOutcome, SegmentReply, SegmentRequest, Waiting, WatchEndsReply,
+        WatchEndsRequest,
         segment_request::{EnsureCursor, Verb},
         segments_server::Segments,
     },
@@ -21,7 +22,7 @@ use geminga_proto::{
     storage::v1::segment_summary::Cursor,
 };
 use tokio::time::{Instant, timeout};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     admin::{describe, doctor, splits},
@@ -33,7 +34,7 @@ use crate::{
     listener::Connection,
     ownership::make_cursor,
     publish,
-    relay::{OwnerCall, REQUESTS_AT_ONCE, Steps, calls, in_steps, walk_here, write_outcome},
+    relay::{OwnerCall, REQUESTS_AT_ONCE, Steps, calls, ends, in_steps, walk_here, write_outcome},
     schemas, storage_errors, subscription, tier, unloading,
 };
 
@@ -309,6 +310,19 @@ impl Segments for SegmentsService {
         };
         seen.await.map_err(|refusal| shared.refused(refusal))?;
         Ok(Response::new(AwaitTopologyReply {}))
+    }
+
+    type WatchEndsStream = BoxStream<'static, Result<WatchEndsReply, Status>>;
+
+    async fn watch_ends(
+        &self,
+        request: Request<Streaming<WatchEndsRequest>>,
+    ) -> Result<Response<Self::WatchEndsStream>, Status> {
+        let shared = &self.0;
+        let connection = Connection::of(&request, &shared.config.limits);
+        let admitted = shared.admit(&connection, &WatchEndsRequest::default());
+        admitted.map_err(|refusal| shared.refused(refusal))?;
+        Ok(Response::new(ends::report(shared.clone(), request.into_inner()).map(Ok).boxed()))
     }
 
     type WalkStream = MapErr<Steps, fn(Refusal) -> Status>;

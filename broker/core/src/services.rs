@@ -4,8 +4,8 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    balancer, catalog, config::BrokerConfig, console, limits, listener, metrics::Metrics, schemas,
-    session, subscription, tier, transactions,
+    balancer, catalog, config::BrokerConfig, console, limits, listener, metrics::Metrics, relay,
+    schemas, session, subscription, tier, transactions,
 };
 
 pub(crate) struct Services {
@@ -22,6 +22,8 @@ pub(crate) struct Services {
     pub tracker: console::Tracker,
     pub balancer: balancer::Balancer,
     pub half_messages: session::HalfState,
+    pub remote_ends: relay::ends::RemoteEnds,
+    pub zone_reads: geminga_managed_ledger::ZoneReads,
 }
 
 impl Services {
@@ -41,6 +43,8 @@ impl Services {
             tracker,
             balancer: balancer::Balancer::new(),
             half_messages: session::HalfState::default(),
+            remote_ends: relay::ends::RemoteEnds::default(),
+            zone_reads: geminga_managed_ledger::ZoneReads::default(),
         }
     }
 }

@@ -26,11 +26,19 @@ pub(super) struct Client {
     pub(super) namespace: NamespaceName,
     /// The share session of its connection.
     pub(super) share: super::share::Slot,
+    /// The partitions that its connection fetches.
+    pub(super) fetches: super::fetch::Slot,
 }
 
 impl Client {
     pub(super) fn new(kafka: Arc<Kafka>, session: Session, namespace: NamespaceName) -> Self {
-        Self { kafka, session, namespace, share: super::share::Slot::default() }
+        Self {
+            kafka,
+            session,
+            namespace,
+            share: super::share::Slot::default(),
+            fetches: super::fetch::Slot::default(),
+        }
     }
 
     /// The client of a request, as its group knows it.

@@ -65,8 +65,12 @@ impl Login {
     ) -> Result<Client, Refusal> {
         let namespace = namespace.unwrap_or_else(|| self.kafka.config().namespace.clone());
         let session = self.accepted.log_in(credentials, &namespace).await?;
-        let share = self.client.as_ref().map(|before| before.share.clone()).unwrap_or_default();
-        Ok(Client { share, ..Client::new(Arc::clone(&self.kafka), session, namespace) })
+        let (share, fetches) = self
+            .client
+            .as_ref()
+            .map(|before| (before.share.clone(), before.fetches.clone()))
+            .unwrap_or_default();
+        Ok(Client { share, fetches, ..Client::new(Arc::clone(&self.kafka), session, namespace) })
     }
 
     /// Begins SASL, also to reauthenticate a connection whose token is about to expire (KIP-368).

@@ -10,7 +10,9 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::reason::Reason;
 
-use super::{client::Client, distinct, failure::Failure, in_turns, topics, transactions};
+use super::{
+    client::Client, distinct, failure::Failure, in_turns, nodes::zones, topics, transactions,
+};
 use geminga_core::Topic;
 
 /// Kinds of coordinators.
@@ -94,9 +96,12 @@ fn described(
     topic: &Topic,
     name: Option<String>,
 ) -> TopicMetadata {
+    let zones = zones(nodes);
     let partitions = topic.segment_ids().map(|id| {
         let leader = client.kafka.leader(id);
-        let replicas = topics::replicas(topic, leader, nodes);
+        let followers = zones.iter().filter_map(|zone| client.kafka.follower(id, zone));
+        let serving: Vec<i32> = leader.into_iter().chain(followers).collect();
+        let replicas = topics::replicas(topic, &serving, nodes);
         PartitionMetadata {
             error_code: leader.map_or(Code::LEADER_NOT_AVAILABLE, |_| Code::NONE),
             partition_index: id.segment.cast_signed(),

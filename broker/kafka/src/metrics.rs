@@ -24,6 +24,15 @@ geminga_runtime::metrics! {
         pub(crate) groups: Gauge = "geminga_broker_kafka_groups", "Kafka groups with members that this broker coordinates";
         pub(crate) members: Gauge = "geminga_broker_kafka_members", "Members of the Kafka groups that this broker coordinates";
         pub(crate) share_sessions: Gauge = "geminga_broker_kafka_share_sessions", "Open share sessions";
+        pub(crate) fetch_sessions: Gauge = "geminga_broker_kafka_fetch_sessions", "Open fetch sessions";
+        pub(crate) fetch_sessions_refused: Counter = "geminga_broker_kafka_fetch_sessions_refused",
+            "Fetch sessions refused or closed for lack of memory; their clients send full requests";
+        pub(crate) fetched_partitions: Counter = "geminga_broker_kafka_fetched_partitions",
+            "Partitions that Fetch requests had to look at; idle ones are left out";
+        pub(crate) zone_redirects: Counter = "geminga_broker_kafka_zone_redirects",
+            "Partitions for which a consumer was sent to a broker in its own zone";
+        pub(crate) follower_bytes: Counter = "geminga_broker_kafka_follower_bytes",
+            "Bytes that consumers in this broker's zone got from bookies instead of an owner in another zone";
         pub(crate) rebalances: Counter = "geminga_broker_kafka_rebalances", "Rebalances of the Kafka groups that this broker coordinates";
         pub(crate) groups_loaded: Counter = "geminga_broker_kafka_groups_loaded",
             "Kafka groups restored with their members after a restart or a coordinator change";

@@ -1,5 +1,7 @@
 //! The brokers as Kafka clients see them, and the one that answers for a partition or a group.
 
+use std::collections::BTreeSet;
+
 use geminga_core::{
     BrokerInfo, Routed, Session,
     config::{Addressing, KAFKA, host_and_port},
@@ -32,7 +34,8 @@ impl Kafka {
         let endpoint = session.endpoint_of(KAFKA, broker)?;
         let (host, port) = host_and_port(&endpoint)?;
         let node_id = self.node_id(&broker.id);
-        Some(Node { node_id, host: host.to_owned(), port: port.into(), rack: None })
+        let rack = Some(broker.zone.clone()).filter(|zone| !zone.is_empty() && !self.is_front());
+        Some(Node { node_id, host: host.to_owned(), port: port.into(), rack })
     }
 
     pub(super) fn nodes(&self, session: &Session) -> Vec<Node> {
@@ -47,6 +50,11 @@ impl Kafka {
             true => Some(FRONT),
             false => self.brokers.leader(id).map(|broker| self.node_id(&broker)),
         }
+    }
+
+    /// The node that serves a partition's consumers in this zone, unless that is its leader.
+    pub(super) fn follower(&self, id: SegmentId, zone: &str) -> Option<i32> {
+        self.brokers.follower(id, zone).map(|broker| self.node_id(&broker))
     }
 
     /// The broker that coordinates a group, with its id; none if that is this one.
@@ -83,6 +91,10 @@ impl Client {
             Routed::Remote(owner) => Some(owner.address),
         })
     }
+}
+
+pub(super) fn zones(nodes: &[Node]) -> BTreeSet<&str> {
+    nodes.iter().filter_map(|node| node.rack.as_deref()).collect()
 }
 
 /// For a request that is not relayed.

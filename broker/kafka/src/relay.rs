@@ -5,15 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use geminga_core::{
-    Call, Refusal, RelayTarget, RelayedBatch, RelayedReceipt, RelayedRequest, Session,
-    config::KAFKA,
+    Call, OmittedRun, Refusal, RelayTarget, RelayedAnswer, RelayedBatch, RelayedReceipt,
+    RelayedRequest, Session, config::KAFKA,
 };
-use geminga_kafka_protocol::{Code, Request, RequestHeader};
+use geminga_kafka_protocol::{Code, Kind, Request, RequestHeader};
 use geminga_proto::names::NamespaceName;
 use geminga_records::kafka::BYTES_MAX;
 
 use super::{
-    Kafka, append, client::Client, failure::Failure, frames::CALL_BYTES_MAX, nodes::local, requests,
+    Kafka, append, client::Client, failure::Failure, fetch, frames::CALL_BYTES_MAX, nodes::local,
+    requests,
 };
 
 /// Asks the broker at this address.
@@ -23,15 +24,27 @@ pub(super) async fn call<R: Request>(
     request: &R,
     header: &RequestHeader,
 ) -> Result<R::Response, Failure> {
+    Ok(call_omitting(client, address, request, header, false).await?.0)
+}
+
+/// As [`call`]. With `reads_bookies`, the answer to a Fetch may omit batches.
+pub(super) async fn call_omitting<R: Request>(
+    client: &Client,
+    address: &str,
+    request: &R,
+    header: &RequestHeader,
+    reads_bookies: bool,
+) -> Result<(R::Response, Vec<OmittedRun>), Failure> {
     let request = RelayedRequest {
         namespace: client.namespace.to_string(),
         key: R::KIND as i32,
         version: header.version.into(),
         client_id: header.client_id.clone(),
         body: R::KIND.encode(request, header.version).into_bytes(),
+        reads_bookies,
     };
-    let body = client.session.relay(address, request).await?;
-    Ok(R::KIND.decode(body, header.version).map_err(Refusal::internal)?)
+    let RelayedAnswer { body, omitted } = client.session.relay(address, request).await?;
+    Ok((R::KIND.decode(body, header.version).map_err(Refusal::internal)?, omitted))
 }
 
 /// The outcome in an owner's answer.
@@ -47,15 +60,27 @@ impl RelayTarget for Kafka {
         CALL_BYTES_MAX.max(BYTES_MAX)
     }
 
-    fn call(self: Arc<Self>, session: Session, request: RelayedRequest) -> Call<'static, Bytes> {
-        let RelayedRequest { namespace, key, version, client_id, body } = request;
+    fn call(
+        self: Arc<Self>,
+        session: Session,
+        request: RelayedRequest,
+    ) -> Call<'static, RelayedAnswer> {
+        let RelayedRequest { namespace, key, version, client_id, body, reads_bookies } = request;
         let (key, version) = (key as i16, version as i16);
         Box::pin(async move {
             let client =
                 Client::new(self, session.begin_request(), NamespaceName::parse(&namespace)?);
             let header = RequestHeader { key, version, correlation_id: 0, client_id };
+            if reads_bookies && let Some(kind @ Kind::Fetch) = header.kind() {
+                let request =
+                    kind.decode(body, version).map_err(|why| Refusal::request(why.to_string()))?;
+                let fetched = fetch::fetch(&client, request, &header, true).await;
+                let body = kind.encode(&fetched.response, version).into_bytes();
+                return Ok(RelayedAnswer { body, omitted: fetched.omitted });
+            }
             let answer = requests::answer(&client, &header, body).await;
-            Ok(answer.map_err(|why| Refusal::request(why.to_string()))?.body.into_bytes())
+            let body = answer.map_err(|why| Refusal::request(why.to_string()))?.body.into_bytes();
+            Ok(RelayedAnswer { body, omitted: Vec::new() })
         })
     }
 

@@ -43,7 +43,8 @@ pub(super) fn answer<'a>(
     }
     match kind {
         Kind::Fetch => Box::pin(async move {
-            let (response, held) = fetch::fetch(client, kind.decode(body, version)?, header).await;
+            let fetch::Fetched { response, held, .. } =
+                fetch::fetch(client, kind.decode(body, version)?, header, false).await;
             Ok(Answer { body: kind.encode(&response, version), held })
         }),
         Kind::ListOffsets => by!(list_offsets::list_offsets, header),

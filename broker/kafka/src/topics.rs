@@ -34,12 +34,18 @@ use geminga_core::{NewTopic, Topic};
 /// The limit on replicas, since each Metadata response names that many for each partition.
 const REPLICATION_FACTOR_MAX: i16 = 16;
 
-/// The replicas that a partition shows, all in sync: as many as were asked for, the leader first. Bookies keep the real copies, and
-/// are not Kafka nodes. With fewer brokers the ids repeat, since tools take an unknown id for a broker that is down.
-pub(super) fn replicas(topic: &Topic, leader: Option<i32>, nodes: &[Node]) -> Vec<i32> {
+/// The replicas that a partition shows, all in sync: the leader, then its followers, which Java's consumer uses only if they are
+/// listed. Others make up the number that was asked for, if any. Bookies keep the real copies, and are not Kafka nodes. With fewer
+/// brokers the ids repeat, since tools take an unknown id for a broker that is down.
+pub(super) fn replicas(topic: &Topic, serving: &[i32], nodes: &[Node]) -> Vec<i32> {
     let ids = || nodes.iter().map(|node| node.node_id);
-    let first = ids().position(|id| Some(id) == leader).unwrap_or(0);
-    ids().cycle().skip(first).take(topic.kafka.replication_factor.max(1) as usize).collect()
+    let first = ids().position(|id| Some(&id) == serving.first()).unwrap_or(0);
+    let others = ids().cycle().skip(first).take(nodes.len()).filter(|id| !serving.contains(id));
+    let count = match topic.kafka.replication_factor {
+        0 => serving.len().max(1),
+        asked => asked as usize,
+    };
+    serving.iter().copied().chain(others).cycle().take(count).collect()
 }
 
 /// The settings of a topic that is created for a Kafka client.
@@ -123,7 +129,10 @@ async fn create_one(
     client.session.authorize(Action::Create, Scope::Topic(name.clone()))?;
     let replication_factor = match (asked.replication_factor, asked.assignments.first()) {
         (-1, Some(first)) => first.broker_ids.len().try_into().unwrap_or(i16::MAX),
-        (-1, None) => 1,
+        (-1, None) => {
+            let zones = super::nodes::zones(&client.kafka.nodes(&client.session)).len();
+            zones.clamp(1, REPLICATION_FACTOR_MAX as usize) as i16
+        }
         (factor, _) => factor,
     };
     if !(1..=REPLICATION_FACTOR_MAX).contains(&replication_factor) {

@@ -82,6 +82,9 @@ mod load;
 // The broker's entry points.
 mod factory;
 
+// Reads of other brokers' segments.
+mod zone_reads;
+
 #[cfg(test)]
 mod tests;
 
@@ -113,3 +116,4 @@ pub use types::{
     Redelivery, RedeliveryView, Settlement, Stamp, Start, Stats, Status, Stored, StoredBatch,
     TierProgress, TierStatus, TimestampSought,
 };
+pub use zone_reads::ZoneReads;

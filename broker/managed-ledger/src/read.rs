@@ -11,6 +11,7 @@ mod index;
 mod outcomes;
 mod place;
 mod replay;
+mod runs;
 mod time;
 mod timestamps;
 

@@ -22,7 +22,9 @@ use geminga_proto::{
         SplitSegmentRequest, TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest,
         UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
     },
-    internal::v1::{AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest},
+    internal::v1::{
+        AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest, WatchEndsRequest,
+    },
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     v1::{
         CheckHalfRequest, CommitHalfRequest, DoneRequest, ExplainRequest, ListHalfRequest,
@@ -178,6 +180,7 @@ table! {
     VerifyTierRequest           => |r| Operate,  topic(&r.topic)?;
     PresenceRequest             => |_r| Serve,   cluster();
     AwaitTopologyRequest        => |_r| Serve,   cluster();
+    WatchEndsRequest            => |_r| Serve,   cluster();
     ReportRequest               => |_r| Serve,   cluster();
     SegmentRequest              => |_r| Serve,   cluster();
     ReadMetrics                 => |_r| List,     cluster();

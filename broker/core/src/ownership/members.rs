@@ -298,7 +298,7 @@ impl Cached {
             Some(ParsedKey::Broker(id)) => {
                 let Ok(broker) = Broker::decode_value(item) else { return };
                 let addresses = crate::presence::addresses_of(&broker);
-                let Broker { instance, address, draining, .. } = broker;
+                let Broker { instance, address, zone, draining, .. } = broker;
                 if draining {
                     self.left_draining.insert(id.clone());
                     // The watch of claims may be ahead of that of registrations.
@@ -306,7 +306,9 @@ impl Cached {
                 } else {
                     self.left_draining.remove(&id);
                 }
-                self.view.brokers.insert(id, Member { instance, address, addresses, draining });
+                self.view
+                    .brokers
+                    .insert(id, Member { instance, address, addresses, zone, draining });
             }
             Some(ParsedKey::DrainingBroker(id)) => drop(self.view.wishes.insert(id)),
             Some(ParsedKey::Pins) => self.view.pins = Arc::new(Pins::read(item)),

@@ -200,6 +200,7 @@ impl Ownership {
             address: parts.address.clone(),
             own_address: parts.own_address,
             addresses: parts.addresses.clone(),
+            zone: parts.managed.zone().to_owned(),
             started_at_ms: parts.started_at_ms,
             feature_level: parts.config.feature_level_max,
             heartbeat: parts.config.heartbeat(),
@@ -208,6 +209,7 @@ impl Ownership {
             instance: instance.clone(),
             address: me.address.clone(),
             addresses: me.addresses.clone(),
+            zone: me.zone.clone(),
             draining: false,
         };
         let members = Members::start(&parts.store, (me.broker.clone(), member), &parts.tasks);

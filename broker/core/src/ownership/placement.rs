@@ -29,6 +29,8 @@ pub(crate) struct Member {
     pub address: String,
     /// `host:port` of its other listeners.
     pub addresses: Addresses,
+    /// Empty if it is unknown.
+    pub zone: String,
     /// Whether the broker takes no bundle and gives its own away.
     pub draining: bool,
 }
@@ -110,6 +112,23 @@ impl View {
         candidates.max_by_key(|(id, _)| (!self.drains(id), score(bundle, id), *id))
     }
 
+    /// The broker that serves a protocol's readers in `zone` for the bundle's owner at this address. None if the owner serves them.
+    pub(crate) fn follower(
+        &self,
+        protocol: &str,
+        (bundle, owner): (Bundle, &str),
+        zone: &str,
+    ) -> Option<&String> {
+        let serves =
+            |member: &Member| !member.zone.is_empty() && member.addresses.contains_key(protocol);
+        self.brokers.values().find(|it| it.address == owner && serves(it) && it.zone != zone)?;
+        let candidates = self
+            .brokers
+            .iter()
+            .filter(|(id, it)| it.zone == zone && serves(it) && !self.drains(id));
+        candidates.map(|(id, _)| id).max_by_key(|id| (score(bundle, id), *id))
+    }
+
     /// The decision of `me` about an unclaimed bundle. If all brokers are draining, the broker that is asked serves it.
     pub(crate) fn unclaimed(
         &self,
@@ -179,6 +198,22 @@ mod tests {
         915_032_109_514_789_367,
         5_459_338_262_970_964_051,
     ];
+
+    #[test]
+    fn a_follower_is_in_the_readers_zone_and_only_if_the_owner_is_known_to_be_elsewhere() {
+        let mut view = view(["a1", "a2", "b1", "b2", "0"]);
+        for (id, member) in &mut view.brokers {
+            (member.address, member.zone) = (id.clone(), id[..id.len() - 1].to_owned());
+            member.addresses.insert("kafka".to_owned(), String::new());
+        }
+        view.wishes.insert("b1".to_owned());
+        for bundle in (0..16).map(Bundle) {
+            let found = [("a1", "b"), ("a1", "a"), ("a1", "c"), ("a1", ""), ("0", "b")].map(
+                |(owner, zone)| view.follower("kafka", (bundle, owner), zone).map(String::as_str),
+            );
+            assert_eq!(found, [Some("b2"), None, None, None, None]);
+        }
+    }
 
     #[test]
     fn each_of_three_gets_about_a_third() {

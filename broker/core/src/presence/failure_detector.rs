@@ -434,6 +434,7 @@ mod tests {
     ) -> Registration {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         let me = Identity {
+            zone: String::new(),
             broker: name.into(),
             instance: name.into(),
             address: address.to_string(),

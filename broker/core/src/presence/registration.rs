@@ -43,6 +43,8 @@ pub struct Identity {
     /// An address at which only this process answers, if one is known.
     pub own_address: Option<SocketAddr>,
     pub addresses: Addresses,
+    /// Empty if it is unknown.
+    pub zone: String,
     pub started_at_ms: u64,
     /// The highest feature level that this broker allows the cluster.
     pub feature_level: u32,
@@ -154,6 +156,7 @@ impl Registration {
             cut_off_from: cut_off_from.to_owned(),
             lacks_bookies,
             unheard_by,
+            zone: self.me.zone.clone(),
         };
         let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
         if found.is_some_and(|found| found.value == value && found.lease == lease) {
@@ -210,6 +213,7 @@ mod tests {
                 address,
                 own_address: None,
                 addresses: Addresses::new(),
+                zone: String::new(),
                 started_at_ms: 1,
                 feature_level: 1,
                 heartbeat: Duration::ZERO,

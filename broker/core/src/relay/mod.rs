@@ -1,6 +1,7 @@
 //! Requests for a segment that another broker owns (O6): relayed to the owner, or done there.
 //!
 //! - `streams`: a publish or consume stream, forwarded both ways; `unary`: one batch, one settle.
+//! - `ends`: an owner's reports of new messages, for the readers at another broker.
 //! - `walk`: work on a segment's objects or messages, reported step by step.
 //! - `ask`: requests from lifecycle steps and the admin API to a segment; `calls`: their replies. The owner's end is `segments`.
 //! - `batch`: such requests for many segments, in one call to each owner.
@@ -11,6 +12,7 @@
 mod ask;
 mod batch;
 pub(crate) mod calls;
+pub(crate) mod ends;
 mod streams;
 mod unary;
 mod walk;

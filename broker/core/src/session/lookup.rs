@@ -59,6 +59,8 @@ pub struct BrokerInfo {
     pub address: String,
     /// The advertised `host:port` for the protocol's clients, if it has a listener for them.
     pub endpoint: Option<String>,
+    /// Empty if it is unknown.
+    pub zone: String,
 }
 
 /// The registered brokers, as the clients of one protocol see them. Cheap to clone.
@@ -99,6 +101,12 @@ impl Brokers {
         })
     }
 
+    /// The id of the broker that serves the segment's readers in this zone, unless that is the [leader](Self::leader).
+    #[must_use]
+    pub fn follower(&self, id: SegmentId, zone: &str) -> Option<String> {
+        follower(&self.shared, self.protocol, id, zone).map(|(follower, _)| follower)
+    }
+
     /// The broker that coordinates this key, among those with a listener.
     #[must_use]
     pub fn coordinator(&self, key: &str) -> Option<BrokerInfo> {
@@ -112,8 +120,31 @@ impl Brokers {
 
     fn info(&self, (id, member): (&String, &Member)) -> BrokerInfo {
         let endpoint = member.addresses.get(self.protocol).cloned();
-        BrokerInfo { id: id.clone(), address: member.address.clone(), endpoint }
+        BrokerInfo {
+            id: id.clone(),
+            address: member.address.clone(),
+            endpoint,
+            zone: member.zone.clone(),
+        }
     }
+}
+
+/// See [`Brokers::follower`]. Also returns the owner.
+pub(super) fn follower(
+    shared: &Context,
+    protocol: &'static str,
+    id: SegmentId,
+    zone: &str,
+) -> Option<(String, Owner)> {
+    if zone.is_empty() || shared.config.addressing(protocol) == Addressing::Front {
+        return None;
+    }
+    let (address, bundle) =
+        (shared.ownership.hint(id, 0).address, id.bundle(shared.catalog.bundles()));
+    let members = shared.ownership.members();
+    let follower =
+        members.with(|view| view.follower(protocol, (bundle, address.as_str()), zone).cloned())?;
+    Some((follower, Owner { segment: id, address }))
 }
 
 /// All topics of a namespace. The cache is locked for one page at a time.

@@ -1,7 +1,11 @@
 //! The charges for the memory that protocols hold for their clients.
 
 use super::{Accepted, CoreHandle, Session};
-use crate::{errors::Refusal, limits::GroupMemory, listener::UnsentBytes};
+use crate::{
+    errors::Refusal,
+    limits::{ByteCharge, GroupMemory, Pool},
+    listener::UnsentBytes,
+};
 
 impl Accepted {
     /// Charges bytes that wait for this connection's client.
@@ -27,6 +31,17 @@ impl Session {
     /// BUSY during the memory alarm, beyond the tenant's share.
     pub fn charge_received(&self, bytes: u64) -> Result<(), Refusal> {
         self.connection.charge_received(bytes)
+    }
+
+    /// Charges state that only saves a consumer work to the tenant's memory for groups. False if the caller must drop it soon: half
+    /// of that memory is left to the groups, which cannot do without it.
+    pub fn charge_optional(&self, charge: &mut ByteCharge, bytes: u64) -> bool {
+        if charge.bytes() == 0 {
+            *charge = self.connection.tenant().charge_bytes(Pool::GroupBytes, 0);
+        }
+        let (before, spared) = (charge.bytes(), self.shared.config.limits.groups_bytes_max / 2);
+        charge.resize(bytes);
+        bytes <= before || charge.may_grow(spared)
     }
 }
 

@@ -4,21 +4,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use futures::{
     FutureExt, StreamExt,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
 pub use geminga_proto::internal::v1::{
-    KafkaAppended as RelayedReceipt, KafkaBatch as RelayedBatch, KafkaCall as RelayedRequest,
+    KafkaAnswer as RelayedAnswer, KafkaAppended as RelayedReceipt, KafkaBatch as RelayedBatch,
+    KafkaCall as RelayedRequest, OmittedRun, StoredRun,
 };
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
-    internal::v1::{
-        KafkaAnswer,
-        kafka_relay_server::{KafkaRelay, KafkaRelayServer},
-    },
+    internal::v1::kafka_relay_server::{KafkaRelay, KafkaRelayServer},
     reason::Reason,
 };
 use geminga_runtime::boxed;
@@ -29,7 +26,12 @@ use tokio::{
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Call, CoreHandle, Owner, Session};
-use crate::{config::REQUEST_BYTES_MAX, context::SharedContext, errors::Refusal, relay::relayed};
+use crate::{
+    config::REQUEST_BYTES_MAX,
+    context::SharedContext,
+    errors::Refusal,
+    relay::{ends::unregistered, relayed},
+};
 
 /// Batches of one stream that the owner has taken and not answered.
 const IN_FLIGHT_MAX: usize = 256;
@@ -41,8 +43,11 @@ pub trait RelayTarget: Send + Sync + 'static {
     /// The size of the largest request body or batch.
     fn body_bytes_max(&self) -> usize;
 
-    /// The body of the answer.
-    fn call(self: Arc<Self>, session: Session, request: RelayedRequest) -> Call<'static, Bytes>;
+    fn call(
+        self: Arc<Self>,
+        session: Session,
+        request: RelayedRequest,
+    ) -> Call<'static, RelayedAnswer>;
 
     /// Resolves when the batch is queued in order, with the future of its receipt.
     fn append(
@@ -53,12 +58,16 @@ pub trait RelayTarget: Send + Sync + 'static {
 }
 
 impl Session {
-    /// Sends the request to the broker at this address, which authorizes the caller. Returns the body of the answer.
+    /// Sends the request to the broker at this address, which authorizes the caller.
     ///
     /// # Errors
     /// NOT_OWNER if that broker is gone or this one stops; the refusal of that broker.
     #[boxed]
-    pub async fn relay(&self, address: &str, request: RelayedRequest) -> Result<Bytes, Refusal> {
+    pub async fn relay(
+        &self,
+        address: &str,
+        request: RelayedRequest,
+    ) -> Result<RelayedAnswer, Refusal> {
         let shared = &self.shared;
         let asked = Box::pin(async {
             let mut peer = shared.peers.kafka(address, &self.connection.tenant()).await?;
@@ -66,22 +75,17 @@ impl Session {
             answer.map_err(|status| shared.peers.failed(address, &status))
         });
         // A lost host never answers, and no deadline fits: a request may rightly wait for minutes.
-        let members = shared.ownership.members();
-        let mut changes = members.version();
-        let is_gone = |_: &u64| {
-            members.with(|view| view.brokers.values().all(|member| member.address != address))
-        };
         let answer = tokio::select! {
             biased;
             answer = asked => answer?.into_inner(),
             () = shared.draining.started() => return Err(Refusal::new(Reason::NotOwner, "the broker is stopping")),
-            () = changes.wait_for(is_gone).map(drop) => {
+            () = unregistered(shared, address) => {
                 return Err(Refusal::new(Reason::NotOwner, format!("the broker at {address} is gone")));
             }
         };
         shared.metrics.relayed.inc();
         shared.metrics.relayed_bytes.inc_by(answer.body.len() as u64);
-        Ok(answer.body)
+        Ok(answer)
     }
 }
 
@@ -230,11 +234,11 @@ impl KafkaRelay for RelayService {
     async fn call(
         &self,
         request: Request<RelayedRequest>,
-    ) -> Result<Response<KafkaAnswer>, Status> {
+    ) -> Result<Response<RelayedAnswer>, Status> {
         let refused = |refusal| self.core.shared.refused(refusal);
         let session = self.session(&request).map_err(refused)?;
-        let body = Arc::clone(&self.target).call(session, request.into_inner()).await;
-        Ok(Response::new(KafkaAnswer { body: body.map_err(refused)? }))
+        let answer = Arc::clone(&self.target).call(session, request.into_inner()).await;
+        Ok(Response::new(answer.map_err(refused)?))
     }
 
     type AppendStream = BoxStream<'static, Result<RelayedReceipt, Status>>;

@@ -1,29 +1,52 @@
-//! Fetch: returns stored batches unchanged, as soon as there are enough. There are no fetch sessions: every request names its
-//! partitions. A `read_committed` client never gets aborted records, so no response lists aborted transactions.
+//! Fetch: returns stored batches unchanged, as soon as there are enough. A `read_committed` client never gets aborted records, so no
+//! response lists aborted transactions.
+//!
+//! ```text
+//! session ─► partitions ─► route ─► here: this broker's partitions   ─► response
+//!    ▲       those due             relayed: those of other owners
+//!    └──────────── each leaves a wait for its next message ──┘
+//! ```
+//! Only waits and offsets outlast a Fetch. A partition that is due is authorized, routed and checked like a new one.
 
 mod format;
 mod here;
+mod partitions;
+mod relayed;
+mod route;
+mod session;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use geminga_core::{Isolation, OmittedRun};
 use geminga_kafka_protocol::{
     Code, RequestHeader,
-    messages::{FetchRequest, FetchResponse, FetchTopic, FetchedPartition, FetchedTopic},
+    messages::{FetchRequest, FetchResponse, FetchedPartition, FetchedTopic},
 };
-use geminga_proto::access::{Action, Scope};
-use geminga_records::kafka::Batch;
-use geminga_runtime::budget::Permit;
-use tokio::time::{Instant, timeout_at};
+use geminga_runtime::{boxed, budget::Permit};
+use tokio::time::{Instant, sleep_until};
 
-use super::{client::Client, configs::Kept, in_turns, relay};
-use geminga_core::{Activity, Isolation, Routed, config::KAFKA};
+pub(crate) use self::session::Slot;
+use self::{
+    here::LocalPart,
+    partitions::Key,
+    relayed::RemotePart,
+    session::{FetchState, is_full},
+};
+use super::{client::Client, failure::Failure};
 
 /// Records of one answer, beside a first batch that is larger.
 const BYTES_MAX: i32 = 16 << 20;
-
-/// An answer, and its bytes in the broker's budget.
-type Fetched = (FetchResponse, Vec<Permit>);
+/// Time for segments to be loaded. Those that are late do not hold up the others: the client asks again.
+const PLACING_MAX: Duration = Duration::from_secs(3);
+/// Time for one read, also from object storage; clients give up after 30 s.
+const READ_MAX: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// A longer pause would hold up the client's other requests. The delivery rate holds without it.
+const THROTTLE_MAX: Duration = Duration::from_secs(5);
 
 /// The `isolation_level` of a request that reads uncommitted records.
 pub(super) const READ_UNCOMMITTED: i8 = 0;
@@ -33,161 +56,175 @@ pub(super) fn isolation(level: i8) -> Isolation {
     if level == READ_UNCOMMITTED { Isolation::Uncommitted } else { Isolation::Committed }
 }
 
+#[derive(Default)]
+pub(super) struct Fetched {
+    pub(super) response: FetchResponse,
+    /// Its bytes in the broker's budget.
+    pub(super) held: Vec<Permit>,
+    pub(super) omitted: Vec<OmittedRun>,
+}
+
+#[derive(Default)]
+struct PartitionAnswer {
+    fetched: FetchedPartition,
+    omitted: Vec<OmittedRun>,
+    /// The time until the delivery rate lets it go on; none if it has a rate, but no need of it.
+    pause: Option<Duration>,
+}
+
+/// A response that is being built.
+struct Fetch<'a> {
+    client: &'a Client,
+    request: &'a FetchRequest,
+    header: &'a RequestHeader,
+    /// A follower asks, which reads from bookies itself.
+    omits: bool,
+    state: &'a mut FetchState,
+    local: Vec<LocalPart<'a>>,
+    /// The indexes in `local`.
+    opened: BTreeMap<Key, usize>,
+    /// Partitions whose owners are yet to be asked.
+    unasked: BTreeMap<Key, RemotePart>,
+    answers: BTreeMap<Key, PartitionAnswer>,
+    bytes: usize,
+    /// Nothing is gained by waiting: something has failed or did not fit, or the time is up.
+    is_due: bool,
+    held: Vec<Permit>,
+}
+
+#[boxed]
 pub(super) async fn fetch(
     client: &Client,
-    mut request: FetchRequest,
+    request: FetchRequest,
     header: &RequestHeader,
+    omits: bool,
 ) -> Fetched {
-    if request.session_id != 0 {
-        return (
-            FetchResponse {
-                error_code: Code::FETCH_SESSION_ID_NOT_FOUND,
-                ..FetchResponse::default()
-            },
-            Vec::new(),
-        );
-    }
-    request.max_bytes = request.max_bytes.clamp(1, BYTES_MAX);
-    if !client.session.may_need_relay(KAFKA) {
-        return here::fetch(client, request, header).await;
-    }
-    let parts = by_owner(client, request).await;
-    // With several owners, each is first asked without waiting. Only if none has records do all of them wait.
-    let waits = parts.len() == 1;
-    let asked = parts.iter().map(|(owner, part)| {
-        ask(
-            client,
-            owner.as_deref(),
-            FetchRequest { max_wait_ms: if waits { part.max_wait_ms } else { 0 }, ..part.clone() },
-            header,
-        )
-    });
-    let mut answers = in_turns(asked.collect()).await;
-    let has_news = |(response, _): &Fetched| {
-        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        partitions
-            .any(|partition| partition.error_code != Code::NONE || partition.records.bytes() > 0)
+    let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
+    let deadline = Instant::now() + wait;
+    let mut state = client.fetches.lock().await;
+    let session_id = match state.begin(client, &request) {
+        Ok(id) => id,
+        Err(code) => {
+            let (error_code, _) = client.tell(Failure::new(code, "begin a new fetch session"));
+            return Fetched {
+                response: FetchResponse { error_code, ..FetchResponse::default() },
+                ..Fetched::default()
+            };
+        }
     };
-    if !waits && !answers.iter().any(has_news) {
-        let mut waiting = FuturesUnordered::new();
-        for (n, (owner, part)) in parts.iter().enumerate() {
-            waiting.push(
-                async move { (n, ask(client, owner.as_deref(), part.clone(), header).await) },
-            );
+    let mut fetch = Fetch {
+        client,
+        request: &request,
+        header,
+        omits,
+        // Clients close their session with a request for no partition.
+        is_due: wait.is_zero() || state.partitions.topic_count() == 0,
+        state: &mut state,
+        local: Vec::new(),
+        opened: BTreeMap::new(),
+        unasked: BTreeMap::new(),
+        answers: BTreeMap::new(),
+        bytes: 0,
+        held: Vec::new(),
+    };
+    let mut has_waited = false;
+    loop {
+        let due = fetch.route().await;
+        fetch.read_here(due).await;
+        if !fetch.unasked.is_empty() {
+            Box::pin(fetch.ask_owners()).await;
         }
-        if let Some((n, first)) = waiting.next().await {
-            answers[n] = first;
+        if fetch.is_due || fetch.bytes >= fetch.bytes_min() {
+            break;
         }
+        fetch.is_due = tokio::select! {
+            biased;
+            () = client.kafka.core.drain_started() => true,
+            () = sleep_until(deadline) => true,
+            () = fetch.state.woken() => false,
+        };
+        has_waited = true;
     }
-    joined(answers)
+    fetch.finish_here(has_waited).await;
+    fetch.respond(session_id)
 }
 
-/// The request in parts, by the address of the owner; this broker's part also has what cannot be placed.
-async fn by_owner(
-    client: &Client,
-    mut request: FetchRequest,
-) -> Vec<(Option<String>, FetchRequest)> {
-    let deadline = Instant::now() + here::PLACING_MAX;
-    let mut parts: BTreeMap<Option<String>, Vec<FetchTopic>> = BTreeMap::new();
-    for FetchTopic { topic: name, partitions } in std::mem::take(&mut request.topics) {
-        let highest = partitions.iter().map(|wanted| wanted.partition).max().unwrap_or(0);
-        // A denial is counted and audited once, when this broker's part is served.
-        let may_read = |name| client.session.may(Action::Consume, &Scope::Topic(name));
-        let topic = match client.name_of(&name).is_ok_and(may_read) {
-            true => timeout_at(deadline, client.readable(&name, highest)).await.ok(),
-            false => None,
-        };
-        let topic = topic.and_then(Result::ok);
-        let owners = partitions.iter().map(|wanted| {
-            let (topic, segment) = (topic.as_ref(), wanted.partition.cast_unsigned());
-            async move {
-                let view = (Kept::of(topic?.topic()).view(), Isolation::Committed);
-                let reader = topic?.reader(KAFKA, segment, view);
-                match timeout_at(deadline, reader).await.ok()?.ok()? {
-                    Routed::Local(_) => None,
-                    Routed::Remote(owner) => Some(owner.address),
+fn late() -> Failure {
+    Failure::new(Code::NOT_LEADER_OR_FOLLOWER, "the partition cannot be read at this moment")
+}
+
+impl Fetch<'_> {
+    fn bytes_min(&self) -> usize {
+        self.request.min_bytes.max(0) as usize
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.request.max_bytes.clamp(1, BYTES_MAX) as usize
+    }
+
+    /// The pause to ask of the client. It holds up all partitions of the connection, so it ends when the first of them may deliver.
+    /// An idle topic may do so at any time.
+    fn throttle(&self) -> Duration {
+        let pause =
+            self.answers.values().filter_map(|answer| answer.pause).min().unwrap_or_default();
+        let topics = || self.answers.keys().map(|(name, _)| name).collect::<BTreeSet<_>>().len();
+        match !pause.is_zero() && topics() == self.state.partitions.topic_count() {
+            true => pause.min(THROTTLE_MAX),
+            false => Duration::ZERO,
+        }
+    }
+
+    fn respond(self, session_id: i32) -> Fetched {
+        let throttle_time_ms = self.throttle().as_millis() as i32;
+        let Self { client, request, state, mut answers, held, .. } = self;
+        answers.retain(|key, answer| {
+            state.partitions.note_answer(key, &answer.fetched) || is_full(request)
+        });
+        let (mut responses, mut omitted) = (Vec::<FetchedTopic>::new(), Vec::new());
+        if is_full(request) {
+            let mut partition = 0;
+            for named in &request.topics {
+                let mut key: Key = (Arc::from(named.topic.as_str()), 0);
+                let mut partitions = Vec::with_capacity(named.partitions.len());
+                for wanted in &named.partitions {
+                    key.1 = wanted.partition;
+                    partitions.push(match answers.remove(&key) {
+                        Some(answer) => {
+                            omitted.extend(
+                                answer
+                                    .omitted
+                                    .into_iter()
+                                    .map(|run| OmittedRun { partition, ..run }),
+                            );
+                            answer.fetched
+                        }
+                        None => state.partitions.idle_answer(&key),
+                    });
+                    partition += 1;
+                }
+                responses.push(FetchedTopic { topic: named.topic.clone(), partitions });
+            }
+        } else {
+            for ((name, _), answer) in answers {
+                match responses.last_mut().filter(|last| last.topic == *name) {
+                    Some(last) => last.partitions.push(answer.fetched),
+                    None => responses.push(FetchedTopic {
+                        topic: name.to_string(),
+                        partitions: vec![answer.fetched],
+                    }),
                 }
             }
-        });
-        for (owner, wanted) in in_turns(owners.collect()).await.into_iter().zip(partitions) {
-            let topics = parts.entry(owner).or_default();
-            match topics.last_mut().filter(|last| last.topic == name) {
-                Some(last) => last.partitions.push(wanted),
-                None => topics.push(FetchTopic { topic: name.clone(), partitions: vec![wanted] }),
-            }
+        }
+        state.finish(client);
+        Fetched {
+            response: FetchResponse {
+                throttle_time_ms,
+                error_code: Code::NONE,
+                session_id,
+                responses,
+            },
+            held,
+            omitted,
         }
     }
-    request.max_bytes = (request.max_bytes / parts.len().max(1) as i32).max(1);
-    parts
-        .into_iter()
-        .map(|(owner, topics)| (owner, FetchRequest { topics, ..request.clone() }))
-        .collect()
-}
-
-async fn ask(
-    client: &Client,
-    owner: Option<&str>,
-    mut part: FetchRequest,
-    header: &RequestHeader,
-) -> Fetched {
-    let Some(owner) = owner else { return Box::pin(here::fetch(client, part, header)).await };
-    // A response is charged to the budget only once it exists: thousands of idle, waiting clients must not use the budget up.
-    part.max_bytes = client.session.delivery_bytes_free().clamp(1, part.max_bytes as u64) as i32;
-    match relay::call(client, owner, &part, header).await {
-        Ok(response) => {
-            note_relayed(client, &response);
-            let bytes = response
-                .responses
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .map(|partition| partition.records.bytes() as u64);
-            let held = client.session.hold_delivery_bytes(bytes.sum());
-            (response, held.into_iter().collect())
-        }
-        Err(failure) => (answered_with(&part, client.tell(failure.of_read()).0), Vec::new()),
-    }
-}
-
-/// Counts an owner's answer for the client, whose connection is here.
-fn note_relayed(client: &Client, response: &FetchResponse) {
-    for FetchedTopic { topic, partitions } in &response.responses {
-        let Ok(topic) = client.name_of(topic) else { continue };
-        for read in partitions.iter().filter(|read| read.error_code == Code::NONE) {
-            let messages = read.records.0.iter().cloned().map(Batch::count_all).sum();
-            client.session.note_activity(
-                Activity::reader(&topic),
-                messages,
-                read.records.bytes() as u64,
-            );
-        }
-    }
-}
-
-/// An answer without records, with this code for every partition.
-fn answered_with(request: &FetchRequest, error_code: Code) -> FetchResponse {
-    let responses = request.topics.iter().map(|FetchTopic { topic, partitions }| {
-        let partitions = partitions.iter().map(|wanted| FetchedPartition {
-            partition_index: wanted.partition,
-            error_code,
-            ..Default::default()
-        });
-        FetchedTopic { topic: topic.clone(), partitions: partitions.collect() }
-    });
-    FetchResponse { responses: responses.collect(), ..FetchResponse::default() }
-}
-
-fn joined(answers: Vec<Fetched>) -> Fetched {
-    let (mut topics, mut all_held) = (BTreeMap::<String, Vec<FetchedPartition>>::new(), Vec::new());
-    let throttle_time_ms =
-        answers.iter().map(|(response, _)| response.throttle_time_ms).min().unwrap_or(0);
-    for (response, held) in answers {
-        all_held.extend(held);
-        response
-            .responses
-            .into_iter()
-            .for_each(|part| topics.entry(part.topic).or_default().extend(part.partitions));
-    }
-    let responses =
-        topics.into_iter().map(|(topic, partitions)| FetchedTopic { topic, partitions }).collect();
-    (FetchResponse { responses, throttle_time_ms, ..FetchResponse::default() }, all_held)
 }

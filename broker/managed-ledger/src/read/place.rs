@@ -28,7 +28,7 @@ pub(crate) struct Place {
     pub(super) id: LedgerId,
     last: Option<EntryId>,
     /// On bookies.
-    metadata: Option<Arc<LedgerMetadata>>,
+    pub(super) metadata: Option<Arc<LedgerMetadata>>,
     /// In cold storage.
     objects: Option<ObjectLedger>,
 }

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use geminga_proto::{
     ids::Offset,
+    internal::v1::StoredRun,
     txn::{TxnId, TxnOutcome},
     v1::PayloadFormat,
 };
@@ -185,6 +186,13 @@ impl ManagedLedger {
             Isolation::PastOpen => self.shared.transactions.lock().is_open(txn),
             Isolation::Uncommitted => true,
         }
+    }
+
+    /// The entries of consecutive batches that were just read, for [`crate::ZoneReads`]. None unless they are in one ledger on
+    /// bookies, and after the compacted view.
+    #[boxed]
+    pub async fn stored_run(&self, from: Offset, until: Offset) -> Option<StoredRun> {
+        self.shared.view.stored_run(from, until).await
     }
 
     /// Estimates the size of the batch at `from` by its ledger's average and by the last fetch; 0 if the tail cache has it.

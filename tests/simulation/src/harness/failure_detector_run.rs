@@ -186,6 +186,7 @@ impl Brokers<'_> {
         };
         self.net.hosts().running.insert(port, process);
         let me = Identity {
+            zone: String::new(),
             broker: port.to_string(),
             instance,
             address: address.to_string(),

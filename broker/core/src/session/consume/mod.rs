@@ -6,6 +6,7 @@ pub(super) mod leases;
 pub(super) mod queues;
 pub(super) mod reader;
 mod single_calls;
+mod zones;
 
 use futures::FutureExt;
 use geminga_proto::{

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::{FutureExt, future::BoxFuture};
 pub use geminga_managed_ledger::TimestampSought;
 use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
 use geminga_metadata::keys;
@@ -18,10 +19,11 @@ use geminga_proto::{
 use geminga_records::WrappingSequence;
 use geminga_runtime::{boxed, budget::Permit};
 use tokio::{
-    task::coop::consume_budget,
-    time::{Instant, sleep},
+    task::coop::{consume_budget, unconstrained},
+    time::Instant,
 };
 
+pub use crate::relay::ends::{LogEnds, ReportedEnds};
 use crate::{
     catalog::{Record, Topic},
     ciphertext::check_not_encrypted,
@@ -31,7 +33,7 @@ use crate::{
     listener::Activity,
     ownership::Segment,
     relay,
-    session::{Routed, Session},
+    session::{Owner, Routed, Session},
     spans, storage_errors,
     subscription::read_budget,
 };
@@ -90,6 +92,8 @@ pub struct ReadBatch<B> {
     pub base: Offset,
     pub end: Offset,
     pub batch: B,
+    /// It is made of one stored batch alone.
+    pub is_stored: bool,
 }
 
 #[derive(Debug)]
@@ -108,7 +112,7 @@ impl From<Refusal> for ReadFailure {
 /// A topic whose messages the caller may read.
 #[derive(Debug)]
 pub struct ReadableTopic<'a> {
-    session: &'a Session,
+    pub(super) session: &'a Session,
     topic: Topic,
 }
 
@@ -116,7 +120,7 @@ pub struct ReadableTopic<'a> {
 #[derive(Debug)]
 pub struct Reader<'a> {
     session: &'a Session,
-    segment: Arc<Segment>,
+    pub(super) segment: Arc<Segment>,
     deleted_below: Offset,
     view: LogView,
     isolation: Isolation,
@@ -255,6 +259,12 @@ impl<'a> ReadableTopic<'a> {
         view: (LogView, Isolation),
     ) -> Result<Routed<Reader<'a>>, Refusal> {
         self.session.open_reader(protocol, (&self.topic, segment), view).await
+    }
+
+    /// Watches a segment whose reads are relayed to this owner.
+    #[must_use]
+    pub fn reported_ends(&self, owner: &Owner) -> ReportedEnds {
+        relay::ends::watch_owner(&self.session.shared, &owner.address, owner.segment)
     }
 
     /// Notes that a consumer without a cursor reads the topic. It relies on the retention, so a default of 0 rises.
@@ -407,6 +417,7 @@ impl Reader<'_> {
         if batches.is_empty() {
             return Ok((Vec::new(), next));
         }
+        let has_chunks = batches.iter().any(|it| it.chunk_to_join(PayloadFormat::Native).is_some());
         let joined = self.segment.ledger().join_chunks(batches, PayloadFormat::Native, bytes_max);
         let batches = joined.await.map_err(|error| storage_errors::of_read(&error))?;
         let (mut all, mut bytes, mut next) = (Vec::with_capacity(batches.len()), 0, from);
@@ -421,7 +432,7 @@ impl Reader<'_> {
             match self.encode(format, stored) {
                 Ok(Some(read)) => {
                     bytes += format.size(&read.batch).1;
-                    all.push(read);
+                    all.push(ReadBatch { is_stored: read.is_stored && !has_chunks, ..read });
                 }
                 Ok(None) => {}
                 Err(refusal) if all.is_empty() => return Err(refusal.into()),
@@ -481,7 +492,12 @@ impl Reader<'_> {
     ) -> Result<Option<ReadBatch<F::Batch>>, Refusal> {
         let (base, end) = (stored.base_offset, stored.end());
         if stored.is_aborted() {
-            return Ok(Some(ReadBatch { base: Offset(end.0 - 1), end, batch: format.aborted() }));
+            return Ok(Some(ReadBatch {
+                base: Offset(end.0 - 1),
+                end,
+                batch: format.aborted(),
+                is_stored: false,
+            }));
         }
         if !stored.is_for(None) {
             return Ok(None);
@@ -498,7 +514,12 @@ impl Reader<'_> {
             tracing::warn!(%topic, segment, %base, next = %end, "a client skips messages that cannot be decoded");
         }
         drop(spans::deliver(&stored.header.traceparent, &self.segment, count));
-        Ok((count > 0).then_some(ReadBatch { base, end, batch }))
+        Ok((count > 0).then_some(ReadBatch {
+            base,
+            end,
+            batch,
+            is_stored: stored.header.kept_runs.is_empty(),
+        }))
     }
 
     /// Counts the part of a read that goes to the client, and charges it to the delivery rate.
@@ -522,28 +543,23 @@ impl Reader<'_> {
         self.segment.rates().limits_delivery()
     }
 
-    /// Resolves when there may be a message at `next` that the rate allows. Cancel-safe.
-    ///
+    #[must_use]
+    pub fn ends(&self) -> LogEnds {
+        LogEnds::of(&self.segment)
+    }
+
+    /// Resolves when an end is beyond `seen`, or the segment is no longer served here. The segment stays loaded until then.
+    #[must_use]
+    pub fn moved(&self, seen: LogEnds) -> BoxFuture<'static, ()> {
+        let segment = Arc::clone(&self.segment);
+        Box::pin(async move {
+            relay::ends::moved(&segment, seen).await;
+        })
+    }
+
     /// # Errors
     /// The segment is no longer served here.
-    pub async fn wait(&self, next: u64) -> Result<(), Refusal> {
-        let mut end = match self.isolation {
-            Isolation::Committed => self.segment.ledger().stable(),
-            Isolation::Uncommitted => self.segment.ledger().end(),
-        };
-        let more = async {
-            let _or_ended = end.wait_for(|end| end.0 > next).await.map(drop);
-            // Also lets other tasks run when a read finds nothing again and again.
-            tokio::task::yield_now().await;
-            let pause = self.pause();
-            if !pause.is_zero() {
-                sleep(pause).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            why = self.segment.ended() => Err(why),
-            () = more => Ok(()),
-        }
+    pub fn check_served(&self) -> Result<(), Refusal> {
+        unconstrained(self.segment.ended()).now_or_never().map_or(Ok(()), Err)
     }
 }
