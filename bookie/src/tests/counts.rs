@@ -13,14 +13,20 @@ use std::{
 
 use bytes::Bytes;
 use geminga_ledger::{
+    RpcMetrics,
     bookie_rpc::{
         AddAnswer, AddRequest, Adds, BookieRpc, Bookies, EntryAnswer, EntryRange, EntrySet,
-        ListAnswer, ReadRequest, Unknown, loopback::Loopback, read_verified,
+        ListAnswer, ReadRequest, Unknown,
+        directory::Directory,
+        loopback::Loopback,
+        read_verified,
+        remote::{RemoteBookies, RemoteConfig},
+        serve::{ServeConfig, serve},
     },
     entry::{Entry, checksummed_bytes},
 };
 use geminga_proto::ids::{EntryId, LedgerId};
-use geminga_runtime::{disk::RealDisk, io::Io};
+use geminga_runtime::{disk::RealDisk, io::Io, tasks::Tasks};
 
 use super::harness::*;
 use crate::{
@@ -197,4 +203,33 @@ async fn adds_are_answered_once_at_their_deadline_or_when_the_bookie_ends() {
     let ended = poll_fn(|context| adds.poll_next(context)).await;
     assert_eq!(ended, (2, AddAnswer::Unknown(Unknown::Disconnected)), "the late OK is ignored");
     assert!(adds.is_empty());
+}
+
+#[tokio::test]
+async fn adds_to_many_ledgers_cost_one_frame_and_one_answer_over_a_socket() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let mut world = World::quiet(6);
+    world.config.address = listener.local_addr().expect("bound").to_string();
+    world.config.group_bytes_max = 32 << 10;
+    let (bookie, tasks) = (world.started().await, Tasks::new("test"));
+    let (served, owner) = (Arc::new(bookie.clone()), tasks.clone());
+    tasks.spawn("listener", async move {
+        let (config, metrics) = (ServeConfig::new("c1"), RpcMetrics::default());
+        serve(listener, served, config, metrics, &owner, owner.token()).await;
+    });
+    let directory = Directory::start(Arc::new(world.store.clone()), &tasks);
+    directory.loaded().await;
+    let config = RemoteConfig { add_connections: 1, ..RemoteConfig::new("c1") };
+    let (random, metrics) = (world.random.fork(), RpcMetrics::default());
+    let remote = RemoteBookies::new(config, directory, random, tasks, metrics.clone());
+    let (handle, mut adds) = (remote.bookie(bookie.incarnation()), Adds::default());
+    for id in 0..5 {
+        for ledger in 1..=10 {
+            adds.send(&*handle, add_request(&bookie, ledger, id, false), ());
+        }
+        while !adds.is_empty() {
+            assert_eq!(poll_fn(|context| adds.poll_next(context)).await.1, AddAnswer::Ok);
+        }
+    }
+    assert_eq!((metrics.frames_out.get(), metrics.frames_in.get()), (5, 5));
 }
