@@ -7,7 +7,7 @@ import java.util.Map;
 /** The bench program of one language, which has a client of each system. */
 record Clients(String language, int messages) {
     Map<Figure, Double> run(String system, String address) throws Exception {
-        Path script = Path.of(System.getProperty("peers.install")).resolveSibling("../sdks/" + language);
+        Path script = Machine.script("sdks/" + language);
         String lines = Machine.output(Machine.command(script, "bench", system, address, "--count", messages, "--size", Steady.VALUE_BYTES));
         Map<Figure, Double> result = new EnumMap<>(Figure.class);
         for (String line : lines.split("\n")) {

@@ -8,13 +8,14 @@ import java.util.Locale;
 final class Compare {
     private static final int TOPIC_RATE = 10;
     /** Seconds of load before the counted ones, in every run at a steady rate. */
-    private static final int LEAD = 2;
+    static final int LEAD = 2;
     /** Seconds between writing a backlog and reading it. */
     static final int REST = 2;
 
     private final Options options;
     private final Geminga geminga;
     private final Rounds rounds;
+    private final ClusterRows clusters;
     /** Pulsar on the disk, which stays up for the next row if that needs it too. */
     private Server forPulsar;
     private Pulsar pulsar;
@@ -23,6 +24,7 @@ final class Compare {
         this.options = options;
         geminga = new Geminga(options.executable(), options.bookies());
         rounds = new Rounds(options.rounds(), geminga);
+        clusters = new ClusterRows(options, rounds);
     }
 
     public static void main(String[] args) {
@@ -60,6 +62,7 @@ final class Compare {
                 if (Machine.ending) return 1;
                 System.err.println("error: the row " + row + " failed: " + failure);
                 compare.stopPulsar();
+                compare.clusters.stop();
                 status = 1;
             }
         }
@@ -68,7 +71,17 @@ final class Compare {
 
     private List<Report.Ratio> measure(String row) throws Exception {
         if (!List.of("cpu", "publish").contains(row)) stopPulsar();
+        if (!List.of("keyed", "fanout", "commits", "backlog", "sparse").contains(row)) clusters.stop();
         return switch (row) {
+            case "keyed" -> clusters.keyed();
+            case "fanout" -> clusters.fanout();
+            case "commits" -> clusters.commits();
+            case "backlog" -> clusters.backlog();
+            case "sparse" -> clusters.sparse();
+            case "cluster-pulsar" -> clusters.besidePulsar();
+            case "large-batches" -> new StorageRows(options, rounds).largeBatches();
+            case "small-syncs" -> new StorageRows(options, rounds).smallSyncs();
+            case "instructions" -> new StorageRows(options, rounds).instructions();
             case "catch-up" -> catchUp();
             case "publish" -> publish();
             case "publish-tmpfs" -> publishOnTmpfs();

@@ -15,7 +15,23 @@ enum Figure {
     PRODUCED("produce, msg/s", null),
     PRODUCE_CPU("server CPU, s a million produced", null),
     FETCHED("fetch, msg/s", null),
-    FETCH_CPU("server CPU, s a million fetched", null);
+    FETCH_CPU("server CPU, s a million fetched", null),
+    COMMIT_CPU("server CPU, ms a commit", null),
+    ENTRIES("entries a commit", null),
+    CALLS("calls between brokers a commit", null),
+    ALLOCATIONS("brokers' allocations a commit", null),
+    BATCH("messages a batch", null),
+    CROSS_ZONE("cross-zone bytes per byte", null),
+    CLIENT_BYTES("bytes to and from clients", null),
+    DEVICE_READ("device bytes read per byte", null),
+    DEVICE_READS("device reads per MiB", null),
+    DEVICE_WRITTEN("device bytes written per byte of a copy", null),
+    FLUSHES("flushes a sync", null),
+    SYNC_BYTES("device bytes a sync", null),
+    GETS("requests per MiB", null),
+    GETS_AT_ONCE("most requests in flight", null),
+    BROKER_INSTRUCTIONS("broker's instructions", null),
+    BOOKIE_INSTRUCTIONS("a bookie's instructions", null);
 
     final String heading;
     final String field;

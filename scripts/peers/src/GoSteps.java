@@ -6,7 +6,7 @@ import java.util.Map;
 record GoSteps(Server server, long messages, String codec) {
     /** The rate is by the client's clock. The CPU includes what the server does in the seconds of rest after the step. */
     Map<Figure, Double> run(String step, String address, String topic, int rest) throws Exception {
-        Path script = Path.of(System.getProperty("peers.install")).resolveSibling("../sdks/go");
+        Path script = Machine.script("sdks/go");
         double cpu = server.cpuMicros();
         String line = Machine.output(Machine.command(script, "bench", step, address, topic,
             "--count", messages, "--size", Steady.VALUE_BYTES, "--lz4=" + codec.equals("lz4")));

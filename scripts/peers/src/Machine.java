@@ -9,6 +9,7 @@ import java.util.Arrays;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.stream.Stream;
 
 /** Processes, files and ports. Nothing of them outlives this JVM. */
@@ -25,7 +26,7 @@ final class Machine {
     static ProcessBuilder command(Object... words) {
         ProcessBuilder command = new ProcessBuilder("setpriv", "--pdeathsig", "KILL");
         for (Object word : words) command.command().add(word.toString());
-        command.environment().keySet().removeIf(name -> name.matches("GEMINGA_(?!TOOLS$).*|PULSAR_.*|OTEL_.*"));
+        command.environment().keySet().removeIf(name -> name.matches("GEMINGA_(?!TOOLS$).*|PULSAR_.*|OTEL_.*|AWS_.*"));
         command.environment().put("JAVA_HOME", System.getProperty("java.home"));
         return command;
     }
@@ -48,6 +49,21 @@ final class Machine {
     static Path install(String peer) throws IOException, InterruptedException {
         System.err.println("preparing " + peer);
         return Path.of(output(command(System.getProperty("peers.install"), peer))).toAbsolutePath();
+    }
+
+    /** A file below `scripts`. */
+    static Path script(String name) {
+        return Path.of(System.getProperty("peers.install")).resolveSibling("../" + name);
+    }
+
+    static String freeAddress() throws IOException {
+        return "127.0.0.1:" + freePort();
+    }
+
+    static void await(String what, Callable<Boolean> holds) throws Exception {
+        for (long begun = System.nanoTime(); !holds.call(); Thread.sleep(500)) {
+            if (secondsSince(begun) > TIMEOUT) throw new IOException("waited in vain until " + what);
+        }
     }
 
     static int freePort() throws IOException {

@@ -36,7 +36,7 @@ final class Nats {
             PushSubscribeOptions consumer = ConsumerConfiguration.builder().durable("bench").maxAckPending(20_000).buildPushSubscribeOptions();
             in.jetStream().subscribe(STREAM, in.createDispatcher(), message -> run.received(message.getData()), true, consumer);
             JetStream publisher = out.jetStream();
-            Map<Figure, Double> result = run.drive(server, (topic, value) -> publisher.publishAsync(STREAM, value));
+            Map<Figure, Double> result = run.drive(server::cpuMicros, (topic, value) -> publisher.publishAsync(STREAM, value));
             out.jetStreamManagement().deleteStream(STREAM);
             return result;
         }

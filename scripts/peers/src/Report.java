@@ -41,7 +41,7 @@ record Report(Path directory) {
         System.out.println("\n" + table(ratios));
         Files.writeString(Files.createDirectories(directory).resolve(row + ".json"), new Gson().toJson(ratios));
         List<Ratio> all = new ArrayList<>();
-        for (String name : Options.ROWS) {
+        for (String name : Options.TABLE) {
             Path saved = directory.resolve(name + ".json");
             if (Files.exists(saved)) all.addAll(List.of(new Gson().fromJson(Files.readString(saved), Ratio[].class)));
         }

@@ -14,6 +14,10 @@ record Rounds(int count, Geminga geminga) {
             this(name, run, new ArrayList<>());
         }
 
+        boolean has(Figure figure) {
+            return results.get(0).containsKey(figure);
+        }
+
         double middle(Figure figure) {
             return median(results.stream().map(result -> result.get(figure)));
         }
@@ -39,20 +43,30 @@ record Rounds(int count, Geminga geminga) {
             text(median(syncs.stream().map(Geminga.Sync::p50))), text(median(syncs.stream().map(Geminga.Sync::p99))), disturbed, count * entrants.length);
     }
 
+    /** As `run`, where the last entrant is Geminga. Returns these of its results, each beside the peer's if there is one. */
+    List<Report.Ratio> ratios(String title, List<Figure> reported, Entrant... entrants) throws Exception {
+        run(title, entrants);
+        Entrant peer = entrants[0];
+        Entrant ours = entrants[entrants.length - 1];
+        return reported.stream().filter(ours::has).map(figure -> peer != ours && peer.has(figure)
+            ? Report.Ratio.of(title, figure, ours, peer) : new Report.Ratio(title, figure, "", ours.middle(figure), 0)).toList();
+    }
+
     private static void print(String title, Entrant[] entrants) {
         Entrant peer = entrants[0];
-        Set<Figure> figures = EnumSet.copyOf(peer.results().get(0).keySet());
+        Set<Figure> figures = EnumSet.noneOf(Figure.class);
+        for (Entrant entrant : entrants) figures.addAll(entrant.results().get(0).keySet());
         StringBuilder table = new StringBuilder("\n| " + title + " |");
         figures.forEach(figure -> table.append(" " + figure.heading + " |"));
         table.append("\n|" + "---|".repeat(figures.size() + 1));
         for (Entrant entrant : entrants) {
             table.append("\n| " + entrant.name() + " |");
             for (Figure figure : figures) {
-                if (!entrant.results().get(0).containsKey(figure)) {
+                if (!entrant.has(figure)) {
                     table.append(" |");
                     continue;
                 }
-                String ratio = entrant == peer ? "" : " (" + text(entrant.middle(figure) / peer.middle(figure)) + "x)";
+                String ratio = entrant == peer || !peer.has(figure) ? "" : " (" + text(entrant.middle(figure) / peer.middle(figure)) + "x)";
                 table.append(" " + text(entrant.middle(figure)) + ratio + " |");
             }
         }

@@ -3,6 +3,7 @@ import java.io.InputStream;
 import java.net.Proxy;
 import java.net.URI;
 import java.net.URLConnection;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -24,6 +25,10 @@ final class Server implements AutoCloseable {
 
     void start(ProcessBuilder command, Callable<Boolean> ready) throws Exception {
         process = Machine.start(command.directory(directory.toFile()).redirectErrorStream(true).redirectOutput(log().toFile()));
+        await(ready);
+    }
+
+    void await(Callable<Boolean> ready) throws Exception {
         long begun = System.nanoTime();
         while (!ready.call()) {
             if (!process.isAlive() || Machine.secondsSince(begun) > Machine.TIMEOUT) {
@@ -38,14 +43,24 @@ final class Server implements AutoCloseable {
         return Files.readString(log()).contains(words);
     }
 
-    static boolean answers(int port, String path) throws IOException {
-        URLConnection connection = URI.create("http://127.0.0.1:" + port + path).toURL().openConnection(Proxy.NO_PROXY);
-        connection.setReadTimeout(10_000);
-        try (InputStream body = connection.getInputStream()) {
-            return body.readAllBytes().length > 0;
+    static boolean answers(int port, String path) {
+        try {
+            return !get(port, path).isEmpty();
         } catch (IOException notYet) {
             return false;
         }
+    }
+
+    static String get(int port, String path) throws IOException {
+        URLConnection connection = URI.create("http://127.0.0.1:" + port + path).toURL().openConnection(Proxy.NO_PROXY);
+        connection.setReadTimeout(10_000);
+        try (InputStream body = connection.getInputStream()) {
+            return new String(body.readAllBytes(), StandardCharsets.UTF_8);
+        }
+    }
+
+    long pid() {
+        return process.pid();
     }
 
     /** User and system time. */

@@ -6,6 +6,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.BiFunction;
+import java.util.function.DoubleSupplier;
 import java.util.stream.IntStream;
 
 /** The load of `geminga bench topics` for a peer: evenly spaced messages to the topics in turn, timed from when they were due. */
@@ -32,7 +33,7 @@ record Steady(int topics, int topicRate, int warmup, int seconds) {
         }
 
         /** `send` takes the number of a topic and a value, and returns the receipt. */
-        Map<Figure, Double> drive(Server server, BiFunction<Integer, byte[], CompletableFuture<?>> send) throws Exception {
+        Map<Figure, Double> drive(DoubleSupplier cpuMicros, BiFunction<Integer, byte[], CompletableFuture<?>> send) throws Exception {
             int countedFrom = rate * warmup;
             int deliveredBefore = 0;
             double cpu = 0;
@@ -40,7 +41,7 @@ record Steady(int topics, int topicRate, int warmup, int seconds) {
             for (int number = 0; number < total; number++) {
                 for (long wait; (wait = epoch + due(number) - System.nanoTime()) > 0; ) LockSupport.parkNanos(wait);
                 if (number == countedFrom) {
-                    cpu = server.cpuMicros();
+                    cpu = cpuMicros.getAsDouble();
                     deliveredBefore = delivered.get();
                 }
                 receipts.expect(send.apply(number % topics, ByteBuffer.allocate(VALUE_BYTES).putInt(number).array()));
@@ -48,7 +49,7 @@ record Steady(int topics, int topicRate, int warmup, int seconds) {
             receipts.await();
             allCame.get(Machine.TIMEOUT, TimeUnit.SECONDS);
             double elapsed = Math.max(seconds, Machine.secondsSince(epoch) - warmup);
-            double cpuEach = (server.cpuMicros() - cpu) / (total - deliveredBefore);
+            double cpuEach = (cpuMicros.getAsDouble() - cpu) / (total - deliveredBefore);
             double[] millis = IntStream.range(countedFrom, total).mapToDouble(n -> (came.get(n) - epoch - due(n)) / 1e6).sorted().toArray();
             return Map.of(Figure.RATE, millis.length / elapsed, Figure.CPU, cpuEach,
                 Figure.P50, millis[(millis.length - 1) / 2], Figure.P99, millis[(int) Math.ceil(millis.length * 0.99) - 1]);

@@ -2,7 +2,8 @@
 //
 //	bench geminga|kafka|nats ADDRESS --count N --size BYTES
 //
-// With a step in the place of the system it does that alone, and leaves the topic: see steps.go.
+// With a step in the place of the system it does that alone, and leaves the topic: see steps.go. The rows on clusters use
+// load.go and store.go.
 package main
 
 import (
@@ -33,6 +34,8 @@ var systems = map[string]func(ctx context.Context, address, topic string) (syste
 	"geminga": openGeminga, "kafka": openKafka, "nats": openNATS,
 }
 
+var commands = map[string]func(args []string) error{"load": runLoad, "slow-store": serveSlowStore, "get": getObjects}
+
 func main() {
 	log.SetFlags(0)
 	if err := run(); err != nil {
@@ -43,6 +46,9 @@ func main() {
 func run() error {
 	if len(os.Args) > 1 && steps[os.Args[1]] != nil {
 		return runStep(os.Args[1], os.Args[2:])
+	}
+	if len(os.Args) > 1 && commands[os.Args[1]] != nil {
+		return commands[os.Args[1]](os.Args[2:])
 	}
 	flags := flag.NewFlagSet("bench", flag.ExitOnError)
 	count := flags.Int("count", 100_000, "messages")

@@ -1,0 +1,169 @@
+import java.util.ArrayList;
+import java.util.EnumMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+
+/** The rows with three copies and many partitions. The clusters of Geminga and Kafka stay up from row to row. */
+final class ClusterRows {
+    private static final int PARTITIONS = 100;
+    /** In rows that go step by step: the steps for each second of `--seconds` or `--warmup`. */
+    private static final int STEPS = 75;
+
+    /** A run on either cluster, whose first `lead` seconds are not counted. */
+    private interface Work {
+        Map<Figure, Double> run(Cluster cluster, int lead) throws Exception;
+    }
+
+    private final Options options;
+    private final Rounds rounds;
+    private Cluster ours;
+    private Cluster kafka;
+    private boolean isWarm;
+
+    ClusterRows(Options options, Rounds rounds) {
+        this.options = options;
+        this.rounds = rounds;
+    }
+
+    private void start() throws Exception {
+        if (kafka != null) return;
+        kafka = new Cluster();
+        ours = new Cluster();
+        Kafka.startCluster(kafka);
+        new GemingaNodes(options.executable(), ours, Map.of()).start();
+    }
+
+    void stop() {
+        if (kafka == null) return;
+        kafka.close();
+        ours.close();
+        kafka = null;
+        isWarm = false;
+    }
+
+    /** Kafka's first run begins with its warm-up. That of a new cluster is longer, because three JVMs compile on the same cores. */
+    private List<Report.Ratio> besideKafka(String title, List<Figure> reported, int warmup, Work work) throws Exception {
+        start();
+        int first = Math.max(Compare.LEAD, isWarm ? warmup : 3 * options.warmup());
+        isWarm |= warmup > 0;
+        List<Map<Figure, Double>> results = new ArrayList<>();
+        return rounds.ratios(title, reported, new Rounds.Entrant(kafka.name, () -> work.run(kafka, results.isEmpty() ? first : Compare.LEAD), results),
+            new Rounds.Entrant(ours.name, () -> work.run(ours, Compare.LEAD)));
+    }
+
+    List<Report.Ratio> keyed() throws Exception {
+        return besideKafka("keyed, 100 partitions, " + Rounds.text(options.keyedRate()) + " msg/s",
+            List.of(Figure.RATE, Figure.CPU, Figure.P99, Figure.CROSS_ZONE), options.warmup(),
+            steady("keyed", "--groups 1", options.keyedRate(), Steady.VALUE_BYTES));
+    }
+
+    List<Report.Ratio> fanout() throws Exception {
+        return besideKafka("ten groups that name their zone", List.of(Figure.CROSS_ZONE, Figure.P99), options.warmup() / 2,
+            steady("fanout", "--groups 10 --partitions 6", 300, 16 << 10));
+    }
+
+    private Work steady(String topic, String flags, int rate, int bytes) {
+        int messages = rate * 2 * options.seconds();
+        return (cluster, lead) -> {
+            Load.Cost cost = Load.measure(cluster, "steady", topic,
+                "%s --zone %s --rate %d --size %d --lead %d --steps %d".formatted(flags, Cluster.zone(0), rate, bytes, rate * lead, messages));
+            Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.P50, cost.times().p50(),
+                Figure.P99, cost.times().p99(), Figure.CPU, cost.cpuMicros() / messages, Figure.CROSS_ZONE, cost.crossZoneBytes() / messages / bytes));
+            if (cluster == ours) result.put(Figure.BATCH, messages / cost.metrics().get("managed_ledger_appends_total"));
+            return result;
+        };
+    }
+
+    List<Report.Ratio> commits() throws Exception {
+        List<Figure> reported = List.of(Figure.COMMIT_CPU, Figure.ENTRIES, Figure.CALLS);
+        List<Report.Ratio> ratios = new ArrayList<>(besideKafka("a commit of 100 new offsets", reported, options.warmup(), committing("commit")));
+        ratios.addAll(besideKafka("a commit of 100 unchanged offsets", reported, 0, committing("recommit")));
+        return ratios;
+    }
+
+    private Work committing(String workload) {
+        int commits = STEPS * options.seconds();
+        Map<Figure, String> counts = Map.of(Figure.ENTRIES, "managed_ledger_settle_entries_total", Figure.CALLS, "broker_owner_calls_total",
+            Figure.ALLOCATIONS, "process_allocations_total");
+        return (cluster, lead) -> {
+            Load.Cost cost = Load.measure(cluster, workload, "commits", "--size 8 --lead %d --steps %d".formatted(STEPS * lead, commits));
+            Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.COMMIT_CPU, cost.cpuMicros() / 1e3 / commits, Figure.COMMIT_P50, cost.times().p50()));
+            counts.forEach((figure, name) -> {
+                if (cost.metrics().containsKey(name)) result.put(figure, cost.metrics().get(name) / commits);
+            });
+            return result;
+        };
+    }
+
+    List<Report.Ratio> sparse() throws Exception {
+        int messages = STEPS * options.seconds();
+        List<Report.Ratio> ratios = new ArrayList<>();
+        for (int partitions : List.of(3, options.sparsePartitions())) {
+            ratios.addAll(besideKafka("one message on " + partitions + " partitions", List.of(Figure.CLIENT_BYTES, Figure.CPU), options.warmup() / 2,
+                (cluster, lead) -> {
+                    Load.Cost cost = Load.measure(cluster, "single", "sparse-" + partitions,
+                        "--partitions %d --groups 1 --size 100 --lead %d --steps %d".formatted(partitions, STEPS * lead, messages));
+                    return Map.of(Figure.CLIENT_BYTES, cost.clientBytes() / messages, Figure.CPU, cost.cpuMicros() / messages, Figure.P50, cost.times().p50());
+                }));
+        }
+        return ratios;
+    }
+
+    /** Kafka writes its backlogs, and reads them to warm up, while Geminga's rest. */
+    List<Report.Ratio> backlog() throws Exception {
+        start();
+        List<Integer> batches = List.of(1, 16);
+        for (int batch : batches) fill(ours, batch);
+        long written = System.nanoTime();
+        for (int batch : batches) fill(kafka, batch);
+        do {
+            for (int batch : batches) drain(kafka, batch, 0, PARTITIONS);
+        } while (Machine.secondsSince(written) < options.rest());
+        ours.awaitEmptyBrokerCaches();
+        List<Report.Ratio> ratios = new ArrayList<>();
+        for (int batch : batches) {
+            String title = "backlog, batches of " + batch + " KiB, ";
+            ratios.addAll(besideKafka(title + "1 of 100 partitions", List.of(Figure.DEVICE_READ, Figure.DEVICE_READS), 0, fromDisk(batch, 0, 1)));
+            ratios.addAll(besideKafka(title + "the other 99", List.of(Figure.RATE, Figure.DEVICE_READ, Figure.DEVICE_READS), 0,
+                fromDisk(batch, 1, PARTITIONS - 1)));
+        }
+        return ratios;
+    }
+
+    private void fill(Cluster cluster, int batch) throws Exception {
+        Load.measure(cluster, "fill", "backlog-" + batch, "--batch %d --steps %d".formatted(batch, (options.partitionKib() + batch - 1) / batch));
+    }
+
+    private Work fromDisk(int batch, int first, int partitions) {
+        Set<Cluster> haveRead = new HashSet<>();
+        return (cluster, lead) -> {
+            if (!haveRead.add(cluster)) cluster.awaitEmptyBrokerCaches();
+            cluster.emptyPageCache();
+            return drain(cluster, batch, first, partitions);
+        };
+    }
+
+    private Map<Figure, Double> drain(Cluster cluster, int batch, int first, int partitions) throws Exception {
+        int messages = partitions * options.partitionKib();
+        double bytes = (double) messages * Steady.VALUE_BYTES;
+        Load.Cost cost = Load.measure(cluster, "drain", "backlog-" + batch, "--first %d --partitions %d --steps %d".formatted(first, partitions, messages));
+        return Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.CPU, cost.cpuMicros() / messages,
+            Figure.DEVICE_READ, cost.device().readBytes() / bytes, Figure.DEVICE_READS, cost.device().reads() / bytes * (1 << 20));
+    }
+
+    /** Pulsar's three bookies share the JVM of its one broker, so Geminga has one broker too. */
+    List<Report.Ratio> besidePulsar() throws Exception {
+        try (Cluster theirs = new Cluster(); Cluster cluster = new Cluster()) {
+            Pulsar pulsar = new Pulsar(theirs.add(Cluster.Role.PEER, 0, 0), Cluster.ZONES);
+            int rate = Math.max(1, options.keyedRate() / PARTITIONS);
+            pulsar.steady(new Steady(PARTITIONS, rate, 0, 2 * options.warmup()));
+            new GemingaNodes(options.executable(), cluster, Map.of()).start(1, List.of());
+            Steady load = new Steady(PARTITIONS, rate, Compare.LEAD, options.seconds());
+            return rounds.ratios("Pulsar's client, 100 topics of " + rate + " msg/s", List.of(Figure.RATE, Figure.CPU, Figure.P99),
+                new Rounds.Entrant(pulsar.name + ", three synced copies", () -> Pulsar.steady(load, pulsar.urls.service(), theirs::cpuMicros)),
+                new Rounds.Entrant(cluster.name, () -> Pulsar.steady(load, "pulsar://" + cluster.pulsar, cluster::cpuMicros)));
+        }
+    }
+}
