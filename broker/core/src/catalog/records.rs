@@ -1,6 +1,8 @@
 //! Values of the catalog's keys: encoded with their format number first, checked when read.
 
-use geminga_metadata::{Key, KeyValue};
+use std::fmt::Display;
+
+use geminga_metadata::KeyValue;
 use geminga_proto::storage::v1::{
     ActiveTopic, Available, Broker, Claim, Cookie, Draining, ListValue, NamespaceValue, Pins,
     SubscriptionValue, TenantValue, TopicName, TopicValue,
@@ -29,7 +31,7 @@ pub(crate) trait Record: Message + Default {
     ///
     /// # Errors
     /// The same.
-    fn decode_bytes(key: &Key, value: &[u8]) -> Result<Self, Refusal> {
+    fn decode_bytes(key: &dyn Display, value: &[u8]) -> Result<Self, Refusal> {
         match Self::decode(value) {
             Ok(record) if record.format() == FORMAT => Ok(record),
             Ok(record) if record.format() > FORMAT => {

@@ -159,7 +159,8 @@ impl Subscription {
         value: &[u8],
         revision: Revision,
     ) -> Result<Self, Refusal> {
-        let key = keys::subscription(topic, name);
+        // Only an error needs the key, and every offset of a commit comes here.
+        let key = std::fmt::from_fn(|f| write!(f, "{}", keys::subscription(topic, name)));
         let value = SubscriptionValue::decode_bytes(&key, value)?;
         let unknown = |_| newer(format!("subscription {name} has an unknown state or start"));
         Ok(Self {

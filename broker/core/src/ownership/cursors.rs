@@ -56,6 +56,10 @@ pub(crate) async fn open(
     segment: &Segment,
     subscription: &Subscription,
 ) -> Result<(), Refusal> {
+    if segment.ledger().mark_delete_next(subscription.id).is_some() {
+        segment.name_subscription(subscription);
+        return Ok(());
+    }
     if !make(catalog, segment, subscription).await? {
         let message = format!("subscription {} was deleted", subscription.name);
         return Err(Refusal::new(Reason::SubscriptionNotFound, message));
