@@ -1,5 +1,7 @@
 //! Commits and deletes a group's offsets: the cursors of its subscriptions.
 
+use std::time::Duration;
+
 use geminga_kafka_protocol::{
     Code, RequestHeader,
     messages::{
@@ -15,6 +17,7 @@ use geminga_proto::{
     storage::v1::Commit,
     v1::{SubscriptionSettings, SubscriptionType},
 };
+use tokio::time::timeout;
 
 use super::{Coordinated, Turn, check_ordered, members::here, stored, turn};
 use crate::{
@@ -27,6 +30,8 @@ use geminga_core::{
     Subscription, Topic,
 };
 
+/// Heartbeats wait behind a commit. franz-go closes their connection after 10 s, and then gives up its partitions.
+const COMMIT_MAX: Duration = Duration::from_secs(8);
 /// As Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4_096;
 /// The topics of a commit whose layouts are in memory at a time.
@@ -88,7 +93,10 @@ pub(crate) async fn commit(
         let group = here!(client, committing.request, header);
         Ok(OffsetCommitResponse { topics: group.commit(&committing).await?, throttle_time_ms: 0 })
     };
-    committed.await.unwrap_or_else(|failure: Failure| OffsetCommitResponse {
+    let committed = timeout(COMMIT_MAX, committed).await.unwrap_or_else(|_| {
+        Err(Failure::new(Code::REQUEST_TIMED_OUT, "the offsets were not stored in time; retry"))
+    });
+    committed.unwrap_or_else(|failure: Failure| OffsetCommitResponse {
         topics: committing.refused(client, failure),
         throttle_time_ms: 0,
     })

@@ -21,10 +21,12 @@ mod outage;
 mod replay;
 mod retention;
 mod schemas;
+mod sessions;
 mod share;
 mod tables;
 mod transactions;
 mod view;
+mod zones;
 
 use std::net::SocketAddr;
 
