@@ -1,6 +1,9 @@
 //! Read latencies per bookie, from which a reader decides when to send a speculative read (RD5).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use geminga_proto::ids::Incarnation;
 use parking_lot::Mutex;
@@ -40,7 +43,8 @@ struct Window {
     next: usize,
     /// The reads that must still end to pay for the speculative ones so far.
     debt: u32,
-    answered_at: Option<Instant>,
+    /// The ends and durations of the last reads that were answered.
+    answers: VecDeque<(Instant, Duration)>,
 }
 
 impl Window {
@@ -81,7 +85,8 @@ impl ReadTimes {
     pub(crate) fn note(&self, kind: ReadKind, time: Duration) {
         self.update(kind, |window| {
             window.note(time);
-            window.answered_at = Some(Instant::now());
+            window.answers.truncate(WINDOW - 1);
+            window.answers.push_front((Instant::now(), time));
         });
     }
 
@@ -94,11 +99,14 @@ impl ReadTimes {
         })
     }
 
-    /// The time of the bookie's last answer to any read, or `asked_at` if that is later.
+    /// The time of the bookie's last answer to a read that was sent by `asked_at`, and at least `asked_at`. Later reads do not
+    /// count, because they may be on another of its disks.
     pub(crate) fn quiet_since(&self, bookie: Incarnation, asked_at: Instant) -> Instant {
         let windows = self.0.lock();
         let of_bookie = windows.range((bookie, ReadSize::Small)..=(bookie, ReadSize::Large));
-        of_bookie.filter_map(|(_, window)| window.answered_at).fold(asked_at, Instant::max)
+        let answers = of_bookie.flat_map(|(_, window)| &window.answers);
+        let earlier = answers.filter(|(at, time)| *at <= asked_at + *time);
+        earlier.map(|(at, _)| *at).fold(asked_at, Instant::max)
     }
 
     fn update<T>(&self, kind: ReadKind, change: impl FnOnce(&mut Window) -> T) -> T {
@@ -161,6 +169,16 @@ mod tests {
             times.note(BOOKIE, Duration::from_millis(700));
         }
         assert_eq!(timeout(&times), Duration::from_millis(700), "asking twice would not help it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_answers_to_earlier_reads_show_that_a_read_is_advancing_in_a_queue() {
+        let (times, asked_at) = (ReadTimes::default(), Instant::now());
+        tokio::time::sleep(UNKNOWN).await;
+        times.note(BOOKIE, FLOOR);
+        assert_eq!(times.quiet_since(BOOKIE.0, asked_at), asked_at);
+        times.note(BOOKIE, UNKNOWN + FLOOR);
+        assert_eq!(times.quiet_since(BOOKIE.0, asked_at), Instant::now());
     }
 
     /// Reads whose answers were not waited for count too: else more and more reads would be sent twice.

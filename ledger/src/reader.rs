@@ -46,7 +46,7 @@ pub(crate) struct Silent(Mutex<BTreeMap<Incarnation, Instant>>);
 
 /// The time for which a bookie that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// A bookie counts as frozen if it answers no read for its p95 and this many times `speculative_after`.
+/// A bookie counts as frozen if it answers no earlier read for its p95 and this many times `speculative_after`.
 const FROZEN_AFTER: u32 = 5;
 
 impl Silent {

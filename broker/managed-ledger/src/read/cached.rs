@@ -1,9 +1,14 @@
 //! Reads through the caches: first the tail cache, then the catch-up cache, then bookies or objects.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use geminga_proto::ids::Offset;
 use geminga_runtime::boxed;
+use tokio::time::timeout;
 
 use super::{View, fetch::Plan};
 use crate::{
@@ -17,6 +22,8 @@ use crate::{
 const WAITS_MAX: u32 = 2;
 /// A read that has this many bytes, and half of its limit, sends no further request for the rest.
 const LARGE_READ_BYTES: usize = 256 << 10;
+/// A read from objects gives its permit back after this time, so that a few requests without an answer do not block all others.
+const PERMIT_HELD_MAX: Duration = Duration::from_secs(2);
 
 impl View {
     /// Batches from the one that contains `from` on, all below `end`.
@@ -140,11 +147,19 @@ impl View {
         plan: Plan,
         fetching: Fetching,
     ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
-        let _permit = match self.source(compacted, plan.from) {
+        let permit = match self.source(compacted, plan.from) {
             Source::Bookies => None,
             Source::Objects { .. } => Some(self.resources.catch_up.object_miss().await),
         };
-        let batches = self.fetch_batches(compacted, plan).await?;
+        let mut fetch = pin!(self.fetch_batches(compacted, plan));
+        let in_time = match permit {
+            Some(_permit) => timeout(PERMIT_HELD_MAX, &mut fetch).await.ok(),
+            None => None,
+        };
+        let batches = match in_time {
+            Some(batches) => batches?,
+            None => fetch.await?,
+        };
         self.note_fetched(&batches);
         fetching.done(batches.clone());
         self.report_catch_up();

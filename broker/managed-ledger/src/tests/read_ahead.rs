@@ -82,6 +82,12 @@ async fn objects_are_read_once_in_large_parallel_requests_but_not_for_a_peek() {
     while steps.recv().await.is_some() {}
     log.set_policy(eager());
     world.until_all(Stage::LedgerDeleted).await;
+    // Four misses have all permits, and get no answer.
+    objects.fail_reads([ObjectFault::Slow(Duration::from_secs(25)); 4]);
+    let peeks = (0..5_u64).map(|n| Box::pin(log.read_as_stored(Offset(500 * n), 1, 1)));
+    let began = Instant::now();
+    futures::future::select_all(peeks).await.0.expect("readable");
+    assert_eq!(began.elapsed().as_secs(), 2);
     writer.kill();
     let stored: u64 = world.list().await.data.iter().map(|listed| listed.counts.entries).sum();
     objects.fail_reads([ObjectFault::Slow(LATENCY); 1_000]);
