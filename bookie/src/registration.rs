@@ -14,14 +14,16 @@ use crate::{
     state::Disks,
 };
 
-/// The free and total bytes that the bookie can use. Ledgers are spread evenly, so every disk counts as the fullest one (D14).
+/// The free and total bytes that the bookie can use. Ledgers are spread evenly, so every disk counts with the size of the smallest
+/// and the usage of the fullest (D14).
 fn usable_space(disks: &Disks) -> (u64, u64) {
-    let spaces = disks.iter().map(|disk| disk.core().space);
-    let free_share =
-        |&(free, total): &(u64, u64)| (u128::from(free) << 32) / u128::from(total.max(1));
-    let (free, total) = spaces.min_by_key(free_share).unwrap_or_default();
-    let count = disks.len() as u64;
-    (free.saturating_mul(count), total.saturating_mul(count))
+    let spaces: Vec<(u64, u64)> = disks.iter().map(|disk| disk.core().space).collect();
+    let smallest = spaces.iter().map(|(_, total)| *total).min().unwrap_or(0);
+    let usable = smallest.saturating_mul(spaces.len() as u64);
+    let scaled = |&(free, total): &(u64, u64)| {
+        (u128::from(free) * u128::from(usable) / u128::from(total.max(1))) as u64
+    };
+    (spaces.iter().map(scaled).min().unwrap_or(0), usable)
 }
 
 /// The registration as it should be now.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use geminga_metadata::{Cluster, keys};
+use geminga_metadata::{Cluster, Revision, keys};
 use geminga_proto::{ids::Incarnation, storage::v1 as wire};
 use geminga_runtime::disk::{BlockBuffer, SharedDisk};
 use prost::Message;
@@ -70,8 +70,12 @@ pub(super) async fn join(
     let parts = &disks[0];
     let (generation, restore) = (cluster.generation, cluster.restore);
     if (identity.generation, identity.restore) == (generation, restore) {
-        let (disk, wanted) = (parts.disk.clone(), cluster.clone());
-        let here = parts.read_io.run(move || store_revision::noted(&*disk, &wanted)).await?;
+        let mut here = Revision(0);
+        for parts in disks {
+            let (disk, wanted) = (parts.disk.clone(), cluster.clone());
+            let noted = parts.read_io.run(move || store_revision::noted(&*disk, &wanted)).await?;
+            here = Revision(here.0.max(noted.0));
+        }
         let in_store = parts.store.get(&keys::cluster()).await?.0;
         return match in_store < here {
             true => Err(CookieError::OlderStore { here: here.0, in_store: in_store.0 }.into()),

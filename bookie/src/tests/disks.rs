@@ -11,7 +11,7 @@ use geminga_ledger::{
     },
     entry::{Entry, Payload},
 };
-use geminga_metadata::{MetadataStore, keys};
+use geminga_metadata::{MetadataStore, Revision, keys};
 use geminga_proto::{
     ids::{EntryId, LedgerId},
     storage::v1 as wire,
@@ -245,6 +245,27 @@ async fn a_full_disk_keeps_new_ledgers_off_the_bookie_and_the_other_disk_continu
     b.set_capacity(space.total);
     sleep(2 * world.config.disk.check_interval).await;
     assert!(registration(&world).await.writable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_larger_and_fuller_disk_adds_no_usable_space() {
+    let world = World::new(10);
+    let [a, b] = empty_disks(&world);
+    b.set_capacity(512 << 20);
+    start_on(&world, &[&a, &b]).await.expect("it starts").stop().await;
+    let filler = b.open("filler", OpenMode::CreateNew).expect("new");
+    filler.write_all_at(&vec![1; 4 << 20], 0).expect("written");
+    start_on(&world, &[&a, &b]).await.expect("it starts");
+    assert_eq!(registration(&world).await.disk_total_bytes, 512 << 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_is_older_than_any_disk_has_seen_is_refused() {
+    let world = World::new(11);
+    let [a, b] = empty_disks(&world);
+    start_on(&world, &[&a, &b]).await.expect("it starts").stop().await;
+    crate::store_revision::note(&b, [0; 16], Revision(1_000)).expect("written");
+    assert!(matches!(refusal(&world, &[&a, &b]).await, CookieError::OlderStore { .. }));
 }
 
 /// The virtual time in which 100 writers store 25 MiB together, each with one entry in flight.
