@@ -36,6 +36,8 @@ pub struct BookieConfig {
     /// The size of the pool that entries are read into. They stay there until their reader drops them. Reads beyond it use new
     /// memory.
     pub read_buffer_bytes: usize,
+    /// Bytes of the newest short groups that stay in memory, for brokers that follow a segment from another zone.
+    pub write_cache_bytes: usize,
     /// The longest interval between checkpoints while there are changes (D5).
     pub checkpoint_interval: Duration,
     /// A checkpoint is written when this many rows are in memory.
@@ -132,6 +134,7 @@ impl Default for BookieConfig {
             lookups_max: 4_096,
             read_entries_max: 1_024,
             read_buffer_bytes: 64 << 20,
+            write_cache_bytes: 0,
             checkpoint_interval: Duration::from_secs(60),
             checkpoint_rows_max: 1_000_000,
             file_rows_max: 500_000,

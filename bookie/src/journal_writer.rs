@@ -347,6 +347,9 @@ impl JournalWriter {
         }
         self.shared.metrics.journal_sync_duration.observe(started.elapsed().as_secs_f64());
         self.shared.metrics.journal_group_bytes.observe(length as f64);
+        let cache_bytes = self.shared.config.write_cache_bytes;
+        let cached = self.shared.recent.lock().push((number, position), &self.buffer, cache_bytes);
+        self.shared.metrics.write_cache_bytes.set(cached as i64);
         disk_guard::note_written(&self.shared, length as u64);
         let mark = Mark { number: self.next, file: current.number, position };
         self.current = Some(Current { position: position + length as u64, ..current });

@@ -33,9 +33,8 @@ geminga_runtime::metrics! {
         pub unsorted_bytes: Gauge = "geminga_bookie_unsorted_bytes", "Bytes of entries in sealed journal files that wait to be sorted";
         pub io_waits: Counter = "geminga_bookie_io_waits", "Disk operations of readers and maintenance that waited in favor of the journal";
         pub checked_bytes: Counter = "geminga_bookie_checked_bytes", "Stored bytes verified by scrubbing";
-        /// These two stay for old dashboards.
-        reads_cached: Counter = "geminga_bookie_reads_cached", "Always 0: bookies have no write cache";
-        write_cache_bytes: Gauge = "geminga_bookie_write_cache_bytes", "Always 0: bookies have no write cache";
+        pub reads_cached: Counter = "geminga_bookie_reads_cached", "Entries read from the write cache";
+        pub write_cache_bytes: Gauge = "geminga_bookie_write_cache_bytes", "Bytes of recent journal groups in memory";
     }
 }
 

@@ -5,11 +5,15 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::FutureExt;
-use geminga_ledger::bookie_rpc::{
-    AddAnswer, AddReply, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet,
-    FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest,
-    Unknown, of_generation,
+use geminga_ledger::{
+    bookie_rpc::{
+        AddAnswer, AddReply, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet,
+        FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest,
+        Unknown, of_generation,
+    },
+    entry::Entry,
 };
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
 use geminga_runtime::telemetry::{MessageSpan, SpanKind};
@@ -528,7 +532,9 @@ async fn read_range(
         waited = true;
     };
     let (wanted, pending_at) = wanted;
-    let got = if read::needs_disk(&wanted) {
+    let got = if let Some(cached) = from_write_cache(shared, request, &wanted) {
+        cached
+    } else if read::needs_disk(&wanted) {
         let _permit = lookup(shared).ok_or(Unknown::Busy)?;
         let request = request.clone();
         let work =
@@ -549,6 +555,33 @@ async fn read_range(
     let held = entries.iter().filter(|entry| matches!(entry, EntryAnswer::Held(_))).count() as u64;
     shared.metrics.reads.inc_by(held);
     Ok(ReadAnswer { entries })
+}
+
+/// The entries, if none of them needs the disk. A request to verify them always does, since it asks about the stored bytes.
+fn from_write_cache(
+    shared: &BookieState,
+    request: &ReadRequest,
+    wanted: &[Wanted],
+) -> Option<Vec<Got>> {
+    if request.verify {
+        return None;
+    }
+    let (mut got, mut entries) = (Vec::new(), 0_u64);
+    for wanted in wanted {
+        got.push(match wanted {
+            Wanted::At(_, row) => {
+                // A slice would keep its whole group in memory.
+                let (place, length) = ((row.file, row.position), row.length as usize);
+                let bytes = shared.recent.lock().get(place, length).map(Bytes::copy_from_slice)?;
+                entries += 1;
+                Got::Held(Entry::parse(bytes).ok().filter(|entry| entry.digest == row.digest)?)
+            }
+            Wanted::Missing => Got::Missing,
+            Wanted::Unknown(_) => return None,
+        });
+    }
+    shared.metrics.reads_cached.inc_by(entries);
+    Some(got)
 }
 
 /// Collects the in-memory state of the range, up to the first entry that is accepted but not synced.

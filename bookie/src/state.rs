@@ -34,7 +34,10 @@ use crate::{
     crash_points::CrashPoints,
     fencing::{DiskLevel, Ledgers},
     gc_judge,
-    journal::queue::{Item, Queue},
+    journal::{
+        queue::{Item, Queue},
+        recent::RecentGroups,
+    },
     metrics::BookieMetrics,
     scheduler::Scheduler,
     storage_files::{
@@ -207,6 +210,7 @@ pub(crate) type Disks = Arc<[Arc<BookieState>]>;
 pub(crate) struct BookieState {
     parts: Parts,
     pub(crate) scheduler: Scheduler,
+    pub(crate) recent: Mutex<RecentGroups>,
     /// Wakes the journal's thread.
     pub(crate) journal_thread_wake: Condvar,
     /// Wakes the journal's task, if the journal has no thread.
@@ -267,6 +271,7 @@ impl BookieState {
     ) -> Arc<Self> {
         Arc::new(Self {
             scheduler: Scheduler::new(parts.metrics.io_waits.clone()),
+            recent: Mutex::default(),
             journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
             checkpoint_wake: Notify::new(),

@@ -2,5 +2,6 @@
 
 pub mod format;
 pub(crate) mod queue;
+pub(crate) mod recent;
 pub mod replay;
 pub(crate) mod scan;

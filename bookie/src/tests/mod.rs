@@ -28,4 +28,5 @@ mod restores;
 mod reuse;
 mod serving;
 mod sync_rate;
+mod write_cache;
 mod year;
