@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,6 +26,7 @@ type traffic struct {
 	began     time.Time
 	producer  *kgo.Client
 	consumers []*kgo.Client
+	noise     *rand.ChaCha8
 	keys      int
 	// The deliveries that have not happened yet, and a signal that they were none.
 	owed   atomic.Int64
@@ -34,7 +36,7 @@ type traffic struct {
 }
 
 func newTraffic(l load, fail context.CancelCauseFunc) *traffic {
-	return &traffic{load: l, fail: fail, began: time.Now(), paid: make(chan struct{}, 1)}
+	return &traffic{load: l, fail: fail, began: time.Now(), noise: rand.NewChaCha8([32]byte{}), paid: make(chan struct{}, 1)}
 }
 
 // connect waits for a fetch as long as Kafka's Java client does.
@@ -107,6 +109,7 @@ func (t *traffic) receive(ctx context.Context, consumer *kgo.Client) {
 
 func (t *traffic) send(ctx context.Context, record *kgo.Record, due time.Time) {
 	record.Value = make([]byte, t.size)
+	t.noise.Read(record.Value) // objects in tiered storage are compressed
 	binary.LittleEndian.PutUint64(record.Value, uint64(due.UnixNano()))
 	t.owed.Add(int64(t.groups))
 	t.producer.Produce(ctx, record, func(_ *kgo.Record, err error) {
