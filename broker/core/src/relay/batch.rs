@@ -71,16 +71,19 @@ pub(crate) async fn ask_all<C: OwnerCall<Reply: Send>>(
         replies.lock()[index] = Some(outcome.map(C::read_reply));
     };
     for round in requests.chunks(REQUESTS_AT_ONCE) {
-        let sent = send_all(context, round, &done);
-        let _or_some_are_late = timeout(within.unwrap_or(Duration::MAX), sent).await;
+        send_all(context, round, within, &done).await;
     }
-    let late = || Refusal::new(Reason::DeadlineExceeded, "the segment's owner does not answer");
     replies.into_inner().into_iter().map(|reply| reply.unwrap_or_else(|| Err(late()))).collect()
+}
+
+fn late() -> Refusal {
+    Refusal::new(Reason::DeadlineExceeded, "the segment's owner does not answer")
 }
 
 fn send_all<'a>(
     context: &'a SharedContext,
     requests: &'a [Request],
+    within: Option<Duration>,
     done: &'a (dyn Fn(usize, Outcome) + Sync),
 ) -> BoxFuture<'a, ()> {
     let mut by_owner = BTreeMap::<Option<String>, Vec<&Request>>::new();
@@ -92,7 +95,8 @@ fn send_all<'a>(
     let mut sends: Vec<BoxFuture<'a, ()>> = Vec::new();
     // This broker's own come last, so that the others work meanwhile.
     for (address, requests) in by_owner.into_iter().rev() {
-        let sender = Sender { context, done, deadline, alone: Semaphore::new(ALONE_AT_ONCE) };
+        let sender =
+            Sender { context, done, within, deadline, alone: Semaphore::new(ALONE_AT_ONCE) };
         sends.push(Box::pin(async move { sender.send(address.as_deref(), &requests).await }));
     }
     join_all(sends).map(drop).boxed()
@@ -102,7 +106,9 @@ fn send_all<'a>(
 struct Sender<'a> {
     context: &'a SharedContext,
     done: &'a (dyn Fn(usize, Outcome) + Sync),
-    /// No request is repeated after it.
+    /// The time limit of each attempt.
+    within: Option<Duration>,
+    /// A first attempt that ends later has waited for its segment already, and is not repeated.
     deadline: Instant,
     alone: Semaphore,
 }
@@ -127,7 +133,7 @@ impl Sender<'_> {
 
     fn send_here<'a>(&'a self, one: &'a Request) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let outcome = (self.context.owner)(self.context, one.id, &one.verb).await;
+            let outcome = self.limited((self.context.owner)(self.context, one.id, &one.verb)).await;
             let again = self.finish(one, outcome);
             if let Some(again) = again {
                 again.await;
@@ -138,7 +144,7 @@ impl Sender<'_> {
     fn send_alone<'a>(&'a self, one: &'a Request) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let _permit = self.alone.acquire().await;
-            let outcome = send(self.context, one.id, one.verb.clone()).await;
+            let outcome = self.limited(send(self.context, one.id, one.verb.clone())).await;
             (self.done)(one.index, outcome);
         })
     }
@@ -147,11 +153,16 @@ impl Sender<'_> {
         let batch = all.iter().map(|one| request(one.id, one.verb.clone())).collect();
         Box::pin(async move {
             let batch = SegmentRequest { batch, ..SegmentRequest::default() };
-            let asked = self.context.peers.ask(address, batch);
+            let asked = self.limited(self.context.peers.ask(address, batch));
             let reply = self.context.ownership.while_there((all[0].id, address), asked).await;
             let again = self.finish_batch(all, reply);
             join_all(again).await;
         })
+    }
+
+    fn limited<'a>(&self, attempt: BoxFuture<'a, Outcome>) -> BoxFuture<'a, Outcome> {
+        let Some(within) = self.within else { return attempt };
+        timeout(within, attempt).map(|outcome| outcome.unwrap_or_else(|_| Err(late()))).boxed()
     }
 
     /// As [`Self::finish`], for each request of a batch.

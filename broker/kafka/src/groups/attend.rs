@@ -128,7 +128,7 @@ pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGu
         },
     );
     let is_taken = core.announce_presence(reported.collect(), TELL_MAX).await;
-    kafka.groups.look(&key, |entry| entry.is_taken = is_taken);
+    kafka.groups.look(&key, |entry| entry.is_taken = is_taken.unwrap_or(entry.is_taken));
     let again_ms = AGAIN_AFTER_MS.min(core.activity_interval_ms());
     (attended.revision, attended.next_ms) = (revision, kafka.groups.now_ms() + again_ms);
 }

@@ -245,13 +245,13 @@ fn offset_in(reply: ReadCommitReply, subscription: &Subscription) -> Option<Comm
 
 impl CoreHandle {
     /// Tells the owners of segments which external consumers read them. An owner shows the consumer, and refuses native ones meanwhile.
-    /// Returns whether an owner that answered `within` this time has native consumers already.
+    /// Returns whether a segment has native consumers already; none if that depends on one that did not answer `within` this time.
     #[boxed]
     pub async fn announce_presence(
         &self,
         readers: Vec<(SegmentId, SubscriptionId, Presence)>,
         within: Duration,
-    ) -> bool {
+    ) -> Option<bool> {
         let mut calls = Vec::with_capacity(readers.len());
         for (segment, subscription, Presence { consumer, valid_ms, group, client }) in readers {
             let subscription = subscription.0;
@@ -259,7 +259,8 @@ impl CoreHandle {
             calls.push(Ok((segment, attend)));
         }
         let replies = relay::ask_all(&self.shared, calls, Some(within)).await;
-        replies.into_iter().flatten().any(|reply| !reply.has_no_native_consumer)
+        let is_taken = replies.iter().flatten().any(|reply| !reply.has_no_native_consumer);
+        (is_taken || replies.iter().all(Result::is_ok)).then_some(is_taken)
     }
 
     /// Whether native consumers are attached on any segment. Loads no segment.
