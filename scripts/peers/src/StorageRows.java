@@ -66,14 +66,14 @@ record StorageRows(Options options, Rounds rounds) {
     List<Report.Ratio> instructions() throws Exception {
         try (Cluster cluster = new Cluster()) {
             new GemingaNodes(options.executable(), cluster, Map.of("GEMINGA_METADATA_LEASE_TTL_MS", "60s"))
-                .start(1, List.of("valgrind", "--tool=callgrind", "--callgrind-out-file=counts"));
+                .start(1, List.of("valgrind", "--tool=callgrind", "--instr-atstart=no", "--callgrind-out-file=counts"));
             Server broker = cluster.servers(Cluster.Role.BROKER).get(0);
             Server bookie = cluster.servers(Cluster.Role.BOOKIE).get(0);
             int requests = 25 * options.seconds();
             return rounds.ratios("storing a batch of one message", List.of(Figure.BROKER_INSTRUCTIONS, Figure.BOOKIE_INSTRUCTIONS),
                 new Rounds.Entrant(cluster.name, () -> {
                     try (Load load = new Load(cluster, "fill", "counted", "--partitions 100 --lead 20 --steps " + requests)) {
-                        for (Server server : List.of(bookie, broker)) Machine.output(Machine.command("callgrind_control", "--zero", server.pid()));
+                        for (String step : List.of("--instr=on", "--zero")) Machine.output(Machine.command("callgrind_control", step, bookie.pid(), broker.pid()));
                         load.takeCountedSteps();
                         return Map.of(Figure.BROKER_INSTRUCTIONS, dump(broker, "broker") / requests / 100,
                             Figure.BOOKIE_INSTRUCTIONS, dump(bookie, "bookie") / requests / 100);
