@@ -1,7 +1,10 @@
 //! The calls and entries that requests for many partitions cost. The two topics have their partitions on two brokers.
 
 use super::{front::front, transactions::Transactional, *};
-use crate::harness::{Pair, eventually};
+use crate::{
+    harness::{Cluster, Pair, Settings, eventually},
+    newer::set_level,
+};
 
 const TOPICS: [&str; 2] = ["t", "u"];
 const PARTITIONS: i32 = 50;
@@ -51,14 +54,19 @@ async fn fetch_all(wire: &mut Wire) -> Vec<i64> {
     partitions.map(|one| one.committed_offset).collect()
 }
 
-/// Returns once the group has offsets from 0 on, and both brokers know each other's claims.
-async fn start() -> (Pair, Wire) {
-    let pair = Pair::start(front).await;
+async fn first_commit(pair: &Pair) -> Wire {
     let mut wire = Wire::to(pair.cluster.broker()).await;
     for topic in TOPICS {
         assert_eq!(wire.create(topic, PARTITIONS, &[]).await, Code::NONE);
     }
     commit_all(&mut wire, 0).await;
+    wire
+}
+
+/// Returns once the group has offsets from 0 on, and both brokers know each other's claims.
+async fn start() -> (Pair, Wire) {
+    let pair = Pair::start(front).await;
+    let wire = first_commit(&pair).await;
     for broker in [pair.cluster.broker(), &pair.other] {
         eventually("an OffsetFetch is one call", async || {
             let before = pair.cluster.metric(CALLS);
@@ -134,6 +142,29 @@ async fn the_calls_of_a_transaction_do_not_grow_with_its_offsets() {
     commit_all(&mut wire, 1).await;
     assert_eq!(producer.end(true).await, Code::NONE);
     assert_eq!(producer.add_offsets().await, Code::NONE);
+    assert_eq!(fetch_all(&mut wire).await, offsets_from(1));
+}
+
+#[tokio::test]
+async fn below_feature_level_17_each_offset_is_a_call_of_its_own() {
+    let held = |settings: &mut Settings| {
+        front(&mut settings.broker);
+        settings.broker.feature_level_max = 16;
+    };
+    let mut cluster = Cluster::start_as(held).await;
+    cluster.kill().await;
+    set_level(&cluster, 16).await;
+    cluster.start_broker(held).await;
+    let (other, other_segments) = cluster.another_broker("broker-1", held).await;
+    let pair = Pair { cluster, other, other_segments };
+    pair.both_see_both().await;
+    let mut wire = first_commit(&pair).await;
+    let before = pair.cluster.metric(CALLS);
+    for broker in [pair.cluster.broker(), &pair.other] {
+        assert_eq!(fetch_all(&mut Wire::to(broker).await).await, offsets_from(0));
+    }
+    assert!(pair.cluster.metric(CALLS) >= before + 100);
+    commit_all(&mut wire, 1).await;
     assert_eq!(fetch_all(&mut wire).await, offsets_from(1));
 }
 
