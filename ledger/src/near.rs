@@ -6,7 +6,7 @@ use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    bookie_rpc::{EntryAnswer, EntryRange, ReadRequest, Unknown, read_verified},
+    bookie_rpc::{EntryAnswer, EntryRange, ReadRequest, read_verified},
     client::LedgerClient,
     entry::Entry,
     metadata::LedgerMetadata,
@@ -51,7 +51,9 @@ impl LedgerReader {
             .filter_map(|slot| fragment.holder(slot))
             .filter(|to| !client.silent.is_silent(*to))
             .find(|to| client.near.lock().contains(to));
-        let Some(to) = near else { return self.read(metadata, range, bytes_max).await };
+        let Some(to) = near.filter(|_| !metadata.is_closed()) else {
+            return self.read(metadata, range, bytes_max).await;
+        };
         for pause_ms in PAUSES_MS {
             let deadline = Instant::now() + ANSWER_MAX;
             let request =
@@ -66,10 +68,7 @@ impl LedgerReader {
                     return Ok(held.collect());
                 }
                 Some(EntryAnswer::Absent) => sleep(Duration::from_millis(pause_ms)).await,
-                Some(EntryAnswer::Unknown(Unknown::Timeout | Unknown::Disconnected)) => {
-                    client.silent.note(to);
-                    break;
-                }
+                // The ordinary read tells a busy bookie from a frozen one.
                 Some(EntryAnswer::Unknown(_)) | None => break,
             }
         }

@@ -83,8 +83,8 @@ impl ZoneReads {
         // Each cached batch is an entry.
         let rest =
             StoredRun { first_entry: run.first_entry + cached.len() as u64, from: next.0, ..*run };
-        // A reader of the backlog does not hold up those at the end.
-        let mut ledger = (run.until > ledger.end).then_some(ledger);
+        // A reader of the backlog neither holds up those at the end nor evicts their batches.
+        let mut ledger = (run.until > ledger.end && !metadata.is_closed()).then_some(ledger);
         for batch in read_batches(resources, &metadata, &rest).await? {
             if let Some(ledger) = ledger.as_mut().filter(|ledger| batch.base_offset.0 >= ledger.end)
             {
