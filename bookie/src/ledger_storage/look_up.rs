@@ -16,6 +16,7 @@ use crate::{
         scan,
     },
     newer::is_newer,
+    scheduler::OPERATION_BYTES,
     state::{BookieState, Core, ExtentTables, Indexes},
     storage_files::{
         checkpoint::FileInfo,
@@ -75,11 +76,13 @@ fn attempt(
     first: EntryId,
     last: EntryId,
 ) -> io::Result<Option<BTreeMap<EntryId, Row>>> {
+    let permit = shared.scheduler.admit(OPERATION_BYTES);
     let mut indexed = Vec::new();
     for index in view.indexes.iter().rev() {
         indexed.extend(index.range(ledger, first, last)?);
     }
     let mut extents = extents_up_to(&view.extents, ledger, last)?;
+    drop(permit); // other reads must not wait while rows are rebuilt
     extents.retain(|extent| extent.last >= first);
     let (validity, damaged) = {
         let core = shared.core();
@@ -103,9 +106,12 @@ fn attempt(
         }
     };
     indexed.into_iter().for_each(|found| take(found.entry, found.row));
+    let in_range = |table: &Table<EntryRow>| {
+        let _permit = shared.scheduler.admit(OPERATION_BYTES);
+        table.range(ledger, first, last)
+    };
     for extent in extents {
-        let Some(found) = rows_of(shared, extent.file, |rows| rows.range(ledger, first, last))?
-        else {
+        let Some(found) = rows_of(shared, extent.file, in_range)? else {
             return Ok(None); // released, so its entries are elsewhere now
         };
         found.into_iter().for_each(|row| take(row.entry, row.within(extent.file)));

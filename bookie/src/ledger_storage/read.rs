@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     fencing::Row,
-    scheduler::OPERATION_BYTES,
     state::{BookieState, Core},
 };
 
@@ -102,10 +101,7 @@ pub(crate) fn fetch(
     });
     let found = match (unknown.next(), unknown.next_back()) {
         (None, _) => Ok(BTreeMap::new()),
-        (Some(first), last) => {
-            let _permit = shared.scheduler.admit(OPERATION_BYTES);
-            look_up(shared, view, ledger, first, last.unwrap_or(first))
-        }
+        (Some(first), last) => look_up(shared, view, ledger, first, last.unwrap_or(first)),
     };
     let row = |wanted: &Wanted| match (wanted, &found) {
         (Wanted::At(id, row), _) => Some((*id, *row)),

@@ -101,11 +101,12 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
     if !shared.keeps_rows_by_file() || shared.core().kept.0.format != BY_FILE {
         return Ok(()); // until every node can read the new format (U2)
     }
-    merging::remake(shared).await?;
     if std::mem::take(&mut memory.owes_checkpoint) {
         checkpointer::run_once(shared).await?;
     }
+    // A busy bookie always has something to sort, so each job gets a step between two moves.
     loop {
+        merging::remake(shared).await?;
         let headroom = disk_guard::headroom(shared, &shared.core());
         if headroom >= HEADROOM_FILES * shared.config.journal_file_bytes {
             sealing::seal_if_due(shared, &mut memory.judged_group).await?;
@@ -116,27 +117,35 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
         }
         merging::merge(shared).await?;
         memory.throttle.set(bytes_per_second(shared));
-        let now = |shared: &BookieState| {
-            let core = shared.core();
-            (core.ledgers.drops(), core.files.values().filter(|info| !info.dead).count())
-        };
-        let may_free = memory.freed_nothing != Some(now(shared));
-        let Choice { files, aim } = choose_sources(shared, may_free);
-        let count = files.len();
-        if count == 0 {
-            break;
+        let has_moved = move_once(shared, memory).await?;
+        former::remove_one(shared).await?;
+        checking::check(shared, memory).await?;
+        if !has_moved {
+            return Ok(());
         }
-        let Some(runs) = moving::run(shared, files, aim, &mut memory.throttle).await? else {
-            break;
-        };
-        memory.owes_checkpoint = true;
-        if aim == Aim::Free && runs >= count {
-            memory.freed_nothing = Some(now(shared));
-        }
-        checking::check(shared, memory).await?; // a busy bookie always has something to sort
     }
-    former::remove_one(shared).await?;
-    checking::check(shared, memory).await
+}
+
+/// Returns false if no move is due, or if the disk has no space for it.
+async fn move_once(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<bool> {
+    let now = |shared: &BookieState| {
+        let core = shared.core();
+        (core.ledgers.drops(), core.files.values().filter(|info| !info.dead).count())
+    };
+    let may_free = memory.freed_nothing != Some(now(shared));
+    let Choice { files, aim } = choose_sources(shared, may_free);
+    let count = files.len();
+    if count == 0 {
+        return Ok(false);
+    }
+    let Some(runs) = moving::run(shared, files, aim, &mut memory.throttle).await? else {
+        return Ok(false);
+    };
+    memory.owes_checkpoint = true;
+    if aim == Aim::Free && runs >= count {
+        memory.freed_nothing = Some(now(shared));
+    }
+    Ok(true)
 }
 
 /// The I/O rate of maintenance. A move counts each byte twice, and sorting has to be faster than interleaved entries arrive.

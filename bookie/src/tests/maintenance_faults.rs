@@ -174,6 +174,26 @@ async fn files_of_an_incarnation_whose_cookie_was_damaged_go_as_well() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bookie_that_never_finishes_sorting_still_does_its_other_maintenance() {
+    let mut world = World::quiet(111);
+    let bookie = world.started().await;
+    fill(&bookie, 1, 0..300).await;
+    bookie.kill();
+    world.disk.flip_bit("cookie", 100).expect("within");
+    world.config.move_after = Duration::ZERO;
+    world.maintenance_io = Io::delayed(world.random.fork(), Duration::from_secs(1));
+    let bookie = succeed(&mut world, bookie.incarnation()).await;
+    let mut left: Vec<usize> = Vec::new();
+    for group in 0..400 {
+        fill_group(&bookie, 2, 10 * group).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        left.push(world.names("old-").len());
+    }
+    assert!(world.metrics.unsorted_bytes.get() > 1 << 20, "sorting is behind");
+    assert!(left[399] < left[100], "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_old_cookie_that_cannot_be_read_does_not_end_the_new_incarnation() {
     let mut world = World::quiet(104);
     let faults = world.faults();
