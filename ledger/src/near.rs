@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The pause before each further try. An entry is confirmed before its last copy is stored.
-const PAUSES_MS: [u64; 7] = [1, 2, 4, 8, 16, 32, 0];
+const PAUSES_MS: [u64; 11] = [1, 2, 4, 8, 16, 32, 64, 128, 128, 128, 0];
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 impl LedgerClient {
@@ -51,7 +51,9 @@ impl LedgerReader {
             .filter_map(|slot| fragment.holder(slot))
             .filter(|to| !client.silent.is_silent(*to))
             .find(|to| client.near.lock().contains(to));
-        let Some(to) = near.filter(|_| !metadata.is_closed()) else {
+        let is_being_written =
+            !metadata.is_closed() && range.first >= metadata.last_fragment().first_entry;
+        let Some(to) = near.filter(|_| is_being_written) else {
             return self.read(metadata, range, bytes_max).await;
         };
         for pause_ms in PAUSES_MS {
