@@ -56,6 +56,8 @@ const THROTTLE_REMEMBERED: Duration = Duration::from_secs(1);
 struct Envelope<'a> {
     client: &'a Client,
     transactional_id: Option<&'a str>,
+    /// The partitions could not be added to their transaction. Their batches still count as unanswered.
+    not_added: Option<&'a Failure>,
     bytes: usize,
 }
 
@@ -85,13 +87,12 @@ impl Producing {
             None => None,
         };
         let added = adds_to.map(|_| self.added.clone());
-        let (refused, envelope) =
-            (not_added.or(refused.err()), Envelope { client, transactional_id, bytes });
+        let envelope = Envelope { client, transactional_id, not_added: not_added.as_ref(), bytes };
         let mut receipts = Receipts::default();
         for topics in request.topic_data.chunks(AT_ONCE) {
             match &refused {
-                Some(failure) => topics.iter().for_each(|data| receipts.refuse(data, failure)),
-                None => self.send_topics(envelope, topics, &mut receipts).await,
+                Err(failure) => topics.iter().for_each(|data| receipts.refuse(data, failure)),
+                Ok(()) => self.send_topics(envelope, topics, &mut receipts).await,
             }
         }
         let (client, unanswered) = (client.clone(), self.unanswered.clone());
@@ -183,8 +184,9 @@ impl Producing {
             (envelope.client, publisher.topic(), &data.partition_data);
         let (messages, bytes) = size_of_batches(partitions);
         client.session.note_activity(Activity::producer(&topic.name), messages, bytes);
-        let joins = match envelope.transactional_id {
-            Some(id) if partitions.len() > 1 => {
+        let joins = match (envelope.not_added, envelope.transactional_id) {
+            (Some(failure), _) => vec![Err(failure.clone()); partitions.len()],
+            (None, Some(id)) if partitions.len() > 1 => {
                 Box::pin(join_all(client, publisher, &producers, id, partitions)).await
             }
             _ => Vec::new(),
@@ -232,7 +234,7 @@ impl Producing {
         let topic = publisher.topic();
         append::check_size(client, Kept::of(topic), &batch)?;
         let holder = append::holder_of(&client.namespace, transactional_id, &batch)?;
-        let routed = match loaded {
+        let routed = match loaded.filter(Producer::is_current) {
             Some(producer) => Routed::Local(producer),
             None => Box::pin(publisher.producer(KAFKA, segment)).await?,
         };
@@ -296,7 +298,9 @@ async fn join_all(
         let batch = records.0.last().cloned().unwrap_or_default();
         let holder = append::holder_of(&client.namespace, Some(transactional_id), &batch)?;
         let Some(holder) = holder else { return Ok(()) };
-        if let Some(producer) = &producers[at] {
+        if let Some(producer) = &producers[at]
+            && producer.is_current()
+        {
             producer.join(&holder).await?;
         } else if let Routed::Local(producer) =
             publisher.producer(KAFKA, index.cast_unsigned()).await?

@@ -122,3 +122,29 @@ async fn each_partition_of_a_large_produce_gets_its_own_outcome_in_order() {
     let expected: Vec<i64> = (0..20_i64).flat_map(|n| [2 * n, -1, n, -1, 2 * n + 1, -1]).collect();
     assert_eq!(offsets, expected);
 }
+
+#[tokio::test]
+async fn a_partition_that_ends_while_its_produce_waits_is_routed_again() {
+    const WAIT: Duration = Duration::from_secs(3);
+    let cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.create("t", 3, &[]).await;
+    let slow = SegmentId { topic: cluster.topic_id(TOPIC).await, segment: 1 };
+    cluster.store.inject_below(geminga_metadata::keys::segment_list(slow), Fault::Slow(WAIT));
+    let began = Instant::now();
+    wire.produce("t", 0, plain(&["x"])).await;
+    let before = cluster.managed_metrics.segments.get();
+    let topic_data = vec![partitions_of("t", &[1, 2, 0])];
+    wire.send(&ProduceRequest { acks: -1, topic_data, ..Default::default() }).await;
+    eventually("it is routed", async || cluster.managed_metrics.segments.get() > before).await;
+    let _rival = cluster.take_over(TOPIC).await;
+    eventually("it is loaded again", async || {
+        Wire::to(cluster.broker()).await.produce("t", 0, plain(&["x"])).await.0 == Code::NONE
+    })
+    .await;
+    let still_waits = began.elapsed() < WAIT;
+    let answer = wire.receive::<ProduceRequest>().await.expect("answered");
+    if still_waits {
+        assert_eq!(answer.responses[0].partition_responses[2].error_code, Code::NONE);
+    }
+}

@@ -751,3 +751,15 @@ async fn during_an_upgrade_transactions_are_refused_at_once_and_stable_offsets_a
     .await;
     Transactional::init(cluster.broker(), "a").await.transact(&["x"], true).await;
 }
+
+#[tokio::test]
+async fn no_batch_overtakes_one_whose_partition_could_not_be_added() {
+    let (cluster, _) = started(&[]).await;
+    let mut producer = Transactional::init(cluster.broker(), "a").await;
+    producer.versions = KAFKA_4;
+    producer.id = "unknown".into();
+    assert_ne!(producer.produce(&[0], &["first"]).await, [Code::NONE]);
+    producer.id = "a".into();
+    producer.sequences.insert(0, 1);
+    assert_eq!(producer.produce(&[0], &["second"]).await, [Code::OUT_OF_ORDER_SEQUENCE_NUMBER]);
+}

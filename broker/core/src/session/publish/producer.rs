@@ -263,6 +263,12 @@ impl Publisher<'_> {
 }
 
 impl Producer<'_> {
+    /// False if the segment has begun to move, or has ended, since it was routed. It must be routed again.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        !self.segment.is_moving() && self.segment.serves()
+    }
+
     #[must_use]
     pub fn rule_check(&self) -> RuleCheck {
         self.publisher.rule_check(self.segment.id().segment)
