@@ -123,17 +123,17 @@ async fn a_trickle_is_sorted_into_few_files() {
     assert_eq!(drain(&bookie, 2, 1_000).await, 200_000);
 }
 
-/// The p99 of 400 adds to one ledger, which arrive at a fixed rate within 2.8 s.
+/// The p99 of 600 adds to one ledger within 3 s. Their interval does not divide the 14 ms of a sync, so they meet it at every point.
 async fn publishers_p99(bookie: &Bookie, ledger: u64) -> Duration {
     let add = |id: u64| async move {
-        sleep(Duration::from_millis(7 * id)).await;
+        sleep(Duration::from_millis(5 * id)).await;
         let sent = Instant::now();
         publish(bookie, ledger..ledger + 1, id, 1_024).await;
         sent.elapsed()
     };
-    let mut latencies: Vec<Duration> = join_all((0..400).map(add)).await;
+    let mut latencies: Vec<Duration> = join_all((0..600).map(add)).await;
     latencies.sort();
-    latencies[395]
+    latencies[593]
 }
 
 /// As [`publishers_p99`] while eight ledgers are read again and again, with the bytes read in each second.
