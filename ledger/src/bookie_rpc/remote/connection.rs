@@ -38,7 +38,7 @@ use crate::bookie_rpc::{
 };
 
 /// Frames are taken from the queue until so many bytes wait for the socket. Requests that are still queued can expire.
-const FLUSH_BYTES: usize = 256 * 1024;
+pub(super) const FLUSH_BYTES: usize = 256 * 1024;
 const OTHER_KIND: FrameError = FrameError::Malformed("an answer of another kind");
 
 /// Owns the connection. However its task ends, dropping it answers every request that still waits.

@@ -8,6 +8,7 @@ use std::{
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
+    thread::ThreadId,
 };
 
 use geminga_proto::ids::Incarnation;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use super::{
     RemoteParts,
     calls::{Waiter, charge},
-    connection::Connection,
+    connection::{Connection, FLUSH_BYTES},
 };
 use crate::bookie_rpc::{Unknown, wire::Request};
 
@@ -52,8 +53,11 @@ pub(super) struct Link {
 #[derive(Default)]
 pub(super) struct LinkState {
     pub(super) submitted: Vec<(Request, Waiter)>,
-    /// The connection's task, until the next request wakes it.
+    /// The connection's task.
     pub(super) waker: Option<Waker>,
+    /// Since that task went to sleep: the charges of the requests, and the thread that submitted the last one.
+    gathered_bytes: usize,
+    last_sender: Option<ThreadId>,
     /// A task owns the connection, or is about to open it.
     pub(super) connected: bool,
     /// No connection is attempted before this time.
@@ -64,7 +68,7 @@ pub(super) struct LinkState {
 impl Link {
     /// Enqueues a request, or answers it with the reason for refusing it.
     pub(super) fn send(self: &Arc<Self>, request: Request, waiter: Waiter) {
-        let shared = &self.peer.shared;
+        let (shared, thread) = (&self.peer.shared, std::thread::current().id());
         let mut state = self.state.lock();
         if !state.connected && state.retry_at.is_some_and(|at| Instant::now() < at) {
             return waiter.tell_unknown(Unknown::Disconnected);
@@ -73,14 +77,22 @@ impl Link {
             shared.metrics.busy.inc();
             return waiter.tell_unknown(Unknown::Busy);
         }
+        state.gathered_bytes = state.gathered_bytes.saturating_add(charge(&request));
         state.submitted.push((request, waiter));
         let was_connected = std::mem::replace(&mut state.connected, true);
-        let waker = state.waker.take();
+        // Each thread wakes the task for its own requests, so none waits for another thread's work. A full frame waits for nothing.
+        let is_full = state.gathered_bytes >= FLUSH_BYTES;
+        let is_first = state.last_sender.replace(thread) != Some(thread);
+        let waker = match (is_full, is_first) {
+            (true, _) => state.waker.take(),
+            (false, true) => state.waker.clone(),
+            (false, false) => None,
+        };
         drop(state);
         if !was_connected {
             shared.tasks.spawn("bookie connection", Connection::new(Arc::clone(self)).run());
         } else if let Some(waker) = waker {
-            wake_after_ready_tasks(&waker);
+            if is_full { waker.wake() } else { wake_after_ready_tasks(&waker) }
         }
     }
 
@@ -90,6 +102,8 @@ impl Link {
         if !state.submitted.is_empty() {
             return Poll::Ready(());
         }
+        state.gathered_bytes = 0;
+        state.last_sender = None;
         if !state.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
             state.waker = Some(context.waker().clone());
         }
