@@ -166,6 +166,7 @@ mod tests {
     use std::sync::Arc;
 
     use geminga_runtime::clock::{Clock, ManualClock, Timestamp};
+    use parking_lot::Mutex;
     use proptest::prelude::*;
 
     use super::*;
