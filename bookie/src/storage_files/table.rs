@@ -199,7 +199,9 @@ impl<R: TableRow> Table<R> {
     fn blocks(&self, first: usize, count: usize) -> io::Result<Vec<Vec<R>>> {
         let together = |copy: &Arc<dyn DiskFile>| -> io::Result<Vec<Vec<R>>> {
             let mut bytes = vec![0u8; count * BLOCK_BYTES];
-            Self::read_exact(&**copy, &mut bytes, (first * BLOCK_BYTES) as u64)?;
+            let position = (first * BLOCK_BYTES) as u64;
+            copy.prefetch(position..position + bytes.len() as u64); // or the kernel reads ahead
+            Self::read_exact(&**copy, &mut bytes, position)?;
             bytes.chunks(BLOCK_BYTES).map(Self::parse_block).collect()
         };
         match self.copies.first().filter(|_| count > 1).map(together) {

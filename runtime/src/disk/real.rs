@@ -163,6 +163,17 @@ impl DiskFile for RealFile {
         rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?;
         Ok(())
     }
+
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, positions: std::ops::Range<u64>) {
+        /// The kernel cuts longer hints short.
+        const PREFETCH_BYTES: u64 = 1 << 20;
+        for start in positions.clone().step_by(PREFETCH_BYTES as usize) {
+            let length = std::num::NonZeroU64::new((positions.end - start).min(PREFETCH_BYTES));
+            let _only_slower =
+                rustix::fs::fadvise(&self.0, start, length, rustix::fs::Advice::WillNeed);
+        }
+    }
 }
 
 /// Gives an error of the operating system the kind that [`Disk`] promises. A quota that is used up, a file that may not grow, and

@@ -10,7 +10,6 @@
 use std::{
     fs::File,
     io::{self, IoSlice},
-    num::NonZeroU64,
     ops::Range,
     os::unix::fs::FileExt,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -18,7 +17,7 @@ use std::{
 
 use parking_lot::Mutex;
 use rustix::{
-    fs::{Advice, FallocateFlags, fadvise, fallocate},
+    fs::{FallocateFlags, fallocate},
     io::{Errno, ReadWriteFlags, pread, pwritev, pwritev2, retry_on_intr},
 };
 
@@ -33,8 +32,6 @@ const LONG_WRITE_BYTES: u64 = 64 << 10;
 const ZERO_BYTES_MAX: u64 = 256 << 10;
 /// The step in which blocks of a new file are allocated ahead of its writes.
 const ALLOCATE_BYTES: u64 = 8 << 20;
-/// The kernel cuts longer read-ahead hints short.
-const PREFETCH_BYTES: usize = 1 << 20;
 
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
@@ -212,10 +209,7 @@ impl DiskFile for JournalFile {
     }
 
     fn prefetch(&self, positions: Range<u64>) {
-        for start in positions.clone().step_by(PREFETCH_BYTES) {
-            let length = NonZeroU64::new((positions.end - start).min(PREFETCH_BYTES as u64));
-            let _only_slower = fadvise(&self.cached.0, start, length, Advice::WillNeed);
-        }
+        self.cached.prefetch(positions);
     }
 }
 
