@@ -28,6 +28,7 @@ final class Machine {
         for (Object word : words) command.command().add(word.toString());
         command.environment().keySet().removeIf(name -> name.matches("GEMINGA_(?!TOOLS$).*|PULSAR_.*|OTEL_.*|AWS_.*"));
         command.environment().put("JAVA_HOME", System.getProperty("java.home"));
+        command.environment().put("TMPDIR", WORK.toString());
         return command;
     }
 
