@@ -159,7 +159,9 @@ final class ClusterRows {
             Pulsar pulsar = new Pulsar(theirs.add(Cluster.Role.PEER, 0, 0), Cluster.ZONES);
             int rate = Math.max(1, options.keyedRate() / PARTITIONS);
             pulsar.steady(new Steady(PARTITIONS, rate, 0, 2 * options.warmup()));
-            new GemingaNodes(options.executable(), cluster, Map.of()).start(1, List.of());
+            GemingaNodes nodes = new GemingaNodes(options.executable(), cluster, Map.of());
+            nodes.start(1, List.of());
+            for (int topic = 0; topic < PARTITIONS; topic++) nodes.run("topic create steady-" + topic + " --segments 1");
             Steady load = new Steady(PARTITIONS, rate, Compare.LEAD, options.seconds());
             return rounds.ratios("Pulsar's client, 100 topics of " + rate + " msg/s", List.of(Figure.RATE, Figure.CPU, Figure.P99),
                 new Rounds.Entrant(pulsar.name + ", three synced copies", () -> Pulsar.steady(load, pulsar.urls.service(), theirs::cpuMicros)),
