@@ -139,3 +139,10 @@ async fn a_pinned_topic_of_a_cluster_is_served_by_the_broker_of_its_pin() {
     let server = Server::cluster(directory.path()).await.expect("it opens");
     compare(&samples::PINS, &server.with_second_broker().await.expect("it joins"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an etcd: cargo compatibility"]
+async fn bookies_with_two_disks_find_every_ledger() {
+    let directory = samples::DISKS.unpacked();
+    compare(&samples::DISKS, &Server::cluster(directory.path()).await.expect("it opens"));
+}

@@ -88,6 +88,8 @@ pub(crate) const COVERAGE: Sample = sample!("aa63965", "coverage");
 pub(crate) const RESTORED: Sample = sample!("273f550", "restored");
 /// A topic that is active until 2090.
 pub(crate) const ACTIVE: Sample = sample!("308a80d", "active");
+/// Bookies with two disks each.
+pub(crate) const DISKS: Sample = sample!("623809a", "disks");
 /// A Kafka ACL entry that reserves the transactional id `reserved`.
 pub(crate) const ACLS: Sample = sample!("bb12fab", "acls");
 /// A tenant's totals, and the summary of an unloaded segment.

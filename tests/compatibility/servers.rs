@@ -73,12 +73,16 @@ impl Server {
         let mut processes = Vec::new();
         for number in 0..3 {
             let data = directory.join("bookies").join(number.to_string());
-            let flags = [
+            let mut flags = vec![
                 ("metadata-endpoints", etcd.endpoints()),
                 ("bookie-id", format!("bookie-{number}")),
                 ("bookie-data-dir", data.to_string_lossy().into_owned()),
                 ("bookie-listen", format!("127.0.0.1:{}", free_port())),
             ];
+            let second = directory.join("second-disks").join(number.to_string());
+            if second.exists() {
+                flags.push(("bookie-extra-data-dirs", second.to_string_lossy().into_owned()));
+            }
             processes.push(start("bookie", directory, "bookie-health-listen", &flags));
         }
         let address = format!("127.0.0.1:{}", free_port());
