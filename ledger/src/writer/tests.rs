@@ -250,7 +250,7 @@ async fn an_appender_changes_its_ensemble_and_seals_without_a_task() {
     append(&writer, 0..1).await;
     let mut appender = writer.clone().appender();
     pass(0.1).await;
-    assert_eq!(world.tasks.running(), tasks);
+    assert_eq!(world.tasks.running(), tasks + 1, "only the one that all writers share");
     world.add_bookie(4).await;
     world.bookies[&1].set_mode(AddMode::ReadOnly);
     world.bookies[&2].set_mode(AddMode::ReadOnly);

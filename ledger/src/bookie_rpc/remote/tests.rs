@@ -436,3 +436,31 @@ async fn an_add_is_acknowledged_while_the_answer_to_a_read_is_stuck() {
         answer = remote.add(add(0, 1, 60)) => assert_eq!(answer, AddAnswer::Ok),
     }
 }
+
+struct Woken(std::sync::atomic::AtomicBool);
+
+impl std::task::Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
+#[tokio::test]
+async fn a_busy_thread_holds_back_neither_a_full_frame_nor_the_adds_of_another_thread() {
+    for is_full in [false, true] {
+        let handle = Handle::new(ME, client_of("nowhere:1").shared);
+        let (link, woken) = (handle.link_of(LedgerId(1)), Arc::new(Woken(false.into())));
+        link.state.lock().connected = true;
+        let waker = std::task::Waker::from(Arc::clone(&woken));
+        assert!(link.poll_submitted(&std::task::Context::from_waker(&waker)).is_pending());
+        drop(handle.add(add(0, 1, 60)));
+        assert!(!woken.0.load(Ordering::SeqCst));
+        if is_full {
+            drop(handle.add(add(1, super::connection::FLUSH_BYTES, 60)));
+        } else {
+            let other = std::thread::spawn(move || drop(handle.add(add(1, 1, 60))));
+            other.join().expect("no panic");
+        }
+        assert!(woken.0.load(Ordering::SeqCst));
+    }
+}
