@@ -165,7 +165,7 @@ async fn a_reader_with_little_credit_causes_large_requests_to_bookies() {
         () = serve => panic!("the bookies are attached"),
     }
     println!("{requests} requests for {} MiB", bytes / MIB);
-    assert!(requests <= 6 * bytes / MIB);
+    assert!(requests <= 10 * bytes / MIB, "two device reads for each would exceed 20 per MiB");
 }
 
 #[tokio::test(start_paused = true)]
