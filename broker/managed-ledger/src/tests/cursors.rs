@@ -332,11 +332,10 @@ async fn an_idle_segment_rests_with_its_snapshot_in_the_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn among_very_many_segments_an_idle_one_ticks_less_often_unless_it_has_a_policy() {
+async fn a_sleeping_segment_closes_its_ledgers_on_time() {
     for has_policy in [false, true] {
         let world = World::new().await;
         let node = world.node();
-        node.metrics.segments.set(1_000_000);
         let log = node.load().await;
         if has_policy {
             log.set_policy(TierPolicy { retention_bytes: Some(u64::MAX), ..TierPolicy::default() });
@@ -344,18 +343,17 @@ async fn among_very_many_segments_an_idle_one_ticks_less_often_unless_it_has_a_p
         Producer::named(&log, "p", 1).await.store(&log, 1).await;
         let is_open =
             async || world.list().await.ledgers().any(|(_, one)| one.state == ListedState::Open);
-        pass(620.0).await;
-        assert_eq!(is_open().await, !has_policy);
-        pass(500.0).await;
+        pass(590.0).await;
+        assert!(is_open().await);
+        pass(30.0).await;
         assert!(!is_open().await, "it rests at its next tick");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn among_very_many_segments_one_that_is_used_again_rolls_on_time() {
+async fn a_sleeping_segment_that_is_used_again_rolls_on_time() {
     let world = World::new().await;
     let node = world.node_with(|config| config.roll_age = Duration::from_secs(120));
-    node.metrics.segments.set(1_000_000);
     let log = node.load().await;
     let mut producer = Producer::named(&log, "p", 1).await;
     producer.store(&log, 1).await;

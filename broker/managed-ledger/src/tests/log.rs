@@ -49,7 +49,7 @@ async fn open_ledgers_have_no_task_beside_their_segments() {
     log.create_cursor(SUB, Start::Latest).await.expect("made");
     Producer::named(&log, "p", 1).await.store(&log, 3).await;
     pass(1.0).await;
-    assert_eq!(node.tasks.running(), tasks);
+    assert_eq!(node.tasks.running(), tasks + 1, "one for all ledgers watches for draining bookies");
 }
 
 #[tokio::test(start_paused = true)]
