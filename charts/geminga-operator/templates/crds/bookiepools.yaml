@@ -107,6 +107,13 @@ spec:
               storage:
                 description: The volume of each bookie.
                 properties:
+                  disks:
+                    description: "The number of volumes of each bookie, each with its own journal; absent: 1. It cannot be changed."
+                    format: int32
+                    maximum: 16.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   size:
                     description: >-
                       Size of each volume, such as 100Gi. It may grow where the storage class allows
@@ -128,6 +135,8 @@ spec:
                   rule: >-
                     has(self.storageClass) == has(oldSelf.storageClass) && (!has(self.storageClass)
                     || self.storageClass == oldSelf.storageClass)
+                - message: "the number of disks of a pool cannot be changed: make another pool, and scale this one to 0"
+                  rule: "(has(self.disks) ? self.disks : 1) == (has(oldSelf.disks) ? oldSelf.disks : 1)"
               zone:
                 default: ""
                 description: "The failure domain of these bookies. Copies are spread over zones first. Empty: unknown."
