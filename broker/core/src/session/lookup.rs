@@ -257,12 +257,6 @@ impl Session {
         self.may(Action::Lookup, &Scope::Topic(topic.name.clone()))
     }
 
-    /// Whether any request of this caller may have to be relayed, because its client cannot reach every broker.
-    #[must_use]
-    pub fn may_need_relay(&self, protocol: &'static str) -> bool {
-        !self.is_relayed() && is_any_unreachable(&self.shared, protocol, |_| true)
-    }
-
     /// Finds the route to a segment. Loads the segment if this broker owns it.
     ///
     /// # Errors
@@ -287,22 +281,17 @@ impl Session {
             Found::Here(segment) => return Ok(Routed::Local(segment)),
             Found::Elsewhere(owner) => owner,
         };
-        let is_owner = |member: &Member| member.address == owner.address;
-        match !self.is_relayed() && is_any_unreachable(&self.shared, protocol, is_owner) {
+        match !self.is_relayed() && is_unreachable(&self.shared, protocol, &owner.address) {
             true => Ok(Routed::Remote(Owner { segment: id, address: owner.address })),
             false => Err(not_owner(id, &owner)),
         }
     }
 }
 
-/// Whether the protocol's clients cannot connect to one of the selected brokers.
-fn is_any_unreachable(
-    shared: &Context,
-    protocol: &'static str,
-    is_selected: impl Fn(&Member) -> bool,
-) -> bool {
+/// Whether the protocol's clients cannot connect to the broker at this address.
+fn is_unreachable(shared: &Context, protocol: &'static str, address: &str) -> bool {
     let lacks_listener =
-        |member: &Member| is_selected(member) && !member.addresses.contains_key(protocol);
+        |member: &Member| member.address == address && !member.addresses.contains_key(protocol);
     shared.config.addressing(protocol) == Addressing::Front
         || shared.ownership.members().with(|view| view.brokers.values().any(lacks_listener))
 }
