@@ -34,6 +34,12 @@ use geminga_core::{NewTopic, Topic};
 /// The limit on replicas, since each Metadata response names that many for each partition.
 const REPLICATION_FACTOR_MAX: i16 = 16;
 
+/// One replica for each zone that has a broker.
+pub(super) fn default_replication_factor(client: &Client) -> i16 {
+    let zones = super::nodes::zones(&client.kafka.nodes(&client.session)).len();
+    zones.clamp(1, REPLICATION_FACTOR_MAX as usize) as i16
+}
+
 /// The replicas that a partition shows, all in sync: the leader, then its followers, which Java's consumer uses only if they are
 /// listed. Others make up the number that was asked for, if any. Bookies keep the real copies, and are not Kafka nodes. With fewer
 /// brokers the ids repeat, since tools take an unknown id for a broker that is down.
@@ -129,10 +135,7 @@ async fn create_one(
     client.session.authorize(Action::Create, Scope::Topic(name.clone()))?;
     let replication_factor = match (asked.replication_factor, asked.assignments.first()) {
         (-1, Some(first)) => first.broker_ids.len().try_into().unwrap_or(i16::MAX),
-        (-1, None) => {
-            let zones = super::nodes::zones(&client.kafka.nodes(&client.session)).len();
-            zones.clamp(1, REPLICATION_FACTOR_MAX as usize) as i16
-        }
+        (-1, None) => default_replication_factor(client),
         (factor, _) => factor,
     };
     if !(1..=REPLICATION_FACTOR_MAX).contains(&replication_factor) {

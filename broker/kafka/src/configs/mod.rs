@@ -152,7 +152,10 @@ async fn of_broker(client: &Client) -> Vec<DescribedConfig> {
     let all = [
         ("auto.create.topics.enable", config.auto_create_topics.to_string()),
         ("broker.id", client.kafka.own_node_id().to_string()),
-        ("default.replication.factor", "1".to_owned()),
+        (
+            "default.replication.factor",
+            crate::topics::default_replication_factor(client).to_string(),
+        ),
         ("delete.topic.enable", "true".to_owned()),
         ("log.cleanup.policy", "delete".to_owned()),
         ("log.message.timestamp.type", "CreateTime".to_owned()),

@@ -107,6 +107,20 @@ async fn ten_consumers_share_one_read_from_their_zones_bookie_and_no_record_cros
 }
 
 #[tokio::test]
+async fn the_broker_reports_the_replication_factor_that_a_new_topic_gets() {
+    let zones = Zones::start().await;
+    let resources = vec![ConfigResource {
+        resource_type: 4,
+        resource_name: zones.nodes[0].to_string(),
+        configuration_keys: Some(vec!["default.replication.factor".into()]),
+    }];
+    let mut wire = Wire::to(zones.owner()).await;
+    let described = wire.ask(DescribeConfigsRequest { resources, ..Default::default() }).await;
+    let reported = described.results[0].configs[0].value.as_deref();
+    assert_eq!((reported, zones.nodes.len()), (Some("2"), 2));
+}
+
+#[tokio::test]
 async fn the_owner_checks_the_offset_redirects_and_serves_a_consumer_that_comes_back() {
     let zones = Zones::start().await;
     Wire::to(zones.owner()).await.produce("t", 0, plain(&["a"])).await;
