@@ -18,8 +18,8 @@ mod proportion;
 mod rounds;
 mod sizing;
 mod subscriptions;
-mod tiering;
 mod throttled_disk;
+mod tiering;
 
 use std::time::Duration;
 
