@@ -119,14 +119,19 @@ impl View {
         (bundle, owner): (Bundle, &str),
         zone: &str,
     ) -> Option<&String> {
-        let serves =
-            |member: &Member| !member.zone.is_empty() && member.addresses.contains_key(protocol);
-        self.brokers.values().find(|it| it.address == owner && serves(it) && it.zone != zone)?;
-        let candidates = self
-            .brokers
-            .iter()
-            .filter(|(id, it)| it.zone == zone && serves(it) && !self.drains(id));
-        candidates.map(|(id, _)| id).max_by_key(|id| (score(bundle, id), *id))
+        self.brokers.values().find(|it| it.address == owner && it.zone != zone)?;
+        let candidates =
+            self.brokers.keys().filter(|id| self.may_follow(id, protocol, owner, zone));
+        candidates.max_by_key(|id| (score(bundle, id), *id))
+    }
+
+    /// Whether this broker serves the readers in `zone` that come to it for the owner at this address. Every broker of the zone does:
+    /// kafkajs stays with a follower for minutes, even if that refuses it.
+    pub(crate) fn may_follow(&self, id: &str, protocol: &str, owner: &str, zone: &str) -> bool {
+        let serves = |it: &Member| !it.zone.is_empty() && it.addresses.contains_key(protocol);
+        self.brokers.get(id).is_some_and(|it| it.zone == zone && it.address != owner && serves(it))
+            && !self.drains(id)
+            && self.brokers.values().any(|it| it.address == owner && serves(it))
     }
 
     /// The decision of `me` about an unclaimed bundle. If all brokers are draining, the broker that is asked serves it.
@@ -213,6 +218,9 @@ mod tests {
             );
             assert_eq!(found, [Some("b2"), None, None, None, None]);
         }
+        let found = [("a1", "b2"), ("a2", "b2"), ("a2", "a1"), ("a1", "a1"), ("b2", "a1")]
+            .map(|(id, owner)| view.may_follow(id, "kafka", owner, "a"));
+        assert_eq!(found, [true, true, true, false, false]);
     }
 
     #[test]

@@ -104,7 +104,14 @@ impl Brokers {
     /// The id of the broker that serves the segment's readers in this zone, unless that is the [leader](Self::leader).
     #[must_use]
     pub fn follower(&self, id: SegmentId, zone: &str) -> Option<String> {
-        follower(&self.shared, self.protocol, id, zone).map(|(follower, _)| follower)
+        let (shared, protocol) = (&self.shared, self.protocol);
+        if zone.is_empty() || shared.config.addressing(protocol) == Addressing::Front {
+            return None;
+        }
+        let (owner, bundle) =
+            (shared.ownership.hint(id, 0).address, id.bundle(shared.catalog.bundles()));
+        let members = shared.ownership.members();
+        members.with(|view| view.follower(protocol, (bundle, owner.as_str()), zone).cloned())
     }
 
     /// The broker that coordinates this key, among those with a listener.
@@ -127,24 +134,6 @@ impl Brokers {
             zone: member.zone.clone(),
         }
     }
-}
-
-/// See [`Brokers::follower`]. Also returns the owner.
-pub(super) fn follower(
-    shared: &Context,
-    protocol: &'static str,
-    id: SegmentId,
-    zone: &str,
-) -> Option<(String, Owner)> {
-    if zone.is_empty() || shared.config.addressing(protocol) == Addressing::Front {
-        return None;
-    }
-    let (address, bundle) =
-        (shared.ownership.hint(id, 0).address, id.bundle(shared.catalog.bundles()));
-    let members = shared.ownership.members();
-    let follower =
-        members.with(|view| view.follower(protocol, (bundle, address.as_str()), zone).cloned())?;
-    Some((follower, Owner { segment: id, address }))
 }
 
 /// All topics of a namespace. The cache is locked for one page at a time.

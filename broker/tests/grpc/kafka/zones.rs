@@ -9,7 +9,7 @@ use super::{
     transactions::{MARKER, Transactional},
     *,
 };
-use crate::harness::{Cluster, Pair, Settings};
+use crate::harness::{Cluster, Pair, Settings, eventually};
 
 /// Two brokers and three bookies, each in the zone of its number.
 struct Zones {
@@ -170,4 +170,23 @@ async fn a_follower_gives_what_the_owner_gives_even_without_its_bookie_or_sends_
         (answer.error_code, answer.preferred_read_replica, answer.records.bytes()),
         (Code::NOT_LEADER_OR_FOLLOWER, zones.nodes[0], 0)
     );
+}
+
+#[tokio::test]
+async fn a_consumer_can_stay_with_its_follower_when_the_zone_gets_another_broker() {
+    let zones = Zones::start().await;
+    Wire::to(zones.owner()).await.produce("t", 0, plain(&["a"])).await;
+    let (added, _tasks) = zones.pair.cluster.another_broker("broker-2", in_zone(zones.near)).await;
+    eventually("the follower sees it", async || {
+        let mut wire = Wire::to(zones.broker(zones.near)).await;
+        wire.ask(MetadataRequest::default()).await.brokers.len() == 3
+    })
+    .await;
+    for broker in [zones.broker(zones.near), &added] {
+        eventually("it serves", async || {
+            let answers = zones.fetcher(broker).await.poll(LONG_MS).await;
+            answers[0].error_code == Code::NONE && texts(&answers) == ["a"]
+        })
+        .await;
+    }
 }

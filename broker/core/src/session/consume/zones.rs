@@ -5,12 +5,13 @@ use geminga_proto::{ids::Offset, internal::v1::StoredRun, reason::Reason};
 
 use super::reader::{Format, ReadBatch, ReadableTopic, Reader};
 use crate::{
+    config::Addressing,
     errors::Refusal,
-    session::{Owner, Session, lookup::follower},
+    session::{Owner, Session},
 };
 
 impl ReadableTopic<'_> {
-    /// The segment's owner, if this broker is its follower for a reader in this zone.
+    /// The segment's owner, if this broker may follow it for a reader in this zone.
     #[must_use]
     pub fn followed_owner(
         &self,
@@ -19,8 +20,13 @@ impl ReadableTopic<'_> {
         zone: &str,
     ) -> Option<Owner> {
         let (shared, id) = (&self.session.shared, self.topic().segment(segment).ok()?);
-        let (follower, owner) = follower(shared, protocol, id, zone)?;
-        (follower == shared.config.id && !self.session.is_relayed()).then_some(owner)
+        if self.session.is_relayed() || shared.config.addressing(protocol) == Addressing::Front {
+            return None;
+        }
+        let (address, members) = (shared.ownership.hint(id, 0).address, shared.ownership.members());
+        let follows =
+            members.with(|view| view.may_follow(&shared.config.id, protocol, &address, zone));
+        follows.then_some(Owner { segment: id, address })
     }
 }
 
