@@ -120,8 +120,10 @@ impl View {
         zone: &str,
     ) -> Option<&String> {
         self.brokers.values().find(|it| it.address == owner && it.zone != zone)?;
-        let candidates =
-            self.brokers.keys().filter(|id| self.may_follow(id, protocol, owner, zone));
+        let candidates = self
+            .brokers
+            .keys()
+            .filter(|id| !self.drains(id) && self.may_follow(id, protocol, owner, zone));
         candidates.max_by_key(|id| (score(bundle, id), *id))
     }
 
@@ -130,7 +132,6 @@ impl View {
     pub(crate) fn may_follow(&self, id: &str, protocol: &str, owner: &str, zone: &str) -> bool {
         let serves = |it: &Member| !it.zone.is_empty() && it.addresses.contains_key(protocol);
         self.brokers.get(id).is_some_and(|it| it.zone == zone && it.address != owner && serves(it))
-            && !self.drains(id)
             && self.brokers.values().any(|it| it.address == owner && serves(it))
     }
 
@@ -221,6 +222,7 @@ mod tests {
         let found = [("a1", "b2"), ("a2", "b2"), ("a2", "a1"), ("a1", "a1"), ("b2", "a1")]
             .map(|(id, owner)| view.may_follow(id, "kafka", owner, "a"));
         assert_eq!(found, [true, true, true, false, false]);
+        assert!(view.may_follow("b1", "kafka", "a1", "b"), "also while it drains");
     }
 
     #[test]

@@ -76,6 +76,12 @@ impl Brokers {
         &self.shared.config.id
     }
 
+    /// Whether this broker is known to be in this zone.
+    #[must_use]
+    pub fn is_own_zone(&self, zone: &str) -> bool {
+        !zone.is_empty() && self.shared.ownership.managed().zone() == zone
+    }
+
     #[must_use]
     pub fn list(&self) -> Vec<BrokerInfo> {
         self.with(|view| view.brokers.iter().map(|found| self.info(found)).collect())

@@ -137,8 +137,9 @@ impl<'a> Fetch<'a> {
     pub(super) fn answer(&mut self, key: Key, id: Option<SegmentId>, mut answer: PartitionAnswer) {
         let (client, code) = (self.client, answer.fetched.error_code);
         // At this error Java's consumer and librdkafka leave a follower. franz-go does so only for another preferred replica.
+        // A former leader in another zone names none: librdkafka would go there without learning that it is the leader.
         if code == Code::NOT_LEADER_OR_FOLLOWER
-            && !self.request.rack_id.is_empty()
+            && client.kafka.brokers.is_own_zone(&self.request.rack_id)
             && !client.session.is_relayed()
         {
             let leader = id.and_then(|id| client.kafka.leader(id));

@@ -141,6 +141,14 @@ async fn the_owner_checks_the_offset_redirects_and_serves_a_consumer_that_comes_
         let mut fetcher = zones.fetcher(zones.owner()).await;
         fetcher.request.rack_id = zone.to_string();
         assert_eq!(texts(&fetcher.poll(LONG_MS).await), ["a"]);
+
+        let mut outdated = zones.fetcher(zones.broker(zones.near)).await;
+        outdated.request.rack_id = zone.to_string();
+        let answer = outdated.poll(LONG_MS).await.remove(0);
+        assert_eq!(
+            (answer.error_code, answer.preferred_read_replica),
+            (Code::NOT_LEADER_OR_FOLLOWER, -1)
+        );
     }
 }
 
