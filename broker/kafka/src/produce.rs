@@ -12,7 +12,7 @@ use geminga_kafka_protocol::{
     Code,
     messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic},
 };
-use geminga_proto::KAFKA_APPLICATIONS_SINCE;
+use geminga_proto::{KAFKA_APPLICATIONS_SINCE, ids::SegmentId, reason::Reason};
 use geminga_records::kafka::Batch;
 use parking_lot::Mutex;
 use tokio::{
@@ -34,8 +34,8 @@ use super::{
     transactions::Added,
 };
 use geminga_core::{
-    Activity, BatchRelay, Holder, Producer, Publisher, RelayedBatch, Relaying, Routed, Sending,
-    config::KAFKA,
+    Activity, BatchRelay, Holder, Producer, Publisher, Redirects, RelayedBatch, Relaying, Routed,
+    Sending, config::KAFKA,
 };
 
 /// Older versions carry older formats of batches.
@@ -68,6 +68,7 @@ pub(super) struct Producing {
     /// The end of the latest throttle.
     throttled_until: Arc<Mutex<Option<Instant>>>,
     relay: BatchRelay,
+    redirects: Redirects,
     added: Added,
 }
 
@@ -236,7 +237,13 @@ impl Producing {
         let holder = append::holder_of(&client.namespace, transactional_id, &batch)?;
         let routed = match loaded.filter(Producer::is_current) {
             Some(producer) => Routed::Local(producer),
-            None => Box::pin(publisher.producer(KAFKA, segment)).await?,
+            None => match Box::pin(publisher.producer(KAFKA, segment)).await {
+                Ok(routed) => routed,
+                Err(refusal) => {
+                    let id = SegmentId { topic: topic.id, segment };
+                    Routed::Remote(self.redirects.relay_or_refuse(&client.session, id, refusal)?)
+                }
+            },
         };
         match routed {
             Routed::Local(producer) => {
@@ -302,10 +309,15 @@ async fn join_all(
             && producer.is_current()
         {
             producer.join(&holder).await?;
-        } else if let Routed::Local(producer) =
-            publisher.producer(KAFKA, index.cast_unsigned()).await?
-        {
-            producer.join(&holder).await?;
+        } else {
+            match publisher.producer(KAFKA, index.cast_unsigned()).await {
+                Ok(Routed::Local(producer)) => producer.join(&holder).await?,
+                Err(refusal) if refusal.reason != Reason::NotOwner => {
+                    return Err(Failure::from(refusal));
+                }
+                // The batch is relayed or refused when it is sent.
+                _ => {}
+            }
         }
         Ok::<(), Failure>(())
     });

@@ -8,7 +8,7 @@
 //! | job | module | main methods |
 //! |---|---|---|
 //! | check the caller | `caller` | [`Session::authorize`], [`Session::may`] |
-//! | find topics and owners | `lookup`, `watch`, `relay` | [`Session::lookup`], [`Session::locate`], [`Session::watch`] |
+//! | find topics and owners | `lookup`, `watch`, `redirects`, `relay` | [`Session::lookup`], [`Session::locate`], [`Session::watch`] |
 //! | publish | `publish` | [`Session::publish_stream`], [`Session::send`], [`Session::publisher`] |
 //! | consume | `consume` | [`Session::consume`], [`Session::pull`], [`Session::settle`], [`Session::readable`] |
 //! | store a group's offsets | `offsets` | [`Session::commit_offsets`], [`Session::committed_offsets`] |
@@ -29,6 +29,7 @@ mod lookup;
 mod memory;
 mod offsets;
 mod publish;
+mod redirects;
 mod relay;
 mod schemas;
 mod socket;
@@ -60,6 +61,7 @@ pub use self::{
         *,
     },
     publish::producer::*,
+    redirects::Redirects,
     relay::*,
     schemas::{PulsarVersion, trace_schema_call},
     socket::Socket,

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use geminga_core::{ExternalRead, ReadFailure, ReadableTopic, Reader, Routed, config::KAFKA};
+use geminga_core::{
+    ExternalRead, ReadFailure, ReadableTopic, Reader, Refusal, Routed, config::KAFKA,
+};
 use geminga_kafka_protocol::{Code, messages::FetchedPartition};
 use geminga_proto::{ids::SegmentId, reason::Reason};
 use tokio::time::{Instant, timeout_at};
@@ -14,6 +16,8 @@ enum Route<'a> {
     /// With the client's offset, if that is valid.
     Local(Reader<'a>, Result<u64, ReadFailure>),
     Remote(RemotePart),
+    /// The client should ask the owner.
+    NotOwner(Refusal),
 }
 
 async fn find<'a>(
@@ -30,7 +34,10 @@ async fn find<'a>(
         }
         Ok(Routed::Remote(owner)) => (owner, false),
         Err(refusal) if refusal.reason == Reason::NotOwner => {
-            (topic.followed_owner(KAFKA, segment, zone).ok_or(refusal)?, true)
+            match topic.followed_owner(KAFKA, segment, zone) {
+                Some(owner) => (owner, true),
+                None => return Ok(Route::NotOwner(refusal)),
+            }
         }
         Err(refusal) => return Err(refusal.into()),
     };
@@ -92,6 +99,16 @@ impl<'a> Fetch<'a> {
                         local.push(self.open(key, id, reader, from));
                     }
                     Ok(Route::Remote(part)) => drop(self.unasked.insert(key, part)),
+                    Ok(Route::NotOwner(refusal)) => {
+                        match self.state.to_owners.relay_or_refuse(&client.session, id, refusal) {
+                            Ok(owner) => {
+                                let ends = topic.reported_ends(&owner);
+                                let part = RemotePart { id, owner: (owner.address, false), ends };
+                                self.unasked.insert(key, part);
+                            }
+                            Err(refusal) => self.fail(key, Some(id), refusal.into()),
+                        }
+                    }
                     Err(failure) => self.fail(key, Some(id), failure),
                 }
             }

@@ -8,7 +8,7 @@ use futures::{
     future::{AbortHandle, Abortable, BoxFuture, abortable},
     stream::FuturesUnordered,
 };
-use geminga_core::ByteCharge;
+use geminga_core::{ByteCharge, Redirects};
 use geminga_kafka_protocol::{Code, messages::FetchRequest};
 use geminga_proto::ids::SegmentId;
 use geminga_runtime::metrics::Counted;
@@ -35,6 +35,7 @@ pub(crate) type Slot = Arc<Mutex<FetchState>>;
 #[derive(Default)]
 pub(crate) struct FetchState {
     pub(super) partitions: Partitions,
+    pub(super) to_owners: Redirects,
     /// Only a wait that was woken is polled.
     waits: FuturesUnordered<Abortable<BoxFuture<'static, Key>>>,
     handles: BTreeMap<Key, AbortHandle>,

@@ -45,6 +45,25 @@ async fn a_client_is_sent_to_the_owner_and_to_the_coordinator() {
 }
 
 #[tokio::test]
+async fn a_client_that_stays_with_the_wrong_broker_is_relayed() {
+    let pair = Pair::start(listens).await;
+    let mut stuck = Wire::to(pair.cluster.broker()).await;
+    stuck.create("t", 16, &[]).await;
+    let index = pair.segment_of_other("public/default/t").await.cast_signed();
+    let stuck = tokio::sync::Mutex::new(stuck);
+    eventually("it writes and reads", async || {
+        let mut wire = stuck.lock().await;
+        wire.produce("t", index, batch(Some(0), &["x"], Compression::None)).await;
+        let fetched = wire.fetch("t", index, 0).await;
+        fetched.error_code == Code::NONE && values(&fetched).len() == 1
+    })
+    .await;
+    let mut other = Wire::to(pair.cluster.broker()).await;
+    assert_eq!(other.produce("t", index, plain(&["y"])).await.0, Code::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(other.fetch("t", index, 0).await.error_code, Code::NOT_LEADER_OR_FOLLOWER);
+}
+
+#[tokio::test]
 async fn behind_a_front_any_broker_serves_every_partition_and_group_in_order() {
     let pair = Pair::start(front).await;
     let (mut here, mut there) =
