@@ -117,7 +117,15 @@ async fn the_broker_reports_the_replication_factor_that_a_new_topic_gets() {
     let mut wire = Wire::to(zones.owner()).await;
     let described = wire.ask(DescribeConfigsRequest { resources, ..Default::default() }).await;
     let reported = described.results[0].configs[0].value.as_deref();
-    assert_eq!((reported, zones.nodes.len()), (Some("2"), 2));
+    let topics = vec![NewTopic {
+        name: "default".into(),
+        num_partitions: 1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: Vec::new(),
+    }];
+    let created = wire.ask(CreateTopicsRequest { topics, ..Default::default() }).await;
+    assert_eq!((reported, created.topics[0].replication_factor), (Some("2"), 2));
 }
 
 #[tokio::test]
