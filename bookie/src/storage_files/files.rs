@@ -446,7 +446,7 @@ impl Files {
     }
 
     /// Renames a file to the reserve's slot if it can be filled, else to a free file's name, or removes it. Returns its new name,
-    /// whether that is the reserve's, and the length that it had.
+    /// whether that is the reserve's, and its length.
     fn move_away(
         &self,
         (kind, number): (Kind, u64),
@@ -462,6 +462,7 @@ impl Files {
             Some(slot) if is_usual => self.fill(&*file, length)?.then_some(slot),
             _ => None,
         };
+        let length = file.len()?; // a fill that ran out of space has lengthened it
         drop(file);
         let is_reserve = reserve.is_some();
         let kept = reserve.or_else(|| (keep && is_usual).then(|| format!("free-{number:016x}")));
