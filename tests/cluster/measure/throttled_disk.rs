@@ -9,7 +9,8 @@ use tokio::time::{Instant, interval, sleep};
 
 use crate::{
     harness::{self, Cgroup, Cluster, ClusterSpec},
-    number, restart_broker,
+    number,
+    tiering::restart_broker,
 };
 
 #[tokio::test(flavor = "multi_thread")]

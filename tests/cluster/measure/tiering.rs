@@ -97,7 +97,7 @@ async fn measure(latency: Option<Duration>) {
     }
 }
 
-async fn restart_broker(cluster: &mut Cluster) {
+pub(crate) async fn restart_broker(cluster: &mut Cluster) {
     cluster.terminate("broker-0").await;
     cluster.start_member("broker-0");
     cluster.ready("broker-0").await;
