@@ -166,6 +166,16 @@ impl Alarm {
         poll_fn(move |context| self.poll_until(context, at))
     }
 
+    /// Resolves at this time or before: a running timer is only moved nearer. For a loop that checks its deadlines itself, and
+    /// would otherwise move the timer away and back for each message. Cancel-safe.
+    pub fn no_later_than(&mut self, at: Instant, now: Instant) -> impl Future<Output = ()> {
+        let at = match &self.timer {
+            Some((_, running)) if *running > now => at.min(*running),
+            _ => at,
+        };
+        self.until(Some(at))
+    }
+
     /// One poll of [`Self::until`].
     #[inline]
     pub fn poll_until(&mut self, context: &mut Context<'_>, at: Option<Instant>) -> Poll<()> {
@@ -225,6 +235,19 @@ mod tests {
         }
         drop(sender);
         assert!(timeout(SECOND, changed.next()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_running_timer_is_only_moved_nearer() {
+        let (mut alarm, began) = (Alarm::default(), Instant::now());
+        for seconds in [9, 5, 7] {
+            let wait = alarm.no_later_than(began + seconds * SECOND, Instant::now());
+            assert!(timeout(SECOND, wait).await.is_err());
+        }
+        for seconds in [5, 20] {
+            alarm.no_later_than(began + 20 * SECOND, Instant::now()).await;
+            assert_eq!(began.elapsed(), seconds * SECOND);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -156,7 +156,7 @@ impl Connection {
         let (peer, metrics) = (&*link.peer, &link.peer.shared.metrics);
         let mut inbox = Inbox::new(peer.shared.buffers.clone());
         let mut life = Life::new(Instant::now());
-        let (mut alarm, mut wake_at) = (Alarm::default(), None::<Instant>);
+        let mut alarm = Alarm::default();
         loop {
             let now = Instant::now();
             self.take_submitted(now);
@@ -175,14 +175,12 @@ impl Connection {
                     continue;
                 }
             }
-            // A running timer is only moved nearer. Otherwise it would move away and back for each frame.
-            let running = wake_at.filter(|at| *at > now);
-            wake_at = [Some(at), self.calls.next_deadline(), running].into_iter().flatten().min();
+            let wake_at = self.calls.next_deadline().unwrap_or(at).min(at);
             let moved = tokio::select! {
                 biased;
                 moved = transfer(reader, Some(&mut inbox), writer, &mut self.outbox) => moved?,
                 () = poll_fn(|context| link.poll_submitted(context)) => continue,
-                () = alarm.until(wake_at) => continue,
+                () = alarm.no_later_than(wake_at, now) => continue,
             };
             let Moved { read, written } = moved;
             metrics.bytes_out.inc_by(written as u64);

@@ -129,7 +129,7 @@ impl<'a> Connection<'a> {
         let mut heard = Instant::now();
         // The time since which answers have been waiting and the socket has accepted none.
         let mut stalled: Option<Instant> = None;
-        let (mut alarm, mut wake_at) = (Alarm::default(), None::<Instant>);
+        let mut alarm = Alarm::default();
         let mut closed = PollOnWake::new(closing.cancelled());
         let mut requests: Vec<(u64, Request)> = Vec::new();
         loop {
@@ -148,9 +148,8 @@ impl<'a> Connection<'a> {
             } else if now >= heard + config.silence_max {
                 return Err(End::Silent);
             }
-            // A running timer is only moved nearer. Otherwise it would move away and back for each answer.
-            let (silent_at, running) = (heard + config.silence_max, wake_at.filter(|at| *at > now));
-            wake_at = [Some(silent_at), cut_at, running].into_iter().flatten().min();
+            let silent_at = heard + config.silence_max;
+            let wake_at = cut_at.unwrap_or(silent_at).min(silent_at);
             let inbox_now = reads.then_some(&mut inbox);
             let moved = tokio::select! {
                 biased;
@@ -165,7 +164,7 @@ impl<'a> Connection<'a> {
                 }
                 moved = transfer(reader, inbox_now, writer, &mut self.outbox) => moved?,
                 () = memory.capacity(), if here && !reads => continue,
-                () = alarm.until(wake_at) => continue,
+                () = alarm.no_later_than(wake_at, now) => continue,
             };
             if moved.written > 0 {
                 metrics.bytes_out.inc_by(moved.written as u64);
