@@ -210,15 +210,20 @@ async fn stalled_relayed_consumers_and_a_throttled_relayed_producer_stall_no_oth
 #[tokio::test]
 async fn an_owner_that_is_short_of_memory_ends_only_the_relayed_streams_that_have_stalled() {
     let alarm = MemoryAlarm::default();
-    let pair = Pair::start(|config| {
+    let mut cluster = Cluster::start_with(|config| {
         config.lease_ttl = TIMEOUT;
-        if config.id == "broker-0" {
-            let parts = &mut config.limits.parts;
-            (parts.alarm, parts.deliveries_bytes) = (alarm.clone(), 0);
-            parts.stall_max = Duration::from_millis(200);
-        }
+        let parts = &mut config.limits.parts;
+        (parts.alarm, parts.deliveries_bytes) = (alarm.clone(), 0);
+        parts.stall_max = Duration::from_millis(200);
     })
     .await;
+    // The other broker gets its own registry, so that the metrics below are only the owner's.
+    let of_owner = std::mem::take(&mut cluster.registry);
+    let (other, other_segments) =
+        cluster.another_broker("broker-1", |settings| settings.broker.lease_ttl = TIMEOUT).await;
+    cluster.registry = of_owner;
+    let pair = Pair { cluster, other, other_segments };
+    pair.both_see_both().await;
     let (cluster, client) = (&pair.cluster, pair.cluster.client().await);
     client.topic(TOPIC, 16).await;
     let placed = client.placed(TOPIC).await;
@@ -238,11 +243,9 @@ async fn an_owner_that_is_short_of_memory_ends_only_the_relayed_streams_that_hav
     alarm.set(true);
     let unsent = r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="delivering""#;
     let has_unsent = || {
-        // Both brokers are on the page, and the owner comes first.
         let page = cluster.registry.encode();
-        let of_owner =
-            page.split("# TYPE geminga_broker_tenant_memory_bytes").nth(1).expect("listed");
-        of_owner.lines().any(|line| line.starts_with(unsent) && !line.ends_with(" 0"))
+        assert!(page.contains("geminga_broker_tenant_memory_bytes"));
+        page.lines().any(|line| line.starts_with(unsent) && !line.ends_with(" 0"))
     };
     eventually("the owner has freed its bytes", async || {
         cluster.metric("geminga_broker_memory_evictions_total") == 1 && !has_unsent()

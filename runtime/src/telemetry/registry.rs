@@ -1,6 +1,6 @@
 //! The metrics of a process, shared by its roles.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -59,8 +59,28 @@ impl MetricsRegistry {
     pub fn encode(&self) -> String {
         let mut page = String::new();
         text::encode(&mut page, &self.0.lock()).expect("memory takes text");
-        page
+        with_each_name_once(&page)
     }
+}
+
+/// Joins the samples of metrics that are registered several times under different labels, as OpenMetrics requires.
+fn with_each_name_once(page: &str) -> String {
+    let mut positions: BTreeMap<&str, usize> = BTreeMap::new();
+    let (mut metrics, mut at, mut is_repeat) = (vec![String::new()], 0_usize, false);
+    for line in page.trim_end_matches("# EOF\n").split_inclusive('\n') {
+        if let Some(name) = line.strip_prefix("# HELP ").and_then(|rest| rest.split(' ').next()) {
+            at = *positions.entry(name).or_insert(metrics.len());
+            is_repeat = at < metrics.len();
+            if !is_repeat {
+                metrics.push(String::new());
+            }
+        }
+        if !(is_repeat && line.starts_with('#')) {
+            metrics[at].push_str(line);
+        }
+    }
+    metrics.push("# EOF\n".to_owned());
+    metrics.concat()
 }
 
 impl fmt::Debug for MetricsRegistry {
@@ -87,6 +107,20 @@ mod tests {
     use prometheus_client::{metrics::counter::Counter, registry::Unit};
 
     use super::*;
+
+    #[test]
+    fn a_metric_that_is_registered_under_several_labels_is_described_once() {
+        let registry = MetricsRegistry::new();
+        for (disk, name) in [("0", "adds"), ("0", "reads"), ("1", "adds"), ("1", "reads")] {
+            registry.with(|registry| {
+                let labelled = registry.sub_registry_with_label(("disk".into(), disk.into()));
+                labelled.register(name, "Entries", Counter::<u64>::default());
+            });
+        }
+        let page = registry.encode();
+        assert_eq!(page.matches("# TYPE adds ").count(), 1);
+        assert!(page.contains("adds_total{disk=\"0\"} 0\nadds_total{disk=\"1\"} 0\n"), "{page}");
+    }
 
     #[test]
     fn metrics_are_written_with_prefix_unit_and_short_bounds() {
