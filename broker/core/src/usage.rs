@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     catalog::{ConfiguredPolicies, Scope, totals},
-    console::ask_others,
+    console::{ask_within, other_brokers},
     context::{Context, SharedContext},
     errors::Refusal,
     limits::Brokers,
@@ -31,6 +31,8 @@ use crate::{
 const ROUNDS: u32 = 5;
 /// Each broker asks all others, so the pause grows with their number.
 const BROKERS_PER_PAUSE: usize = 20;
+/// A broker that takes longer counts as silent.
+const REPORT_DEADLINE: Duration = Duration::from_secs(2);
 /// After this time from the broker's start, publishes no longer wait for the first count of their tenant's bytes.
 const FIRST_COUNT_MAX: Duration = Duration::from_secs(10);
 
@@ -102,7 +104,7 @@ struct LimitedTenant {
 impl Exchange {
     /// Returns the number of brokers.
     async fn round(&mut self, context: &Context) -> usize {
-        let (known, peers) = (&context.services.totals, peers(context));
+        let (known, peers) = (&context.services.totals, other_brokers(context));
         let mut brokers = Brokers { all: peers.len() + 1, silent: 0 };
         let (demands, mut usage) = context.ownership.rates().sample(brokers.all).await;
         self.read_policies(context);
@@ -116,11 +118,11 @@ impl Exchange {
         *known.report.lock() = usage;
 
         let asks = !demands.is_empty() || !self.tenants.is_empty();
-        self.others.retain(|id, _| asks && peers.contains(id));
+        self.others.retain(|id, _| asks && peers.contains_key(id));
         if asks {
             let request = ReportRequest { usage: true, ..ReportRequest::default() };
-            let (mut replies, mut remote) = (ask_others(context, request, None), Vec::new());
-            brokers.all = replies.len() + 1;
+            let mut replies = ask_within(context, request, peers, REPORT_DEADLINE);
+            let mut remote = Vec::new();
             while let Some((id, reply)) = replies.next().await {
                 let Some(report) = reply.usage else {
                     tracing::debug!(broker = %id, "broker did not report its usage; it keeps an even share of each rate limit");
@@ -191,11 +193,4 @@ impl Exchange {
             }),
         );
     }
-}
-
-/// The ids of the other brokers.
-fn peers(context: &Context) -> BTreeSet<String> {
-    let members = context.ownership.members();
-    members
-        .with(|view| view.brokers.keys().filter(|id| **id != context.config.id).cloned().collect())
 }

@@ -34,6 +34,6 @@ pub(crate) use self::{
     lists::{describable, lag, memory_usage, page, topics, visible},
     preview::{preview, preview_here, unsettled_here},
     search::{search, within},
-    snapshot::{Snapshots, ask_others},
+    snapshot::{Snapshots, ask_others, ask_within, other_brokers},
     tracker::Tracker,
 };

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    StreamExt,
+    stream::{BoxStream, FuturesUnordered},
+};
 use geminga_proto::{
     admin::v1::{BrokerMemory, CoursePoint, Lag, SubscriptionLag, TenantMemory, TopicActivity},
     dead_letter,
@@ -126,8 +129,9 @@ impl Snapshots {
         request: &ReportRequest,
         skip: &[String],
     ) -> (Vec<ReportReply>, Vec<String>) {
-        let others = ask(context, request, |id| !skip.iter().any(|it| it == id), |reply| reply);
-        let others = others.collect::<BTreeMap<_, _>>();
+        let mut brokers = other_brokers(context);
+        brokers.retain(|id, _| !skip.contains(id));
+        let others = ask(context, request, brokers, REPORT_DEADLINE).collect::<BTreeMap<_, _>>();
         let (own, others) = tokio::join!(self.tracker.report(context, request), others);
         let (mut reports, mut silent) = (vec![own], Vec::new());
         for (id, reply) in others {
@@ -140,40 +144,58 @@ impl Snapshots {
     }
 }
 
+/// The addresses of brokers, by id.
+type BrokerAddresses = BTreeMap<String, String>;
 /// Replies with their brokers' ids, in the order of arrival.
-type Replies<'a, T> = FuturesUnordered<BoxFuture<'a, (String, T)>>;
+type Replies<'a, T> = BoxStream<'a, (String, T)>;
 
-/// Asks the other brokers, or only one of them. The reply of a silent or an older broker is empty.
+/// The registered brokers, without this one.
+pub(crate) fn other_brokers(context: &Context) -> BrokerAddresses {
+    context.ownership.members().with(|view| {
+        let others = view.brokers.iter().filter(|(id, _)| **id != context.config.id);
+        others.map(|(id, member)| (id.clone(), member.address.clone())).collect()
+    })
+}
+
+/// As [`ask_within`], for all other brokers or only one of them.
 pub(crate) fn ask_others<'a>(
     context: &'a Context,
     request: ReportRequest,
     only: Option<&str>,
 ) -> Replies<'a, ReportReply> {
-    // An older broker then answers with no clients, instead of the statistics of all its segments.
-    let request = ReportRequest { clients_of: Some(u64::MAX), ..request };
-    ask(context, &request, |id| only.is_none_or(|only| only == id), Option::unwrap_or_default)
+    let mut brokers = other_brokers(context);
+    brokers.retain(|id, _| only.is_none_or(|only| only == id.as_str()));
+    ask_within(context, request, brokers, REPORT_DEADLINE)
 }
 
-fn ask<'a, T: 'a>(
+/// Asks these brokers for a part of their report. The reply of a silent or an older broker is empty.
+pub(crate) fn ask_within(
+    context: &Context,
+    request: ReportRequest,
+    brokers: BrokerAddresses,
+    deadline: Duration,
+) -> Replies<'_, ReportReply> {
+    // An older broker then answers with no clients, instead of the statistics of all its segments.
+    let request = ReportRequest { clients_of: Some(u64::MAX), ..request };
+    let replies = ask(context, &request, brokers, deadline);
+    Box::pin(replies.map(|(id, reply)| (id, reply.unwrap_or_default())))
+}
+
+fn ask<'a>(
     context: &'a Context,
     request: &ReportRequest,
-    is_asked: impl Fn(&str) -> bool,
-    convert: fn(Option<ReportReply>) -> T,
-) -> Replies<'a, T> {
+    brokers: BrokerAddresses,
+    deadline: Duration,
+) -> Replies<'a, Option<ReportReply>> {
     let replies = FuturesUnordered::new();
-    for (id, member) in context.ownership.members().view().brokers {
-        if id == context.config.id || !is_asked(&id) {
-            continue;
-        }
+    for (id, address) in brokers {
         let request = request.clone();
-        let reply = async move {
-            let reply =
-                timeout(REPORT_DEADLINE, context.peers.report(&member.address, request)).await;
-            (id, convert(reply.ok().and_then(Result::ok)))
-        };
-        replies.push(reply.boxed());
+        replies.push(async move {
+            let reply = timeout(deadline, context.peers.report(&address, request)).await;
+            (id, reply.ok().and_then(Result::ok))
+        });
     }
-    replies
+    Box::pin(replies)
 }
 
 async fn take(context: &Context, mut reports: Vec<ReportReply>) -> Snapshot {
