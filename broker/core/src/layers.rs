@@ -13,7 +13,6 @@ use std::{
 const ORDER: &[&str] = &[
     "errors",
     "retry",
-    "shared_result",
     "escapes",
     "metrics",
     "config",
@@ -31,6 +30,7 @@ const ORDER: &[&str] = &[
     "presence",
     "ownership",
     "context",
+    "shared_result",
     "object_stores",
     "ciphertext",
     "spans",

@@ -3,13 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use geminga_runtime::tasks::Tasks;
 use tokio::{
     sync::{Mutex, oneshot},
     time::{Instant, sleep},
 };
 
-use crate::errors::Refusal;
+use crate::{
+    context::{Context, shutting_down},
+    errors::Refusal,
+};
 
 /// A result is kept for this time plus ten times the time it took: a cheap one stays fresh, and a costly one is computed rarely.
 const KEPT_FOR: Duration = Duration::from_millis(200);
@@ -24,20 +26,22 @@ impl<T> Default for SharedResult<T> {
 }
 
 impl<T: Send + Sync + 'static> SharedResult<T> {
-    /// A separate task computes it, so callers that time out cannot restart it, and get it with their next call. Returns nothing
-    /// during a shutdown.
+    /// A separate task computes it, so callers that time out cannot restart it, and get it with their next call.
+    ///
+    /// # Errors
+    /// An error of `compute`; SHUTTING_DOWN.
     pub(crate) async fn get(
         &self,
-        tasks: &Tasks,
+        context: &Context,
         kept_for_max: Duration,
         compute: BoxFuture<'static, Result<T, Refusal>>,
-    ) -> Option<Result<Arc<T>, Refusal>> {
+    ) -> Result<Arc<T>, Refusal> {
         let mut last = Arc::clone(&self.0).lock_owned().await;
         if let Some(result) = last.as_ref() {
-            return Some(Ok(Arc::clone(result)));
+            return Ok(Arc::clone(result));
         }
         let (slot, (sender, receiver)) = (Arc::clone(&self.0), oneshot::channel());
-        tasks.spawn("shared result", async move {
+        context.tasks.spawn("shared result", async move {
             let began = Instant::now();
             let result = compute.await.map(Arc::new);
             *last = result.as_ref().ok().cloned();
@@ -45,6 +49,6 @@ impl<T: Send + Sync + 'static> SharedResult<T> {
             sleep((KEPT_FOR + 10 * began.elapsed()).min(kept_for_max)).await;
             *slot.lock().await = None;
         });
-        receiver.await.ok()
+        receiver.await.map_err(|_| shutting_down())?
     }
 }

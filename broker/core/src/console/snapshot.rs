@@ -25,7 +25,7 @@ use tokio::{task::yield_now, time::timeout};
 use super::{time_series::add, tracker::Tracker};
 use crate::{
     catalog::Listed,
-    context::{Context, SharedContext, shutting_down},
+    context::{Context, SharedContext},
     errors::Refusal,
     shared_result::SharedResult,
 };
@@ -83,7 +83,7 @@ impl Snapshots {
                 this.ask_all(&shared, &ReportRequest::default(), &[]).await;
             Ok(Snapshot { silent_brokers, ..take(&shared, reports).await })
         });
-        self.last.get(&context.tasks, KEPT_FOR_MAX, taking).await.ok_or_else(shutting_down)?
+        self.last.get(context, KEPT_FOR_MAX, taking).await
     }
 
     /// The time series of each of these lags, with a gap wherever a segment's lag is unknown.

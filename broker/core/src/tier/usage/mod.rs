@@ -17,7 +17,7 @@ pub(crate) use self::count::of_loaded;
 use crate::{
     auth::scope_or_cluster,
     console::{describable, page, visible, within},
-    context::{SharedContext, shutting_down},
+    context::SharedContext,
     errors::Refusal,
     listener::Connection,
     shared_result::SharedResult,
@@ -45,8 +45,7 @@ pub(crate) async fn list(
     }
     let shared = Arc::clone(context);
     let counting = Box::pin(async move { count::count(&shared).await });
-    let count = context.services.disk_usage.0.get(&context.tasks, KEPT_FOR_MAX, counting);
-    let count = count.await.ok_or_else(shutting_down)??;
+    let count = context.services.disk_usage.0.get(context, KEPT_FOR_MAX, counting).await?;
     let scope = |row: &Row| Scope::Topic(row.0.clone());
     let matches =
         |row: &Row| within.contains(&scope(row)) && row.0.to_string().contains(&request.contains);
