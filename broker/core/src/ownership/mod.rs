@@ -5,6 +5,7 @@
 //! placement   a bundle's preferred owner, and when a dead owner's bundle may be taken (pure)
 //! pins        the bundles that the load balancer has placed (pure)
 //! members     a cache of the registered brokers and their claims, used for hints
+//! find        locates a segment, here or at another broker
 //! claims      this broker's claims: created, confirmed, created again, released
 //! lease_status confirms them in time, or marks them as provisional (O3)
 //! turns       limits concurrent segment loads; memory: charges loaded segments to tenants
@@ -25,6 +26,7 @@ mod clients;
 mod cursors;
 mod cut_off;
 mod fetch_starts;
+mod find;
 mod key_state;
 mod lease_status;
 mod members;
@@ -60,7 +62,7 @@ use geminga_proto::{
     storage::v1::SegmentSummary,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{boxed, counts::GlobalMutex, tasks::Tasks, waits::PollOnWake, watch};
+use geminga_runtime::{boxed, counts::GlobalMutex, tasks::Tasks, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -72,7 +74,6 @@ use crate::{
     catalog::{Catalog, ConfiguredPolicies, Topic},
     config::BrokerConfig,
     errors::{Refusal, loading, not_owner, provisional},
-    followers::Following,
     limits::RateLimits,
     listener::Absences,
     metrics::{BacklogTable, BlockedBy, Metrics},
@@ -94,6 +95,7 @@ pub(crate) use clients::PRODUCER_COUNTS_FOR;
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
 pub(crate) use cut_off::CutOff;
 pub use fetch_starts::ExternalRead;
+pub(crate) use find::Found;
 pub(crate) use key_state::KeySearch;
 pub(crate) use memory::{CHARGE_BYTES, MemoryCharge, SegmentMemory};
 pub(crate) use pins::{Pin, Pins};
@@ -112,8 +114,6 @@ const INSPECTION_MAX: Duration = Duration::from_secs(2);
 const TRIES_MAX: u32 = 8;
 /// A claim that is about to end is checked again after this time, even if the cache reports no change.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// For this long after the connection to an owner broke, callers wait for its claims to end instead of being redirected to it (O5).
-const VERDICT_MAX: Duration = Duration::from_millis(600);
 
 /// The segments of this broker. Clones are handles to the same ones.
 #[derive(Clone, Debug)]
@@ -181,13 +181,6 @@ struct Inner {
     stopping: watch::Sender<bool>,
     /// Set while the broker has stepped aside.
     cut_off: watch::Sender<Option<CutOff>>,
-}
-
-/// The location of a segment.
-#[derive(Clone, Debug)]
-pub(crate) enum Found {
-    Here(Arc<Segment>),
-    Elsewhere(OwnerHint),
 }
 
 impl Ownership {
@@ -326,32 +319,6 @@ impl Ownership {
         }
     }
 
-    /// Locates a segment: loaded here, or at the broker that claims it or should. A cached claim is enough to redirect a client,
-    /// even while the store is unavailable; without one the store is read.
-    ///
-    /// # Errors
-    /// As [`Self::segment`], without NOT_OWNER.
-    pub(crate) async fn find(&self, id: SegmentId) -> Result<Found, Refusal> {
-        if let Some(to) = self.leaving(id) {
-            return Ok(Found::Elsewhere(to));
-        }
-        if let Some(segment) = self.used(id) {
-            return Ok(Found::Here(segment));
-        }
-        let news = Arc::new(Notify::new());
-        let _following = self.follow([id].into_iter(), &news);
-        while let Some(owner) = self.claimed_elsewhere(id) {
-            let claim = self.inner.members.claim_of(self.bundle(id));
-            let broke_at =
-                claim.and_then(|claim| self.inner.failure_detector.broke_at(&claim.broker));
-            if broke_at.is_none_or(|at| at.elapsed() >= VERDICT_MAX) {
-                return Ok(Found::Elsewhere(owner));
-            }
-            let _or_no_news = timeout(LOOK_AGAIN, news.notified()).await;
-        }
-        self.find_again(id).await
-    }
-
     /// Loads a segment in the background, after those that clients are waiting for.
     pub(crate) fn take(&self, id: SegmentId) {
         let this = self.clone();
@@ -359,72 +326,6 @@ impl Ownership {
             // A failed load logs its own error.
             drop(this.inner.turns.unasked(this.segment(id)).await);
         });
-    }
-
-    /// As [`Self::find`], but uses only the store: for callers that the cache misled.
-    ///
-    /// # Errors
-    /// As [`Self::find`].
-    #[boxed]
-    pub(crate) async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
-        match self.segment(id).await {
-            Ok(segment) => Ok(Found::Here(segment)),
-            Err(Refusal { reason: Reason::NotOwner, owner: Some(owner), .. }) => {
-                Ok(Found::Elsewhere(owner))
-            }
-            Err(refusal) => Err(refusal),
-        }
-    }
-
-    /// The registered broker, other than this one, with a cached claim on the segment's bundle. None if it has announced that it is
-    /// handing the bundle to this one.
-    pub(crate) fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
-        let inner = &self.inner;
-        if self.expects(self.bundle(id)) {
-            return None;
-        }
-        let ClaimSeen { broker, instance, address, .. } =
-            inner.members.claim_of(self.bundle(id))?;
-        let stands = instance != inner.instance && inner.members.is_registered(&broker, &instance);
-        stands.then(|| hint(id, address))
-    }
-
-    /// The broker that clients should use for a segment: the one that claims its bundle, otherwise the preferred one.
-    pub(crate) fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
-        let members = &self.inner.members;
-        let claimed = members.claim_of(self.bundle(id)).map(|claim| claim.address);
-        let placed = || members.preferred(self.bundle(id), false).map(|(_, member)| member.address);
-        let address = claimed.or_else(placed).unwrap_or_else(|| self.inner.parts.address.clone());
-        OwnerHint { segment: id.segment, address, layout_epoch }
-    }
-
-    /// From here on `updates` is notified when the answer of [`Self::hint`] for one of these segments may have changed.
-    pub(crate) fn follow(
-        &self,
-        segments: impl Iterator<Item = SegmentId>,
-        updates: &Arc<Notify>,
-    ) -> Following<Bundle> {
-        self.inner.members.follow(segments.map(|id| self.bundle(id)), updates)
-    }
-
-    /// Waits for the answer of a segment's owner, but not beyond its lease: a lost host never answers, and another broker has the segment
-    /// by then.
-    ///
-    /// # Errors
-    /// An error of `answer`; SEGMENT_FENCED, with an unknown outcome, if the owner is gone.
-    pub(crate) async fn while_there<T>(
-        &self,
-        (id, address): (SegmentId, &str),
-        answer: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
-        tokio::select! {
-            biased;
-            answer = answer => answer,
-            () = PollOnWake::new(self.inner.members.gone(self.bundle(id), address)) => {
-                let message = format!("the owner at {address} has lost its lease, and does not answer");
-                Err(Refusal::new(Reason::SegmentFenced, message))
-            }
-        }
     }
 
     /// The segment's next owner when this broker stops; none if there is no other broker.
@@ -510,28 +411,6 @@ impl Ownership {
     /// As [`Self::loaded`], for a client: the segment stays in memory.
     pub(crate) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
         self.inner.registry.used(id)
-    }
-
-    /// The segments that [`Self::find`] would find here without a wait. Its locks are taken once for all of them.
-    pub(crate) fn used_all(&self, ids: &[SegmentId]) -> Vec<Option<Arc<Segment>>> {
-        let leaving: BTreeSet<Bundle> = self.inner.leaving.lock().keys().copied().collect();
-        let mut found = self.inner.registry.used_all(ids);
-        if !leaving.is_empty() {
-            for segment in &mut found {
-                segment.take_if(|segment| leaving.contains(&self.bundle(segment.id())));
-            }
-        }
-        found
-    }
-
-    /// Begins the load that [`Self::find`] would begin, so that those of one request run together.
-    pub(crate) fn begin_load(&self, id: SegmentId) {
-        if self.claimed_elsewhere(id).is_none()
-            && self.leaving(id).is_none()
-            && matches!(self.inner.registry.ask(id), Turn::Load(_))
-        {
-            self.inner.parts.tasks.spawn("segment load", self.clone().load(id));
-        }
     }
 
     /// Ends the segment's streams and forgets it, so that it can be deleted or served elsewhere.

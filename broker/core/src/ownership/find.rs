@@ -1,0 +1,140 @@
+//! Locates segments, here or at another broker, for callers that can be redirected or that relay.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use geminga_proto::{
+    ids::{Bundle, SegmentId},
+    reason::Reason,
+    v1::OwnerHint,
+};
+use geminga_runtime::{boxed, waits::PollOnWake};
+use tokio::{sync::Notify, time::timeout};
+
+use super::{ClaimSeen, LOOK_AGAIN, Ownership, Segment, hint, registry::Turn};
+use crate::{errors::Refusal, followers::Following};
+
+/// For this long after the connection to an owner broke, callers wait for its claims to end instead of being redirected to it (O5).
+const VERDICT_MAX: Duration = Duration::from_millis(600);
+
+/// The location of a segment.
+#[derive(Clone, Debug)]
+pub(crate) enum Found {
+    Here(Arc<Segment>),
+    Elsewhere(OwnerHint),
+}
+
+impl Ownership {
+    /// Locates a segment: loaded here, or at the broker that claims it or should. A cached claim is enough to redirect a client,
+    /// even while the store is unavailable; without one the store is read.
+    ///
+    /// # Errors
+    /// As [`Self::segment`], without NOT_OWNER.
+    pub(crate) async fn find(&self, id: SegmentId) -> Result<Found, Refusal> {
+        if let Some(to) = self.leaving(id) {
+            return Ok(Found::Elsewhere(to));
+        }
+        if let Some(segment) = self.used(id) {
+            return Ok(Found::Here(segment));
+        }
+        let news = Arc::new(Notify::new());
+        let _following = self.follow([id].into_iter(), &news);
+        while let Some(owner) = self.claimed_elsewhere(id) {
+            let claim = self.inner.members.claim_of(self.bundle(id));
+            let broke_at =
+                claim.and_then(|claim| self.inner.failure_detector.broke_at(&claim.broker));
+            if broke_at.is_none_or(|at| at.elapsed() >= VERDICT_MAX) {
+                return Ok(Found::Elsewhere(owner));
+            }
+            let _or_no_news = timeout(LOOK_AGAIN, news.notified()).await;
+        }
+        self.find_again(id).await
+    }
+
+    /// The segments that [`Self::find`] would find here without a wait. Its locks are taken once for all of them.
+    pub(crate) fn used_all(&self, ids: &[SegmentId]) -> Vec<Option<Arc<Segment>>> {
+        let leaving: BTreeSet<Bundle> = self.inner.leaving.lock().keys().copied().collect();
+        let mut found = self.inner.registry.used_all(ids);
+        if !leaving.is_empty() {
+            for segment in &mut found {
+                segment.take_if(|segment| leaving.contains(&self.bundle(segment.id())));
+            }
+        }
+        found
+    }
+
+    /// Begins the load that [`Self::find`] would begin, so that those of one request run together.
+    pub(crate) fn begin_load(&self, id: SegmentId) {
+        if self.claimed_elsewhere(id).is_none()
+            && self.leaving(id).is_none()
+            && matches!(self.inner.registry.ask(id), Turn::Load(_))
+        {
+            self.inner.parts.tasks.spawn("segment load", self.clone().load(id));
+        }
+    }
+
+    /// As [`Self::find`], but uses only the store: for callers that the cache misled.
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    #[boxed]
+    pub(crate) async fn find_again(&self, id: SegmentId) -> Result<Found, Refusal> {
+        match self.segment(id).await {
+            Ok(segment) => Ok(Found::Here(segment)),
+            Err(Refusal { reason: Reason::NotOwner, owner: Some(owner), .. }) => {
+                Ok(Found::Elsewhere(owner))
+            }
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// The registered broker, other than this one, with a cached claim on the segment's bundle. None if it has announced that it is
+    /// handing the bundle to this one.
+    pub(crate) fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
+        let inner = &self.inner;
+        if self.expects(self.bundle(id)) {
+            return None;
+        }
+        let ClaimSeen { broker, instance, address, .. } =
+            inner.members.claim_of(self.bundle(id))?;
+        let stands = instance != inner.instance && inner.members.is_registered(&broker, &instance);
+        stands.then(|| hint(id, address))
+    }
+
+    /// The broker that clients should use for a segment: the one that claims its bundle, otherwise the preferred one.
+    pub(crate) fn hint(&self, id: SegmentId, layout_epoch: u64) -> OwnerHint {
+        let members = &self.inner.members;
+        let claimed = members.claim_of(self.bundle(id)).map(|claim| claim.address);
+        let placed = || members.preferred(self.bundle(id), false).map(|(_, member)| member.address);
+        let address = claimed.or_else(placed).unwrap_or_else(|| self.inner.parts.address.clone());
+        OwnerHint { segment: id.segment, address, layout_epoch }
+    }
+
+    /// From here on `updates` is notified when the answer of [`Self::hint`] for one of these segments may have changed.
+    pub(crate) fn follow(
+        &self,
+        segments: impl Iterator<Item = SegmentId>,
+        updates: &Arc<Notify>,
+    ) -> Following<Bundle> {
+        self.inner.members.follow(segments.map(|id| self.bundle(id)), updates)
+    }
+
+    /// Waits for the answer of a segment's owner, but not beyond its lease: a lost host never answers, and another broker has the segment
+    /// by then.
+    ///
+    /// # Errors
+    /// An error of `answer`; SEGMENT_FENCED, with an unknown outcome, if the owner is gone.
+    pub(crate) async fn while_there<T>(
+        &self,
+        (id, address): (SegmentId, &str),
+        answer: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = PollOnWake::new(self.inner.members.gone(self.bundle(id), address)) => {
+                let message = format!("the owner at {address} has lost its lease, and does not answer");
+                Err(Refusal::new(Reason::SegmentFenced, message))
+            }
+        }
+    }
+}
