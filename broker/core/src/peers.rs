@@ -15,9 +15,11 @@ use futures::{
 };
 use geminga_proto::{
     admin::v1::{ListQueuesRequest, Queue, TierProgress, amqp_client::AmqpClient},
+    ids::SegmentId,
     internal::v1::{
         AwaitTopologyRequest, ReportReply, ReportRequest, SegmentReply, SegmentRequest,
-        kafka_relay_client::KafkaRelayClient, segments_client::SegmentsClient,
+        kafka_relay_client::KafkaRelayClient, segment_request::Verb,
+        segments_client::SegmentsClient,
     },
     reason::Reason,
     v1::{publisher_client::PublisherClient, subscriber_client::SubscriberClient},
@@ -358,6 +360,11 @@ impl RelayBytes {
     pub(crate) fn in_use(&self) -> u64 {
         self.to_owner.in_use() + self.to_client.in_use()
     }
+}
+
+/// A request for one segment.
+pub(crate) fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
+    SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb), batch: Vec::new() }
 }
 
 fn unreachable(address: &str, why: &str) -> Refusal {

@@ -21,10 +21,7 @@ use futures::{
 };
 use geminga_proto::{
     ids::{Bundle, SegmentId},
-    internal::v1::{
-        SegmentRequest,
-        segment_request::{Expect, Take, Verb},
-    },
+    internal::v1::segment_request::{Expect, Take, Verb},
     reason::Reason,
 };
 use tokio::{
@@ -37,7 +34,10 @@ use super::{
     balance::{Move, Situation, Throttle, plan},
     hint, not_owner,
 };
-use crate::errors::{Refusal, provisional};
+use crate::{
+    errors::{Refusal, provisional},
+    peers,
+};
 
 /// Bundles that are handed over at the same time.
 const MOVES_AT_ONCE: usize = 4;
@@ -239,12 +239,7 @@ impl Ownership {
     }
 
     async fn tell(&self, address: &str, id: SegmentId, verb: Verb) -> Result<(), Refusal> {
-        let request = SegmentRequest {
-            topic: id.topic.0,
-            segment: id.segment,
-            verb: Some(verb),
-            batch: Vec::new(),
-        };
+        let request = peers::request(id, verb);
         match timeout(TELL_MAX, self.inner.parts.peers.ask(address, request)).await {
             Ok(answer) => answer.map(drop),
             Err(_) => Err(Refusal::new(Reason::DeadlineExceeded, "the next owner did not answer")),

@@ -5,7 +5,7 @@ use std::{pin::pin, time::Duration};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use geminga_proto::{
     ids::SegmentId,
-    internal::v1::{SegmentReply, SegmentRequest, segment_request::Verb},
+    internal::v1::{SegmentReply, segment_request::Verb},
     reason::Reason,
     v1::OwnerHint,
 };
@@ -18,6 +18,7 @@ use crate::{
     context::{Context, SharedContext},
     errors::{Refusal, loading},
     ownership::Found,
+    peers,
 };
 
 /// Pause before the owner is looked up again.
@@ -76,15 +77,11 @@ pub(super) async fn send(
     let verb = &verb;
     at_owner(context, id, |address| async move {
         match address {
-            Some(address) => context.peers.ask(&address, request(id, verb.clone())).await,
+            Some(address) => context.peers.ask(&address, peers::request(id, verb.clone())).await,
             None => (context.owner)(context, id, verb).await,
         }
     })
     .await
-}
-
-pub(super) fn request(id: SegmentId, verb: Verb) -> SegmentRequest {
-    SegmentRequest { topic: id.topic.0, segment: id.segment, verb: Some(verb), batch: Vec::new() }
 }
 
 /// Calls `call` with the address of the segment's owner, or with none if that is this broker. Waits through moves and recoveries.
@@ -159,6 +156,6 @@ async fn send_if_claimed(
         return (context.owner)(context, id, &verb).await.ok();
     }
     let owner = context.ownership.claimed_elsewhere(id)?;
-    let asked = context.peers.ask(&owner.address, request(id, verb));
+    let asked = context.peers.ask(&owner.address, peers::request(id, verb));
     timeout(context.config.limits.busy_after, asked).await.ok()?.ok()
 }

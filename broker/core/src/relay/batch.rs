@@ -20,14 +20,12 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use super::{
-    OwnerCall,
-    ask::{request, send},
-};
+use super::{OwnerCall, ask::send};
 use crate::{
     config::REQUEST_BYTES_MAX,
     context::SharedContext,
     errors::{Refusal, newer, of_peer},
+    peers::request,
 };
 
 /// The requests of one caller that are in flight at a time.

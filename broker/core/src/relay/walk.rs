@@ -8,10 +8,7 @@ use std::{
 
 use futures::{FutureExt, StreamExt, stream::BoxStream};
 use geminga_proto::{
-    admin::v1::TierProgress,
-    ids::SegmentId,
-    internal::v1::{SegmentRequest, segment_request::Verb},
-    reason::Reason,
+    admin::v1::TierProgress, ids::SegmentId, internal::v1::segment_request::Verb, reason::Reason,
 };
 use tokio::{sync::mpsc, time::timeout};
 
@@ -20,7 +17,7 @@ use crate::{
     context::{Context, SharedContext, Slot, shutting_down},
     errors::Refusal,
     ownership::Segment,
-    storage_errors,
+    peers, storage_errors,
 };
 
 /// Steps that wait for a slow client.
@@ -180,12 +177,7 @@ async fn walk_there(
     to: &ToClient,
     begun: &AtomicBool,
 ) -> Result<(), Refusal> {
-    let request = SegmentRequest {
-        topic: id.topic.0,
-        segment: id.segment,
-        verb: Some(verb),
-        batch: Vec::new(),
-    };
+    let request = peers::request(id, verb);
     let mut steps = context.peers.walk(address, request).await?;
     context.metrics.relayed.inc();
     loop {
