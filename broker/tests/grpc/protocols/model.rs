@@ -132,6 +132,24 @@ async fn the_model_finds_the_losses_of_a_cluster_without_the_rule() {
     }
 }
 
+#[tokio::test]
+async fn only_a_ttl_that_a_kafka_topic_inherited_at_its_creation_stays_as_its_default() {
+    let [short, long] = TTLS_MS;
+    let mut run = Box::pin(Run::before_upgrade()).await;
+    for step in [
+        Step::Upgrade,
+        Step::Create(0, Protocol::Kafka),
+        Step::Ttl(Scope::Above(2), Some(long)),
+        Step::Create(1, Protocol::Kafka),
+        Step::Ttl(Scope::Topic(1), Some(short)),
+        Step::Ttl(Scope::Above(2), None),
+    ] {
+        assert_eq!(run.try_step(step).await, Ok(()), "{step:?}");
+    }
+    let kept_ms = [0, 1].map(|at| run.topic(at).rule(&run.above).retention_ms);
+    assert_eq!(kept_ms, [Protocol::Kafka.default_retention_ms(), long]);
+}
+
 struct Run {
     cluster: Cluster,
     client: Client,
@@ -411,7 +429,8 @@ impl Run {
             found.map(drop).map_err(|_| format!("the topic is created: {created:?}"))
         })
         .await;
-        self.topics[at] = Some(Topic::new(name, by, !self.is_upgraded && self.excuses_older_data));
+        let is_older = !self.is_upgraded && self.excuses_older_data;
+        self.topics[at] = Some(Topic::new(name, by, &self.above, is_older));
         Scope::Topic(at)
     }
 

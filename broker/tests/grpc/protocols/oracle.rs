@@ -84,11 +84,19 @@ pub(super) struct Topic {
 }
 
 impl Topic {
-    pub(super) fn new(name: &'static str, creator: Protocol, is_from_before_upgrade: bool) -> Self {
+    pub(super) fn new(
+        name: &'static str,
+        creator: Protocol,
+        above: &[Level],
+        is_from_before_upgrade: bool,
+    ) -> Self {
         let (mut own, mut default_ms) = (Level::default(), creator.default_retention_ms());
         if is_from_before_upgrade && creator.has_groups() {
             own = Level { retention_ms: Some(default_ms), ttl_ms: Some(default_ms), ..own };
             default_ms = FOR_EVER;
+        } else if creator.has_groups() {
+            // The default only rises, so it outlasts the TTL that the topic inherits now.
+            default_ms = default_ms.max(above.iter().find_map(|level| level.ttl_ms).unwrap_or(0));
         }
         let queue_of = creator.queue().map(|_| creator);
         Self {
