@@ -360,6 +360,8 @@ impl FailureDetector {
             );
             return Ok(());
         }
+        // The detector that marked it may be slow or gone. This one revokes too, but only the first mark counts.
+        let was_marked = accused.revoked;
         // Brokers of every version do not reserve a draining broker's ended claims for it (O3).
         let value = Broker { draining: true, revoked: true, ..accused }.encode_to_vec().into();
         let mark = Txn::new()
@@ -371,8 +373,16 @@ impl FailureDetector {
             return Err(Refusal::new(Reason::Busy, "one of the registrations has just changed"));
         };
         // Logged first, because a new registration ends this task.
-        tracing::warn!(broker, address, ?evidence, "broker has failed: its lease is revoked");
-        self.parts.metrics.leases_revoked.inc();
+        tracing::warn!(
+            broker,
+            address,
+            ?evidence,
+            was_marked,
+            "broker has failed: its lease is revoked"
+        );
+        if !was_marked {
+            self.parts.metrics.leases_revoked.inc();
+        }
         Ok(revoke(store, run.lease).await?)
     }
 }
@@ -483,6 +493,30 @@ mod tests {
         }
         sleep(TTL).await;
         assert_eq!(detector.another_fails(), None, "one that does not return is forgotten");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revocation_that_another_detector_began_is_finished_but_not_counted_again() {
+        for (revoked, counted) in [(false, 1), (true, 0)] {
+            let (store, tasks) = (Arc::new(MemoryStore::new()) as SharedStore, Tasks::new("test"));
+            let long_lease = store.grant_lease(100 * TTL).await.expect("granted");
+            let crashing = registration(&store, "crashing", 1, Duration::ZERO);
+            crashing.register(long_lease, false, true).await.expect("registered");
+            let key = keys::broker("crashing");
+            let stored = store.get(&key).await.expect("read").1.expect("registered");
+            let broker = Broker::decode_value(&stored).expect("a registration");
+            let value = Broker { revoked, ..broker }.encode_to_vec().into();
+            let mark = Op::Put { key: key.clone(), value, lease: Some(long_lease) };
+            store.txn(Txn::new().then(mark)).await.expect("stored");
+            let lease = LeaseKeeper::start(store.clone(), TTL, &tasks);
+            let held = lease.held().await.expect("granted");
+            let own = registration(&store, "detector", 2, Duration::ZERO);
+            own.register(held, false, true).await.expect("registered");
+            let detector = start(store.clone(), lease, Arc::new(Crashing::default()), &tasks);
+            sleep(TTL).await;
+            assert!(store.get(&key).await.expect("read").1.is_none());
+            assert_eq!(detector.parts.metrics.leases_revoked.get(), counted);
+        }
     }
 
     #[tokio::test(start_paused = true)]
