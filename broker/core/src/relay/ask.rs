@@ -2,7 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use geminga_proto::{
     ids::SegmentId,
     internal::v1::{SegmentReply, segment_request::Verb},
@@ -12,7 +12,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::OwnerCall;
+use super::{OwnerCall, ask_all};
 use crate::{
     catalog::Topic,
     context::{Context, SharedContext},
@@ -23,8 +23,8 @@ use crate::{
 
 /// Pause before the owner is looked up again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// Segments of one topic that are asked at a time.
-const SEGMENTS_AT_ONCE: usize = 16;
+/// Segments of one topic that are asked at a time, in one call to each owner. All of them must load within one deadline.
+const SEGMENTS_AT_ONCE: usize = 128;
 
 /// Asks the owner of a segment, here or elsewhere; waits while the segment is being moved or recovered.
 ///
@@ -39,8 +39,8 @@ pub(crate) fn ask<C: OwnerCall>(
     send(context, id, call.into_verb()).map_ok(C::read_reply as fn(_) -> _)
 }
 
-/// The replies of the owners of all segments, in any order, or the first refusal.
-pub(crate) fn ask_each<C: OwnerCall>(
+/// The replies of the owners of all segments, or the first refusal.
+pub(crate) fn ask_each<C: OwnerCall<Reply: Send> + Send>(
     context: &SharedContext,
     topic: &Topic,
     call: C,
@@ -49,23 +49,21 @@ pub(crate) fn ask_each<C: OwnerCall>(
 }
 
 /// As [`ask_each`], for these segments.
-pub(crate) fn ask_segments<C: OwnerCall>(
+pub(crate) fn ask_segments<C: OwnerCall<Reply: Send> + Send>(
     context: &SharedContext,
     ids: Vec<SegmentId>,
     call: C,
-) -> impl Future<Output = Result<Vec<C::Reply>, Refusal>> + Send {
-    let replies = send_each(context, ids, call.into_verb());
-    replies.map_ok(|replies| replies.into_iter().map(C::read_reply).collect())
-}
-
-#[boxed]
-async fn send_each(
-    context: &SharedContext,
-    ids: Vec<SegmentId>,
-    verb: Verb,
-) -> Result<Vec<SegmentReply>, Refusal> {
-    let calls: Vec<_> = ids.into_iter().map(|id| send(context, id, verb.clone())).collect();
-    stream::iter(calls).buffer_unordered(SEGMENTS_AT_ONCE).try_collect().await
+) -> BoxFuture<'_, Result<Vec<C::Reply>, Refusal>> {
+    Box::pin(async move {
+        let mut replies: Vec<C::Reply> = Vec::with_capacity(ids.len());
+        for some in ids.chunks(SEGMENTS_AT_ONCE) {
+            let calls = some.iter().map(|id| Ok((*id, call.clone()))).collect();
+            for reply in ask_all::<C>(context, calls, None).await {
+                replies.push(reply?);
+            }
+        }
+        Ok(replies)
+    })
 }
 
 #[boxed]
