@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt;
 use geminga_proto::{
     access::{Action, Scope},
     admin::v1::LocateTopicRequest,
@@ -74,6 +75,16 @@ impl Brokers {
     #[must_use]
     pub fn own_id(&self) -> &str {
         &self.shared.config.id
+    }
+
+    /// Resolves when the heartbeats of the broker at this address are missing (O5), or no broker has the address. Cancel-safe.
+    pub async fn silent(&self, address: &str) {
+        let found = self.list().into_iter().find(|broker| broker.address == address);
+        if let Some(broker) = found {
+            // Each of this broker's own heartbeats names the silent ones. The first is an old one.
+            let mut beats = self.shared.ownership.failure_detector().heartbeats().skip(1);
+            while beats.next().await.is_some_and(|beat| !beat.silent.contains(&broker.id)) {}
+        }
     }
 
     /// Whether this broker is known to be in this zone.

@@ -132,7 +132,7 @@ pub(super) async fn fetch(
         let due = fetch.route().await;
         fetch.read_here(due).await;
         if !fetch.unasked.is_empty() {
-            Box::pin(fetch.ask_owners()).await;
+            Box::pin(fetch.ask_owners(deadline)).await;
         }
         if fetch.is_due || fetch.bytes >= fetch.bytes_min() {
             break;

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use geminga_core::{Activity, LogEnds, OmittedRun, ReportedEnds};
 use geminga_kafka_protocol::{
     Code, RequestHeader,
@@ -14,7 +15,7 @@ use geminga_kafka_protocol::{
 use geminga_proto::ids::SegmentId;
 use geminga_records::kafka::Batch;
 use geminga_runtime::budget::Permit;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX, READ_UNCOMMITTED, format::KafkaFormat, late,
@@ -45,7 +46,8 @@ impl Fetch<'_> {
         self.unasked.values().map(|part| &part.owner).collect::<BTreeSet<_>>().len()
     }
 
-    pub(super) async fn ask_owners(&mut self) {
+    /// Beyond `deadline` it waits only for owners that send heartbeats: theirs may be a slow read, which a retry would not speed up.
+    pub(super) async fn ask_owners(&mut self, deadline: Instant) {
         if !self.is_due && self.wait_for_more().is_some() {
             return;
         }
@@ -60,6 +62,7 @@ impl Fetch<'_> {
             parts.sort_by_cached_key(|(key, _)| self.state.partitions.get(key).map(|it| it.turn));
             let answer =
                 ask(self.client, owner.clone(), self.request_for(parts, share), self.header);
+            let answer = unless_silent(self.client, owner.0.clone(), deadline, Box::pin(answer));
             asked.push(timeout(PLACING_MAX + READ_MAX, answer));
         }
         let answers = in_turns(asked).await;
@@ -170,6 +173,23 @@ impl Fetch<'_> {
             Some(part.id),
             PartitionAnswer { fetched, omitted: Vec::new(), pause: Some(pause) },
         );
+    }
+}
+
+async fn unless_silent(
+    client: &Client,
+    address: String,
+    deadline: Instant,
+    answer: BoxFuture<'_, Result<OwnerAnswer, Failure>>,
+) -> Result<OwnerAnswer, Failure> {
+    let silent = async {
+        sleep_until(deadline).await;
+        client.kafka.brokers.silent(&address).await;
+    };
+    tokio::select! {
+        biased;
+        answer = answer => answer,
+        () = silent => Err(late()),
     }
 }
 
