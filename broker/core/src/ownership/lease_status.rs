@@ -1,11 +1,20 @@
 //! One task that confirms this broker's claims or marks them as provisional (O3), keeps its registration current, and recovers from
 //! a lost lease.
 
-use std::{collections::BTreeSet, pin::Pin, time::Duration};
+use std::{
+    collections::BTreeSet,
+    pin::Pin,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
 
 use futures::FutureExt;
 use geminga_metadata::{LeaseId, TXN_OPS_MAX, keys};
-use geminga_proto::{ids::Bundle, reason::Reason, storage::v1::ListValue};
+use geminga_proto::{
+    ids::{Bundle, SegmentId},
+    reason::Reason,
+    storage::v1::ListValue,
+};
 use geminga_runtime::watch;
 use parking_lot::Mutex;
 use prost::Message;
@@ -16,6 +25,8 @@ use crate::errors::Refusal;
 
 /// Time for closing a segment that another broker has claimed.
 const DROP_MAX: Duration = Duration::from_secs(10);
+/// Time for a read of the registration that a request waits for.
+const LEASE_READ_MAX: Duration = Duration::from_secs(1);
 
 /// The known state of the broker's registration and claims.
 #[derive(Debug)]
@@ -25,6 +36,11 @@ pub(super) struct Confirmed {
     /// Bundles claimed again whose segments were not compared with the store yet.
     unverified: Mutex<BTreeSet<Bundle>>,
     ready: watch::Sender<bool>,
+    /// The latest round found expired claims, so a segment that is still served may have had another owner.
+    is_reclaiming: AtomicBool,
+    lease_reads: AtomicU64,
+    /// The number of the last read that has ended, and the registration's lease if it found one.
+    last_lease_read: tokio::sync::Mutex<(u64, Option<LeaseId>)>,
 }
 
 impl Default for Confirmed {
@@ -33,6 +49,9 @@ impl Default for Confirmed {
             registered: watch::Sender::new(None),
             unverified: Mutex::default(),
             ready: watch::Sender::new(false),
+            is_reclaiming: AtomicBool::new(false),
+            lease_reads: AtomicU64::new(0),
+            last_lease_read: tokio::sync::Mutex::new((0, None)),
         }
     }
 }
@@ -126,6 +145,29 @@ impl Ownership {
         }
     }
 
+    /// The number of reads that [`Self::owns_after`] has begun.
+    pub(crate) fn lease_reads(&self) -> u64 {
+        self.inner.confirmed.lease_reads.load(SeqCst)
+    }
+
+    /// Whether a read of the store, later than the first `reads`, shows that the lease of the segment's claim stands. A confirmed
+    /// claim does not: other brokers may have revoked the lease (O5). All callers share one read at a time.
+    pub(crate) async fn owns_after(&self, id: SegmentId, reads: u64) -> bool {
+        let (inner, confirmed) = (&self.inner, &self.inner.confirmed);
+        let mut last = confirmed.last_lease_read.lock().await;
+        if last.0 <= reads {
+            let number = confirmed.lease_reads.fetch_add(1, SeqCst) + 1;
+            let key = keys::broker(&inner.parts.config.id);
+            let lease = match timeout(LEASE_READ_MAX, inner.parts.store.get(&key)).await {
+                Ok(Ok((_, Some(registration)))) => registration.lease,
+                _ => None,
+            };
+            *last = (number, lease);
+        }
+        last.1.is_some_and(|lease| inner.claims.held_under(self.bundle(id), lease).is_some())
+            && !confirmed.is_reclaiming.load(SeqCst)
+    }
+
     fn publish_lease_status(&self, confirmed: bool) {
         let parts = &self.inner.parts;
         parts.setter.set(confirmed);
@@ -188,6 +230,8 @@ impl Ownership {
             inner.confirmed.registered.send_replace(registered);
         }
         let review = inner.claims.review(lease, inner.members.claimed_here()).await?;
+        let is_verified = review.missing.is_empty() && inner.confirmed.unverified.lock().is_empty();
+        inner.confirmed.is_reclaiming.store(!is_verified, SeqCst);
         for bundle in review.foreign {
             inner.claims.forget(bundle);
             self.drop_bundle(bundle, "another broker claims its bundle");
@@ -242,7 +286,7 @@ impl Ownership {
         }
     }
 
-    pub(super) fn drop_foreign(&self, id: geminga_proto::ids::SegmentId, why: &'static str) {
+    pub(super) fn drop_foreign(&self, id: SegmentId, why: &'static str) {
         tracing::warn!(topic = %id.topic, segment = id.segment, why, "segment dropped");
         let (this, refusal) = (self.clone(), Refusal::new(Reason::SegmentFenced, why));
         let drop = async move {

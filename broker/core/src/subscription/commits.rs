@@ -57,6 +57,8 @@ pub(crate) async fn commit_here(
     segment: &Arc<Segment>,
     asked: &CommitOffset,
 ) -> Result<CommitReply, Refusal> {
+    let ledger = segment.ledger();
+    let (unchanged, lease_reads) = (ledger.unchanged_commits(), shared.ownership.lease_reads());
     let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
     coverage::widen(shared, &subscription).await?;
     let (commit, mut txn) = (asked.commit.clone().unwrap_or_default(), None);
@@ -81,6 +83,13 @@ pub(crate) async fn commit_here(
     let command = |answer| Command::Commit(Box::new(CommitAsked { commit, txn, moves_to }), answer);
     let deadline = shared.config.limits.unary_deadline;
     let mark_delete_next = calls::ask(shared, segment, &subscription, command, deadline).await?;
+    // A successor may have stored another offset. Only the store or a write shows that there is none (C7).
+    if ledger.unchanged_commits() != unchanged
+        && !(shared.ownership.owns_after(segment.id(), lease_reads).await && segment.serves())
+    {
+        let written = ledger.settle(subscription.id, Settlement::Accept(Vec::new())).await;
+        written.map_err(|error| storage_errors::of_settle(&error))?;
+    }
     Ok(CommitReply { is_stored: true, mark_delete_next })
 }
 

@@ -181,6 +181,12 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription)?.committed()
     }
 
+    /// The number of commits that were confirmed without a record. Those do not show that this owner is not fenced (C7).
+    #[must_use]
+    pub fn unchanged_commits(&self) -> u64 {
+        self.shared.unchanged_commits.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The highest fence of a commit of the subscription's external consumers; 0 without one.
     #[must_use]
     pub fn commit_fence(&self, subscription: SubscriptionId) -> u64 {

@@ -136,6 +136,7 @@ pub(crate) struct Shared {
     status: watch::Sender<Status>,
     /// The cursors as they are durable.
     cursors: Mutex<BTreeMap<SubscriptionId, Cursor>>,
+    unchanged_commits: AtomicU64,
     recalls: Recalls,
     /// Delayed messages. If both locks are needed, this one is taken before `cursors`.
     dues: Mutex<Dues>,
@@ -287,6 +288,7 @@ pub(crate) fn start(
         open_counts: Mutex::default(),
         status: watch::Sender::new(Status::Serving),
         cursors: Mutex::new(cursors),
+        unchanged_commits: AtomicU64::new(0),
         recalls: Recalls::new(recalled),
         dues: Mutex::default(),
         due_index: loaded.dues.index.clone(),

@@ -286,6 +286,7 @@ impl Settling {
                     && self.is_current(id)
                 {
                     self.shared.metrics().unchanged_commits.inc();
+                    self.shared.unchanged_commits.fetch_add(1, Ordering::Relaxed);
                     return Err(Ok(cursor.mark_delete_next()));
                 }
                 Ok(resolved)

@@ -1,5 +1,7 @@
 //! The calls and entries that requests for many partitions cost. The two topics have their partitions on two brokers.
 
+use geminga_metadata::{MetadataStore, Op, Txn, keys};
+
 use super::{front::front, transactions::Transactional, *};
 use crate::{
     harness::{Cluster, Pair, Settings, eventually},
@@ -104,6 +106,37 @@ async fn a_commit_is_one_call_for_each_owner_and_writes_only_the_offsets_that_ch
     (results[54], offsets[54]) = (Code::UNKNOWN_TOPIC_OR_PARTITION, 5);
     assert_eq!(codes(wire.ask(request).await.topics), results);
     assert_eq!(fetch_all(&mut wire).await, offsets);
+}
+
+#[tokio::test]
+async fn the_first_commit_of_a_group_adds_one_call_for_each_topic_and_owner() {
+    let (pair, mut wire) = start().await;
+    let before = pair.cluster.metric(CALLS);
+    let request = OffsetCommitRequest { group_id: "new".into(), ..committing(0) };
+    assert_eq!(codes(wire.ask(request).await.topics), [Code::NONE; 100]);
+    assert_eq!(pair.cluster.metric(CALLS) - before, 3);
+}
+
+#[tokio::test]
+async fn an_unchanged_commit_writes_if_the_store_does_not_show_the_lease_of_its_owner() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.lease_ttl = std::time::Duration::from_secs(600);
+    })
+    .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    for topic in TOPICS {
+        assert_eq!(wire.create(topic, PARTITIONS, &[]).await, Code::NONE);
+    }
+    commit_all(&mut wire, 0).await;
+    // The broker does not notice this, so its claims stay confirmed.
+    let key = keys::broker("broker-0");
+    let found = cluster.store.get(&key).await.expect("read").1.expect("registered");
+    let without_lease = Op::Put { key, value: found.value, lease: None };
+    cluster.store.txn(Txn::new().then(without_lease)).await.expect("stored");
+    let before = cluster.managed_metrics.settle_entries.get();
+    commit_all(&mut wire, 0).await;
+    assert_eq!(cluster.managed_metrics.settle_entries.get() - before, 100);
 }
 
 async fn commit_all_in(producer: &mut Transactional, base: i64) -> Vec<Code> {
