@@ -14,6 +14,7 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{KAFKA_APPLICATIONS_SINCE, ids::SegmentId, reason::Reason};
 use geminga_records::kafka::Batch;
+use geminga_runtime::watch;
 use parking_lot::Mutex;
 use tokio::{
     task::coop::consume_budget,
@@ -51,6 +52,9 @@ const RESERVED_MAX: usize = 128;
 /// For this long after a throttle, a connection that relays has one request in flight: it learns of the next throttle only by the answer.
 const THROTTLE_REMEMBERED: Duration = Duration::from_secs(1);
 
+/// None if the partition must be routed by itself.
+type Route<'a> = Option<Routed<Producer<'a>>>;
+
 /// The parts of a request that all its topics share.
 #[derive(Clone, Copy)]
 struct Envelope<'a> {
@@ -59,6 +63,8 @@ struct Envelope<'a> {
     /// The partitions could not be added to their transaction. Their batches still count as unanswered.
     not_added: Option<&'a Failure>,
     bytes: usize,
+    /// After a change, the routes to other brokers may be outdated.
+    owners: &'a watch::Receiver<u64>,
 }
 
 /// A connection's state for producing.
@@ -88,7 +94,14 @@ impl Producing {
             None => None,
         };
         let added = adds_to.map(|_| self.added.clone());
-        let envelope = Envelope { client, transactional_id, not_added: not_added.as_ref(), bytes };
+        let owners = client.kafka.brokers.changes();
+        let envelope = Envelope {
+            client,
+            transactional_id,
+            not_added: not_added.as_ref(),
+            bytes,
+            owners: &owners,
+        };
         let mut receipts = Receipts::default();
         for topics in request.topic_data.chunks(AT_ONCE) {
             match &refused {
@@ -156,7 +169,7 @@ impl Producing {
                 data.partition_data.iter().map(|data| data.index.cast_unsigned()).collect();
             routes.push(match publisher {
                 Ok(publisher) => {
-                    let producers = publisher.producers(&segments);
+                    let producers = publisher.producers(KAFKA, &segments);
                     begin_loads(publisher, data, &producers, 0..AT_ONCE / topics.len());
                     producers
                 }
@@ -177,7 +190,7 @@ impl Producing {
     async fn send_topic<'a>(
         &mut self,
         envelope: Envelope<'_>,
-        (publisher, mut producers): (&'a Publisher<'a>, Vec<Option<Producer<'a>>>),
+        (publisher, mut producers): (&'a Publisher<'a>, Vec<Route<'a>>),
         data: &ProduceTopic,
         receipts: &mut Receipts,
     ) {
@@ -194,7 +207,8 @@ impl Producing {
         };
         let (form, now) = (ReceiptForm::of(topic), Instant::now());
         let mut all = Vec::with_capacity(partitions.len());
-        receipts.local.reserve(producers.iter().flatten().count().min(RESERVED_MAX));
+        let local = producers.iter().filter(|it| matches!(it, Some(Routed::Local(_)))).count();
+        receipts.local.reserve(local.min(RESERVED_MAX));
         let mut loading_below = 0;
         for (at, ProducePartition { index, records }) in partitions.iter().enumerate() {
             consume_budget().await;
@@ -227,16 +241,16 @@ impl Producing {
     /// Adds the batch to `local`, or returns it as relayed.
     async fn send<'a>(
         &mut self,
-        Envelope { client, transactional_id, .. }: Envelope<'_>,
-        (publisher, segment, loaded): (&'a Publisher<'a>, u32, Option<Producer<'a>>),
+        Envelope { client, transactional_id, owners, .. }: Envelope<'_>,
+        (publisher, segment, route): (&'a Publisher<'a>, u32, Route<'a>),
         (batch, follows): (Bytes, bool),
         local: &mut Vec<Sending>,
     ) -> Result<Option<Relaying>, Failure> {
         let topic = publisher.topic();
         append::check_size(client, Kept::of(topic), &batch)?;
         let holder = append::holder_of(&client.namespace, transactional_id, &batch)?;
-        let routed = match loaded.filter(Producer::is_current) {
-            Some(producer) => Routed::Local(producer),
+        let routed = match route.filter(|route| is_current(route, owners)) {
+            Some(routed) => routed,
             None => match Box::pin(publisher.producer(KAFKA, segment)).await {
                 Ok(routed) => routed,
                 Err(refusal) => {
@@ -269,11 +283,18 @@ impl Producing {
     }
 }
 
-/// Begins to load the partitions at these places of a request that have no producer.
+fn is_current(route: &Routed<Producer<'_>>, owners: &watch::Receiver<u64>) -> bool {
+    match route {
+        Routed::Local(producer) => producer.is_current(),
+        Routed::Remote(_) => matches!(owners.has_changed(), Ok(false)),
+    }
+}
+
+/// Begins to load the partitions at these places of a request that have no route.
 fn begin_loads(
     publisher: &Publisher<'_>,
     data: &ProduceTopic,
-    producers: &[Option<Producer<'_>>],
+    producers: &[Route<'_>],
     places: Range<usize>,
 ) {
     for at in places.filter(|at| matches!(producers.get(*at), Some(None))) {
@@ -296,7 +317,7 @@ fn size_of_batches(partitions: &[ProducePartition]) -> (u64, u64) {
 async fn join_all(
     client: &Client,
     publisher: &Publisher<'_>,
-    producers: &[Option<Producer<'_>>],
+    producers: &[Route<'_>],
     transactional_id: &str,
     partitions: &[ProducePartition],
 ) -> Vec<Result<(), Failure>> {
@@ -305,11 +326,11 @@ async fn join_all(
         let batch = records.0.last().cloned().unwrap_or_default();
         let holder = append::holder_of(&client.namespace, Some(transactional_id), &batch)?;
         let Some(holder) = holder else { return Ok(()) };
-        if let Some(producer) = &producers[at]
+        if let Some(Routed::Local(producer)) = &producers[at]
             && producer.is_current()
         {
             producer.join(&holder).await?;
-        } else {
+        } else if !matches!(producers[at], Some(Routed::Remote(_))) {
             match publisher.producer(KAFKA, index.cast_unsigned()).await {
                 Ok(Routed::Local(producer)) => producer.join(&holder).await?,
                 Err(refusal) if refusal.reason != Reason::NotOwner => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use geminga_core::{
-    Call, OmittedRun, Refusal, RelayTarget, RelayedAnswer, RelayedBatch, RelayedReceipt,
+    Call, OmittedRun, Publisher, Refusal, RelayTarget, RelayedAnswer, RelayedBatch, RelayedReceipt,
     RelayedRequest, Session, config::KAFKA,
 };
 use geminga_kafka_protocol::{Code, Kind, Request, RequestHeader};
@@ -84,25 +84,27 @@ impl RelayTarget for Kafka {
         })
     }
 
-    fn append(
+    fn append<'a>(
         self: Arc<Self>,
         session: Session,
+        publisher: Result<Publisher<'a>, Refusal>,
         batch: RelayedBatch,
-    ) -> BoxFuture<'static, BoxFuture<'static, RelayedReceipt>> {
+    ) -> BoxFuture<'a, BoxFuture<'static, RelayedReceipt>> {
         let namespace = self.config().namespace.clone();
         let client = Client::new(self, session, namespace);
-        Box::pin(append_relayed(client, batch))
+        Box::pin(append_relayed(client, publisher, batch))
     }
 }
 
 /// Returns once the batch is queued in order, with the future of its receipt.
 async fn append_relayed(
     client: Client,
+    publisher: Result<Publisher<'_>, Refusal>,
     relayed: RelayedBatch,
 ) -> BoxFuture<'static, RelayedReceipt> {
-    let RelayedBatch { topic, segment, batch, follows, transactional_id, namespace } = relayed;
+    let RelayedBatch { segment, batch, follows, transactional_id, namespace, .. } = relayed;
     let sent = async {
-        let publisher = client.session.publisher(&client.name_of(&topic)?, segment).await?;
+        let publisher = publisher?;
         let producer = local(publisher.producer(KAFKA, segment).await?)?;
         let holder = match transactional_id.as_str() {
             "" => append::holder_of(&client.namespace, None, &batch)?,

@@ -1,6 +1,10 @@
 //! Locates segments, here or at another broker, for callers that can be redirected or that relay.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use geminga_proto::{
     ids::{Bundle, SegmentId},
@@ -8,7 +12,10 @@ use geminga_proto::{
     v1::OwnerHint,
 };
 use geminga_runtime::{boxed, waits::PollOnWake};
-use tokio::{sync::Notify, time::timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 
 use super::{ClaimSeen, LOOK_AGAIN, Ownership, Segment, hint, registry::Turn};
 use crate::{errors::Refusal, followers::Following};
@@ -60,6 +67,31 @@ impl Ownership {
             }
         }
         found
+    }
+
+    /// The addresses of the other brokers that own these bundles, without those that move from or to this one or whose owner may have
+    /// crashed. Its locks are taken once for all of them, or for each owner.
+    pub(crate) fn settled_owners(&self, mut bundles: BTreeSet<Bundle>) -> BTreeMap<Bundle, String> {
+        if bundles.is_empty() {
+            return BTreeMap::new();
+        }
+        let (inner, now) = (&self.inner, Instant::now());
+        for bundle in inner.leaving.lock().keys() {
+            bundles.remove(bundle);
+        }
+        for (bundle, until) in inner.expected.lock().iter() {
+            if *until > now {
+                bundles.remove(bundle);
+            }
+        }
+        let mut broke_at = BTreeMap::<String, Option<Instant>>::new();
+        let claims = inner.members.claims_of_others(bundles).into_iter();
+        let owners = claims.filter_map(|(bundle, ClaimSeen { broker, address, .. })| {
+            let at =
+                broke_at.entry(broker).or_insert_with_key(|id| inner.failure_detector.broke_at(id));
+            at.is_none().then_some((bundle, address))
+        });
+        owners.collect()
     }
 
     /// Begins the load that [`Self::find`] would begin, so that those of one request run together.

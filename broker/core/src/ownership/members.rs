@@ -186,6 +186,21 @@ impl Members {
         self.store_watch.lock().claims.get(&bundle).cloned()
     }
 
+    /// The claims of other registered brokers on these bundles.
+    pub(crate) fn claims_of_others(
+        &self,
+        bundles: BTreeSet<Bundle>,
+    ) -> BTreeMap<Bundle, ClaimSeen> {
+        let store_watch = self.store_watch.lock();
+        let claims = bundles.into_iter().filter_map(|bundle| {
+            let claim = store_watch.claims.get(&bundle)?;
+            let member = store_watch.view.brokers.get(&claim.broker)?;
+            let stands = claim.instance == member.instance && claim.instance != self.me.1.instance;
+            stands.then(|| (bundle, claim.clone()))
+        });
+        claims.collect()
+    }
+
     /// The bundles whose cached claim belongs to this run of the broker.
     pub(crate) fn claimed_here(&self) -> Vec<Bundle> {
         let store_watch = self.store_watch.lock();

@@ -1,6 +1,9 @@
 //! Finds topics, the brokers that serve a protocol, and the broker that owns a segment.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::StreamExt;
 use geminga_proto::{
@@ -276,6 +279,19 @@ impl Session {
             return Err(Refusal::new(Reason::TopicNotFound, "no topic has this id"));
         }
         Ok(self.route(protocol, id).await?.map(drop))
+    }
+
+    /// The addresses to which [`Self::route`] would relay for these bundles without a wait.
+    pub(super) fn relay_addresses(
+        &self,
+        protocol: &'static str,
+        bundles: BTreeSet<Bundle>,
+    ) -> BTreeMap<Bundle, String> {
+        let mut owners = self.shared.ownership.settled_owners(bundles);
+        let mut relayed_to: BTreeSet<String> = owners.values().cloned().collect();
+        relayed_to.retain(|to| !self.is_relayed() && is_unreachable(&self.shared, protocol, to));
+        owners.retain(|_, address| relayed_to.contains(address.as_str()));
+        owners
     }
 
     pub(super) async fn route(

@@ -2,11 +2,11 @@
 //!
 //! The core does not decode them. They travel by the RPC `KafkaRelay`, which keeps its name for rolling upgrades.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, task::Poll};
 
 use futures::{
     FutureExt, StreamExt,
-    future::BoxFuture,
+    future::{BoxFuture, Shared},
     stream::{self, BoxStream},
 };
 pub use geminga_proto::internal::v1::{
@@ -15,26 +15,33 @@ pub use geminga_proto::internal::v1::{
 };
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
+    ids::SegmentId,
     internal::v1::kafka_relay_server::{KafkaRelay, KafkaRelayServer},
+    names::TopicName,
     reason::Reason,
 };
 use geminga_runtime::boxed;
+use prost::Message;
 use tokio::{
     sync::{Mutex, mpsc},
     time::timeout,
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Call, CoreHandle, Owner, Session};
+use super::{Call, CoreHandle, Owner, Publisher, Session};
 use crate::{
+    catalog::Topic,
     config::REQUEST_BYTES_MAX,
     context::SharedContext,
     errors::Refusal,
+    ownership::Segment,
     relay::{ends::unregistered, relayed},
 };
 
 /// Batches of one stream that the owner has taken and not answered.
 const IN_FLIGHT_MAX: usize = 256;
+/// An owner stops reading ahead on a stream when it has this many bytes to route.
+const ROUTED_BYTES_MAX: usize = 32 << 10;
 /// The largest relayed body that a broker below feature level 11 decodes.
 const OLDER_BODY_BYTES_MAX: usize = 8 << 20;
 
@@ -50,11 +57,12 @@ pub trait RelayTarget: Send + Sync + 'static {
     ) -> Call<'static, RelayedAnswer>;
 
     /// Resolves when the batch is queued in order, with the future of its receipt.
-    fn append(
+    fn append<'a>(
         self: Arc<Self>,
         session: Session,
+        publisher: Result<Publisher<'a>, Refusal>,
         batch: RelayedBatch,
-    ) -> BoxFuture<'static, BoxFuture<'static, RelayedReceipt>>;
+    ) -> BoxFuture<'a, BoxFuture<'static, RelayedReceipt>>;
 }
 
 impl Session {
@@ -97,6 +105,28 @@ pub struct BatchRelay(BTreeMap<String, RelayStream>);
 struct RelayStream {
     batches: mpsc::Sender<RelayedBatch>,
     receipts: Receipts,
+    owner: OwnerWatch,
+}
+
+/// Resolves when the owner has lost its lease: a lost host never answers. The batches of a stream share it.
+#[derive(Clone, Debug)]
+struct OwnerWatch(Shared<BoxFuture<'static, ()>>);
+
+impl OwnerWatch {
+    fn new(shared: &SharedContext, owner: &Owner) -> Self {
+        let (members, address) = (shared.ownership.members().clone(), owner.address.clone());
+        let bundle = owner.segment.bundle(shared.catalog.bundles());
+        Self(async move { members.gone(bundle, &address).await }.boxed().shared())
+    }
+
+    async fn while_there<T>(self, answer: impl Future<Output = T>) -> Option<T> {
+        let Self(gone) = self;
+        tokio::select! {
+            biased;
+            answer = answer => Some(answer),
+            () = gone => None,
+        }
+    }
 }
 
 /// Each batch reads the next receipt in order. None once a receipt is missing: later ones would match the wrong batch.
@@ -106,12 +136,12 @@ type Receipts = Arc<Mutex<Option<Streaming<RelayedReceipt>>>>;
 #[derive(Debug)]
 pub struct Relaying {
     shared: SharedContext,
-    owner: Owner,
+    owner: OwnerWatch,
     receipts: Receipts,
 }
 
 impl RelayStream {
-    async fn open(session: &Session, address: &str) -> Result<Self, Refusal> {
+    async fn open(session: &Session, address: &str, owner: OwnerWatch) -> Result<Self, Refusal> {
         let Session { shared, connection } = session;
         let (batches, mut queued) = mpsc::channel(1);
         let queued = stream::poll_fn(move |context| queued.poll_recv(context));
@@ -119,11 +149,13 @@ impl RelayStream {
         let opened = shared.peers.kafka(address, &connection.tenant()).await?.append(request).await;
         let receipts = opened.map_err(|status| shared.peers.failed(address, &status))?.into_inner();
         shared.metrics.relayed.inc();
-        Ok(Self { batches, receipts: Arc::new(Mutex::new(Some(receipts))) })
+        Ok(Self { batches, receipts: Arc::new(Mutex::new(Some(receipts))), owner })
     }
 
     fn is_broken(&self) -> bool {
-        self.batches.is_closed() || self.receipts.try_lock().is_ok_and(|stream| stream.is_none())
+        self.batches.is_closed()
+            || self.owner.0.peek().is_some()
+            || self.receipts.try_lock().is_ok_and(|stream| stream.is_none())
     }
 }
 
@@ -154,16 +186,21 @@ impl BatchRelay {
         }
         self.0.retain(|_, stream| !stream.is_broken());
         shared.metrics.relayed_bytes.inc_by(bytes as u64);
-        let send = async {
-            let stream = match self.0.get(&owner.address) {
-                Some(stream) => stream.clone(),
-                None => RelayStream::open(session, &owner.address).await?,
+        let open = self.0.get(&owner.address).cloned();
+        let watch = match &open {
+            Some(stream) => stream.owner.clone(),
+            None => OwnerWatch::new(shared, &owner),
+        };
+        let send = watch.clone().while_there(async {
+            let stream = match open {
+                Some(stream) => stream,
+                None => RelayStream::open(session, &owner.address, watch.clone()).await.ok()?,
             };
             let is_sent = stream.batches.send(batch).await.is_ok();
-            Ok(is_sent.then_some(stream))
-        };
-        let send = shared.ownership.while_there((owner.segment, &owner.address), send);
-        let Ok(Ok(Some(stream))) = timeout(shared.config.limits.unary_deadline, send).await else {
+            is_sent.then_some(stream)
+        });
+        let Ok(Some(Some(stream))) = timeout(shared.config.limits.unary_deadline, send).await
+        else {
             return Err(Refusal::new(
                 Reason::NotOwner,
                 "the segment's owner is not accepting batches; retry",
@@ -171,7 +208,7 @@ impl BatchRelay {
         };
         let receipts = Arc::clone(&stream.receipts);
         self.0.insert(owner.address.clone(), stream);
-        Ok(Relaying { shared: Arc::clone(shared), owner, receipts })
+        Ok(Relaying { shared: Arc::clone(shared), owner: watch, receipts })
     }
 }
 
@@ -188,9 +225,8 @@ impl Relaying {
         };
         let mut receipts = receipts.lock().await;
         let mut stream = receipts.take().ok_or_else(unknown)?;
-        let next = stream.message().map(Ok);
-        let next = shared.ownership.while_there((owner.segment, &owner.address), next);
-        let Ok(Ok(Ok(Some(receipt)))) = timeout(shared.config.limits.unary_deadline, next).await
+        let next = owner.while_there(stream.message());
+        let Ok(Some(Ok(Some(receipt)))) = timeout(shared.config.limits.unary_deadline, next).await
         else {
             return Err(unknown());
         };
@@ -252,7 +288,96 @@ impl KafkaRelay for RelayService {
         let batches =
             request.into_inner().take_until(async move { shared.draining.started().await });
         let batches = batches.scan((), |(), batch| std::future::ready(batch.ok()));
-        let ordered = batches.then(move |batch| Arc::clone(&target).append(session.clone(), batch));
+        let ordered = runs(batches.boxed()).flat_map(move |run| {
+            append_run(Arc::clone(&target), session.clone(), run).flatten_stream()
+        });
         Ok(Response::new(ordered.buffered(IN_FLIGHT_MAX).map(Ok).boxed()))
+    }
+}
+
+/// Groups the consecutive batches of a topic that have arrived. It never waits for more, and no run is empty.
+fn runs(batches: BoxStream<'static, RelayedBatch>) -> BoxStream<'static, Vec<RelayedBatch>> {
+    let mut batches = batches.fuse();
+    let arrived = stream::poll_fn(move |context| {
+        let (mut runs, mut bytes) = (Vec::<Vec<RelayedBatch>>::new(), 0);
+        while bytes < ROUTED_BYTES_MAX {
+            let batch = match batches.poll_next_unpin(context) {
+                Poll::Ready(Some(batch)) => batch,
+                _ if !runs.is_empty() => break,
+                Poll::Ready(None) => return Poll::Ready(None),
+                Poll::Pending => return Poll::Pending,
+            };
+            bytes += size_of::<RelayedBatch>() + batch.encoded_len();
+            match runs.last_mut().filter(|run| run[0].topic == batch.topic) {
+                Some(run) => run.push(batch),
+                None => runs.push(vec![batch]),
+            }
+        }
+        Poll::Ready(Some(stream::iter(runs)))
+    });
+    arrived.flatten().boxed()
+}
+
+/// Authorizes and routes a run at once. The stream queues its batches one by one, so that no receipt waits for a later batch.
+async fn append_run(
+    target: Arc<dyn RelayTarget>,
+    session: Session,
+    run: Vec<RelayedBatch>,
+) -> BoxStream<'static, BoxFuture<'static, RelayedReceipt>> {
+    let topic = topic_of(&session, &run).await;
+    let found = match &topic {
+        Ok(topic) => {
+            let id = |batch: &RelayedBatch| SegmentId { topic: topic.id, segment: batch.segment };
+            session.shared.ownership.used_all(&run.iter().map(id).collect::<Vec<_>>())
+        }
+        Err(_) => vec![None; run.len()],
+    };
+    let queued = stream::iter(run.into_iter().zip(found)).then(move |(batch, segment)| {
+        append_one(Arc::clone(&target), session.clone(), topic.clone(), segment, batch)
+    });
+    queued.boxed()
+}
+
+async fn append_one(
+    target: Arc<dyn RelayTarget>,
+    session: Session,
+    topic: Result<Arc<Topic>, Refusal>,
+    segment: Option<Arc<Segment>>,
+    batch: RelayedBatch,
+) -> BoxFuture<'static, RelayedReceipt> {
+    let publisher = topic.map(|topic| session.authorized_publisher(topic, segment));
+    target.append(session.clone(), publisher, batch).await
+}
+
+async fn topic_of(session: &Session, run: &[RelayedBatch]) -> Result<Arc<Topic>, Refusal> {
+    let highest = run.iter().map(|batch| batch.segment).fold(0, u32::max);
+    let name = TopicName::parse(&run[0].topic)?;
+    Ok(session.publisher(&name, highest).await?.topic)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_that_have_arrived_are_routed_once_for_each_topic_in_order_and_in_bounded_memory() {
+        let batch = |topic: &str, segment: u32, bytes: usize| RelayedBatch {
+            topic: topic.into(),
+            segment,
+            batch: vec![0_u8; bytes].into(),
+            ..RelayedBatch::default()
+        };
+        let expected: [Vec<RelayedBatch>; 4] = [
+            (0..100).map(|segment| batch("a", segment, 100)).collect(),
+            vec![batch("b", 0, 1)],
+            vec![batch("a", 0, ROUTED_BYTES_MAX)],
+            vec![batch("a", 1, 1)],
+        ];
+        let mut found = runs(stream::iter(expected.concat()).chain(stream::pending()).boxed());
+        for run in expected {
+            assert_eq!(found.next().now_or_never(), Some(Some(run)));
+        }
+        assert_eq!(found.next().now_or_never(), None);
+        assert_eq!(runs(stream::empty().boxed()).next().now_or_never(), Some(None));
     }
 }

@@ -38,7 +38,7 @@ use crate::{
     ownership::Segment,
     publish::{self, Admission, Appending, Overload, Reserved, Writer},
     schemas,
-    session::{CoreHandle, LogView, Routed, Session, consume::reader::log_start},
+    session::{CoreHandle, LogView, Owner, Routed, Session, consume::reader::log_start},
     storage_errors,
     transactions::{participant, principal_of},
 };
@@ -52,7 +52,9 @@ const PRODUCER_IDS_AT_ONCE: u64 = 10_000;
 #[derive(Debug)]
 pub struct Publisher<'a> {
     session: &'a Session,
-    topic: Arc<Topic>,
+    pub(crate) topic: Arc<Topic>,
+    /// The segment of a relayed batch, if it was routed with others.
+    routed: Option<Arc<Segment>>,
     /// The id and the name of the first idempotent producer. A request seldom has another.
     first_producer: OnceLock<(u64, Bytes)>,
 }
@@ -206,7 +208,16 @@ impl Session {
             _ => Arc::new(self.counted(Box::pin(self.find_topic(name, highest)).await)?),
         };
         default_retention::note_use_by(&self.shared, &self.connection, &topic).await;
-        Ok(Publisher { session: self, topic, first_producer: OnceLock::new() })
+        Ok(self.authorized_publisher(topic, None))
+    }
+
+    /// `topic` is from [`Self::publisher`].
+    pub(crate) fn authorized_publisher(
+        &self,
+        topic: Arc<Topic>,
+        routed: Option<Arc<Segment>>,
+    ) -> Publisher<'_> {
+        Publisher { session: self, topic, routed, first_producer: OnceLock::new() }
     }
 }
 
@@ -222,16 +233,30 @@ impl Publisher<'_> {
         RuleCheck::of(&self.session.shared, &self.topic, segment, Writer::Kafka)
     }
 
-    /// Routes the segments of a request at once. Each one that is not loaded here needs [`Self::producer`].
+    /// Routes the segments of a request at once. Each one without a route needs [`Self::producer`], and so does a remote one after
+    /// a change of the brokers or their claims.
     #[must_use]
-    pub fn producers(&self, segments: &[u32]) -> Vec<Option<Producer<'_>>> {
-        let (ownership, topic) = (&self.session.shared.ownership, self.topic.id);
+    pub fn producers(
+        &self,
+        protocol: &'static str,
+        segments: &[u32],
+    ) -> Vec<Option<Routed<Producer<'_>>>> {
+        let (shared, topic) = (&self.session.shared, self.topic.id);
         let ids: Vec<SegmentId> =
             segments.iter().map(|&segment| SegmentId { topic, segment }).collect();
-        let found = ownership.used_all(&ids).into_iter().zip(ids);
-        let producers = found.map(|(loaded, id)| {
+        let (found, bundles) = (shared.ownership.used_all(&ids), shared.catalog.bundles());
+        let absent = found.iter().zip(&ids).filter(|(loaded, _)| loaded.is_none());
+        let absent = absent.map(|(_, id)| id.bundle(bundles)).collect();
+        let addresses = self.session.relay_addresses(protocol, absent);
+        let producers = found.into_iter().zip(ids).map(|(loaded, id)| {
             self.topic.segment(id.segment).ok()?;
-            Some(Producer { publisher: self, segment: loaded? })
+            Some(match loaded {
+                Some(segment) => Routed::Local(Producer { publisher: self, segment }),
+                None => {
+                    let address = addresses.get(&id.bundle(bundles))?.clone();
+                    Routed::Remote(Owner { segment: id, address })
+                }
+            })
         });
         producers.collect()
     }
@@ -257,7 +282,14 @@ impl Publisher<'_> {
         protocol: &'static str,
         segment: u32,
     ) -> Result<Routed<Producer<'_>>, Refusal> {
-        let routed = self.session.route(protocol, self.topic.segment(segment)?).await?;
+        let id = self.topic.segment(segment)?;
+        if let Some(segment) = &self.routed {
+            let producer = Producer { publisher: self, segment: Arc::clone(segment) };
+            if segment.id() == id && producer.is_current() {
+                return Ok(Routed::Local(producer));
+            }
+        }
+        let routed = self.session.route(protocol, id).await?;
         Ok(routed.map(|segment| Producer { publisher: self, segment }))
     }
 }
