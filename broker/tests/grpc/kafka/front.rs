@@ -1,6 +1,12 @@
 //! Two brokers: by their own addresses, and behind one.
 
+use std::{collections::BTreeMap, time::Duration};
+
 use geminga_broker::config::Addressing;
+use geminga_metadata::{MetadataStore, Op, Txn, keys};
+use geminga_proto::{ids::SegmentId, storage::v1 as stored};
+use prost::Message;
+use tokio::{net::TcpListener, time::Instant};
 
 use super::*;
 use crate::{
@@ -160,4 +166,68 @@ async fn a_batch_that_an_older_owner_could_not_decode_is_refused_for_good() {
     assert_eq!(answer.error_code, Code::MESSAGE_TOO_LARGE);
     assert!(answer.error_message.is_some_and(|why| why.contains("brokers relay at most")));
     assert_eq!(wire.produce("t", index, plain(&["small"])).await, (Code::NONE, 0));
+}
+
+#[tokio::test]
+async fn a_fetch_gives_up_only_on_a_silent_owner_and_only_after_its_maximum_wait() {
+    const TOPIC: &str = "public/default/t";
+    let pair = Pair::start(|config| {
+        front(config);
+        // No link counts as broken, so no broker steps aside.
+        config.limits.stale_after = 10 * TIMEOUT;
+    })
+    .await;
+    let (store, broker) = (&pair.cluster.store, pair.cluster.broker());
+    let mut wire = Wire::to(broker).await;
+    wire.create("t", 32, &[]).await;
+    let (topic, mut of_other) = (pair.cluster.topic_id(TOPIC).await, BTreeMap::new());
+    for (segment, owner) in (0_u32..).zip(pair.cluster.client().await.placed(TOPIC).await) {
+        if owner == "broker-1" {
+            of_other.insert(SegmentId { topic, segment }.bundle(1_024), segment.cast_signed());
+        }
+    }
+    let [live, older, frozen] = [(); 3].map(|()| of_other.pop_first().expect("it has a share"));
+    for (_, index) in [live, older, frozen] {
+        assert_eq!(wire.produce("t", index, plain(&["x"])).await, (Code::NONE, 0));
+    }
+
+    // These are never heard, so they keep their lease. The first one makes the live owner's address count as silent.
+    let lease = Some(store.grant_lease(10 * TIMEOUT).await.expect("granted"));
+    let found = store.get(&keys::broker("broker-1")).await.expect("read").1.expect("registered");
+    let mut never_accepting = Vec::new();
+    for (name, heartbeat_ms, bundle) in
+        [("alias", 1, None), ("older", 0, Some(older.0)), ("frozen", 1, Some(frozen.0))]
+    {
+        let mut fake = stored::Broker::decode(found.value.clone()).expect("sound");
+        (fake.instance, fake.heartbeat_ms, fake.draining) = (name.into(), heartbeat_ms, true);
+        fake.own_address.clear();
+        let mut txn = Txn::new();
+        if let Some(key) = bundle.map(keys::owner) {
+            let socket = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            fake.address = socket.local_addr().expect("bound").to_string();
+            never_accepting.push(socket);
+            let claimed = store.get(&key).await.expect("read").1.expect("claimed");
+            let mut claim = stored::Claim::decode(claimed.value).expect("sound");
+            (claim.broker, claim.instance) = (name.into(), name.into());
+            claim.address.clone_from(&fake.address);
+            txn = txn.then(Op::Put { key, value: claim.encode_to_vec().into(), lease });
+        }
+        let (key, value) = (keys::broker(name), fake.encode_to_vec().into());
+        store.txn(txn.then(Op::Put { key, value, lease })).await.expect("stored");
+    }
+    let gives_up = async || {
+        let (mut wire, began) = (Wire::to(broker).await, Instant::now());
+        let answer = wire.ask(fetch("t", &[(frozen.1, 0)], 300)).await;
+        answer.responses[0].partitions[0].error_code == Code::NOT_LEADER_OR_FOLLOWER
+            && began.elapsed() >= Duration::from_millis(300)
+    };
+    // Twice the time limit of a read is longer than this wait.
+    eventually("it gives up twice", async || gives_up().await && gives_up().await).await;
+
+    let mut waiting = Wire::to(broker).await;
+    waiting.send(&fetch("t", &[(older.1, 0)], 0)).await;
+    assert!(gives_up().await);
+    assert!(waiting.0.try_read(&mut [0]).is_err(), "an owner without heartbeats is never silent");
+    let answer = wire.ask(fetch("t", &[(live.1, 0)], 30_000)).await;
+    assert_eq!(values(&answer.responses[0].partitions[0]), [(0, "x".to_owned())]);
 }
