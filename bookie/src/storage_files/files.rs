@@ -85,7 +85,8 @@ struct State {
     /// Files that are open, the one used last at the end.
     open: Vec<(u64, Arc<dyn DiskFile>)>,
     rows: Vec<(u64, Rows)>,
-    free: BTreeSet<String>,
+    /// With their lengths. A file that was sealed early, or a small run, is short.
+    free: BTreeMap<String, u64>,
     reserve: BTreeSet<String>,
     next: u64,
 }
@@ -165,7 +166,8 @@ impl Files {
                 state.next = state.next.max(number + 1);
             } else if let Some(number) = number(&name, "free-") {
                 state.next = state.next.max(number + 1);
-                state.free.insert(name);
+                let length = disk.open(&name, OpenMode::Read).and_then(|file| file.len());
+                state.free.insert(name, length.unwrap_or(0));
             } else if name.starts_with("reserve-") {
                 let mut first = [0; GROUP_HEADER_BYTES];
                 if let Err(error) = disk.open(&name, OpenMode::Read)?.read_at(&mut first, 0) {
@@ -311,7 +313,7 @@ impl Files {
 
     /// Bytes of free files: they count as free (D10).
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.state.lock().free.len() as u64 * self.file_bytes
+        self.state.lock().free.values().sum()
     }
 
     /// Sets the number of free files to keep.
@@ -330,10 +332,10 @@ impl Files {
             if too_many { state.free.pop_last() } else { None }
         };
         // If a power cut undoes the removal, only a free file remains, so no sync is needed.
-        let Some(name) = last else { return Ok(()) };
+        let Some((name, length)) = last else { return Ok(()) };
         let removed = self.disk.remove(&name);
         if removed.is_err() {
-            self.state.lock().free.insert(name);
+            self.state.lock().free.insert(name, length);
         }
         removed
     }
@@ -350,22 +352,28 @@ impl Files {
                 // Overwriting blocks is fast, and the journal needs that speed more than a run does.
                 Purpose::Run if state.free.len() < self.free_max.load(Ordering::Relaxed) => None,
                 Purpose::Normal | Purpose::Run => state.free.pop_first(),
-                Purpose::Reserve => state.reserve.pop_first().or_else(|| state.free.pop_first()),
+                Purpose::Reserve => state
+                    .reserve
+                    .pop_first()
+                    .zip(Some(self.file_bytes))
+                    .or_else(|| state.free.pop_first()),
                 Purpose::RunFromReserve => state.free.pop_first().or_else(|| {
                     let whole = state.reserve.len() == RESERVE_FILES;
-                    if whole { state.reserve.pop_last() } else { None }
+                    if whole { state.reserve.pop_last().zip(Some(self.file_bytes)) } else { None }
                 }),
             };
             let number = state.next;
             state.next += 1;
             (number, old)
         };
-        let file = match self.named(number, old.as_deref(), purpose) {
+        let file = match self.named(number, old.as_ref().map(|(name, _)| name.as_str()), purpose) {
             Err(error) if is_refusal(&error) => {
                 let mut state = self.state.lock();
                 match old {
-                    Some(old) if old.starts_with("reserve-") => drop(state.reserve.insert(old)),
-                    Some(old) => drop(state.free.insert(old)),
+                    Some((old, _)) if old.starts_with("reserve-") => {
+                        drop(state.reserve.insert(old))
+                    }
+                    Some((old, length)) => drop(state.free.insert(old, length)),
                     None => {}
                 }
                 return Err(error);
@@ -424,27 +432,27 @@ impl Files {
         if moved.is_err() {
             self.state.lock().files.insert(number, kind); // it is still there
         }
-        let (kept, reserve) = moved?;
+        let (kept, reserve, length) = moved?;
         remove_if_there(&*self.disk, &rows_name(number))?;
         self.crash.pass(CrashPoint::FileReleased)?;
         self.disk.sync_dir()?;
         let mut state = self.state.lock();
         match kept {
             Some(kept) if reserve => drop(state.reserve.insert(kept)),
-            Some(kept) => drop(state.free.insert(kept)),
+            Some(kept) => drop(state.free.insert(kept, length)),
             None => {}
         }
         Ok(true)
     }
 
-    /// Renames a file to the reserve's slot if it can be filled, else to a free file's name, or removes it. Returns its new name, and
-    /// whether that is the reserve's.
+    /// Renames a file to the reserve's slot if it can be filled, else to a free file's name, or removes it. Returns its new name,
+    /// whether that is the reserve's, and its length.
     fn move_away(
         &self,
         (kind, number): (Kind, u64),
         reserve_slot: Option<String>,
         keep: bool,
-    ) -> io::Result<(Option<String>, bool)> {
+    ) -> io::Result<(Option<String>, bool, u64)> {
         let name = file_name(kind, number);
         let file = self.open_file(&name, OpenMode::ReadWrite)?;
         let length = file.len()?;
@@ -454,6 +462,7 @@ impl Files {
             Some(slot) if is_usual => self.fill(&*file, length)?.then_some(slot),
             _ => None,
         };
+        let length = file.len()?; // a fill that ran out of space has lengthened it
         drop(file);
         let is_reserve = reserve.is_some();
         let kept = reserve.or_else(|| (keep && is_usual).then(|| format!("free-{number:016x}")));
@@ -462,7 +471,7 @@ impl Files {
             Some(kept) => self.disk.rename(&name, kept)?,
             None => self.disk.remove(&name)?,
         }
-        Ok((kept, is_reserve))
+        Ok((kept, is_reserve, length))
     }
 
     /// Discards a file that was allocated but could not be filled for lack of space. Nothing in it is valid.
@@ -476,7 +485,7 @@ impl Files {
 
     /// Deletes a free file, so that a checkpoint can be written. Returns false if there is none.
     pub(crate) fn make_space(&self) -> io::Result<bool> {
-        let Some(name) = self.state.lock().free.pop_last() else { return Ok(false) };
+        let Some((name, _)) = self.state.lock().free.pop_last() else { return Ok(false) };
         self.disk.remove(&name).map(|()| true)
     }
 
@@ -566,6 +575,22 @@ mod tests {
             let files = Files::open(disk, crash, &[7; 16], (4096, 1), read_only_at);
             assert_eq!(files.expect("listed").is_nearly_full().expect("measured"), is_nearly_full);
         }
+    }
+
+    #[test]
+    fn a_short_free_file_counts_only_its_own_bytes_as_free() {
+        let disk: SharedDisk = Arc::new(MemoryDisk::new(1 << 24, Random::from_seed(1)));
+        let open = || {
+            Files::open(Arc::clone(&disk), CrashPoints::default(), &[7; 16], (64 << 10, 4), 0.9)
+                .expect("listed")
+        };
+        let files = open();
+        files.fill_reserve().expect("capacity");
+        let (number, file) = files.take(Purpose::Normal).expect("capacity");
+        file.write_all_at(&[1; 4096], 0).expect("written");
+        drop(file);
+        assert!(files.release(number).expect("released"));
+        assert_eq!((files.free_bytes(), open().free_bytes()), (4096, 4096));
     }
 
     type Hook = Box<dyn FnOnce() + Send>;
