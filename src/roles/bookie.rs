@@ -32,9 +32,6 @@ use super::{
 };
 use crate::settings::{Effective, SettingsError};
 
-/// The write cache of each disk: a thousand groups of one block.
-const WRITE_CACHE_BYTES: usize = 4 << 20;
-
 /// Runs until a signal, or until it cannot do its work any more.
 pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Failure> {
     let id = member_id(&settings, "bookie.id")?;
@@ -225,9 +222,8 @@ fn bookie_config(
         zone: settings.text("bookie.zone").unwrap_or_default().to_owned(),
         lease_ttl: settings.time("metadata.lease_ttl_ms")?,
         take_new_incarnation: settings.parse("bookie.take_new_incarnation")?,
-        write_cache_bytes: WRITE_CACHE_BYTES,
         sync_interval_min: sync_interval(settings)?,
-        ..Memory::of_disk(settings, directories(settings)?.len() as u64)?.bookie()
+        ..Memory::of_disk(settings, directories(settings)?.len() as u64)?.cluster_bookie()
     })
 }
 

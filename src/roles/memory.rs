@@ -211,6 +211,11 @@ impl Memory {
         }
     }
 
+    /// Only a cluster has brokers in other zones, which read from the write cache.
+    pub(crate) fn cluster_bookie(self) -> BookieConfig {
+        BookieConfig { write_cache_bytes: self.share_usize(32, 0, 4), ..self.bookie() }
+    }
+
     pub(crate) fn bookie_listener(self, cluster: &str) -> ServeConfig {
         ServeConfig {
             total_bytes_max: self.share_usize(4, 32, 512),
@@ -239,7 +244,7 @@ mod tests {
         config
     }
 
-    const PART_NAMES: [&str; 12] = [
+    const PART_NAMES: [&str; 13] = [
         "[connections, channels, streams and groups](../operate/tenants.md#memory-of-connections-channels-and-streams) | borrows; see the alarm",
         "publishes and inboxes | borrows; see the alarm",
         "deliveries that clients have not read | borrows; see the alarm",
@@ -250,6 +255,7 @@ mod tests {
         "cache and read-ahead for catch-up reads | evicts",
         "a bookie's requests | they wait, or are answered as busy",
         "a bookie's read buffers | each connection runs a few reads at a time",
+        "a bookie's write cache, for each disk | evicts",
         "a bookie's maintenance | works in steps",
         "the rest: schemas, uploads, compaction, indexes, the program | not enforced as a whole",
     ];
@@ -271,17 +277,38 @@ mod tests {
                 caches.catch_up_cache_bytes,
                 0,
                 0,
+                0,
                 maintenance,
             ]
         };
-        let (requests, storage) = (bookie.bookie_listener("").total_bytes_max, bookie.bookie());
-        let of_bookie = [requests as u64, storage.read_buffer_bytes as u64, storage.move_bytes];
         [
             // Its bookie's requests and read buffers are the bytes of its publishes and its catch-up cache.
             with_broker(standalone, STANDALONE, standalone.bookie().move_bytes),
             with_broker(broker, BROKER, 0),
-            [&[0; 8][..], &of_bookie].concat(),
+            [&[0; 8][..], &bookie_budgets(bookie, 1)[..]].concat(),
         ]
+    }
+
+    fn bookie_budgets(memory: Memory, disks: u64) -> [u64; 4] {
+        let settings = settings(Reader::Bookie, &format!("{}MiB", memory.0 / MIB));
+        let disk = Memory::of_disk(&settings, disks).unwrap().cluster_bookie();
+        [
+            memory.bookie_listener("").total_bytes_max as u64,
+            disks * disk.read_buffer_bytes as u64,
+            disks * disk.write_cache_bytes as u64,
+            disks * disk.move_bytes,
+        ]
+    }
+
+    #[test]
+    fn a_bookies_budgets_fit_its_limit_with_any_number_of_disks_that_it_accepts() {
+        for limit in [LIMIT_MIN, 300 * MIB, ROLE_DEFAULT, 8 << 30] {
+            for disks in 1..=limit / LIMIT_MIN {
+                let sum: u64 = bookie_budgets(Memory(limit), disks).iter().sum();
+                assert!(sum <= limit - limit / 16, "{sum} of {limit} with {disks} disks");
+            }
+        }
+        assert!(Memory::of_disk(&settings(Reader::Bookie, "300MiB"), 3).is_err());
     }
 
     #[test]
