@@ -12,6 +12,7 @@ use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::{
     disk::{DeviceLimits, ThrottledDisk},
     io::Io,
+    random::Random,
 };
 use tokio::time::{Instant, sleep};
 
@@ -123,21 +124,30 @@ async fn a_trickle_is_sorted_into_few_files() {
     assert_eq!(drain(&bookie, 2, 1_000).await, 200_000);
 }
 
-/// The p99 of 600 adds to one ledger within 3 s. Their interval does not divide the 14 ms of a sync, so they meet it at every point.
-async fn publishers_p99(bookie: &Bookie, ledger: u64) -> Duration {
+/// 600 independent times. A fixed interval would meet the syncs at only a few points, and the p99 would depend on which.
+fn random_arrivals(mean_gap_ms: u64) -> Vec<Duration> {
+    let random = Random::from_seed(mean_gap_ms);
+    let mut arrivals: Vec<Duration> =
+        (0..600).map(|_| Duration::from_millis(random.below(600 * mean_gap_ms))).collect();
+    arrivals.sort();
+    arrivals
+}
+
+/// The p99 of adds to one ledger at these times from now.
+async fn publishers_p99(bookie: &Bookie, ledger: u64, arrivals: &[Duration]) -> Duration {
     let add = |id: u64| async move {
-        sleep(Duration::from_millis(5 * id)).await;
+        sleep(arrivals[id as usize]).await;
         let sent = Instant::now();
         publish(bookie, ledger..ledger + 1, id, 1_024).await;
         sent.elapsed()
     };
-    let mut latencies: Vec<Duration> = join_all((0..600).map(add)).await;
+    let mut latencies: Vec<Duration> = join_all((0..arrivals.len() as u64).map(add)).await;
     latencies.sort();
-    latencies[593]
+    latencies[arrivals.len() * 99 / 100 - 1]
 }
 
 /// As [`publishers_p99`] while eight ledgers are read again and again, with the bytes read in each second.
-async fn while_draining(bookie: &Bookie, ledger: u64) -> (Duration, f64) {
+async fn while_draining(bookie: &Bookie, ledger: u64, arrivals: &[Duration]) -> (Duration, f64) {
     let (p99, bytes, start) = (&Cell::new(None::<Duration>), &Cell::new(0u64), Instant::now());
     let reader = |ledger: u64| async move {
         while p99.get().is_none() {
@@ -145,13 +155,20 @@ async fn while_draining(bookie: &Bookie, ledger: u64) -> (Duration, f64) {
             bytes.set(bytes.get() + read);
         }
     };
-    let publishers = async { p99.set(Some(publishers_p99(bookie, ledger).await)) };
+    let publishers = async { p99.set(Some(publishers_p99(bookie, ledger, arrivals).await)) };
     tokio::join!(publishers, join_all((1..9).map(reader)));
     (p99.get().expect("measured"), bytes.get() as f64 / start.elapsed().as_secs_f64())
 }
 
 #[tokio::test(start_paused = true)]
 async fn draining_or_sorting_a_backlog_at_most_doubles_the_p99_of_publishers() {
+    // A sync takes 14 ms, so the journal is always, mostly or sometimes busy.
+    for mean_gap_ms in [2, 7, 30] {
+        compare_p99(&random_arrivals(mean_gap_ms)).await;
+    }
+}
+
+async fn compare_p99(arrivals: &[Duration]) {
     let (mut world, _disk) = world(32 * MIB);
     world.config.maintenance_interval = Duration::from_secs(1 << 30);
     world.config.checkpoint_interval = Duration::from_secs(1 << 30);
@@ -164,12 +181,12 @@ async fn draining_or_sorting_a_backlog_at_most_doubles_the_p99_of_publishers() {
     }
     bookie.checkpoint().await.expect("capacity");
     sleep(world.config.move_after).await;
-    let alone = publishers_p99(&bookie, 101).await;
-    let (unsorted, _) = while_draining(&bookie, 102).await;
-    let (sorting, moved) = tokio::join!(publishers_p99(&bookie, 103), bookie.tidy());
+    let alone = publishers_p99(&bookie, 101, arrivals).await;
+    let (unsorted, _) = while_draining(&bookie, 102, arrivals).await;
+    let (sorting, moved) = tokio::join!(publishers_p99(&bookie, 103, arrivals), bookie.tidy());
     moved.expect("capacity");
     assert!(world.metrics.moved_bytes.get() >= 8 * 128 * 8_000);
-    let (sorted, rate) = while_draining(&bookie, 104).await;
+    let (sorted, rate) = while_draining(&bookie, 104, arrivals).await;
     println!("p99 {alone:?}; {unsorted:?}, {sorting:?} and {sorted:?} at {rate:.0} bytes a second");
     assert!(unsorted.max(sorting).max(sorted) <= 2 * alone);
     assert!(3.0 * rate >= DeviceLimits::SLOWED_CLOUD_VOLUME.bytes_per_second as f64);

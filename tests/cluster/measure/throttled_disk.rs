@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt, future::join_all};
+use futures::{StreamExt, future::join_all, stream};
 use geminga_client::{Client, Message, Producer, Start, topic_name};
-use tokio::time::{Instant, interval, sleep};
+use geminga_runtime::random::Random;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     harness::{self, Cgroup, Cluster, ClusterSpec},
@@ -47,18 +48,15 @@ async fn publishers_beside_a_backlog() {
     println!("bytes left to sort on one bookie: {unsorted:?}");
 
     restart_broker(&mut cluster).await; // nothing in its cache
-    let mut consumers = Vec::new();
     for name in &names {
         publish(&client.producer(name.as_str()).build().await.expect("opened"), 1).await; // loads the topic
-        consumers.push(drain(&client, name, count));
     }
+    publish(&live, 1).await; // reconnects before the drain is timed
     let begun = Instant::now();
-    publish_during(
-        "the drain",
-        &live,
-        futures::stream::iter(consumers).buffer_unordered(8).count(),
-    )
-    .await;
+    // In tasks of their own, so that the publisher's receipts do not wait for them.
+    let drains = stream::iter(names).map(|name| tokio::spawn(drain(client.clone(), name, count)));
+    let drained = drains.buffer_unordered(8).map(|ended| ended.expect("drained"));
+    publish_during("the drain", &live, drained.collect::<()>()).await;
     let megabytes = (topics * count * size) as f64 / 1e6;
     println!("{megabytes:.0} MB drained at {:.0} MB/s", megabytes / begun.elapsed().as_secs_f64());
 }
@@ -75,9 +73,9 @@ async fn publish(producer: &Producer, size: u64) -> Duration {
     sent.elapsed()
 }
 
-async fn drain(client: &Client, topic: &str, count: u64) {
-    let consumer = client.consumer(topic, "drain").start(Start::Earliest).window(100_000, 64 << 20);
-    let mut consumer = consumer.build().await.expect("opened");
+async fn drain(client: Client, topic: String, count: u64) {
+    let consumer = client.consumer(topic.as_str(), "drain").start(Start::Earliest);
+    let mut consumer = consumer.window(100_000, 64 << 20).build().await.expect("opened");
     for n in 1..=count {
         let message = consumer.next().await.expect("goes on").expect("delivered");
         if n.is_multiple_of(100) {
@@ -86,11 +84,15 @@ async fn drain(client: &Client, topic: &str, count: u64) {
     }
 }
 
-/// Publishes 200 messages a second until `work` ends, without waiting for receipts in between, and prints their latency.
+/// Publishes 200 messages a second at random times until `work` ends, without waiting for receipts, and prints their latency.
 async fn publish_during(what: &str, producer: &Producer, work: impl Future) {
     publish(producer, 1).await; // connects
-    let ticks = tokio_stream::wrappers::IntervalStream::new(interval(Duration::from_millis(5)));
-    let sent = ticks.take_until(work).map(|_| publish(producer, 1_024));
+    let (random, mut due) = (Random::from_seed(1), Instant::now());
+    let ticks = stream::repeat(()).then(move |()| {
+        due += Duration::from_micros(random.below(10_000));
+        sleep_until(due)
+    });
+    let sent = ticks.take_until(work).map(|()| publish(producer, 1_024));
     let mut latencies: Vec<Duration> = sent.buffer_unordered(10_000).collect().await;
     latencies.sort();
     let at = |percent: usize| latencies[(latencies.len() - 1) * percent / 100];
