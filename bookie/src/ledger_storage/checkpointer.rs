@@ -14,7 +14,7 @@ use std::{
 };
 
 use geminga_proto::ids::LedgerId;
-use geminga_runtime::disk::is_refusal;
+use geminga_runtime::disk::{BLOCK_BYTES, is_refusal};
 use tokio::time::Instant;
 
 use super::{
@@ -125,6 +125,15 @@ async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// The disk space for the two checkpoints after a move with this many extents, and for both copies of their table.
+pub(crate) fn bytes_for_move(shared: &BookieState, extents: usize) -> u64 {
+    let core = shared.core();
+    let merged = small_tables(extents, &core.extents, shared.config.small_table_rows);
+    let rows: u64 = core.extents[..merged].iter().map(|table| table.rows).sum();
+    let files = [core.kept.0.bytes, Table::<Extent>::bytes_for(rows + extents as u64)];
+    files.into_iter().map(|bytes| 2 * bytes.next_multiple_of(BLOCK_BYTES as u64)).sum()
 }
 
 /// Whether this failure is worth a retry: the disk refused the operation, or damage is about to be repaired.

@@ -48,6 +48,8 @@ const HEADROOM_FILES: u64 = 4;
 const DAMAGED_STAYS: Duration = Duration::from_secs(3_600);
 /// The period over which the arrival of interleaved entries is measured.
 const RECENT_SECONDS: u64 = 20;
+/// A move that finds no space is tried in this many sizes, each half of the one before.
+const MOVE_SIZES: u32 = 6;
 
 /// The task's state between rounds. It may be lost with the process.
 #[derive(Debug)]
@@ -61,6 +63,8 @@ pub(crate) struct Memory {
     judged_group: u64,
     /// Files were moved, and are released by the next checkpoint (D5(b)).
     owes_checkpoint: bool,
+    /// The next move is halved this many times, because the ones before it found no space (D10).
+    halvings: u32,
 }
 
 impl Memory {
@@ -72,6 +76,7 @@ impl Memory {
             freed_nothing: None,
             judged_group: 0,
             owes_checkpoint: false,
+            halvings: 0,
         }
     }
 }
@@ -133,15 +138,21 @@ async fn move_once(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result
         (core.ledgers.drops(), core.files.values().filter(|info| !info.dead).count())
     };
     let may_free = memory.freed_nothing != Some(now(shared));
-    let Choice { files, aim } = choose_sources(shared, may_free);
+    let halvings = std::mem::take(&mut memory.halvings);
+    let Choice { files, aim } = choose_sources(shared, may_free, halvings);
     let count = files.len();
     if count == 0 {
         return Ok(false);
     }
     let Some(runs) = moving::run(shared, files, aim, &mut memory.throttle).await? else {
+        memory.halvings = (halvings + 1) % MOVE_SIZES;
         return Ok(false);
     };
     memory.owes_checkpoint = true;
+    let is_space_low = shared.core().disk_level != DiskLevel::Writable;
+    if is_space_low {
+        checkpointer::run_once(shared).await?; // releases the sources before the next move takes space
+    }
     if aim == Aim::Free && runs >= count {
         memory.freed_nothing = Some(now(shared));
     }
@@ -166,7 +177,7 @@ fn is_unsorted(info: &FileInfo) -> bool {
 }
 
 /// Chooses the files to move, with their statistics. None while an earlier move waits for its checkpoint.
-fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
+fn choose_sources(shared: &BookieState, may_free: bool, halvings: u32) -> Choice {
     let now = shared.clock.now().0;
     let config = &shared.config;
     let mut core = shared.core();
@@ -223,14 +234,15 @@ fn choose_sources(shared: &BookieState, may_free: bool) -> Choice {
     let headroom = disk_guard::headroom(shared, &core);
     let (free, total) = core.space;
     let disk_level = (free + shared.files.free_bytes()).saturating_sub(total / 10 * FREE_TENTHS);
+    let move_bytes = match core.disk_level {
+        DiskLevel::Writable => {
+            (headroom / HEADROOM_PART).max(config.journal_file_bytes).min(config.move_bytes)
+        }
+        DiskLevel::RecoveryOnly | DiskLevel::Full => config.journal_file_bytes,
+    };
     let limits = choose::Limits {
         move_after: config.move_after,
-        move_bytes: match core.disk_level {
-            DiskLevel::Writable => {
-                (headroom / HEADROOM_PART).max(config.journal_file_bytes).min(config.move_bytes)
-            }
-            DiskLevel::RecoveryOnly | DiskLevel::Full => config.journal_file_bytes,
-        },
+        move_bytes: move_bytes >> halvings,
         may_sort: headroom >= HEADROOM_FILES * config.journal_file_bytes,
         file_bytes: config.journal_file_bytes,
         journal_bytes: total / 10,

@@ -113,6 +113,12 @@ async fn copy(
             written => written?,
         }
     }
+    // Runs that took the space of their checkpoints would stay forever, and so would their sources (D10).
+    let space = shared.run(&shared.maintenance_io, |shared| shared.disk.space()).await?;
+    let needed = checkpointer::bytes_for_move(shared, moved.extents.len());
+    if !moved.runs.is_empty() && space.free.saturating_add(shared.files.free_bytes()) < needed {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     Ok(())
 }
 

@@ -371,7 +371,7 @@ impl Files {
                 let mut state = self.state.lock();
                 match old {
                     Some((old, _)) if old.starts_with("reserve-") => {
-                        drop(state.reserve.insert(old))
+                        state.reserve.insert(old);
                     }
                     Some((old, length)) => drop(state.free.insert(old, length)),
                     None => {}

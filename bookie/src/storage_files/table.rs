@@ -79,6 +79,12 @@ impl<R> fmt::Debug for Table<R> {
 impl<R: TableRow> Table<R> {
     const ROWS_PER_BLOCK: usize = (BLOCK_BYTES - BLOCK_HEADER_BYTES) / R::BYTES;
 
+    /// The length of one copy of a table with this many rows.
+    pub(crate) fn bytes_for(rows: u64) -> u64 {
+        let blocks = rows.div_ceil(Self::ROWS_PER_BLOCK as u64);
+        blocks * (BLOCK_BYTES + 16) as u64 + TRAILER_BYTES as u64
+    }
+
     /// Opens a table and checks its trailer. One sound copy is enough.
     ///
     /// # Errors
