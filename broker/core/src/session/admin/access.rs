@@ -1,6 +1,6 @@
 //! Grants, tokens and principals. Each method is the RPC of its name in the service `Access`, which documents it.
 
-use std::time::Duration;
+use std::{sync::LazyLock, time::Duration};
 
 use geminga_proto::{
     access::{Action, Grant, Principal, TokenHash, token_of},
@@ -14,9 +14,13 @@ use tokio::time::sleep;
 use crate::{
     auth::{Allowed, Caller, scope_or_cluster},
     errors::Refusal,
+    limits::Threads,
     rights,
     session::{Call, Session, admin::page},
 };
+
+/// Threads that derive a new token's SCRAM keys with PBKDF2.
+static KEY_DERIVATION: LazyLock<Threads> = LazyLock::new(|| Threads::new("scram"));
 
 fn named(text: &str) -> Result<Option<Principal>, Refusal> {
     Ok((!text.is_empty()).then(|| Principal::parse(text)).transpose()?)
@@ -95,8 +99,10 @@ impl Session {
             if let Some(tenant) = principal.tenant() {
                 s.catalog.tenant(&TenantName::parse(tenant)?).await?;
             }
+            let (user, password) = (principal.clone(), secret.clone());
+            let derive = move || crate::auth::scram_keys(&user, &password);
             let new = Token {
-                scram_keys: crate::auth::scram_keys(&principal, &secret),
+                scram_keys: KEY_DERIVATION.run_or_unwind(derive).await,
                 hash: TokenHash::of(&secret).as_str().to_owned(),
                 created_at_ms: now,
                 expires_at_ms,
