@@ -21,6 +21,7 @@ async function snippets(page: Page): Promise<string[]> {
 }
 
 test('every command that a page offers runs in a shell', async ({ page, sandbox }) => {
+  test.slow(); // it visits every page
   const server = await standalone(sandbox);
   await shop(server);
   const commands = new Set<string>();

@@ -10,6 +10,7 @@ for (const colorScheme of ['light', 'dark'] as const) {
     sandbox,
     expected,
   }) => {
+    test.slow(); // it visits every page
     await page.emulateMedia({ colorScheme });
     for (const [path, text] of Object.entries(PAGES)) {
       await page.goto(shop.page(path));
