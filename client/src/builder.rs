@@ -13,6 +13,7 @@ use crate::{
     connection::Connections,
     consumer::{ConsumerBuilder, Position, ReaderBuilder},
     credentials::{Credentials, Token},
+    dial::parse_addresses,
     error::Error,
     half::HalfProducerBuilder,
     heartbeat::Interval,
@@ -110,7 +111,7 @@ impl Client {
     /// # Errors
     /// An address is invalid; the error says why.
     pub fn check_server(server: &str) -> Result<(), Error> {
-        Connections::new(server, None, &Credentials::default(), false).map(drop)
+        parse_addresses(server).map(drop)
     }
 
     /// A producer for a topic: `tenant/namespace/topic`, or a bare topic of `public/default`.

@@ -37,6 +37,11 @@ fn unusable(why: impl fmt::Display) -> Error {
     Error::refused(Reason::Unauthenticated, why.to_string())
 }
 
+/// AWS-LC seeds its generator from CPU jitter on first use in a process. That time must not count against a server's connect timeout.
+fn seed_random(tls: &ClientTls) {
+    let _or_the_handshake_fails = tls.config().crypto_provider().secure_random.fill(&mut [0]);
+}
+
 impl Credentials {
     /// TLS for addresses that ask for it.
     pub(crate) fn tls(&self, is_https: bool) -> Result<Option<ClientTls>, Error> {
@@ -45,7 +50,8 @@ impl Credentials {
                 "TLS is set up, but the server's address does not begin with https://",
             ));
         }
-        is_https.then(|| ClientTls::new(self.files.clone())).transpose().map_err(unusable)
+        let tls = is_https.then(|| ClientTls::new(self.files.clone()).inspect(seed_random));
+        tls.transpose().map_err(unusable)
     }
 
     pub(crate) fn bearer(&self) -> Result<Bearer, Error> {

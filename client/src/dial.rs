@@ -65,6 +65,26 @@ struct Servers {
     left: Mutex<BTreeMap<Address, Instant>>,
 }
 
+/// Parses one or more addresses, separated by commas.
+pub(crate) fn parse_addresses(text: &str) -> Result<Vec<Address>, Error> {
+    let addresses: Vec<Address> = text
+        .split(',')
+        .map(str::trim)
+        .filter(|address| !address.is_empty())
+        .map(Address::parse)
+        .collect::<Result<_, _>>()?;
+    if addresses.is_empty() {
+        return Err(Error::Unavailable("no server address is given".into()));
+    }
+    let is_https = addresses[0].is_https;
+    if addresses.iter().any(|address| address.is_https != is_https) {
+        return Err(Error::Unavailable(
+            "either all server addresses begin with https://, or none".into(),
+        ));
+    }
+    Ok(addresses)
+}
+
 impl Dialer {
     /// Accepts addresses separated by commas.
     pub(crate) fn parse(
@@ -72,21 +92,8 @@ impl Dialer {
         named_by: Option<String>,
         credentials: &Credentials,
     ) -> Result<Self, Error> {
-        let addresses: Vec<Address> = text
-            .split(',')
-            .map(str::trim)
-            .filter(|address| !address.is_empty())
-            .map(Address::parse)
-            .collect::<Result<_, _>>()?;
-        if addresses.is_empty() {
-            return Err(Error::Unavailable("no server address is given".into()));
-        }
+        let addresses = parse_addresses(text)?;
         let is_https = addresses[0].is_https;
-        if addresses.iter().any(|address| address.is_https != is_https) {
-            return Err(Error::Unavailable(
-                "either all server addresses begin with https://, or none".into(),
-            ));
-        }
         let (tls, server_name) = (credentials.tls(is_https)?, credentials.server_name.clone());
         Ok(Self(Arc::new(Servers { addresses, tls, server_name, named_by, ..Servers::default() })))
     }
