@@ -149,8 +149,11 @@ final class ClusterRows {
         int messages = partitions * options.partitionKib();
         double bytes = (double) messages * Steady.VALUE_BYTES;
         Load.Cost cost = Load.measure(cluster, "drain", "backlog-" + batch, "--first %d --partitions %d --steps %d".formatted(first, partitions, messages));
-        return Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.CPU, cost.cpuMicros() / messages,
-            Figure.DEVICE_READ, cost.device().readBytes() / bytes, Figure.DEVICE_READS, cost.device().reads() / bytes * (1 << 20));
+        Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.RATE, messages / cost.times().seconds(),
+            Figure.DEVICE_READ, cost.device().readBytes() / bytes, Figure.DEVICE_READS, cost.device().reads() / bytes * (1 << 20)));
+        // One partition is read within a few ticks of the CPU clock.
+        if (partitions > 1) result.put(Figure.CPU, cost.cpuMicros() / messages);
+        return result;
     }
 
     /** Pulsar's three bookies share the JVM of its one broker, so Geminga has one broker too. */
