@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/v1/subscriber.proto",
         "proto/geminga/v1/discovery.proto",
         "proto/geminga/v1/messages.proto",
+        "proto/geminga/v1/workers.proto",
         "proto/geminga/v1/transactions.proto",
         "proto/geminga/v1/schemas.proto",
         "proto/geminga/v1/half.proto",
