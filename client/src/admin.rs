@@ -361,6 +361,7 @@ impl Admin {
             name: name.to_string(),
             settings: Some(settings),
             queue: queue.clone(),
+            fields: Vec::new(),
         };
         let updated = call!(self, update_subscription, request)?;
         check_applied(queue.as_ref(), updated.queue.as_ref())?;

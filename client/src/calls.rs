@@ -379,7 +379,14 @@ impl Origin {
     ) {
         let Self { topic, subscription, segment } = self;
         let ranges = vec![OffsetRange { first: 0, last: 0 }];
-        let release = Release { ranges, handle: Bytes::new(), delay_ms: None, counts, reason };
+        let release = Release {
+            ranges,
+            handle: Bytes::new(),
+            delay_ms: None,
+            counts,
+            reason,
+            backs_off: false,
+        };
         let (verb, txn) = (Some(Verb::Release(release)), txn.to_string());
         let settle = Some(Settle { token: 0, unawaited: false, verb, txn });
         let request = SettleRequest { topic, segment, subscription, settle };
@@ -476,7 +483,7 @@ impl Pulled {
         let reason = shortened(reason.into());
         let (ranges, handle) = self.place();
         let delay_ms = delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
-        let release = Release { ranges, handle, delay_ms, counts: true, reason };
+        let release = Release { ranges, handle, delay_ms, counts: true, reason, backs_off: false };
         self.from.settle(Verb::Release(release)).await
     }
 

@@ -219,6 +219,7 @@ async fn a_caller_cannot_send_dead_letters_to_a_topic_that_it_may_not_publish_to
         name: "s".into(),
         settings: Some(buried(to)),
         queue: None,
+        fields: Vec::new(),
     };
     let moved = client.admin().update_subscription(update("foreign/a/t")).await;
     assert_eq!(refused(moved), Reason::PermissionDenied);

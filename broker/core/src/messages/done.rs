@@ -149,9 +149,14 @@ fn on_the_wire((alike, messages): &Group) -> settle::Verb {
     let handle = alike.handle.clone();
     match alike.verb.clone() {
         Verb::Accept => settle::Verb::Accept(Accept { ranges, handle }),
-        Verb::Release { delay_ms, counts, reason } => {
-            settle::Verb::Release(Release { ranges, handle, delay_ms, counts, reason })
-        }
+        Verb::Release { delay_ms, counts, reason } => settle::Verb::Release(Release {
+            ranges,
+            handle,
+            delay_ms,
+            counts,
+            reason,
+            backs_off: false,
+        }),
         Verb::Reject(reason) => settle::Verb::Reject(Reject { ranges, handle, reason }),
         Verb::Extend(lease_ms) => settle::Verb::Extend(Extend { ranges, handle, lease_ms }),
     }

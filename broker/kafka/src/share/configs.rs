@@ -141,6 +141,7 @@ async fn change(
             name,
             settings: Some(settings.clone()),
             queue: None,
+            fields: Vec::new(),
         };
         session.update_subscription(request).await?;
     }

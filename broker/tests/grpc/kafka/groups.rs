@@ -379,7 +379,8 @@ async fn a_filter_or_a_ttl_and_a_consumer_group_exclude_each_other() {
     let expiring = QueueSettings { ttl_ms: Some(1), ..QueueSettings::default() };
     for queue in [queue, Some(expiring)] {
         let (topic, name) = (TOPIC.to_owned(), "own".to_owned());
-        let update = UpdateSubscriptionRequest { topic, name, settings: None, queue };
+        let update =
+            UpdateSubscriptionRequest { topic, name, settings: None, queue, fields: Vec::new() };
         let refusal = admin.update_subscription(update).await.expect_err("members would ignore it");
         assert!(refusal.message().contains("Kafka group"), "{refusal:?}");
     }

@@ -37,7 +37,13 @@ async fn create(client: &Client, queue: QueueSettings) -> Result<Subscription, S
 
 async fn update(client: &Client, queue: QueueSettings) -> Result<Subscription, Status> {
     let (topic, name) = (TOPIC.to_owned(), "s".to_owned());
-    let request = UpdateSubscriptionRequest { topic, name, settings: None, queue: Some(queue) };
+    let request = UpdateSubscriptionRequest {
+        topic,
+        name,
+        settings: None,
+        queue: Some(queue),
+        fields: Vec::new(),
+    };
     Ok(client.admin().update_subscription(request).await?.into_inner())
 }
 

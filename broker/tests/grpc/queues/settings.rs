@@ -32,7 +32,8 @@ async fn queue_settings_are_compared_and_survive_an_update_that_does_not_know_th
 
     let (topic, name) = (TOPIC.to_owned(), "s".to_owned());
     let settings = Some(retrying(SubscriptionType::Shared, 7));
-    let older = UpdateSubscriptionRequest { topic, name, settings, queue: None };
+    let older =
+        UpdateSubscriptionRequest { topic, name, settings, queue: None, fields: Vec::new() };
     client.admin().update_subscription(older).await.expect("updated");
     assert_eq!(cluster.subscription(TOPIC, "s").await.queue, Some(queue));
     let cleared = update(&client, QueueSettings::default()).await.expect("updated");

@@ -35,6 +35,7 @@ async fn settings_are_kept_shown_compared_and_changed_but_never_the_type() {
         name: "s".into(),
         settings: Some(settings),
         queue: None,
+        fields: Vec::new(),
     };
     let failover = update(settings(SubscriptionType::Failover));
     assert_eq!(refused(client.admin().update_subscription(failover).await), Reason::InvalidRequest);

@@ -290,7 +290,7 @@ impl Session {
     ) -> Call<'_, pb::DeleteTopicResponse> {
         self.call(request, |s, r| async move {
             lifecycle::delete_topic(&s, &TopicName::parse(&r.name)?).await?;
-            Ok(pb::DeleteTopicResponse {})
+            Ok(pb::DeleteTopicResponse::default())
         })
     }
 

@@ -109,6 +109,7 @@ impl Session {
             name: name.to_string(),
             settings: Some(new.settings.clone()),
             queue: Some(new.queue.clone()),
+            fields: Vec::new(),
         };
         self.call_with(request, move |shared, connection, _| async move {
             let (new, by) = new.checked(&shared, connection.pass()).await?;

@@ -48,7 +48,12 @@ impl Dispatcher {
             (txn, _) => txn,
         };
         let principal = txn.and_then(|txn| ledger.transaction_principal(txn));
+        let first = self.core.explain_message(held.first, 0);
+        let (attempts, last_error) =
+            first.map(|first| (first.attempts, first.last_error)).unwrap_or_default();
         Held {
+            attempts,
+            last_error,
             by: held_by(held.by).into(),
             messages: held.messages,
             first_offset: held.first,
