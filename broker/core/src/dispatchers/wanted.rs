@@ -101,8 +101,8 @@ impl SettleWanted {
                 // A refusal would leave the message held, only because its handler's error is long.
                 let reason =
                     verb.reason[..verb.reason.floor_char_boundary(REASON_BYTES_MAX)].into();
-                let (delay_ms, counts) = (verb.delay_ms, verb.counts);
-                (verb.handle, Verb::Release { runs, delay_ms, counts, reason })
+                let (delay_ms, counts, backs_off) = (verb.delay_ms, verb.counts, verb.backs_off);
+                (verb.handle, Verb::Release { runs, delay_ms, counts, reason, backs_off })
             }
             Some(Asked::Reject(verb)) => {
                 if verb.reason.len() > REASON_BYTES_MAX {

@@ -74,6 +74,7 @@ pub(crate) async fn due(
             delay_ms: counts.then(|| interval_ms_of(&delivery)),
             counts,
             reason: String::new(),
+            backs_off: false,
         };
         let wanted = SettleWanted { token: 0, handle: delivery.handle.clone(), verb };
         releases.push(async move {

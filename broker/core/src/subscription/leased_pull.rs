@@ -72,8 +72,13 @@ pub(crate) async fn pull_leased_here(
             Ok((leased, batches))
         }
         Err(refusal) => {
-            let unseen =
-                |runs| Verb::Release { runs, delay_ms: None, counts: false, reason: String::new() };
+            let unseen = |runs| Verb::Release {
+                runs,
+                delay_ms: None,
+                counts: false,
+                reason: String::new(),
+                backs_off: false,
+            };
             settle(to, deliveries, unseen).await;
             Err(refusal)
         }

@@ -28,7 +28,19 @@ pub struct Policy {
     pub lease_ms: u64,
 }
 
+/// The first and the longest pause after a handler's failure, on a subscription without a backoff.
+const DEFAULT_BACKOFF_MS: (u64, u64) = (100, 10_000);
+
 impl Policy {
+    /// This policy, with the default backoff if it has none.
+    pub(super) fn or_default_backoff(self) -> Self {
+        if self.backoff_ms > 0 {
+            return self;
+        }
+        let (backoff_ms, longest) = DEFAULT_BACKOFF_MS;
+        Self { backoff_ms, backoff_ms_max: self.backoff_ms_max.min(longest), ..self }
+    }
+
     /// The pause after attempt number `attempt` failed.
     #[must_use]
     pub fn backoff(&self, attempt: u32) -> u64 {

@@ -38,8 +38,8 @@ impl<B: Batch> Core<B> {
                 Ok(self.accept_found(who, &found, holds))
             }
             Verb::UpTo { end } => self.accept_up_to(who, end, holds),
-            Verb::Release { runs, delay_ms, counts, reason } => {
-                self.release(who, &runs, (delay_ms, counts), reason)
+            Verb::Release { runs, delay_ms, counts, reason, backs_off } => {
+                self.release(who, &runs, (delay_ms, counts, backs_off), reason)
             }
             Verb::Reject { runs, reason } => self.reject(who, &runs, reason),
             Verb::Extend { runs, lease_ms } => self.extend(who, &runs, lease_ms),
@@ -225,7 +225,7 @@ impl<B: Batch> Core<B> {
         &mut self,
         who: Presented,
         runs: &[(u64, u64)],
-        (delay_ms, counts): (Option<u64>, bool),
+        (delay_ms, counts, backs_off): (Option<u64>, bool, bool),
         mut reason: String,
     ) -> Result<Decision, SettleRefused> {
         let found = self.found(who, runs, false)?;
@@ -244,6 +244,7 @@ impl<B: Batch> Core<B> {
         if counts || !reason.is_empty() {
             found.iter().for_each(|run| self.last_errors.note(run.0, run.1, &reason));
         }
+        let policy = if backs_off { policy.or_default_backoff() } else { policy };
         let backoff = if counts { policy.backoff(who.attempt) } else { 0 };
         let due_ms = self.terms.delayed_by(delay_ms.unwrap_or(backoff));
         // On key-shared subscriptions the next owner must know about the release. Otherwise a later message could be claimed there,

@@ -243,6 +243,8 @@ pub enum Verb {
         counts: bool,
         /// The handler's error, for a dead letter; may be empty.
         reason: String,
+        /// A subscription without a backoff applies the default one.
+        backs_off: bool,
     },
     Reject {
         runs: Vec<(u64, u64)>,

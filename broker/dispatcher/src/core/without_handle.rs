@@ -31,8 +31,8 @@ impl<B: Batch> Core<B> {
         verb: Verb,
         holds: bool,
     ) -> Result<Decision, SettleRefused> {
-        if let Verb::Release { runs, delay_ms, counts, reason } = verb {
-            return self.release_held(who.consumer, &runs, (delay_ms, counts), &reason);
+        if let Verb::Release { runs, delay_ms, counts, reason, backs_off } = verb {
+            return self.release_held(who.consumer, &runs, (delay_ms, counts, backs_off), &reason);
         }
         let found = self.unsettled_in(&self.runs_of(&verb)?);
         if let Some(pending) = found.iter().find(|run| run.2.is_acked()) {
@@ -136,7 +136,7 @@ impl<B: Batch> Core<B> {
         &mut self,
         consumer: u64,
         runs: &[(u64, u64)],
-        how: (Option<u64>, bool),
+        how: (Option<u64>, bool, bool),
         reason: &str,
     ) -> Result<Decision, SettleRefused> {
         let mut by_attempt: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();

@@ -712,8 +712,20 @@ impl<'a> Dispatch<'a> {
         let who = Presented { consumer: held.instance, attempt: held.attempt, earlier: false };
         let delay_ms = self.random.chance(0.5).then(|| self.random.below(10_000));
         let verb = match draw {
-            0..15 => Verb::Release { runs, delay_ms, counts: true, reason: String::new() },
-            15..22 => Verb::Release { runs, delay_ms, counts: false, reason: String::new() },
+            0..15 => Verb::Release {
+                runs,
+                delay_ms,
+                counts: true,
+                reason: String::new(),
+                backs_off: false,
+            },
+            15..22 => Verb::Release {
+                runs,
+                delay_ms,
+                counts: false,
+                reason: String::new(),
+                backs_off: false,
+            },
             22..25 => Verb::Reject { runs, reason: REJECTED.to_owned() },
             25..30 => Verb::Extend { runs, lease_ms: 1 + self.random.below(20_000) },
             30..40 => return, // the consumer is slow: its lease may run out

@@ -75,8 +75,13 @@ fn messages_after_a_released_one_cannot_be_claimed_from_the_next_owner() {
     let mut core = core_of(Kind::KeyShared, 6);
     assert_eq!(deliveries(&mut core).len(), 6);
     let who = Presented { consumer: 1, attempt: 1, earlier: false };
-    let release =
-        Verb::Release { runs: vec![(0, 1)], delay_ms: None, counts: false, reason: String::new() };
+    let release = Verb::Release {
+        runs: vec![(0, 1)],
+        delay_ms: None,
+        counts: false,
+        reason: String::new(),
+        backs_off: false,
+    };
     let decision = core.settle(who, release).expect("held");
     let mut restored = Restored::default();
     while let Some(action) = core.step() {

@@ -95,6 +95,7 @@ fn a_clock_that_is_set_ends_no_pause() {
             delay_ms: Some(60_000),
             counts,
             reason: String::new(),
+            backs_off: false,
         };
         core.settle(who, release).expect("held");
         if recorded {

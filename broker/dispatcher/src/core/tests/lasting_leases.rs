@@ -73,7 +73,7 @@ fn a_message_that_was_given_back_does_not_wait_for_its_lease_after_a_crash() {
     let mut leases = pulled(Kind::Shared, true).stop();
     let mut former = pulled(Kind::Shared, true);
     let (runs, reason) = (vec![(0, 1)], String::new());
-    let release = Verb::Release { runs, delay_ms: None, counts: false, reason };
+    let release = Verb::Release { runs, delay_ms: None, counts: false, reason, backs_off: false };
     former.settle(Presented { earlier: false, ..EARLIER }, release).expect("held");
     while let Some(action) = former.step() {
         if let Action::LogLeases(logged) = action {

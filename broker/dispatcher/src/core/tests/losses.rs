@@ -327,7 +327,13 @@ fn the_last_release_takes_back_the_later_messages_of_its_key_and_names_the_error
     let mut segment = Segment::new(Kind::KeyShared, 1, 6);
     let who = segment.attach(1, "a")[0].1;
     let reason = "no such customer".to_owned();
-    let release = Verb::Release { runs: vec![(0, 1)], delay_ms: None, counts: true, reason };
+    let release = Verb::Release {
+        runs: vec![(0, 1)],
+        delay_ms: None,
+        counts: true,
+        reason,
+        backs_off: false,
+    };
     segment.core.settle(who, release).expect("held");
     assert_eq!(seen(&segment.run()), [(5, 1)]);
     assert_eq!(segment.copied[0][0].reason, "no such customer");

@@ -55,6 +55,7 @@ fn a_release_with_a_delay_holds_back_what_nobody_has_yet() {
             delay_ms: Some(100),
             counts,
             reason: String::new(),
+            backs_off: false,
         };
         core.settle(of(1, 1), release).expect("held");
         core.on_credit(1, 100, 1_000_000);

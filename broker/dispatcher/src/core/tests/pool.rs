@@ -81,7 +81,13 @@ impl Callers {
             Verb::Accept { runs }
         } else {
             self.held.retain(|other, _| key_of(*other) != key);
-            Verb::Release { runs, delay_ms: Some(0), counts: true, reason: String::new() }
+            Verb::Release {
+                runs,
+                delay_ms: Some(0),
+                counts: true,
+                reason: String::new(),
+                backs_off: false,
+            }
         };
         self.core.settle(Presented { consumer, attempt, earlier: false }, verb).expect("held");
     }

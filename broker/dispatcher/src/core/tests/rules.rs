@@ -84,7 +84,8 @@ impl Run {
     fn requeue(&mut self, offset: u64) {
         let (runs, reason) = (vec![(offset, offset + 1)], String::new());
         let who = Presented { consumer: 1, attempt: 1, earlier: false };
-        let release = Verb::Release { runs, delay_ms: Some(0), counts: true, reason };
+        let release =
+            Verb::Release { runs, delay_ms: Some(0), counts: true, reason, backs_off: false };
         self.core.settle(who, release).expect("held");
         self.work();
     }
@@ -355,7 +356,8 @@ fn errors_are_charged_until_their_messages_are_settled() {
     for offset in run.take(5) {
         let (runs, reason) = (vec![(offset, offset + 1)], "timeout".to_owned());
         let who = Presented { consumer: 1, attempt: 1, earlier: false };
-        let release = Verb::Release { runs, delay_ms: Some(0), counts: true, reason };
+        let release =
+            Verb::Release { runs, delay_ms: Some(0), counts: true, reason, backs_off: false };
         run.core.settle(who, release).expect("held");
     }
     run.work();

@@ -201,7 +201,8 @@ fn a_message_that_waits_for_its_redelivery_blocks_a_child() {
     let mut parent = Side::parent(Kind::KeyShared, &[0]);
     parent.run();
     let (runs, delay_ms) = (vec![(0, 1)], Some(500));
-    let release = Verb::Release { runs, delay_ms, counts: true, reason: "".into() };
+    let release =
+        Verb::Release { runs, delay_ms, counts: true, reason: "".into(), backs_off: false };
     parent.core.settle(WHO, release).expect("held");
     assert!(parent.run().is_empty());
     assert_eq!(parent.core.ask_cut(1, 0), Err(Blocker::Message(0)));

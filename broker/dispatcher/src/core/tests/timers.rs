@@ -109,7 +109,8 @@ fn a_delayed_message_holds_its_key_only_once_it_is_due() {
     run.core.on_end(16);
     let who = Presented { consumer: 1, attempt: 1, earlier: false };
     let (delay_ms, reason) = (Some(1_000), String::new());
-    let release = Verb::Release { runs: vec![(0, 1)], delay_ms, counts: true, reason };
+    let release =
+        Verb::Release { runs: vec![(0, 1)], delay_ms, counts: true, reason, backs_off: false };
     run.core.settle(who, release).expect("held");
     assert_eq!(run.take(), [11, 12, 13, 14], "in backoff it holds its key");
     assert_eq!(run.take_at(DAY_MS + 1_001), [0, 15]);

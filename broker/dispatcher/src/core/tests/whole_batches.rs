@@ -103,7 +103,7 @@ impl World {
 }
 
 fn release(runs: Vec<(u64, u64)>) -> Verb {
-    Verb::Release { runs, delay_ms: Some(0), counts: true, reason: String::new() }
+    Verb::Release { runs, delay_ms: Some(0), counts: true, reason: String::new(), backs_off: false }
 }
 
 /// A first chunk and a message, which is its last chunk or another; a consumer has got the message.

@@ -181,6 +181,7 @@ impl Model {
                         delay_ms: delay,
                         counts,
                         reason: String::new(),
+                        backs_off: false,
                     });
                 }
             }
