@@ -122,14 +122,10 @@ impl Ownership {
     /// The registered broker, other than this one, with a cached claim on the segment's bundle. None if it has announced that it is
     /// handing the bundle to this one.
     pub(crate) fn claimed_elsewhere(&self, id: SegmentId) -> Option<OwnerHint> {
-        let inner = &self.inner;
         if self.expects(self.bundle(id)) {
             return None;
         }
-        let ClaimSeen { broker, instance, address, .. } =
-            inner.members.claim_of(self.bundle(id))?;
-        let stands = instance != inner.instance && inner.members.is_registered(&broker, &instance);
-        stands.then(|| hint(id, address))
+        self.inner.members.claim_of_other(self.bundle(id)).map(|claim| hint(id, claim.address))
     }
 
     /// The broker that clients should use for a segment: the one that claims its bundle, otherwise the preferred one.

@@ -192,13 +192,13 @@ impl Members {
         bundles: BTreeSet<Bundle>,
     ) -> BTreeMap<Bundle, ClaimSeen> {
         let store_watch = self.store_watch.lock();
-        let claims = bundles.into_iter().filter_map(|bundle| {
-            let claim = store_watch.claims.get(&bundle)?;
-            let member = store_watch.view.brokers.get(&claim.broker)?;
-            let stands = claim.instance == member.instance && claim.instance != self.me.1.instance;
-            stands.then(|| (bundle, claim.clone()))
-        });
-        claims.collect()
+        let claim = |bundle| Some((bundle, store_watch.claim_of_other(bundle, &self.me.1)?));
+        bundles.into_iter().filter_map(claim).collect()
+    }
+
+    /// The claim of another registered broker on this bundle.
+    pub(crate) fn claim_of_other(&self, bundle: Bundle) -> Option<ClaimSeen> {
+        self.store_watch.lock().claim_of_other(bundle, &self.me.1)
     }
 
     /// The bundles whose cached claim belongs to this run of the broker.
@@ -304,6 +304,12 @@ impl Members {
 }
 
 impl Cached {
+    fn claim_of_other(&self, bundle: Bundle, me: &Member) -> Option<ClaimSeen> {
+        let claim = self.claims.get(&bundle)?;
+        let member = self.view.brokers.get(&claim.broker)?;
+        (claim.instance == member.instance && claim.instance != me.instance).then(|| claim.clone())
+    }
+
     fn recent_peak(&self) -> usize {
         self.peak.filter(|(_, at)| at.elapsed() < DEPARTED_KEPT).map_or(0, |(count, _)| count)
     }
