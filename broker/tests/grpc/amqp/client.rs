@@ -249,7 +249,7 @@ impl Wire {
         }
     }
 
-    async fn read(&mut self) -> Option<Received> {
+    pub(crate) async fn read(&mut self) -> Option<Received> {
         let frame = self.frame().await?;
         let Ok((channel, Frame::Method(payload))) = Frame::split(&frame) else {
             panic!("no method")

@@ -13,7 +13,7 @@ use std::{
 use futures::FutureExt;
 use geminga_broker::amqp::{
     Properties,
-    codec::{BasicAck, BasicNack, ChannelOpen, Fields, Method},
+    codec::{ChannelOpen, Method},
 };
 use geminga_client::{Record, topic_name};
 use geminga_proto::names::TopicName;
@@ -31,7 +31,6 @@ use super::{
     tenant::{CHANNELS_MAX, Tenant},
 };
 
-/// Below the timeout of the AMQP client, whose publishers may get no confirm in all that time.
 const DURATION: Duration = Duration::from_secs(30);
 const LARGE_BYTES: usize = 4_000_000;
 const CONSUMERS_PER_CLIENT: usize = 100;
@@ -206,13 +205,14 @@ async fn publish_by_amqp(
     let confirm = async {
         let (mut answered, mut is_ack) = (0, false);
         for (tag, number) in (1..).zip(numbers) {
-            if tag > answered {
-                (answered, is_ack) =
-                    match wire.next(1, &[BasicAck::ID, BasicNack::ID]).await.ok()?.method {
-                        Method::BasicAck(ack) => (ack.delivery_tag, true),
-                        Method::BasicNack(nack) => (nack.delivery_tag, false),
-                        other => unreachable!("{other:?}"),
-                    };
+            // Without a timeout: hundreds of publishers may share a low rate limit.
+            while tag > answered {
+                (answered, is_ack) = match wire.read().await?.method {
+                    Method::BasicAck(ack) => (ack.delivery_tag, true),
+                    Method::BasicNack(nack) => (nack.delivery_tag, false),
+                    Method::ChannelClose(_) | Method::ConnectionClose(_) => return None,
+                    _ => continue,
+                };
             }
             if is_ack {
                 acknowledged.insert(number);
