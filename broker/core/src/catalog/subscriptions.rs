@@ -79,6 +79,8 @@ pub(crate) struct Beginning {
     pub start: Start,
     /// Accept an existing subscription, whatever its start position.
     pub any_start: bool,
+    /// Accept an existing subscription of the same type, whatever its other settings.
+    pub any_settings: bool,
     /// A group creates the subscription, and it expires with the group.
     pub of_group: bool,
     pub flags: Flags,
@@ -92,7 +94,16 @@ pub(crate) struct Beginning {
 impl From<(Start, bool)> for Beginning {
     fn from((start, any_start): (Start, bool)) -> Self {
         let (flags, attributes, coverage) = (Flags::default(), Bytes::new(), Coverage::default());
-        Self { start, any_start, of_group: false, flags, queue: None, attributes, coverage }
+        Self {
+            start,
+            any_start,
+            any_settings: false,
+            of_group: false,
+            flags,
+            queue: None,
+            attributes,
+            coverage,
+        }
     }
 }
 
@@ -245,6 +256,27 @@ impl Subscription {
         Err(Refusal::new(Reason::AlreadyExists, message).with("type", kind))
     }
 
+    /// Checks the settings of a consumer, which apply only at creation. Returns a warning that names those that differ, or an empty text.
+    ///
+    /// # Errors
+    /// ALREADY_EXISTS for another type.
+    pub(crate) fn admits(
+        &self,
+        topic: &Topic,
+        settings: Option<&SubscriptionSettings>,
+        queue: Option<&QueueSettings>,
+    ) -> Result<String, Refusal> {
+        let settings = settings.map(settings::with_defaults);
+        self.agrees(topic, settings.as_ref().filter(|asked| asked.r#type != self.settings.r#type))?;
+        let compared = [self.agrees(topic, settings.as_ref()), self.agrees_on_queue(topic, queue)];
+        let mut warning = String::new();
+        for differing in compared.into_iter().filter_map(Result::err) {
+            warning += if warning.is_empty() { "the stored settings apply: " } else { ". Also, " };
+            warning += &differing.message;
+        }
+        Ok(warning)
+    }
+
     /// The transaction that stores it, unless its key has changed since it was read.
     fn write_back(&self) -> Txn {
         put_if_unchanged(keys::subscription(self.topic, &self.name), self.revision, &self.value())
@@ -294,8 +326,16 @@ impl Catalog {
         settings: Option<&SubscriptionSettings>,
         letters_by: &[String],
     ) -> Result<Subscription, Refusal> {
-        let Beginning { start, any_start, of_group, flags, queue, attributes, coverage } =
-            beginning.into();
+        let Beginning {
+            start,
+            any_start,
+            any_settings,
+            of_group,
+            flags,
+            queue,
+            attributes,
+            coverage,
+        } = beginning.into();
         let key = keys::subscription(topic.id, name);
         let _turn = self.subscribing.lock().await;
         for _ in 0..TRIES_MAX {
@@ -323,8 +363,12 @@ impl Catalog {
                     self.commit(&claimed.write_back()).await?;
                     continue;
                 }
-                let agreed = found.agrees(topic, settings);
-                let agreed = agreed.and_then(|()| found.agrees_on_queue(topic, queue.as_ref()));
+                let agreed = if any_settings {
+                    found.admits(topic, settings, None).map(drop)
+                } else {
+                    let agreed = found.agrees(topic, settings);
+                    agreed.and_then(|()| found.agrees_on_queue(topic, queue.as_ref()))
+                };
                 if !any_start && found.start != start {
                     let [stored, requested] = [found.start, start].map(settings::start_name);
                     let message = format!(

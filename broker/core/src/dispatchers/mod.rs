@@ -72,6 +72,8 @@ pub(crate) struct ConsumerSpec {
     pub caller: Option<SocketAddr>,
     pub acks: Acks,
     pub if_missing: IfMissing,
+    /// For the client's log: its settings that differ from the stored ones.
+    pub warning: String,
     pub priority: u32,
     pub home: Home,
     pub compacted: bool,

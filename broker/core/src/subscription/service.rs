@@ -153,6 +153,12 @@ async fn open_stream(
         }
     };
     let subscription = subscription(shared, connection, &topic, name, &spec, &open).await?;
+    let warning = match &spec.if_missing {
+        IfMissing::Create { settings, .. } => {
+            subscription.admits(&topic, settings.as_ref(), open.queue.as_ref())?
+        }
+        IfMissing::Refuse => String::new(),
+    };
     check_fit(&subscription, &spec, open.temporary)?;
     if subscription.flags.is_untyped {
         let followed = Box::pin(segment.dispatchers().follow_type(&subscription));
@@ -167,7 +173,7 @@ async fn open_stream(
     let attach = Attach {
         principal: connection.pass().caller.principal.as_str().to_owned(),
         life: shared.life(connection, open.heartbeat_ms),
-        spec: ConsumerSpec { caller: Some(connection.pass().address), ..spec },
+        spec: ConsumerSpec { caller: Some(connection.pass().address), warning, ..spec },
         layout_epoch: topic.layout_epoch,
         segments: u32::try_from(topic.segments.len()).unwrap_or(u32::MAX),
         frames: inbound,
@@ -223,6 +229,7 @@ pub(super) fn consumer_spec(open: &OpenConsume, acks: Acks, if_missing: IfMissin
         caller: None,
         acks,
         if_missing,
+        warning: String::new(),
         priority: open.priority,
         home: open.home(),
         compacted: open.compacted,
@@ -321,12 +328,6 @@ async fn subscription(
             if let Some(asked) = &settings {
                 found = Box::pin(unused::with_type(shared, topic, found, asked.r#type())).await?;
             }
-            // A running consumer outlives an update of the settings, as in a rolling deploy. Another type means another subscription.
-            let kind = found.settings.r#type;
-            let by_type = !matches!(spec.acks, Acks::ByHandle { resumes: false, .. });
-            let compared = settings.filter(|asked| !by_type || asked.r#type != kind);
-            found.agrees(topic, compared.as_ref())?;
-            found.agrees_on_queue(topic, open.queue.as_ref().filter(|_| !by_type))?;
             return Ok(found);
         }
         Err(refusal) if refusal.reason != Reason::SubscriptionNotFound => return Err(refusal),
@@ -360,8 +361,13 @@ async fn subscription(
     };
     let coverage =
         coverage::first_coverage(shared, topic, coverage::segment_named_by(open, &spec.acks));
-    let start =
-        Beginning { flags, coverage, queue: open.queue.clone(), ..(start_of(start)?, true).into() };
+    let start = Beginning {
+        any_settings: true,
+        flags,
+        coverage,
+        queue: open.queue.clone(),
+        ..(start_of(start)?, true).into()
+    };
     let settings = asked.settings.as_ref();
     let created =
         lifecycle::create_subscription(shared, topic, &name, start, settings, &letters_by).await;

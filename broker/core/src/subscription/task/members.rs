@@ -138,7 +138,10 @@ impl Dispatcher {
             mark_delete_next: self.core.mark_delete(),
             layout_epoch,
             settings: Some(self.settings.clone()),
-            queue: if_set(&self.queue),
+            // Clients that asked for queue settings take their absence for a broker that is too old.
+            queue: if_set(&self.queue)
+                .or_else(|| (!spec.warning.is_empty()).then(Default::default)),
+            warning: spec.warning.clone(),
             stays_home,
             instance: if self.mode.takes_whole_batches() { consumer } else { 0 },
             ..opened
