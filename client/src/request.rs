@@ -62,7 +62,12 @@ impl Client {
             connections.find_server(deadline).await;
             let left = deadline.saturating_duration_since(Instant::now());
             let timeout_ms = as_millis(left).max(1);
-            let call = RequestCall { topic: topic.clone(), message: message.clone(), timeout_ms };
+            let call = RequestCall {
+                topic: topic.clone(),
+                message: message.clone(),
+                timeout_ms,
+                needs_subscription: false,
+            };
             let (mut client, _slot) = connections.messages();
             let status = match timeout(left + ANSWER_MARGIN, client.request(call)).await {
                 Ok(Ok(reply)) => {

@@ -24,7 +24,12 @@ use crate::{
 };
 
 async fn request(client: &Client, value: &str, timeout_ms: u64) -> Result<Message, Status> {
-    let call = RequestCall { topic: TOPIC.into(), message: Some(message("k", value)), timeout_ms };
+    let call = RequestCall {
+        topic: TOPIC.into(),
+        message: Some(message("k", value)),
+        timeout_ms,
+        needs_subscription: false,
+    };
     let reply = MessagesClient::new(client.channel.clone()).request(call).await?;
     Ok(reply.into_inner().message.expect("a reply"))
 }

@@ -30,7 +30,7 @@ pub(crate) async fn request(
     connection: &Connection,
     call: RequestCall,
 ) -> Result<RequestReply, Refusal> {
-    let RequestCall { topic, message, timeout_ms } = call;
+    let RequestCall { topic, message, timeout_ms, .. } = call;
     let message = message.ok_or_else(|| Refusal::request("message is missing"))?;
     if timeout_ms > TIMEOUT_MS_MAX {
         let words = format!("timeout_ms is {timeout_ms}, at most {TIMEOUT_MS_MAX} is allowed");

@@ -36,7 +36,8 @@ pub(super) async fn call(gateway: &Gateway, request: Request) -> Result<Json<Val
     // A call that waits must not hold the memory for bodies.
     let session = taken.session.clone();
     drop(taken);
-    let call = RequestCall { topic, message: Some(message.into()), timeout_ms };
+    let call =
+        RequestCall { topic, message: Some(message.into()), timeout_ms, needs_subscription: false };
     let reply = Outgoing::from(session.request(call).await?.message.unwrap_or_default());
     Ok(Json(record::write(&reply.record).into()))
 }
