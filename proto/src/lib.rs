@@ -116,6 +116,12 @@ pub const DUE_INDEX_SINCE: u32 = 17;
 /// From this level on, a Kafka producer can have one epoch for each transaction (KIP-890).
 pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;
 
+/// The feature level since which a transaction can end with its client.
+pub const HELD_TRANSACTIONS_SINCE: u32 = 17;
+
+/// The feature level since which `Send` routes by the layout that its caller names.
+pub const SEND_LAYOUT_SINCE: u32 = 17;
+
 /// From this level on, a new Kafka ACL entry reserves its transactional id.
 pub const ENFORCED_ACLS_SINCE: u32 = 17;
 

@@ -274,7 +274,8 @@ impl SegmentStream {
     }
 
     fn on_refused(&mut self, refused: BatchRefused, now: Instant) {
-        let BatchRefused { hi_sequence, reason, message, retry_safe, pushed_sequence } = refused;
+        let BatchRefused { hi_sequence, reason, message, retry_safe, pushed_sequence, .. } =
+            refused;
         let error = Error::in_stream(&reason, message, retry_safe);
         match error.reason() {
             Some(Reason::ProducerFenced) => return self.give_up(&error),

@@ -54,7 +54,13 @@ pub(super) async fn begin(
     let namespace = namespace.to_string();
     let mut turn = take_turn(parts, &namespace, &transactional_id).await?;
     let held_epoch = turn.as_deref().copied().flatten();
-    let request = BeginTransactionRequest { namespace, timeout_ms, transactional_id, held_epoch };
+    let request = BeginTransactionRequest {
+        namespace,
+        timeout_ms,
+        transactional_id,
+        held_epoch,
+        held: false,
+    };
     let mut begun = call(parts, parts.open_timeout, |mut client, limit| {
         let request = timed(request.clone(), limit);
         async move { client.begin(request).await }

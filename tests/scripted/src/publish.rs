@@ -110,6 +110,7 @@ impl PublishCall {
             message: "as the test says".to_owned(),
             retry_safe: true,
             pushed_sequence,
+            record: None,
         }))
         .await;
     }

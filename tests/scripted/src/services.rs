@@ -3,13 +3,14 @@
 use geminga_proto::v1::{
     BeginTransactionRequest, BeginTransactionResponse, CheckHalfRequest, CommitHalfResponse,
     ConsumeFrame, ConsumeReply, DescribeTransactionRequest, EndTransactionRequest,
-    EndTransactionResponse, ExplainRequest, ExplainResponse, HalfMessage, ListTransactionsRequest,
-    ListTransactionsResponse, OpenConsume, OpenPublish, PeekRequest, PeekResponse,
-    PrepareHalfRequest, PublishFrame, PublishReply, PublishRequest, PublishResponse, PullRequest,
-    PullResponse, RecoverTransactionsRequest, RecoverTransactionsResponse, SeekRequest,
-    SeekResponse, SettleRequest, SettleResponse, Transaction, WatchReply, WatchRequest,
-    WatchTopicsReply, WatchTopicsRequest, discovery_server::Discovery, publisher_server::Publisher,
-    subscriber_server::Subscriber, transactions_server::Transactions,
+    EndTransactionResponse, ExplainRequest, ExplainResponse, HalfMessage, HoldTransactionReply,
+    HoldTransactionRequest, ListTransactionsRequest, ListTransactionsResponse, OpenConsume,
+    OpenPublish, PeekRequest, PeekResponse, PrepareHalfRequest, PublishFrame, PublishReply,
+    PublishRequest, PublishResponse, PullRequest, PullResponse, RecoverTransactionsRequest,
+    RecoverTransactionsResponse, SeekRequest, SeekResponse, SettleRequest, SettleResponse,
+    Transaction, WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest,
+    discovery_server::Discovery, publisher_server::Publisher, subscriber_server::Subscriber,
+    transactions_server::Transactions,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -125,6 +126,15 @@ impl Subscriber for Script {
 
 #[tonic::async_trait]
 impl Transactions for Script {
+    type HoldStream = ReceiverStream<Result<HoldTransactionReply, Status>>;
+
+    async fn hold(
+        &self,
+        _: Request<HoldTransactionRequest>,
+    ) -> Result<Response<Self::HoldStream>, Status> {
+        Err(Status::unimplemented("no script begins a held transaction"))
+    }
+
     async fn begin(
         &self,
         request: Request<BeginTransactionRequest>,

@@ -279,7 +279,14 @@ pub(super) async fn frames_fields_and_reasons_of_a_newer_server_harm_no_producer
     let refused = |batch: &Batch, retry_safe| {
         let (reason, message) = ("OF_TOMORROW".to_owned(), "a new rule".to_owned());
         let (hi_sequence, pushed_sequence) = (batch.hi_sequence, batch.prev_sequence);
-        Reply::Refused(BatchRefused { hi_sequence, reason, message, retry_safe, pushed_sequence })
+        Reply::Refused(BatchRefused {
+            hi_sequence,
+            reason,
+            message,
+            retry_safe,
+            pushed_sequence,
+            record: None,
+        })
     };
     let batch = batch_of(&mut call, "a").await;
     call.reply(refused(&batch, true)).await;

@@ -26,7 +26,8 @@ pub(super) const TXN: &str = "3-0-1-42";
 async fn begin_with(server: &Server, sdk: &Sdk, fields: Value) -> (u64, BeginTransactionRequest) {
     let begun = sdk.ask("transaction", fields);
     let (Asked::Begin(request), answer) = server.call().await else { panic!("a begin") };
-    let response = BeginTransactionResponse { txn: TXN.into(), timeout_ms: 60_000, epoch: 7 };
+    let response =
+        BeginTransactionResponse { txn: TXN.into(), timeout_ms: 60_000, epoch: 7, held: false };
     let _ = answer.send(Ok(Answer::Begin(response)));
     (begun.opened().await, request)
 }
@@ -241,6 +242,7 @@ pub(super) async fn a_client_presents_the_epoch_of_its_transactional_id_even_aft
         timeout_ms: 5_000,
         transactional_id,
         held_epoch: None,
+        held: true,
     };
     assert_eq!(first, expected);
     // The next one waits, since its Begin would abort the open one.

@@ -32,8 +32,13 @@ impl Client {
         held_epoch: Option<u64>,
     ) -> Result<BeginTransactionResponse, Status> {
         let (namespace, transactional_id) = (namespace.into(), transactional_id.into());
-        let request =
-            BeginTransactionRequest { namespace, timeout_ms: 0, transactional_id, held_epoch };
+        let request = BeginTransactionRequest {
+            namespace,
+            timeout_ms: 0,
+            transactional_id,
+            held_epoch,
+            held: false,
+        };
         self.transactions().begin(request).await.map(tonic::Response::into_inner)
     }
 

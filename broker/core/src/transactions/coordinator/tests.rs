@@ -40,7 +40,13 @@ fn request(kind: Kind) -> Call {
 
 fn begin(transactional_id: &str, held_epoch: Option<u64>) -> Call {
     let (namespace, transactional_id) = (NAMESPACE.to_owned(), transactional_id.to_owned());
-    request(Kind::Begin(Begin { namespace, timeout_ms: TIMEOUT_MS, transactional_id, held_epoch }))
+    request(Kind::Begin(Begin {
+        namespace,
+        timeout_ms: TIMEOUT_MS,
+        transactional_id,
+        held_epoch,
+        held: false,
+    }))
 }
 
 fn holder((producer_id, epoch): (i64, u64)) -> Holder {

@@ -174,6 +174,7 @@ impl Client {
             timeout_ms,
             transactional_id: self.transactional_id.clone(),
             held_epoch: self.held_epoch.take(),
+            held: false,
         };
         let begun = ask!(self, TransactionsClient.begin(request)).await.ok()?;
         self.held_epoch = (!self.transactional_id.is_empty()).then_some(begun.epoch);
