@@ -237,7 +237,7 @@ impl Consumer {
                 Reply::Pong(pong) => self.pong = self.pong.max(pong.token),
                 Reply::GoAway(_) => self.asked_to_leave = true,
                 Reply::ReaderAt(at) => self.reader_at = at.next_offset,
-                Reply::Roam(_) | Reply::Stopped(_) | Reply::Taken(_) => {}
+                Reply::Roam(_) | Reply::Stopped(_) | Reply::Taken(_) | Reply::Ready(_) => {}
                 Reply::Opened(_) => panic!("opened twice"),
             },
             Ok(None) => self.ended = Some(Ok(())),

@@ -170,7 +170,7 @@ async fn an_inbox_filters_orders_expires_and_redelivers_like_a_subscription() {
     assert_eq!(refused(send_to(&client, &address, of_bytes(5)).await), Reason::SubscriptionFull);
 
     let take = async |stream: &mut Consumer, offset: u64, attempt: u32, waiting: u64| {
-        stream.send(Frame::Take(Take {})).await;
+        stream.send(Frame::Take(Take::default())).await;
         let got = delivery(stream).await;
         assert_eq!((offsets(&got), got.attempt), (vec![offset], attempt));
         let taken = stream.reply().await.expect("no refusal");

@@ -496,7 +496,8 @@ impl SegmentStream {
             }
             Some(Reply::Roam(_)) => self.role.on_directive(Directive::Roam),
             Some(Reply::Pong(_)) => self.on_pong(),
-            Some(Reply::Opened(_) | Reply::Stopped(_) | Reply::Taken(_)) | None => {}
+            Some(Reply::Opened(_) | Reply::Stopped(_) | Reply::Taken(_) | Reply::Ready(_))
+            | None => {}
         }
     }
 

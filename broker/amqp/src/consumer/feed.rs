@@ -413,7 +413,7 @@ impl Feed {
             }
             Goal::Get if self.is_taking && !line.has_take => {
                 line.has_take = true;
-                line.send(Frame::Take(Take {}));
+                line.send(Frame::Take(Take::default()));
             }
             Goal::Leave if self.held.is_settled() => {
                 line.has_leave = true;

@@ -314,7 +314,7 @@ impl<S: ConsumerStream> Consumers<S> {
                 return true;
             }
             core.set_credit(*id, 0, 0);
-            consumer.stream.outbox().reply(Reply::Taken(v1::Taken { waiting }));
+            consumer.stream.outbox().reply(Reply::Taken(v1::Taken { waiting, ready: None }));
             false
         });
         self.takes.len() < before

@@ -66,6 +66,9 @@ impl Dispatcher {
                 }
             }
             Some(Frame::Leave(_)) => self.ends(consumer, Ending::Left),
+            Some(Frame::Lost(_) | Frame::BatchFailed(_)) => {
+                self.out_of_turn(consumer, "only a feed sends this frame");
+            }
             Some(Frame::Open(_)) => self.out_of_turn(consumer, "the stream is already open"),
             None => self.out_of_turn(consumer, "a frame of an unknown kind"),
         }
