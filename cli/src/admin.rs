@@ -302,8 +302,13 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
             let name = topic_name(&name)?;
             let question = format!("Delete {name} with all its messages and subscriptions?");
             confirm(yes, &question, &format!("geminga topic delete {name} --yes"))?;
-            admin.delete_topic(&name).await?;
+            let deleted = admin.delete_topic_with_report(&name).await?;
             output::note(&format!("deleted topic {name}"));
+            for kept in deleted.dead_letter_topics {
+                output::note(&format!(
+                    "warning: the dead-letter topic {kept} is kept, and a new {name} would inherit it. To delete it, run: geminga topic delete {kept}"
+                ));
+            }
         }
     }
     Ok(())

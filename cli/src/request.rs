@@ -40,6 +40,9 @@ pub struct RequestArgs {
     /// The time to wait for the reply, at most an hour. The request expires then.
     #[arg(long, default_value = "30s", value_name = "TIME")]
     timeout: Period,
+    /// Fail at once if the topic has no subscription.
+    #[arg(long)]
+    needs_subscription: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -68,7 +71,12 @@ pub(crate) async fn request(args: RequestArgs, global: &Global) -> Result<(), Fa
     if let Some(subject) = args.subject {
         request = request.with_subject(subject);
     }
-    let reply = global.client().await?.request(&args.topic, request, args.timeout.0).await?;
+    let client = global.client().await?;
+    let reply = if args.needs_subscription {
+        client.request_if_subscribed(&args.topic, request, args.timeout.0).await?
+    } else {
+        client.request(&args.topic, request, args.timeout.0).await?
+    };
     Ok(print(global.output, &reply)?)
 }
 

@@ -291,7 +291,15 @@ impl Admin {
 
     /// Deletes a topic with its messages and subscriptions.
     pub async fn delete_topic(&self, name: &TopicName) -> Result<(), Error> {
-        call!(self, delete_topic, pb::DeleteTopicRequest { name: name.to_string() }).map(drop)
+        self.delete_topic_with_report(name).await.map(drop)
+    }
+
+    /// As [`Self::delete_topic`]. The response names the topic's dead-letter topics, which are kept.
+    pub async fn delete_topic_with_report(
+        &self,
+        name: &TopicName,
+    ) -> Result<pb::DeleteTopicResponse, Error> {
+        call!(self, delete_topic, pb::DeleteTopicRequest { name: name.to_string() })
     }
 
     /// Creates an exclusive subscription without a limit of attempts.
@@ -356,15 +364,30 @@ impl Admin {
         settings: SubscriptionSettings,
         queue: Option<QueueSettings>,
     ) -> Result<pb::Subscription, Error> {
+        self.update_subscription_fields(topic, name, settings, queue, Vec::new()).await
+    }
+
+    /// Changes only these `fields`, such as `settings.retry.attempts_max` or `queue.filter`, so concurrent changes of others stay.
+    /// Pass the settings of [`Self::subscription`] with your changes: a broker before feature level 17 stores them whole.
+    pub async fn update_subscription_fields(
+        &self,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        settings: SubscriptionSettings,
+        queue: Option<QueueSettings>,
+        fields: Vec<String>,
+    ) -> Result<pb::Subscription, Error> {
+        // After a partial update the queue settings may rightly be absent, unless it sets one of them.
+        let sets_queue = fields.is_empty() || fields.iter().any(|path| path.starts_with("queue"));
         let request = pb::UpdateSubscriptionRequest {
             topic: topic.to_string(),
             name: name.to_string(),
             settings: Some(settings),
             queue: queue.clone(),
-            fields: Vec::new(),
+            fields,
         };
         let updated = call!(self, update_subscription, request)?;
-        check_applied(queue.as_ref(), updated.queue.as_ref())?;
+        check_applied(queue.as_ref().filter(|_| sets_queue), updated.queue.as_ref())?;
         Ok(updated)
     }
 

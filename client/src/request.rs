@@ -50,12 +50,35 @@ impl Client {
         message: impl Into<Record>,
         within: Duration,
     ) -> Result<Record, Error> {
+        self.send_request(topic, message.into(), within, false).await
+    }
+
+    /// As [`Self::request`], but does not wait if the topic has no subscription.
+    ///
+    /// # Errors
+    /// Also `SUBSCRIPTION_NOT_FOUND`.
+    pub async fn request_if_subscribed(
+        &self,
+        topic: &str,
+        message: impl Into<Record>,
+        within: Duration,
+    ) -> Result<Record, Error> {
+        self.send_request(topic, message.into(), within, true).await
+    }
+
+    async fn send_request(
+        &self,
+        topic: &str,
+        message: Record,
+        within: Duration,
+        needs_subscription: bool,
+    ) -> Result<Record, Error> {
         if within.is_zero() || within > TIMEOUT_MAX {
             let words =
                 format!("the timeout is {within:?}: expected more than 0, and at most an hour");
             return Err(Error::refused(Reason::InvalidRequest, words));
         }
-        let (topic, message) = (topic_name(topic)?.to_string(), Some(on_the_wire(message.into())));
+        let (topic, message) = (topic_name(topic)?.to_string(), Some(on_the_wire(message)));
         let (connections, mut backoff) = (self.connections(), Backoff::new(self.random()));
         let deadline = Instant::now() + within;
         loop {
@@ -66,7 +89,7 @@ impl Client {
                 topic: topic.clone(),
                 message: message.clone(),
                 timeout_ms,
-                needs_subscription: false,
+                needs_subscription,
             };
             let (mut client, _slot) = connections.messages();
             let status = match timeout(left + ANSWER_MARGIN, client.request(call)).await {

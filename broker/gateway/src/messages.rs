@@ -2,6 +2,7 @@
 
 mod page;
 mod request;
+mod trace;
 
 use axum::{
     Json, Router,
@@ -177,8 +178,15 @@ fn is_event_batch(headers: &HeaderMap) -> bool {
     media_type(headers) == events::BATCH
 }
 
-/// The messages of a call, by its content type.
+/// The messages of a call, with its trace context.
 fn messages(headers: &HeaderMap, body: Bytes) -> Result<Vec<Outgoing>, Wrong> {
+    let mut messages = read_body(headers, body)?;
+    trace::propagate(headers, &mut messages);
+    Ok(messages)
+}
+
+/// The messages of a call, by its content type.
+fn read_body(headers: &HeaderMap, body: Bytes) -> Result<Vec<Outgoing>, Wrong> {
     let kind = content_type(headers);
     match &*media_type(headers) {
         events::STRUCTURED => Ok(vec![events::one(written::body(headers, &body)?)?.into()]),

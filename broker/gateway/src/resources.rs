@@ -9,10 +9,7 @@ use axum::{
     routing::{MethodFilter, MethodRouter, on},
 };
 use geminga_core::{Refusal, Session};
-use geminga_proto::{
-    admin::v1::DescribeSubscriptionRequest,
-    v1::{EndTransactionRequest, EndTransactionResponse},
-};
+use geminga_proto::v1::{EndTransactionRequest, EndTransactionResponse};
 use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value};
 
@@ -220,7 +217,7 @@ impl Row {
             return Err(Refused::request("txn is empty"));
         }
         if self.request == "geminga.admin.v1.UpdateSubscriptionRequest" {
-            complete(&taken.session, &mut fields).await?;
+            name_changes(&of, &mut fields);
         }
         let answer =
             (self.call)(gateway, &taken.session, (of, fields), json::descriptor(self.answer));
@@ -228,36 +225,36 @@ impl Row {
     }
 }
 
-/// Completes a PATCH of a subscription: the call replaces all settings, so those that the request leaves out are read and added.
-async fn complete(session: &Session, fields: &mut Map<String, Value>) -> Result<(), Refused> {
-    let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let request = DescribeSubscriptionRequest { topic: text("topic"), name: text("name") };
-    let stands = session.describe_subscription(request).await?;
-    let stands = json::write(json::descriptor("geminga.admin.v1.Subscription"), &stands);
-    // Without `queue` the call keeps those settings; null removes them all.
-    if let Some(asked) = fields.get_mut("queue") {
-        *asked = match asked.take() {
-            Value::Null => Value::Object(Map::new()),
-            changes => merged(stands["queue"].clone(), changes),
-        };
+/// Makes a PATCH of a subscription change only the fields in its body, unless it names them itself.
+fn name_changes(of: &MessageDescriptor, request: &mut Map<String, Value>) {
+    if request
+        .get("fields")
+        .is_some_and(|own| !own.is_null() && own.as_array().is_none_or(|own| !own.is_empty()))
+    {
+        return;
     }
-    let Some(settings) = stands.get("settings") else { return Ok(()) };
-    let asked = fields.remove("settings").unwrap_or_else(|| Value::Object(Map::new()));
-    fields.insert("settings".to_owned(), merged(settings.clone(), asked));
-    Ok(())
+    // An empty list would replace all settings. The type stays if it is left out.
+    let mut paths = vec!["settings.type".to_owned()];
+    add_paths(of, "", request, &mut paths);
+    paths.retain(|path| path.starts_with("settings.") || path.starts_with("queue"));
+    request.insert("fields".to_owned(), paths.into());
 }
 
-/// The present settings, overwritten field by field by the request.
-fn merged(stands: Value, asked: Value) -> Value {
-    match (stands, asked) {
-        (Value::Object(mut stands), Value::Object(asked)) => {
-            for (name, value) in asked {
-                let before = stands.remove(&name).unwrap_or_default();
-                stands.insert(name, merged(before, value));
-            }
-            Value::Object(stands)
+/// Adds the path of each value that is not an object. Unknown fields are refused later, when the request is read.
+fn add_paths(
+    of: &MessageDescriptor,
+    prefix: &str,
+    object: &Map<String, Value>,
+    paths: &mut Vec<String>,
+) {
+    for (name, value) in object {
+        let field = of.get_field_by_name(name).or_else(|| of.get_field_by_json_name(name));
+        let Some(field) = field else { continue };
+        let (path, kind) = (format!("{prefix}{}", field.name()), field.kind());
+        match kind.as_message().zip(value.as_object()) {
+            Some((of, inner)) => add_paths(of, &format!("{path}."), inner, paths),
+            None => paths.push(path),
         }
-        (_, asked) => asked,
     }
 }
 

@@ -25,6 +25,9 @@ pub(super) fn print(segments: &[SegmentExplained], global: &Global) -> Result<()
     if segments.iter().flat_map(|segment| &segment.held).any(|held| held.blocker.is_some()) {
         columns.push("waits_for");
     }
+    if segments.iter().flat_map(|segment| &segment.held).any(|held| held.attempts > 0) {
+        columns.extend(["attempts", "last_error"]);
+    }
     output::list(global.output, &columns, rows)?;
     notes(segments).iter().for_each(|note| output::note(note));
     Ok(())
@@ -94,6 +97,8 @@ fn held_row(held: &Held) -> Value {
         "transaction": held.txn,
         "principal": held.principal,
         "waits_for": blocker(held),
+        "attempts": held.attempts,
+        "last_error": held.last_error,
     })
 }
 

@@ -149,6 +149,17 @@ pub struct PolicyArgs {
 }
 
 impl PolicyArgs {
+    /// The path of each field in an update, and whether a flag sets it.
+    fn paths(&self) -> [(&'static str, bool); 5] {
+        [
+            ("settings.retry.attempts_max", self.attempts_max.is_some()),
+            ("settings.retry.backoff_ms", self.backoff.is_some()),
+            ("settings.retry.backoff_ms_max", self.backoff.is_some()),
+            ("settings.retry.dead_letter_topic", self.dead_letter_topic.is_some()),
+            ("settings.lease_ms", self.lease.is_some()),
+        ]
+    }
+
     /// `before`, overwritten by the flags that were given.
     pub(crate) fn over(
         &self,
@@ -192,10 +203,14 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
         }
         SubCommand::Update { topic, name, policy, queue } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
+            let paths = policy.paths().into_iter().chain(queue.paths());
+            let fields = paths.filter(|path| path.1).map(|path| path.0.to_owned()).collect();
+            // An older broker ignores the list, so the other fields are sent as they are stored.
             let before = admin.subscription(&topic, &name).await?;
             let settings = policy.over(before.settings.unwrap_or_default())?;
             let queue = queue.over(before.queue.unwrap_or_default());
-            let updated = admin.update_subscription_with(&topic, &name, settings, queue).await?;
+            let updated =
+                admin.update_subscription_fields(&topic, &name, settings, queue, fields).await?;
             describe(&updated, false, global.output)?;
         }
         SubCommand::Ls { topic, namespace } => {

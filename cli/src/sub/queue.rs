@@ -73,6 +73,21 @@ enum OverflowArg {
 }
 
 impl QueueArgs {
+    /// The path of each field in an update, and whether a flag sets it.
+    pub(super) fn paths(&self) -> [(&'static str, bool); 9] {
+        [
+            ("queue.filter", self.filter.is_some()),
+            ("queue.priority_max", self.priority_max.is_some()),
+            ("queue.ttl_ms", self.ttl.is_some()),
+            ("queue.expired", self.expired.is_some()),
+            ("queue.backlog_max_messages", self.backlog_max_messages.is_some()),
+            ("queue.backlog_max_bytes", self.backlog_max_bytes.is_some()),
+            ("queue.overflow", self.overflow.is_some()),
+            ("queue.expires_ms", self.expires.is_some()),
+            ("queue.keeps_active", self.keeps_active.is_some()),
+        ]
+    }
+
     /// `before`, overwritten by the flags that were given; nothing if none was.
     pub(super) fn over(self, before: QueueSettings) -> Option<QueueSettings> {
         if self == Self::default() {

@@ -1,4 +1,4 @@
-//! The work behind the administrative calls about the cluster, ledgers, policies and tiers, and the descriptions that they return.
+//! The work behind the administrative calls about the cluster, ledgers, policies, subscriptions and tiers, and the descriptions that they return.
 
 pub(crate) mod bookies;
 pub(crate) mod cluster;
@@ -8,4 +8,5 @@ mod drains;
 pub(crate) mod ledgers;
 pub(crate) mod policies;
 pub(crate) mod splits;
+pub(crate) mod subscription_update;
 pub(crate) mod tier;

@@ -10,6 +10,7 @@ mod announced;
 mod changed_topics;
 mod compaction;
 mod coverage;
+mod dead_letter_topics;
 mod group_configs;
 pub(crate) mod half;
 mod kafka_acls;

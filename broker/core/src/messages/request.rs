@@ -30,7 +30,7 @@ pub(crate) async fn request(
     connection: &Connection,
     call: RequestCall,
 ) -> Result<RequestReply, Refusal> {
-    let RequestCall { topic, message, timeout_ms, .. } = call;
+    let RequestCall { topic, message, timeout_ms, needs_subscription } = call;
     let message = message.ok_or_else(|| Refusal::request("message is missing"))?;
     if timeout_ms > TIMEOUT_MS_MAX {
         let words = format!("timeout_ms is {timeout_ms}, at most {TIMEOUT_MS_MAX} is allowed");
@@ -39,7 +39,7 @@ pub(crate) async fn request(
     let timeout_ms = if timeout_ms == 0 { TIMEOUT_MS } else { timeout_ms };
     let (began, metrics) = (Instant::now(), &shared.metrics.inboxes);
     let _slot = shared.stream_slot(connection)?;
-    let asked = Box::pin(ask(shared, connection, &topic, message, timeout_ms));
+    let asked = Box::pin(ask(shared, connection, &topic, message, timeout_ms, needs_subscription));
     let drained = async {
         shared.draining.started().await;
         sleep(DRAIN_MAX).await;
@@ -69,11 +69,23 @@ async fn ask(
     topic: &str,
     mut message: Message,
     timeout_ms: u64,
+    needs_subscription: bool,
 ) -> Result<Message, Refusal> {
     let name = TopicName::parse(topic)?;
     // A topic that this call created would have no consumer.
-    if shared.metadata_cache.topic_named(&name).is_none() {
-        lifecycle::topic_for(shared, connection, &name, false).await?;
+    let topic_id = match shared.metadata_cache.topic_named(&name) {
+        Some(cached) => cached.id,
+        None => lifecycle::topic_for(shared, connection, &name, false).await?.id,
+    };
+    if needs_subscription && shared.metadata_cache.subscriptions_of(topic_id).unwrap_or(0) == 0 {
+        // The cache may lag, so only the store can show that there is none.
+        let stored = lifecycle::topic_for(shared, connection, &name, false).await?.id;
+        if shared.catalog.subscription_count(stored).await? == 0 {
+            let words = format!(
+                "topic {name} has no subscription, so the request was not published: start a worker first"
+            );
+            return Err(Refusal::new(Reason::SubscriptionNotFound, words));
+        }
     }
     let inbox = inboxes::open(shared, connection, name.namespace(), Default::default()).await?;
     let mut replies = inbox.deliveries()?;

@@ -11,6 +11,7 @@ use std::{
 
 use futures::future::Either;
 use geminga_proto::{
+    access::{Action, Scope},
     ids::SegmentId,
     internal::v1::segment_request::{ExplainSegment, SeekSegment, SkipOffsets},
     names::{SubscriptionName, TopicName},
@@ -326,7 +327,15 @@ pub(crate) async fn explain(
             }
         }
     });
-    Ok(ExplainResponse { segments: futures::future::join_all(asked).await })
+    let mut segments: Vec<SegmentExplained> = futures::future::join_all(asked).await;
+    // A handler's error may quote its message (S1).
+    let its = Scope::Subscription(topic.name.clone(), subscription.name.clone());
+    let readable = shared.authorizer.scopes(&connection.pass().caller, Action::Consume);
+    if !readable.iter().any(|scope| scope.contains(&its)) {
+        let classes = segments.iter_mut().flat_map(|segment| &mut segment.held);
+        classes.for_each(|held| held.last_error.clear());
+    }
+    Ok(ExplainResponse { segments })
 }
 
 /// The explanation while no broker serves the segment.

@@ -19,16 +19,21 @@ pub(super) async fn call(gateway: &Gateway, request: Request) -> Result<Json<Val
     let [mut message] = <[Outgoing; 1]>::try_from(messages).map_err(|messages| {
         Refused::request(format!("a request is one message, not {}", messages.len()))
     })?;
-    let mut timeout_ms = 0;
+    let (mut timeout_ms, mut needs_subscription) = (0, false);
     for (name, value) in query(taken.parts.uri.query().unwrap_or_default())? {
         let wrong = |_| Refused::request(format!("{name} is not a number: {value:?}"));
         match name.as_str() {
             "timeout_ms" => timeout_ms = value.parse().map_err(wrong)?,
             "priority" => message.priority = value.parse().map_err(wrong)?,
+            "needs_subscription" => {
+                let wrong = |_| Refused::request(format!("{name} is not true or false: {value:?}"));
+                needs_subscription = value.is_empty() || value.parse::<bool>().map_err(wrong)?;
+            }
             "key" => message.record.key = Some(value.into()),
             _ => {
-                let words =
-                    format!("{name:?} is not a known parameter; known: timeout_ms, key, priority");
+                let words = format!(
+                    "{name:?} is not a known parameter; known: timeout_ms, key, priority, needs_subscription"
+                );
                 return Err(Refused::request(words));
             }
         }
@@ -36,8 +41,7 @@ pub(super) async fn call(gateway: &Gateway, request: Request) -> Result<Json<Val
     // A call that waits must not hold the memory for bodies.
     let session = taken.session.clone();
     drop(taken);
-    let call =
-        RequestCall { topic, message: Some(message.into()), timeout_ms, needs_subscription: false };
+    let call = RequestCall { topic, message: Some(message.into()), timeout_ms, needs_subscription };
     let reply = Outgoing::from(session.request(call).await?.message.unwrap_or_default());
     Ok(Json(record::write(&reply.record).into()))
 }

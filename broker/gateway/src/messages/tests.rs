@@ -173,3 +173,28 @@ async fn a_batch_of_events_is_an_array_and_its_places_are_headers() {
         assert_eq!(body, json!({"segment": 3, "messages": []}));
     }
 }
+
+#[test]
+fn messages_without_their_own_trace_get_the_context_of_the_request() {
+    let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    let mut sent = headers("application/json");
+    for (name, value) in
+        [("traceparent", parent), ("tracestate", "a=1"), ("tracestate", "b=2"), ("baggage", "u=7")]
+    {
+        sent.append(name, HeaderValue::from_static(value));
+    }
+    let got = only(&sent, br#"{"value":"v"}"#).headers;
+    assert_eq!(
+        [&*got["traceparent"], &*got["tracestate"], &*got["baggage"]],
+        [parent, "a=1,b=2", "u=7"]
+    );
+    let own = only(&sent, br#"{"value":"v","headers":{"traceparent":"own"}}"#).headers;
+    assert_eq!((own.len(), &*own["traceparent"]), (1, "own"));
+
+    sent.insert("baggage", HeaderValue::from_bytes(&[b'x'; 8_000]).expect("a header"));
+    let many = json!({"messages": vec![json!({"value": "v"}); MESSAGES_MAX]});
+    for message in messages(&sent, many.to_string().into()).expect("messages") {
+        let got = &message.record.headers;
+        assert!(got["traceparent"] == parent && !got.contains_key("baggage"));
+    }
+}

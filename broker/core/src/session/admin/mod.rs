@@ -17,7 +17,9 @@ use geminga_proto::{
 
 use super::{Call, Session, call::admin_calls};
 use crate::{
-    admin::{bookies, cluster, describe, doctor, ledgers, policies, splits, tier},
+    admin::{
+        bookies, cluster, describe, doctor, ledgers, policies, splits, subscription_update, tier,
+    },
     auth::Authorized,
     catalog::{self, PageRequest, start_of},
     context::SharedContext,
@@ -289,8 +291,13 @@ impl Session {
         request: pb::DeleteTopicRequest,
     ) -> Call<'_, pb::DeleteTopicResponse> {
         self.call(request, |s, r| async move {
-            lifecycle::delete_topic(&s, &TopicName::parse(&r.name)?).await?;
-            Ok(pb::DeleteTopicResponse::default())
+            let name = TopicName::parse(&r.name)?;
+            let dead_letter_topics = s.catalog.dead_letter_topics(&name).await?;
+            lifecycle::delete_topic(&s, &name).await?;
+            if !dead_letter_topics.is_empty() {
+                tracing::info!(topic = %name, ?dead_letter_topics, "keeping the dead-letter topics of a deleted topic");
+            }
+            Ok(pb::DeleteTopicResponse { dead_letter_topics })
         })
     }
 
@@ -408,44 +415,7 @@ impl Session {
         request: pb::UpdateSubscriptionRequest,
     ) -> Call<'_, pb::Subscription> {
         self.call_with(request, |s, connection, r| async move {
-            let topic = s.catalog.topic(&TopicName::parse(&r.topic)?).await?;
-            let name = SubscriptionName::parse(&r.name)?;
-            if r.settings.is_none() && r.queue.is_none() {
-                return Err(Refusal::request("settings are missing"));
-            }
-            let (pass, of) = (connection.pass(), (&topic, &name));
-            let by = match &r.settings {
-                Some(asked) => lifecycle::check_dead_letter_topic(&s, pass, of, asked).await?,
-                None => Vec::new(),
-            };
-            let stored = s.catalog.subscription(&topic, &name).await?.settings;
-            lifecycle::check_queue(&s, r.queue.as_ref(), stored.r#type()).await?;
-            lifecycle::check_refusing_limit(&s, pass, of, r.queue.as_ref()).await?;
-            let settings = r.settings.map(|mut asked| {
-                if asked.r#type == 0 {
-                    asked.r#type = stored.r#type; // the type never changes
-                }
-                catalog::settings(&asked)
-            });
-            let (settings, queue) = (settings.transpose()?, r.queue);
-            let edit = move |found: &mut catalog::Subscription| {
-                if let Some(settings) = &settings {
-                    found.settings.clone_from(settings);
-                    let retry = settings.retry.as_ref();
-                    if !found.flags.routes_dead_letters {
-                        found.letters_by.clone_from(&by);
-                    } else if retry.is_some_and(|retry| !retry.dead_letter_topic.is_empty()) {
-                        let words = "the dead letters of an AMQP queue go to its dead-letter exchange: leave out dead_letter_topic";
-                        return Err(Refusal::request(words));
-                    }
-                }
-                if let Some(queue) = &queue {
-                    found.queue.clone_from(queue);
-                }
-                Ok(())
-            };
-            let updated = lifecycle::update_subscription(&s, &topic, &name, edit).await?;
-            Ok(describe::subscription(&topic, &updated))
+            subscription_update::update(&s, connection.pass(), &r).await
         })
     }
 
