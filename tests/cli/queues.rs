@@ -194,3 +194,32 @@ fn a_subscription_names_its_other_type_first_and_its_dead_letters_name_the_limit
     let reason = "released, and it was delivered as often as it may be";
     assert_eq!(json_lines(&copies)[0]["headers"]["geminga-reason"], reason);
 }
+
+#[test]
+fn failed_attempts_are_explained_and_a_deleted_topic_names_its_dead_letters() {
+    let (_data, server) = server();
+    let ok = |line: &str| server.ok(&line.split(' ').collect::<Vec<_>>());
+    server.ok_with(&["produce", "jobs"], "a\n");
+    ok("sub create jobs w~1 --type shared --from earliest --backoff 1h");
+    ok("sub update jobs w~1 --attempts-max 9");
+    ok("consume jobs -s w~1 -n 1 --then release");
+    let explained = document(&ok("sub explain jobs w~1 -o json"));
+    assert_eq!(explained[0]["held"][0]["by"], "delay");
+    assert_eq!(explained[0]["held"][0]["attempts"], 1);
+    assert!(ok("sub explain jobs w~1").contains("ATTEMPTS"));
+
+    let topics = [
+        ("jobs~w~1~dlq", true),
+        ("jobs~gone~dlq", true),
+        ("jobs~eu~w~dlq", false),
+        ("jobs2~w~dlq", false),
+    ];
+    for (name, _) in topics {
+        server.ok(&["topic", "create", name]);
+    }
+    let notes = text(&server.run(&["topic", "delete", "jobs"]).stderr);
+    for (name, is_its) in topics {
+        assert_eq!(notes.contains(name), is_its, "{name}: {notes}");
+        server.ok(&["topic", "describe", name]);
+    }
+}

@@ -30,9 +30,13 @@ fn the_examples_of_the_manual_print_what_they_say_and_failures_have_their_exit_c
         rest = rest.split_once(said).unwrap_or_else(|| panic!("{command}: {printed}")).1;
     }
 
+    server.ok(&["topic", "create", "idle"]);
     let gone = format!("public/default/inbox~{0}~{0}", "0".repeat(32));
     for (args, code, reason) in [
         (&["request", "prices", "x", "--timeout", "50ms"][..], 5, "NO_REPLY"),
+        (&["request", "prices", "x", "--timeout", "50ms", "--needs-subscription"], 5, "NO_REPLY"),
+        (&["request", "idle", "x", "--timeout", "50ms"], 5, "NO_REPLY"),
+        (&["request", "idle", "x", "--needs-subscription"], 3, "SUBSCRIPTION_NOT_FOUND"),
         (&["request", "missing", "x"], 3, "TOPIC_NOT_FOUND"),
         (&["reply", &gone, "x"], 3, "INBOX_GONE"),
         (&["reply", "prices", "x"], 4, "INVALID_REQUEST"),

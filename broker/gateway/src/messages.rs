@@ -2,7 +2,7 @@
 
 mod page;
 mod request;
-mod trace;
+pub(crate) mod trace;
 
 use axum::{
     Json, Router,

@@ -219,6 +219,11 @@ impl Row {
         if self.request == "geminga.admin.v1.UpdateSubscriptionRequest" {
             name_changes(&of, &mut fields);
         }
+        if self.request == "geminga.v1.PrepareHalfRequest"
+            && let Some(Value::Object(message)) = fields.get_mut("message")
+        {
+            crate::messages::trace::propagate_to_json(&taken.parts.headers, message);
+        }
         let answer =
             (self.call)(gateway, &taken.session, (of, fields), json::descriptor(self.answer));
         answer.await.map(Json)

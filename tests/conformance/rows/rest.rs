@@ -88,6 +88,10 @@ pub(crate) async fn queue_settings(world: Arc<World>) {
     let queue = patch(json!({"queue": {"ttl_ms": null}})).await;
     assert_eq!((&queue["ttl_ms"], &queue["backlog_max_messages"]), (&Value::Null, &json!(100)));
     assert_eq!(patch(json!({"settings": {"lease_ms": 60_000}})).await, queue);
+    let named = json!({"queue": {"filter": "n = 1"}, "fields": ["queue.ttl_ms"]});
+    for unchanged in [json!({}), json!({"queue": {}}), json!({"queue": {"ttlMs": null}}), named] {
+        assert_eq!(patch(unchanged).await, queue);
+    }
 
     let messages =
         json!({"messages": [{"value": "a", "subject": "sent", "priority": 3}, {"value": "b"}]});

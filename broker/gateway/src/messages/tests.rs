@@ -190,6 +190,9 @@ fn messages_without_their_own_trace_get_the_context_of_the_request() {
     );
     let own = only(&sent, br#"{"value":"v","headers":{"traceparent":"own"}}"#).headers;
     assert_eq!((own.len(), &*own["traceparent"]), (1, "own"));
+    let mut half = Map::new();
+    trace::propagate_to_json(&sent, &mut half);
+    assert_eq!(half["headers"]["traceparent"], parent);
 
     sent.insert("baggage", HeaderValue::from_bytes(&[b'x'; 8_000]).expect("a header"));
     let many = json!({"messages": vec![json!({"value": "v"}); MESSAGES_MAX]});

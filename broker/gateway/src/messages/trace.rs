@@ -3,6 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue};
 use geminga_core::messages::Outgoing;
 use geminga_proto::v1::Record;
+use serde_json::{Map, Value};
 
 use crate::record::add_header;
 
@@ -26,6 +27,17 @@ pub(super) fn propagate(headers: &HeaderMap, messages: &mut [Outgoing]) {
                 add_header(&mut message.record, name, value);
             }
         }
+    }
+}
+
+/// As [`propagate`], for a `Message` of the API in JSON. An invalid one is refused later, when it is read.
+pub(crate) fn propagate_to_json(headers: &HeaderMap, message: &mut Map<String, Value>) {
+    let own = message.entry("headers").or_insert_with(|| Map::new().into()).as_object_mut();
+    let Some(own) = own.filter(|own| !own.contains_key("traceparent")) else { return };
+    let mut traced = [Outgoing::from(Record::default())];
+    propagate(headers, &mut traced);
+    for (name, value) in &traced[0].record.headers {
+        own.entry(name.as_str()).or_insert_with(|| value.as_str().into());
     }
 }
 

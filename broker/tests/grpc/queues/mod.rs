@@ -1,6 +1,7 @@
 //! Filters, priorities, expiry, length limits and purges.
 
 mod delivery;
+mod deploys;
 mod schedules;
 mod settings;
 mod unattended;

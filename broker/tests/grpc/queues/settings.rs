@@ -23,10 +23,7 @@ async fn queue_settings_are_compared_and_survive_an_update_that_does_not_know_th
     assert!(other.message().contains("ttl_ms is 60000, requested none"), "{other:?}");
     let open = |queue, resumes| OpenConsume { queue, resumes, ..open_consume(TOPIC, "s") };
     let none = Some(QueueSettings::default());
-    assert_eq!(
-        refused(client.open_consumer(open(none.clone(), false)).await),
-        Reason::AlreadyExists
-    );
+    client.open_consumer(open(none.clone(), false)).await.expect("the stored ones apply");
     client.open_consumer(open(none, true)).await.expect("a running consumer outlives a change");
     client.open_consumer(open(None, false)).await.expect("any will do");
 

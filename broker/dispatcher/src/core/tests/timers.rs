@@ -348,3 +348,18 @@ fn delays_that_a_type_of_subscription_ignores_are_counted() {
         assert_eq!(run.core.take_tally().delays_ignored, ignored, "{kind:?}");
     }
 }
+
+#[test]
+fn a_failure_gets_the_default_backoff_only_if_the_subscription_has_none() {
+    let none = Policy {
+        kind: Kind::Shared,
+        attempts_max: 0,
+        backoff_ms: 0,
+        backoff_ms_max: DAY_MS,
+        lease_ms: MANY,
+    };
+    let pauses = [1, 2, 7, 8, u32::MAX].map(|attempt| none.or_default_backoff().backoff(attempt));
+    assert_eq!(pauses, [100, 200, 6_400, 10_000, 10_000]);
+    let own = Policy { backoff_ms: 5, ..none };
+    assert_eq!(own.or_default_backoff(), own);
+}
