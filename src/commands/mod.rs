@@ -27,7 +27,7 @@ const AFTER_HELP: &str = "\
 Start here:  geminga demo
              geminga standalone &
              echo hello | geminga produce orders
-             geminga consume orders -s first --from earliest -n 1
+             geminga consume orders -s first --type shared --from earliest -n 1
 
 Exit codes:  0 ok, 1 failed, 2 wrong usage, 3 not found, 4 refused, 5 server unavailable (retry), 6 data proof failed,
              7 not ready yet";

@@ -82,7 +82,7 @@ async fn concurrent_updates_change_only_the_fields_that_they_name() {
 async fn a_failure_backs_off_and_only_those_who_may_consume_see_its_error() {
     let cluster = Cluster::start_with(on).await;
     let client = cluster.showing(&cluster.user("a", &["manage public"]).await).await;
-    let producer = cluster.showing(&cluster.user("b", &["publish public"]).await).await;
+    let viewer = cluster.showing(&cluster.user("b", &["view public"]).await).await;
     client.topic(TOPIC, 1).await;
     create(&client, QueueSettings::default()).await.expect("created");
     publish(&client, 1, 1).await;
@@ -101,7 +101,7 @@ async fn a_failure_backs_off_and_only_those_who_may_consume_see_its_error() {
         got = delivery(&mut worker).await;
     }
     assert!(began.elapsed() >= Duration::from_millis(600), "pauses of 100, 200 and 400 ms");
-    for (caller, error) in [(&client, "no such card"), (&producer, "")] {
+    for (caller, error) in [(&client, "no such card"), (&viewer, "")] {
         let first = explain(caller).await.held.remove(0);
         assert_eq!((first.attempts, first.last_error.as_str()), (4, error));
     }
