@@ -11,22 +11,32 @@ pub(crate) enum Language {
     Rust,
     Python,
     Go,
+    Java,
+    TypeScript,
 }
 
 impl Language {
-    pub(crate) const ALL: [Self; 3] = [Self::Rust, Self::Python, Self::Go];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Rust, Self::Python, Self::Go, Self::Java, Self::TypeScript];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rust => "rust",
             Self::Python => "python",
             Self::Go => "go",
+            Self::Java => "java",
+            Self::TypeScript => "typescript",
         }
+    }
+
+    /// Whether its SDK has only producers, workers, requests and transactions.
+    pub(crate) fn is_thin(self) -> bool {
+        matches!(self, Self::Java | Self::TypeScript)
     }
 
     /// The driver; the first call of a language may build it.
     pub(crate) fn driver(self) -> Command {
-        static WORDS: [OnceLock<Vec<String>>; 3] = [const { OnceLock::new() }; 3];
+        static WORDS: [OnceLock<Vec<String>>; 5] = [const { OnceLock::new() }; 5];
         let words = WORDS[self as usize].get_or_init(|| self.words());
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     let mut trials = Vec::new();
     // From the end, where the longest rows stand.
     for row in rows::table().into_iter().rev() {
-        for language in Language::ALL {
+        for language in Language::ALL.into_iter().filter(|language| row.runs_in(*language)) {
             let marks = Arc::clone(&marks);
             let trial = Trial::test(format!("{}::{}", language.name(), row.name), move || {
                 marks.set(row.name, language, false);

@@ -37,13 +37,14 @@ impl Marks {
     /// A row that did not run keeps its previous mark.
     fn table(&self, before: &str) -> String {
         let mut text =
-            "| scenario | against | Rust | Python | Go |\n|---|---|---|---|---|\n".to_owned();
+            "| scenario | against | Rust | Python | Go | Java | TypeScript |\n|---|---|---|---|---|---|---|\n".to_owned();
         for row in rows::table() {
             let begin = format!("| {} | {} |", row.name.replace('_', " "), row.against.name());
             let kept = before.lines().find_map(|line| line.strip_prefix(&begin));
             text += &begin;
             for language in Language::ALL {
                 let mark = match self.0.lock().get(&(row.name, language)) {
+                    _ if !row.runs_in(language) => "n/a",
                     Some(true) => "passed",
                     Some(false) => "fails",
                     None => kept

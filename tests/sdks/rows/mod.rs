@@ -3,6 +3,7 @@
 //! A row asks for what the protocol promises, not for one SDK's way: pings, credit and extensions may come between any two frames. A
 //! producer opens a segment's stream with its first message, a consumer before it is returned.
 
+mod batches;
 mod connecting;
 mod consuming;
 mod credentials;
@@ -10,8 +11,10 @@ mod failover;
 mod faults;
 mod growing;
 mod half;
+mod handlers;
 mod host;
 mod load;
+mod pool;
 mod publishing;
 mod queues;
 mod requests;
@@ -50,15 +53,24 @@ pub(crate) struct Row {
     pub(crate) name: &'static str,
     pub(crate) against: Against,
     pub(crate) play: fn(Language) -> LocalBoxFuture<'static, ()>,
+    is_for_thin: bool,
 }
 
+impl Row {
+    pub(crate) fn runs_in(self, language: Language) -> bool {
+        self.is_for_thin || !language.is_thin()
+    }
+}
+
+/// A row with `+ thin` also runs in the thin SDKs.
 macro_rules! rows {
-    ($($against:ident $module:ident { $($row:ident,)* })*) => {
+    ($($against:ident $module:ident { $($row:ident $(+ $thin:ident)?,)* })*) => {
         pub(crate) fn table() -> Vec<Row> {
             vec![$($(Row {
                 name: stringify!($row),
                 against: Against::$against,
                 play: |language| $module::$row(language).boxed_local(),
+                is_for_thin: matches!(stringify!($($thin)?), "thin"),
             },)*)*]
         }
     };
@@ -118,7 +130,7 @@ rows! {
         idle_streams_send_heartbeats_and_leave_a_silent_server,
         a_silent_owner_is_left_when_the_layout_names_another,
         a_token_that_ends_is_replaced_without_a_gap,
-        a_server_that_is_down_or_half_open_gives_a_typed_error,
+        a_server_that_is_down_or_half_open_gives_a_typed_error + thin,
         the_next_server_is_tried_when_one_is_down,
     }
     Script failover {
@@ -170,61 +182,81 @@ rows! {
         half_messages_are_decided_once_through_kills_of_producer_and_server,
     }
     Standalone transactions {
-        after_an_abort_ordered_input_is_committed_once_and_in_order,
+        after_an_abort_ordered_input_is_committed_once_and_in_order + thin,
         a_transaction_outlives_a_kill_of_the_server_and_acks_pulled_messages,
-        a_timeout_aborts_and_a_new_holder_of_the_transactional_id_fences,
+        a_timeout_aborts_and_a_new_holder_of_the_transactional_id_fences + thin,
+        a_transaction_ends_with_its_process_and_not_before + thin,
     }
     Standalone growing {
-        a_topic_grows_under_running_clients_and_nothing_is_missed,
+        a_topic_grows_under_running_clients_and_nothing_is_missed + thin,
     }
     Standalone splitting {
-        a_topic_is_split_under_running_clients_and_every_key_stays_in_order,
+        a_topic_is_split_under_running_clients_and_every_key_stays_in_order + thin,
     }
     Standalone served {
-        exclusive_keeps_order_and_refuses_a_second_consumer,
-        failover_hands_over_what_was_not_accepted,
-        shared_gives_each_message_to_one_consumer,
-        key_shared_keeps_each_key_with_one_consumer_in_order,
-        failed_attempts_and_rejects_become_dead_letters,
-        the_reason_of_the_last_release_is_in_the_dead_letter,
-        a_changed_setting_is_named_with_both_values_and_the_command,
-        a_delayed_message_is_not_early,
+        exclusive_keeps_order_and_refuses_a_second_consumer + thin,
+        failover_hands_over_what_was_not_accepted + thin,
+        shared_gives_each_message_to_one_consumer + thin,
+        key_shared_keeps_each_key_with_one_consumer_in_order + thin,
+        failed_attempts_and_rejects_become_dead_letters + thin,
+        the_reason_of_the_last_release_is_in_the_dead_letter + thin,
+        a_changed_setting_is_logged_with_both_values_and_the_command + thin,
+        a_delayed_message_is_not_early + thin,
         pulled_messages_are_settled_one_by_one,
-        seek_and_readers_find_offsets_and_times,
-        topics_are_administered_and_errors_have_reasons,
-        a_message_at_the_limit_goes_through_and_a_larger_one_is_refused,
-        rust_reads_what_it_writes_and_the_reverse,
-        tls_tokens_and_certificates_admit_authorized_clients,
-        a_lease_is_extended_for_work_and_not_for_a_handler_that_hangs,
-        closing_leaves_no_task_and_no_connection,
+        seek_and_readers_find_offsets_and_times + thin,
+        topics_are_administered_and_errors_have_reasons + thin,
+        a_message_at_the_limit_goes_through_and_a_larger_one_is_refused + thin,
+        rust_reads_what_it_writes_and_the_reverse + thin,
+        tls_tokens_and_certificates_admit_authorized_clients + thin,
+        a_lease_is_extended_for_work_and_not_for_a_handler_that_hangs + thin,
+        closing_leaves_no_task_and_no_connection + thin,
     }
     Standalone requests {
-        each_request_gets_its_own_reply_and_each_failure_says_what_happened,
+        each_request_gets_its_own_reply_and_each_failure_says_what_happened + thin,
     }
     Standalone queues {
-        a_queue_is_filtered_by_subject_updated_and_purged,
-        every_read_returns_the_delivery_time_the_priority_and_the_ttl,
+        a_queue_is_filtered_by_subject_updated_and_purged + thin,
+        every_read_returns_the_delivery_time_the_priority_and_the_ttl + thin,
     }
     Standalone schemas {
         schemas_are_registered_found_and_checked_with_their_references,
         the_prefix_is_written_and_both_forms_are_read_and_then_need_no_server,
+        an_invalid_value_fails_only_its_own_send + thin,
     }
     Standalone credentials {
-        token_and_certificate_files_are_read_however_they_were_saved,
-        a_refusal_names_the_grant_that_is_missing,
+        token_and_certificate_files_are_read_however_they_were_saved + thin,
+        a_refusal_names_the_grant_that_is_missing + thin,
     }
     Standalone workers {
-        a_message_that_kills_its_worker_is_the_only_dead_letter,
-        a_message_that_kills_its_worker_harms_no_other_segment,
-        a_message_that_kills_its_worker_harms_no_other_subscription,
-        a_message_that_kills_its_worker_is_found_through_a_kill_of_the_server,
+        a_message_that_kills_its_worker_is_the_only_dead_letter + thin,
+        a_message_that_kills_its_worker_harms_no_other_segment + thin,
+        a_message_that_kills_its_worker_harms_no_other_subscription + thin,
+        a_message_that_kills_its_worker_is_found_through_a_kill_of_the_server + thin,
         a_worker_with_a_large_window_returns_its_prefetch_for_an_idle_one,
-        a_second_worker_gets_work_behind_a_backlog,
-        a_worker_with_a_long_job_leaves_the_backlog_to_others,
+        a_second_worker_gets_work_behind_a_backlog + thin,
+        a_worker_with_a_long_job_leaves_the_backlog_to_others + thin,
+    }
+    Standalone handlers {
+        jobs_leave_a_worker_whose_handlers_turn_slow + thin,
+        a_hot_key_leaves_the_other_handlers_to_other_keys + thin,
+        an_urgent_job_is_among_the_next_and_an_expired_one_never_starts + thin,
+        the_jobs_of_a_key_start_in_order_after_a_failure + thin,
+        a_failing_handler_backs_off + thin,
+        a_shutdown_finishes_the_started_jobs_and_leaves_the_others + thin,
+        trace_context_and_baggage_pass_through_a_handler + thin,
+        handlers_and_sends_go_on_through_a_kill_of_the_server + thin,
+    }
+    Standalone batches {
+        batches_are_full_again_soon_after_two_kills + thin,
+        a_message_that_kills_or_fails_its_batches_is_the_only_dead_letter + thin,
+        a_batch_ends_at_the_barrier_of_a_split + thin,
+    }
+    Cluster handlers {
+        a_pool_keeps_the_order_of_keys_through_kills_and_splits + thin,
     }
     Cluster faults {
-        kills_and_moves_lose_nothing_and_keep_the_order_of_keys,
-        a_process_that_was_frozen_for_a_minute_goes_on,
+        kills_and_moves_lose_nothing_and_keep_the_order_of_keys + thin,
+        a_process_that_was_frozen_for_a_minute_goes_on + thin,
         a_steady_load_leaves_memory_threads_and_descriptors_flat,
     }
 }

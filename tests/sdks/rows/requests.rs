@@ -32,6 +32,7 @@ pub(super) async fn each_request_gets_its_own_reply_and_each_failure_says_what_h
     for topic in [TOPIC, "public/default/unread"] {
         sdk.ask("create_topic", json!({"topic": topic, "segments": 1})).ok().await;
     }
+    sdk.ask("create_subscription", json!({"topic": "unread", "subscription": "s"})).ok().await;
     let unanswered = request("public/default/unread", "x", 100).failure().await;
     assert_eq!(unanswered.reason.as_deref(), Some("NO_REPLY"), "{unanswered:?}");
     assert_eq!(unanswered.retry, "same_sequence");

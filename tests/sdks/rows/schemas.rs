@@ -4,9 +4,9 @@ use geminga_client::{Client, namespace_name};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::Standalone,
+    harness::{Standalone, eventually, geminga},
     language::Language,
-    sdk::{Message, Sdk, encode, with},
+    sdk::{Message, Sdk, decode, encode, with},
 };
 
 const NAMESPACE: &str = "public/default";
@@ -132,5 +132,34 @@ pub(super) async fn the_prefix_is_written_and_both_forms_are_read_and_then_need_
     drop(server);
     for (message, expected) in read {
         assert_eq!(unframe(&message).ok().await, expected);
+    }
+}
+
+pub(super) async fn an_invalid_value_fails_only_its_own_send(language: Language) {
+    let (server, sdk, registry) = start(language).await;
+    let schema = json!({"registry": registry, "subject": "t-value", "type": "json", "text": "{}", "value": ""});
+    let prefix = decode(sdk.ask("frame", schema).ok().await["value"].as_str().expect("base64"));
+    let mut policy = geminga();
+    policy.args(["policy", "set", NAMESPACE, "--schema-validation", "id"]);
+    let set = policy.env("GEMINGA_SERVER", format!("http://{}", server.address)).output();
+    assert!(set.expect("it runs").status.success());
+    sdk.ask("create_topic", json!({"topic": "t", "segments": 1})).ok().await;
+    let producer = sdk.open("producer", json!({"topic": "t", "linger_ms": 100})).await;
+    eventually("the policy applies", async || sdk.send(producer, "bad").answer().await.err()).await;
+
+    let reader = sdk.open("reader", json!({"topic": "t", "from": "latest"})).await;
+    let is_valid = |n: u32| ![0, 17, 18, 99].contains(&n);
+    let value = |n: u32| match is_valid(n) {
+        true => [&prefix[..], n.to_string().as_bytes()].concat(),
+        false => b"bad".to_vec(),
+    };
+    let sent: Vec<_> = (0..100).map(|n| (n, sdk.send_keyed(producer, "k", value(n)))).collect();
+    for (n, sent) in sent {
+        if is_valid(n) {
+            let (offset, stored) = (sent.offset().await, sdk.receive(reader).await);
+            assert_eq!((offset, value(n)), (Some(stored.offset()), stored.bytes("value")));
+        } else {
+            assert_eq!(sent.reason().await, "SCHEMA_VIOLATION");
+        }
     }
 }

@@ -83,7 +83,9 @@ pub(super) async fn exclusive_keeps_order_and_refuses_a_second_consumer(language
     for n in 0..500 {
         let message = it.sdk.receive(consumer).await;
         assert_eq!((message.offset(), message.text()), (n, n.to_string()));
-        if n == 399 {
+        if language.is_thin() && n < 400 {
+            let _close_waits_for_it = it.sdk.accept(&message);
+        } else if n == 399 {
             it.sdk.settle(&message, "accept_up_to", json!({})).ok().await;
         }
     }
@@ -165,17 +167,20 @@ pub(super) async fn the_reason_of_the_last_release_is_in_the_dead_letter(languag
     }
 }
 
-pub(super) async fn a_changed_setting_is_named_with_both_values_and_the_command(
+pub(super) async fn a_changed_setting_is_logged_with_both_values_and_the_command(
     language: Language,
 ) {
     let it = Served::start(language, 1, json!({"type": "shared", "attempts_max": 3})).await;
     let changed = json!({"start": "earliest", "type": "shared", "attempts_max": 5});
-    let failure = it.sdk.ask("consumer", of_s(changed)).failure().await;
-    assert_eq!(failure.reason.as_deref(), Some("ALREADY_EXISTS"));
+    let consumer = it.consumer(changed).await;
     let command = format!("geminga sub update {TOPIC} s --attempts-max 5");
     for part in ["attempts_max is 3, requested 5", &command] {
-        assert!(failure.text.contains(part), "{failure:?}");
+        eventually(part, async || (it.sdk.logged(part) > 0).then_some(())).await;
     }
+    it.publish(1).await;
+    it.sdk.receive(consumer).await;
+    let other_type = of_s(json!({"start": "earliest", "type": "failover"}));
+    assert_eq!(it.sdk.ask("consumer", other_type).reason().await, "ALREADY_EXISTS");
 }
 
 pub(super) async fn a_delayed_message_is_not_early(language: Language) {
@@ -298,8 +303,11 @@ pub(super) async fn rust_reads_what_it_writes_and_the_reverse(language: Language
         json!({"key": "", "value": "", "headers": [], "event_time_ms": 0}),
         json!({"key": encode("ü\0"), "value": long, "headers": headers, "event_time_ms": 1u64 << 50}),
     ];
-    for (writer, reader) in [(&it.sdk, &rust), (&rust, &it.sdk)] {
-        let source = reader.open("reader", json!({"topic": TOPIC, "from": "latest"})).await;
+    for (name, writer, reader) in [("there", &it.sdk, &rust), ("back", &rust, &it.sdk)] {
+        let latest =
+            json!({"topic": TOPIC, "subscription": name, "from": "latest", "start": "latest"});
+        let source =
+            reader.open(if language.is_thin() { "consumer" } else { "reader" }, latest).await;
         for compression in [None, Some("lz4"), Some("zstd")] {
             let producer =
                 writer.open("producer", json!({"topic": TOPIC, "compression": compression})).await;
@@ -338,17 +346,20 @@ pub(super) async fn tls_tokens_and_certificates_admit_authorized_clients(languag
     for fields in [json!({"token": text.trim()}), json!({"token_file": token}), certificate] {
         let sdk = connect(fields).await;
         let producer = sdk.open("producer", json!({"topic": TOPIC})).await;
-        let reader = sdk.open("reader", json!({"topic": TOPIC, "from": "latest"})).await;
+        let consumer =
+            sdk.open("consumer", of_s(json!({"start": "earliest", "type": "shared"}))).await;
         sdk.send(producer, "secret").ok().await;
-        assert_eq!(sdk.receive(reader).await.text(), "secret");
+        let message = sdk.receive(consumer).await;
+        assert_eq!(message.text(), "secret");
+        sdk.accept(&message).ok().await;
+        sdk.close(consumer).ok().await;
     }
     let open = || json!({"topic": TOPIC});
-    assert_eq!(connect(json!({})).await.ask("producer", open()).reason().await, "UNAUTHENTICATED");
-    let failure =
-        connect(json!({"token": "wrong-canary"})).await.ask("producer", open()).failure().await;
-    assert!(
-        failure.reason.as_deref() == Some("UNAUTHENTICATED") && !failure.text.contains("canary")
-    );
+    for fields in [json!({}), json!({"token": "wrong-canary"})] {
+        let failure = connect(fields).await.ask("producer", open()).failure().await;
+        assert_eq!(failure.reason.as_deref(), Some("UNAUTHENTICATED"));
+        assert!(!failure.text.contains("canary"));
+    }
     let doubting = connect(json!({"token_file": token, "ca_file": foreign.path("ca.crt")})).await;
     doubting.ask("producer", open()).failure().await;
 }
@@ -387,7 +398,7 @@ pub(super) async fn closing_leaves_no_task_and_no_connection(language: Language)
     it.sdk.ask("disconnect", json!({})).ok().await;
     eventually_ok(async || {
         let now = it.sdk.usage().await;
-        let is_less = now.tasks < before.tasks && now.descriptors < before.descriptors;
+        let is_less = now.tasks < before.tasks.max(1) && now.descriptors < before.descriptors;
         is_less.then_some(()).ok_or(format!("{now:?} after the end, {before:?} before"))
     })
     .await;

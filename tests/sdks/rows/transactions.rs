@@ -325,6 +325,9 @@ impl Job {
     async fn start(language: Language, kind: &str) -> Self {
         let server = Standalone::start(&[]).await;
         let sdk = Sdk::at(language, &server.address).await;
+        for topic in ["in", "out"] {
+            sdk.ask("create_topic", json!({"topic": topic, "segments": 1})).ok().await;
+        }
         let input = sdk.open("producer", json!({"topic": "in"})).await;
         let settings = json!({"start": "earliest", "type": kind});
         sdk.ask("create_subscription", of_input(settings)).ok().await;
@@ -421,4 +424,26 @@ pub(super) async fn a_timeout_aborts_and_a_new_holder_of_the_transactional_id_fe
     assert_eq!(sdk.commit(fenced).reason().await, "TXN_FENCED");
     assert_eq!(sdk.ask("transaction", id).reason().await, "TXN_FENCED");
     job.has_output(&[]).await;
+}
+
+pub(super) async fn a_transaction_ends_with_its_process_and_not_before(language: Language) {
+    let job = Job::start(language, "shared").await;
+    let long = || json!({"timeout_ms": 600_000});
+    let alive = job.begin(long()).await;
+    let killed = Sdk::at(language, &job.server.address).await;
+    let output = killed.open("producer", json!({"topic": "out"})).await;
+    let message = killed.receive(killed.open("consumer", of_input(json!({}))).await).await;
+    let txn = killed.open("transaction", long()).await;
+    killed.accept_in(txn, &message).await;
+    killed.send_in(txn, output, "killed").ok().await;
+    killed.ask("flush", json!({"txn": txn})).ok().await;
+    drop(killed);
+    job.has_output(&[]).await;
+    let consumer = job.sdk.open("consumer", of_input(json!({}))).await;
+    for _ in 0..3 {
+        job.sdk.accept(&job.sdk.receive(consumer).await).ok().await;
+    }
+    job.sdk.send_in(alive, job.output, "alive").ok().await;
+    job.sdk.commit(alive).ok().await;
+    job.has_output(&["alive"]).await;
 }
