@@ -164,6 +164,9 @@ service! {
         describe = describe_transaction(DescribeTransactionRequest) -> Transaction;
         recover = recover_transactions(RecoverTransactionsRequest) -> RecoverTransactionsResponse;
     }
+    streams {
+        hold(HoldTransactionRequest) -> HoldStream = OutboxStream<v1::HoldTransactionReply>;
+    }
     and {
         async fn end(
             &self,

@@ -12,7 +12,7 @@
 //! | publish | `publish` | [`Session::publish_stream`], [`Session::send`], [`Session::publisher`] |
 //! | consume | `consume` | [`Session::consume`], [`Session::pull`], [`Session::settle`], [`Session::readable`] |
 //! | store a group's offsets | `offsets` | [`Session::commit_offsets`], [`Session::committed_offsets`] |
-//! | transactions | `transactions`, `half` | [`Session::begin_transaction`], [`Session::end_transaction`], [`Session::prepare_half`] |
+//! | transactions | `transactions`, `hold`, `half` | [`Session::begin_transaction`], [`Session::end_transaction`], [`Session::prepare_half`] |
 //! | schemas | `schemas` | [`Session::register_schema`], [`Session::get_schema`] |
 //! | administration | `admin` | one for each RPC, such as [`Session::create_topic`] |
 
@@ -24,6 +24,7 @@ mod clients;
 mod consume;
 mod coordinator;
 mod half;
+mod hold;
 mod local_stream;
 mod lookup;
 mod memory;

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::future::{join_all, try_join_all};
 pub use geminga_proto::internal::v1::Holder;
 use geminga_proto::{
-    EPOCH_PER_TRANSACTION_SINCE,
+    EPOCH_PER_TRANSACTION_SINCE, HELD_TRANSACTIONS_SINCE,
     access::{Action, Scope},
     ids::{SegmentId, TopicId},
     internal::v1::{
@@ -97,15 +97,22 @@ impl Session {
         request: BeginTransactionRequest,
     ) -> Call<'_, BeginTransactionResponse> {
         self.in_time(async move {
-            let BeginTransactionRequest { namespace, timeout_ms, transactional_id, held_epoch } =
-                request;
+            let BeginTransactionRequest {
+                namespace,
+                timeout_ms,
+                transactional_id,
+                held_epoch,
+                held,
+            } = request;
             let (name, has_id) = (NamespaceName::parse(&namespace)?, !transactional_id.is_empty());
             if has_id {
                 self.admit_holder(&namespace, &transactional_id).await?;
             } else {
                 self.admit_needs(vec![self.within(&name, &[Action::Publish, Action::Consume])])?;
             }
-            let begin = Begin { namespace, timeout_ms, transactional_id, held_epoch };
+            // An older broker could not renew the lease.
+            let held = held && self.shared.feature_level.get() >= HELD_TRANSACTIONS_SINCE;
+            let begin = Begin { namespace, timeout_ms, transactional_id, held_epoch, held };
             self.begin_in(Some(&name), begin).await
         })
     }
@@ -139,11 +146,12 @@ impl Session {
             "" => self.shared.services.coordinators.pick(&self.shared),
             id => coordinator_of_id(&begin.namespace, id),
         };
+        let held = begin.held;
         let begin = Kind::Begin(Begin { timeout_ms, ..begin });
         let answer =
             self.coordinate(coordinator, begin, Some((namespace, limits.open_max))).await?;
         let Transaction { txn, epoch, .. } = only(answer)?.transaction.unwrap_or_default();
-        Ok(BeginTransactionResponse { txn, timeout_ms, epoch })
+        Ok(BeginTransactionResponse { txn, timeout_ms, epoch, held })
     }
 
     /// Returns once the decision is durable. `traceparent` is the caller's trace context, or empty.

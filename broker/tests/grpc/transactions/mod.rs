@@ -4,6 +4,7 @@ mod access;
 mod acks;
 mod coordinator;
 mod cut_off;
+mod held;
 mod publish;
 mod readers;
 mod rest;

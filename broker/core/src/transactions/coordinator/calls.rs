@@ -148,6 +148,7 @@ impl Machine {
                 By::Holder(holder) => self.end_held(caller, holder, end.commit, now_ms),
             },
             Kind::EndEpoch(end) => self.end_epoch(caller, end, now_ms),
+            Kind::Hold(txn) => self.hold(caller, TxnId::from_bytes(txn)?),
             Kind::Describe(transaction) => {
                 Ok(found(self.describe(by(Some(transaction))?)?, self.queued))
             }
@@ -240,7 +241,7 @@ impl Machine {
     }
 
     fn begin(&mut self, caller: &CoordinatorRequest, begin: &Begin, now_ms: u64) -> Handled {
-        let Begin { namespace, timeout_ms, transactional_id: name, held_epoch } = begin;
+        let Begin { namespace, timeout_ms, transactional_id: name, held_epoch, held } = begin;
         let known = self.state.ids.get(namespace, name);
         if let Some(id) = &known {
             if held_epoch.is_some_and(|epoch| epoch != id.epoch) {
@@ -267,9 +268,21 @@ impl Machine {
             }));
         }
         let txn = self.open(begun(caller, namespace, name, now_ms, *timeout_ms));
+        if *held {
+            self.renew_lease(txn);
+        }
         // Without a new epoch nothing is promised: a takeover may drop a transaction that no segment has joined.
         let after = if takes { self.queued } else { 0 };
         Ok(found(self.transaction(txn).ok_or_else(|| unknown(txn))?, after))
+    }
+
+    fn hold(&mut self, caller: &CoordinatorRequest, txn: TxnId) -> Handled {
+        if self.principal_of(txn).is_some_and(|owner| owner != caller.principal) {
+            return Err(unknown(txn));
+        }
+        self.open_named(txn)?;
+        self.renew_lease(txn);
+        Ok(done(0))
     }
 
     fn take(&mut self, caller: &CoordinatorRequest, take: &Take, now_ms: u64) -> Handled {

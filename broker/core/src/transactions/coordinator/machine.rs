@@ -82,6 +82,8 @@ pub(super) struct Machine {
     decisions: VecDeque<(u64, TxnId, Decision)>,
     /// For each transaction with a stored decision, the segments that have not confirmed it.
     pub unconfirmed: BTreeMap<TxnId, BTreeSet<SegmentId>>,
+    /// The milliseconds that are left to each open transaction that its client holds (TX19).
+    pub leases: BTreeMap<TxnId, u64>,
     end: u64,
     replay_from: u64,
     /// The snapshot that is being written: the offset of its first batch, and the number of its last record.
@@ -106,6 +108,7 @@ impl Machine {
             last_records: BTreeMap::new(),
             decisions: VecDeque::new(),
             unconfirmed: BTreeMap::new(),
+            leases: BTreeMap::new(),
             end: log.end,
             replay_from: log.replay_from,
             snapshot: None,
@@ -194,6 +197,7 @@ impl Machine {
 
     /// Ends an open transaction (TX3).
     pub(super) fn decide_for_holder(&mut self, txn: TxnId, decision: Decision, at_ms: u64) {
+        self.leases.remove(&txn);
         let decided = Decided { txn: txn.to_bytes(), decision: decision.stored(), at_ms };
         self.log_for(txn, Kind::Decided(decided));
         self.decisions.push_back((self.queued, txn, decision));

@@ -3,6 +3,7 @@
 //! ```text
 //! calls, describe       the answer to each call     ┐
 //! epochs                one epoch per transaction   │
+//! leases                held transactions           │
 //! machine               decisions and snapshots     │ pure
 //! state, ids, outcomes  the contents of the log     ┘
 //! log                   replays and appends
@@ -14,6 +15,7 @@ mod calls;
 mod describe;
 mod epochs;
 mod ids;
+mod leases;
 mod log;
 mod machine;
 mod outcomes;

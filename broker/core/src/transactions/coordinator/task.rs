@@ -311,6 +311,12 @@ impl Serving {
     fn tick(&mut self) {
         let now_ms = self.now_ms();
         self.machine.time_out(now_ms);
+        // Leases run in ticks, and only while renewals can arrive. So a pause, a partition or a drain of this broker ends none (TX19).
+        if self.written_at.elapsed() < WRITE_EVERY * 3 / 2 && !self.context.draining.begun() {
+            for txn in self.machine.age_leases(TICK.as_millis() as u64, now_ms) {
+                tracing::info!(%txn, "a held transaction times out early, because its client has no Hold call open");
+            }
+        }
         if Instant::now() >= self.expire_at {
             let kept = self.context.config.limits.transaction_outcomes_kept;
             self.expire_at = Instant::now() + kept.clamp(TICK, EXPIRE_EVERY);
