@@ -39,6 +39,7 @@ use crate::{
     pending::{Confirm, Outcome, Pending, Refused},
     record::{Copies, Message},
     replica::Lease,
+    spread::ChosenSegments,
     topology::Destination,
 };
 
@@ -54,7 +55,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
 /// The connection and the tenant whose memory a message uses until all its queues have answered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sender<'a>(pub &'a Session, pub &'a PublishQuota);
+pub(crate) struct Sender<'a>(pub &'a Session, pub &'a PublishQuota, pub &'a Arc<ChosenSegments>);
 
 /// Waits for memory, then puts a message into the lanes of its queues. Cancel-safe.
 ///
@@ -62,7 +63,7 @@ pub(crate) struct Sender<'a>(pub &'a Session, pub &'a PublishQuota);
 /// MESSAGE_TOO_LARGE; INVALID_REQUEST for its expiration.
 pub(crate) async fn enqueue(
     shared: &SharedContext,
-    Sender(session, quota): Sender<'_>,
+    Sender(session, quota, segments): Sender<'_>,
     (message, copies, is_answered): (&Message, &Copies, bool),
     (queues, lease): (Vec<Arc<Destination>>, Lease),
 ) -> Result<Confirm, Refusal> {
@@ -96,6 +97,7 @@ pub(crate) async fn enqueue(
     let pending = Arc::new(Pending {
         payload,
         key,
+        segments: Arc::clone(segments),
         priority: message.properties.priority,
         ttl_ms,
         trace,
@@ -151,9 +153,46 @@ async fn run(shared: SharedContext, queue: Arc<Destination>) {
             Some(topic) => Box::pin(store_by_key(&shared, (&queue, topic), messages)).await,
             None => messages,
         };
-        let to = Target { queue: &queue, segment: segment_of(&shared, &queue), layout_epoch: 0 };
-        Box::pin(store_all(&shared, to, &keyless)).await;
+        Box::pin(store_keyless(&shared, &queue, keyless)).await;
     }
+}
+
+/// Stores each message in the segment of its connection.
+async fn store_keyless(shared: &SharedContext, queue: &Destination, messages: Vec<Arc<Pending>>) {
+    let mut to = Target { queue, segment: None, layout_epoch: 0 };
+    if let Some(id) = queue.id {
+        let route = shared.core.with_cached_topic(id, |topic| KeylessRoute::of(shared, topic));
+        let route = route.unwrap_or(KeylessRoute { topic: id, of_broker: 0, segments: None });
+        let segment = messages.first().map_or(0, |first| route.segment_of(shared, first));
+        if messages.iter().skip(1).any(|other| route.segment_of(shared, other) != segment) {
+            let mut parts = Parts::new();
+            for message in messages {
+                parts.entry(route.segment_of(shared, &message)).or_default().push(message);
+            }
+            store_parts(shared, (queue, id), 0, parts).await;
+            return;
+        }
+        to.segment = Some(SegmentId { topic: id, segment });
+    }
+    store_all(shared, to, &messages).await;
+}
+
+/// The messages of each segment.
+type Parts = BTreeMap<u32, Vec<Arc<Pending>>>;
+
+/// As [`store_all`], in several segments at once.
+async fn store_parts(
+    shared: &SharedContext,
+    (queue, topic): (&Destination, TopicId),
+    layout_epoch: u64,
+    parts: Parts,
+) -> Vec<Arc<Pending>> {
+    let mut stores = Vec::with_capacity(parts.len());
+    for (&segment, part) in &parts {
+        let to = Target { queue, segment: Some(SegmentId { topic, segment }), layout_epoch };
+        stores.push(store_all(shared, to, part));
+    }
+    join_all(stores).await.concat()
 }
 
 /// The place that a batch goes to.
@@ -190,19 +229,15 @@ async fn store_by_key(
         if !topic.kafka.strict_publish {
             break;
         }
-        let keyless = keyless_segment(shared, &topic);
-        let mut parts = BTreeMap::<u32, Vec<Arc<Pending>>>::new();
+        let (keyless, mut parts) = (KeylessRoute::of(shared, &topic), Parts::new());
         for message in messages {
-            let segment = message.key.as_deref().map_or(keyless, |key| topic.segment_of_key(key));
+            let segment = match message.key.as_deref() {
+                Some(key) => topic.segment_of_key(key),
+                None => keyless.segment_of(shared, &message),
+            };
             parts.entry(segment).or_default().push(message);
         }
-        let mut stores = Vec::with_capacity(parts.len());
-        for (&segment, part) in &parts {
-            let segment = Some(SegmentId { topic: id, segment });
-            let to = Target { queue, segment, layout_epoch: topic.layout_epoch };
-            stores.push(store_all(shared, to, part));
-        }
-        messages = join_all(stores).await.concat();
+        messages = store_parts(shared, (queue, id), topic.layout_epoch, parts).await;
     }
     messages
 }
@@ -298,16 +333,35 @@ fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
     refusal.is_transient() || passes || waited < GIVE_UP_AFTER
 }
 
-/// Of a topic with several segments each broker uses one for messages without a key, so that they stay in order.
-fn keyless_segment(shared: &SharedContext, topic: &Topic) -> u32 {
-    key_hash(shared.core.config().id.as_bytes()) % topic.segments_without_splits()
+/// Places a topic's messages without a key, so that those of one connection stay in order.
+#[derive(Clone, Copy)]
+struct KeylessRoute {
+    topic: TopicId,
+    /// The segment for the connections that have not chosen one.
+    of_broker: u32,
+    /// The number of segments, if connections choose among them.
+    segments: Option<u32>,
 }
 
-/// The segment for messages without a key. None for an inbox.
-fn segment_of(shared: &SharedContext, queue: &Destination) -> Option<SegmentId> {
-    let topic = queue.id?;
-    let segment = shared.core.with_cached_topic(topic, |topic| keyless_segment(shared, topic));
-    Some(SegmentId { topic, segment: segment.unwrap_or(0) })
+impl KeylessRoute {
+    fn of(shared: &SharedContext, topic: &Topic) -> Self {
+        let of_broker =
+            key_hash(shared.core.config().id.as_bytes()) % topic.segments_without_splits();
+        // An older topic keeps the order between the connections of a broker.
+        let spreads = topic.kafka.strict_publish && topic.is_split();
+        Self {
+            topic: topic.id,
+            of_broker,
+            segments: spreads.then_some(topic.segments.len() as u32),
+        }
+    }
+
+    fn segment_of(self, shared: &SharedContext, message: &Pending) -> u32 {
+        message
+            .segments
+            .choose(self.topic, self.segments, &shared.lanes.turns)
+            .unwrap_or(self.of_broker)
+    }
 }
 
 /// One attempt.

@@ -12,6 +12,8 @@
 
 // The layers, from the bottom up. A module may use only modules of lower layers, which `broker/core/src/layers.rs` checks.
 
+mod spread;
+
 mod metrics;
 mod pending;
 mod table;

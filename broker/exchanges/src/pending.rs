@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize},
     },
     task::{Context, Poll, ready},
 };
@@ -13,9 +13,11 @@ use std::{
 use bytes::Bytes;
 use futures::FutureExt;
 use geminga_core::extension::{LANE_PRODUCER, PublishMemory};
-use geminga_proto::{ids::TopicId, names::TopicName};
+use geminga_proto::{ids::TopicId, key_hash::key_hash, names::TopicName};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
+
+use crate::spread::ChosenSegments;
 
 /// The result of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +81,8 @@ pub(crate) struct Pending {
     /// A payload of this one record.
     pub payload: Bytes,
     pub key: Option<Bytes>,
+    /// Of its connection.
+    pub segments: Arc<ChosenSegments>,
     pub priority: Option<u8>,
     pub ttl_ms: Option<u64>,
     /// Its trace, if that is recorded.
@@ -126,6 +130,8 @@ pub(crate) struct Lanes {
     /// Each run of a broker is one producer. Its sequences rise across all lanes, so a lane keeps no state while it is idle.
     pub producer: String,
     pub next_sequence: AtomicU64,
+    /// Counts the connections that publish to split queues. Brokers begin at different numbers.
+    pub turns: AtomicU32,
 }
 
 impl Lanes {
@@ -135,6 +141,7 @@ impl Lanes {
             waiting: Mutex::default(),
             producer: format!("{LANE_PRODUCER}{instance}"),
             next_sequence: AtomicU64::new(1),
+            turns: AtomicU32::new(key_hash(instance.as_bytes())),
         }
     }
 }

@@ -33,6 +33,7 @@ use crate::{
     exchange::ExchangeDeclaration,
     names,
     plans::Plan,
+    spread::ChosenSegments,
     topology::Topology,
 };
 
@@ -48,6 +49,7 @@ struct Host {
     name: String,
     namespace: NamespaceName,
     quota: PublishQuota,
+    segments: Arc<ChosenSegments>,
     exclusive: Mutex<BTreeMap<String, Arc<Exclusive>>>,
     /// Serializes the declarations of exclusive queues, and the deletions of unused ones.
     declaring: tokio::sync::Mutex<()>,
@@ -105,6 +107,7 @@ impl VirtualHost {
             session: RwLock::new(session.clone()),
             name,
             namespace,
+            segments: Arc::default(),
             exclusive: Mutex::default(),
             declaring: tokio::sync::Mutex::default(),
             redeclared: Mutex::default(),

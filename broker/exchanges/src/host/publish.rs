@@ -33,7 +33,7 @@ impl VirtualHost {
         for queue in &routed.0 {
             session.note_activity(Activity::producer(&queue.topic), 1, message.body.len() as u64);
         }
-        let sender = Sender(&session, &self.0.quota);
+        let sender = Sender(&session, &self.0.quota, &self.0.segments);
         shared
             .counted(lanes::enqueue(shared, sender, (message, &copies, is_answered), routed).await)
     }
