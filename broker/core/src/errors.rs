@@ -112,6 +112,11 @@ impl Refusal {
         self.facts.iter().find(|fact| fact.0 == name).map(|fact| fact.1.as_str())
     }
 
+    /// The index of the message that caused it, if the others of its batch may pass.
+    pub(crate) fn record(&self) -> Option<u32> {
+        self.fact("record")?.parse().ok()
+    }
+
     /// The pause before a retry, if a retry can help.
     pub fn pause(&self) -> Option<Duration> {
         self.retry_after.or(self.retry_safe().then_some(RETRY_DELAY))
@@ -122,6 +127,7 @@ impl Refusal {
     pub fn batch_refused(self, hi_sequence: u64, pushed: u64) -> BatchRefused {
         BatchRefused {
             hi_sequence,
+            record: self.record(),
             reason: self.reason.as_str().to_owned(),
             retry_safe: self.retry_safe(),
             message: self.message,

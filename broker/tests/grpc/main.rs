@@ -47,6 +47,7 @@ mod rest_schemas;
 mod restored;
 mod rocketmq;
 mod schemas;
+mod sends;
 mod splitting;
 mod store_costs;
 mod streams;

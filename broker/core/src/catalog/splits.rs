@@ -49,6 +49,19 @@ impl Topic {
         self.ancestry(segment).last().unwrap_or(segment)
     }
 
+    /// Whether the layout of this epoch is known. Splits are recorded, and the changes of a modulo partitioner are not.
+    pub(crate) fn knows_layout(&self, epoch: u64) -> bool {
+        epoch == self.layout_epoch
+            || (epoch < self.layout_epoch && self.partitioner == Partitioner::Unspecified)
+    }
+
+    /// The segment that had this one's keys in a layout that [`Self::knows_layout`].
+    pub(crate) fn segment_in_layout(&self, segment: u32, epoch: u64) -> u32 {
+        let existed =
+            |one: &u32| self.split_of(*one).is_none_or(|split| split.layout_epoch <= epoch);
+        self.ancestry(segment).find(existed).unwrap_or(segment)
+    }
+
     /// The segment that takes this one's share of the messages with a caller's own sequences. On a topic with ranges no split
     /// moves them (SP3).
     pub(crate) fn home_of_sequences(&self, segment: u32) -> u32 {
@@ -180,6 +193,7 @@ mod tests {
         ) {
             let mut topic = topic(segments);
             let home = topic.segment_of(hash);
+            let mut history = vec![(topic.layout_epoch, home)];
             for (at, cut) in points.into_iter().zip(0..) {
                 let (parent, child) = (topic.segment_of(at), topic.segments.len() as u32);
                 let Ok(at) = topic.split_point(parent, Some(at)) else { continue };
@@ -187,6 +201,10 @@ mod tests {
                 topic = topic.with_split(at, Offset(cut));
                 let moves = before == parent && hash >= at;
                 prop_assert_eq!(topic.segment_of(hash), if moves { child } else { before });
+                history.push((topic.layout_epoch, topic.segment_of(hash)));
+                for (epoch, then) in &history {
+                    prop_assert_eq!(topic.segment_in_layout(topic.segment_of(hash), *epoch), *then);
+                }
                 prop_assert_eq!(topic.child_at(parent, at), Some(child));
                 let split = Split { parent, cut, layout_epoch: topic.layout_epoch };
                 prop_assert_eq!(topic.split_of(child), Some(split));

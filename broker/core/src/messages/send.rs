@@ -1,10 +1,12 @@
 //! Implements `Send`: segments are written concurrently, and the batches of one segment in order. Messages that a split
-//! refuses are routed again once all batches of their layout have an outcome (SP3).
+//! refuses are routed again once all batches of their layout have an outcome (SP3). A caller that names a layout does that itself, because it
+//! must give them new sequences.
 
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use geminga_proto::{
+    SEND_LAYOUT_SINCE,
     inbox::InboxAddress,
     key_hash::key_hash,
     names::{ProducerName, TopicName},
@@ -25,6 +27,7 @@ use crate::{
     lifecycle,
     listener::Connection,
     messages::{Outgoing, sent},
+    publish::{RuleCheck, check_layout},
     subscription::publish_anywhere,
 };
 
@@ -44,24 +47,36 @@ pub(crate) async fn send(
     let limits = &shared.config.limits;
     check(request, messages, limits)?;
     let name = TopicName::parse(&request.topic)?;
-    let count = messages.len();
+    let (count, epoch) = (messages.len(), request.layout_epoch);
+    if epoch != 0 {
+        let message = "Send does not accept a layout_epoch until every node is upgraded";
+        shared.feature_level.check(SEND_LAYOUT_SINCE, message, shared.catalog.store()).await?;
+    }
     let (mut places, mut ended): (Vec<usize>, Vec<Ended>) = ((0..count).collect(), Vec::new());
     if InboxAddress::of(&name).is_some() {
         let parts = split(messages, &places, |_| 0, limits.batch_bytes_max).pop();
         let parts = (messages, parts.unwrap_or_default());
         let ended = store(shared, connection, (request, None, 0), parts).await;
-        return response(shared, count, ended);
+        return response(shared, request, (count, epoch), ended);
     }
     // The cache is enough: a segment refuses a batch that was routed before its split.
     let mut topic = match shared.metadata_cache.topic_named(&name) {
-        Some(seen) => seen,
-        None => Arc::new(lifecycle::topic_for(shared, connection, &name, true).await?),
+        Some(seen) if seen.layout_epoch >= epoch => seen,
+        _ => Arc::new(lifecycle::topic_for(shared, connection, &name, true).await?),
     };
-    let is_misrouted = |(_, end): &Ended| {
-        let reason = end.as_ref().err().map(|refusal| refusal.reason);
-        request.segment.is_none()
-            && matches!(reason, Some(Reason::LayoutChanged | Reason::SegmentNotFound))
-    };
+    if request.segment.is_none()
+        && !topic.knows_layout(epoch)
+        && let Err(refusal) = check_layout(&topic, epoch)
+    {
+        return response(
+            shared,
+            request,
+            (count, topic.layout_epoch),
+            vec![(places, Err(refusal))],
+        );
+    }
+    let is_misrouted =
+        |(_, end): &Ended| end.as_ref().is_err_and(|refusal| needs_new_layout(request, refusal));
     for _ in 0..LAYOUTS_MAX {
         let round = store_by(shared, connection, (request, &topic), (messages, &places)).await;
         // The refusals of the round before are replaced by this one's outcomes.
@@ -69,7 +84,7 @@ pub(crate) async fn send(
         ended.extend(round);
         places =
             ended.iter().filter(|end| is_misrouted(end)).flat_map(|end| end.0.clone()).collect();
-        if places.is_empty() {
+        if places.is_empty() || epoch != 0 {
             break;
         }
         let Ok(stored) = lifecycle::topic_for(shared, connection, &name, false).await else {
@@ -78,7 +93,12 @@ pub(crate) async fn send(
         places.sort_unstable();
         topic = Arc::new(stored);
     }
-    response(shared, count, ended)
+    response(shared, request, (count, topic.layout_epoch), ended)
+}
+
+fn needs_new_layout(request: &SendRequest, refusal: &Refusal) -> bool {
+    request.segment.is_none()
+        && matches!(refusal.reason, Reason::LayoutChanged | Reason::SegmentNotFound)
 }
 
 /// Stores the messages at `places` by one layout.
@@ -94,8 +114,12 @@ async fn store_by(
         false => shared.random.u64() as u32,
     };
     let mut request = request.clone();
-    let layout_epoch = if request.segment.is_none() && !is_named { topic.layout_epoch } else { 0 };
-    if is_named && request.segment.is_none() {
+    let layout_epoch = match request.segment {
+        Some(_) => 0,
+        None if is_named => request.layout_epoch,
+        None => topic.layout_epoch,
+    };
+    if is_named && layout_epoch == 0 && request.segment.is_none() {
         request.producer_name = topic.name_of_sequences(&request.producer_name);
     }
     let segment_of = |message: &Outgoing| {
@@ -103,7 +127,11 @@ async fn store_by(
         request.segment.unwrap_or_else(|| {
             let segment =
                 key.map_or_else(|| topic.segment_of(keyless), |key| topic.segment_of_key(key));
-            if is_named { topic.home_of_sequences(segment) } else { segment }
+            match layout_epoch {
+                0 if is_named => topic.home_of_sequences(segment),
+                _ if layout_epoch == topic.layout_epoch => segment,
+                _ => topic.segment_in_layout(segment, layout_epoch),
+            }
         })
     };
     let segments = split(messages, places, segment_of, shared.config.limits.batch_bytes_max);
@@ -125,14 +153,16 @@ async fn store_by(
     stream::iter(segments).buffer_unordered(CONCURRENT).concat().await
 }
 
-/// The receipts of a call with so many messages.
+/// The receipts of a call with so many messages, and the latest layout that this broker or a segment knows.
 fn response(
     shared: &SharedContext,
-    count: usize,
+    request: &SendRequest,
+    (count, mut latest_epoch): (usize, u64),
     ended: Vec<Ended>,
 ) -> Result<SendResponse, Refusal> {
+    let names_layout = request.layout_epoch != 0;
     // A caller that ignores receipts still learns that nothing was stored.
-    if ended.iter().all(|(_, end)| end.is_err()) {
+    if !names_layout && ended.iter().all(|(_, end)| end.is_err()) {
         let refusals = ended.into_iter().filter_map(|(_, end)| end.err());
         let gravest = refusals.max_by_key(|refusal| refusal.reason.retry() == Retry::SameSequence);
         return Err(gravest.expect("there is a message"));
@@ -141,18 +171,31 @@ fn response(
     for (places, end) in ended {
         if let Err(refusal) = &end {
             shared.count_refusal(refusal);
+            let of_segment =
+                refusal.fact("layout_epoch").and_then(|epoch| epoch.parse::<u64>().ok());
+            latest_epoch = latest_epoch.max(of_segment.unwrap_or(0));
         }
         for (n, place) in (0..).zip(places) {
-            receipts[place] = receipt(&end, n);
+            let mut sent = receipt(&end, n);
+            if names_layout && let Err(refusal) = &end {
+                sent.resend = needs_new_layout(request, refusal)
+                    || refusal.record().is_some_and(|invalid| invalid as usize != place);
+                sent.repeat = !sent.resend && refusal.reason.retry() != Retry::Never;
+            }
+            receipts[place] = sent;
         }
     }
-    Ok(SendResponse { receipts })
+    Ok(SendResponse { receipts, layout_epoch: if names_layout { latest_epoch } else { 0 } })
 }
 
 /// Refuses the whole call for errors that can be detected before anything is stored.
 fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Result<(), Refusal> {
-    if messages.is_empty() {
+    if messages.is_empty() && request.layout_epoch == 0 {
         return Err(Refusal::request("there is no message to send"));
+    }
+    if !messages.is_empty() && request.layout_epoch != 0 && request.producer_name.is_empty() {
+        let message = "layout_epoch needs a producer_name: leave it out, and the broker follows splits itself";
+        return Err(Refusal::request(message));
     }
     at_most("the number of messages", messages.len())?;
     if request.producer_name.is_empty() != (request.first_sequence == 0) {
@@ -178,7 +221,8 @@ fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Resul
         None => Ok(()),
         Some((n, bytes)) => {
             let words = format!("messages[{n}] has {bytes} bytes, at most {bytes_max} are allowed");
-            Err(Refusal::new(Reason::MessageTooLarge, words).with("message_bytes_max", bytes_max))
+            let refusal = Refusal::new(Reason::MessageTooLarge, words).with(RuleCheck::RECORD, n);
+            Err(refusal.with("message_bytes_max", bytes_max))
         }
     }
 }
@@ -209,9 +253,21 @@ async fn store(
             }),
             sequences_have_gaps: !request.producer_name.is_empty(),
         };
-        ended.push((places, publish_anywhere(shared, connection, publish).await));
+        let end = publish_anywhere(shared, connection, publish).await;
+        let end = end.map_err(|refusal| with_index_in_call(refusal, &places));
+        ended.push((places, end));
     }
     ended
+}
+
+/// A segment names an invalid message by its index in the batch, which the caller does not know.
+fn with_index_in_call(mut refusal: Refusal, places: &[usize]) -> Refusal {
+    let invalid = refusal.record().and_then(|record| places.get(record as usize));
+    refusal.facts.retain(|(name, _)| name != RuleCheck::RECORD);
+    match invalid {
+        Some(place) => refusal.with(RuleCheck::RECORD, place),
+        None => refusal,
+    }
 }
 
 /// The receipt of the `n`th message of a batch.

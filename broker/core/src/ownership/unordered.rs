@@ -25,12 +25,13 @@ impl Callers {
     fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Kafka => ("Kafka producers", "they choose partitions themselves"),
-            Self::Amqp => {
-                ("AMQP publishers", "their messages without a key never use the new segment")
-            }
+            Self::Amqp => (
+                "AMQP publishers",
+                "without keys, only new connections can use the new segment, and connections have no order among them",
+            ),
             Self::Pinned => (
                 "callers of Send, Publish or REST",
-                "with a producer name, a segment or several keys in one batch, their keys do not follow the split",
+                "with a producer name but no layout epoch, a segment, or several keys in one batch, their keys do not follow the split",
             ),
         }
     }

@@ -11,7 +11,7 @@ use geminga_proto::{
 };
 use geminga_records::{Payload, native, pulsar};
 
-use super::Admission;
+use super::{Admission, RuleCheck};
 use crate::{
     config::{BrokerConfig, Limits},
     errors::Refusal,
@@ -77,12 +77,13 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
         return Err(Refusal::request(message));
     }
     if of == Of::Client
-        && let Some(time) = index.deliver_at_ms.iter().find(|time| **time > DELIVER_AT_MS_MAX)
+        && let Some((place, time)) =
+            index.deliver_at_ms.iter().enumerate().find(|(_, time)| **time > DELIVER_AT_MS_MAX)
     {
         let message = format!(
             "deliver_at_ms {time} is after the year 9999: give milliseconds since the Unix epoch, not microseconds or nanoseconds"
         );
-        return Err(Refusal::request(message).with("deliver_at_ms_max", DELIVER_AT_MS_MAX));
+        return Err(invalid_record(place, message).with("deliver_at_ms_max", DELIVER_AT_MS_MAX));
     }
     if index.has_priority_or_ttl() {
         check_priorities_and_ttls(index, count)?;
@@ -102,6 +103,10 @@ pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusa
     payload.check().map_err(unreadable)
 }
 
+fn invalid_record(place: usize, message: String) -> Refusal {
+    Refusal::request(message).with(RuleCheck::RECORD, place)
+}
+
 fn check_priorities_and_ttls(index: &RecordIndex, count: usize) -> Result<(), Refusal> {
     for (length, name) in [(index.priority.len(), "priorities"), (index.ttl_ms.len(), "TTLs")] {
         if length != 0 && length != count {
@@ -109,16 +114,20 @@ fn check_priorities_and_ttls(index: &RecordIndex, count: usize) -> Result<(), Re
             return Err(Refusal::request(message));
         }
     }
-    if let Some(priority) = index.priority.iter().find(|priority| **priority > PRIORITY_MAX) {
+    if let Some((place, priority)) =
+        index.priority.iter().enumerate().find(|(_, priority)| **priority > PRIORITY_MAX)
+    {
         let message = format!("priority is {priority}, must be 0 to {PRIORITY_MAX}");
-        return Err(Refusal::request(message).with("priority_max", PRIORITY_MAX));
+        return Err(invalid_record(place, message).with("priority_max", PRIORITY_MAX));
     }
     let allowed = NO_TTL..=TTL_MS_MAX.cast_signed();
-    if let Some(ttl_ms) = index.ttl_ms.iter().find(|ttl_ms| !allowed.contains(*ttl_ms)) {
+    if let Some((place, ttl_ms)) =
+        index.ttl_ms.iter().enumerate().find(|(_, ttl_ms)| !allowed.contains(*ttl_ms))
+    {
         let message = format!(
             "ttl_ms is {ttl_ms}, must be 0 to {TTL_MS_MAX} (100 years): leave it out for a message that does not expire"
         );
-        return Err(Refusal::request(message).with("ttl_ms_max", TTL_MS_MAX));
+        return Err(invalid_record(place, message).with("ttl_ms_max", TTL_MS_MAX));
     }
     Ok(())
 }

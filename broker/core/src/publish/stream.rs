@@ -298,9 +298,12 @@ impl<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin> PublishStream<I> {
         let (mut admission, level) = (batch::admission(&batch), self.shared.feature_level.get());
         let needs = batch::feature_level(&batch, level);
         let is_large = batch::is_checked_elsewhere(&batch, &self.shared.config);
-        let has_new_keys = keys::needs_admission(&self.shared, &self.segment, &batch);
-        let is_validated = schemas::validates(&self.segment) && !self.connection.is_internal();
-        let has_rules = self.rules.may_bind(&self.shared, &batch);
+        // A repeat stores nothing, and gets its receipt whatever the topic demands by now (DD1).
+        let is_new = batch.hi_sequence > self.pushed;
+        let has_new_keys = is_new && keys::needs_admission(&self.shared, &self.segment, &batch);
+        let is_validated =
+            is_new && schemas::validates(&self.segment) && !self.connection.is_internal();
+        let has_rules = is_new && self.rules.may_bind(&self.shared, &batch);
         if needs <= level
             && !has_rules
             && !is_validated

@@ -24,7 +24,7 @@ use geminga_proto::{
     v1::{Batch, PublishRequest, PublishResponse},
 };
 use geminga_records::Payload;
-use geminga_runtime::{budget::Permit, telemetry::TraceContext};
+use geminga_runtime::{boxed, budget::Permit, telemetry::TraceContext};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -152,14 +152,11 @@ pub(super) async fn store(
         segment.unordered_clients().note(Callers::Pinned);
     }
     // A dead letter is a copy of a stored message, and must not be held back.
-    if !connection.is_internal() {
-        if schemas::validates(segment) {
-            Box::pin(schemas::validate(shared, segment, batch.clone())).await?;
-        }
-        rules::check(shared, segment, &batch).await?;
-        if keys::needs_admission(shared, segment, &batch) {
-            keys::admit_native(shared, segment, &batch).await?;
-        }
+    if !connection.is_internal()
+        && let Err(refusal) = validate(shared, segment, &batch).await
+    {
+        let Some(name) = name.filter(|_| !refusal.retry_safe()) else { return Err(refusal) };
+        return find_repeat(shared, segment, name, gaps, batch).await?.ok_or(refusal);
     }
     let txn = match participant::parse(&batch.txn)? {
         Some(transaction) => {
@@ -189,6 +186,50 @@ pub(super) async fn store(
         segment: segment.id().segment,
         receipt: Some(receipt(segment, hi_sequence, &stored)),
     })
+}
+
+/// Checks a client's batch against the schema and the rules of its topic.
+async fn validate(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    batch: &Batch,
+) -> Result<(), Refusal> {
+    if schemas::validates(segment) {
+        schemas::validate(shared, segment, batch.clone()).await?;
+    }
+    rules::check(shared, segment, batch).await?;
+    if keys::needs_admission(shared, segment, batch) {
+        keys::admit_native(shared, segment, batch).await?;
+    }
+    Ok(())
+}
+
+/// The receipt of an earlier attempt of a batch that is invalid by now. After a refusal its producer would send the valid messages
+/// again (DD1).
+///
+/// It publishes the sequences alone, for an offset that no batch gets. So the answer comes after those of the earlier attempts.
+#[boxed]
+async fn find_repeat(
+    shared: &SharedContext,
+    segment: &Arc<Segment>,
+    name: ProducerName,
+    gaps: bool,
+    batch: Batch,
+) -> Result<Option<PublishResponse>, Refusal> {
+    let probe =
+        Batch { expected_offset: Some(u64::MAX), payload: Bytes::new(), index: None, ..batch };
+    let answer = timeout(shared.config.limits.unary_deadline, async {
+        let permit = shared.publish_bytes.acquire(size_of::<PublishBatch>() as u64).await;
+        named(segment, (name, gaps), probe, (permit, None), std::convert::identity).await
+    });
+    match answer.await.map_err(|_| not_stored_in_time())? {
+        Ok((hi_sequence, stored)) => Ok(Some(PublishResponse {
+            segment: segment.id().segment,
+            receipt: Some(receipt(segment, hi_sequence, &stored)),
+        })),
+        Err(refusal) if refusal.reason == Reason::UnexpectedOffset => Ok(None),
+        Err(refusal) => Err(refusal),
+    }
 }
 
 /// The bytes of the batch's values, on a segment with length limits. A call can be repeated with fewer messages, unlike a batch of

@@ -80,7 +80,11 @@ impl Client {
         }
     }
 
-    async fn delete_subject(&self, subject: &str, permanent: bool) -> Result<(), Status> {
+    pub(crate) async fn delete_subject(
+        &self,
+        subject: &str,
+        permanent: bool,
+    ) -> Result<(), Status> {
         let (namespace, subject) = (NAMESPACE.into(), subject.into());
         let request = DeleteSchemaVersionsRequest { namespace, subject, version: 0, permanent };
         self.schemas().delete(request).await.map(drop)
