@@ -324,6 +324,7 @@ impl PullBuilder {
             bytes_max: self.bytes_max,
             wait_ms: self.wait.as_millis() as u64, // at most 30 s
             lease_ms: u64::try_from(self.lease.as_millis()).unwrap_or(u64::MAX),
+            expiry_counts: false,
         };
         let answer = call(&self.parts, self.parts.open_timeout + self.wait, |mut client, limit| {
             let request = timed(request.clone(), limit);
@@ -386,6 +387,7 @@ impl Origin {
             counts,
             reason,
             backs_off: false,
+            to_back: false,
         };
         let (verb, txn) = (Some(Verb::Release(release)), txn.to_string());
         let settle = Some(Settle { token: 0, unawaited: false, verb, txn });
@@ -483,7 +485,15 @@ impl Pulled {
         let reason = shortened(reason.into());
         let (ranges, handle) = self.place();
         let delay_ms = delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
-        let release = Release { ranges, handle, delay_ms, counts: true, reason, backs_off: false };
+        let release = Release {
+            ranges,
+            handle,
+            delay_ms,
+            counts: true,
+            reason,
+            backs_off: false,
+            to_back: false,
+        };
         self.from.settle(Verb::Release(release)).await
     }
 

@@ -113,6 +113,12 @@ pub const SUMMARIES_SINCE: u32 = 17;
 /// The feature level since which the cursor log stores the index of due times (L6).
 pub const DUE_INDEX_SINCE: u32 = 17;
 
+/// The feature level from which an owner that stops records the messages that a queue has delivered.
+pub const DELIVERED_SINCE: u32 = 17;
+
+/// The feature level from which the expiry of a pull's lease can count as a failed attempt, which the logged lease then says.
+pub const EXPIRY_COUNTS_SINCE: u32 = 17;
+
 /// From this level on, a Kafka producer can have one epoch for each transaction (KIP-890).
 pub const EPOCH_PER_TRANSACTION_SINCE: u32 = 17;
 

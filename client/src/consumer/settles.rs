@@ -556,7 +556,15 @@ fn verb(ask: Ask, handle: Bytes, ranges: Vec<OffsetRange>) -> Verb {
         Ask::Accept | Ask::AcceptUpTo | Ask::AcceptIn(_) => Verb::Accept(Accept { ranges, handle }),
         Ask::Release { delay_ms, counts, reason } => {
             let reason = reason.as_deref().unwrap_or_default().to_owned();
-            Verb::Release(Release { ranges, handle, delay_ms, counts, reason, backs_off: false })
+            Verb::Release(Release {
+                ranges,
+                handle,
+                delay_ms,
+                counts,
+                reason,
+                backs_off: false,
+                to_back: false,
+            })
         }
         Ask::Reject(reason) => Verb::Reject(Reject { ranges, handle, reason: reason.to_string() }),
         Ask::Start { isolated } => Verb::Started(Started { ranges, handle, isolated }),

@@ -289,5 +289,13 @@ fn of_wire(verb: Verb, ranges: Vec<OffsetRange>, handle: Bytes) -> settle::Verb 
         Verb::Damaged => (true, DAMAGED_PAUSE_MS, "the message cannot be decoded"),
     };
     let (delay_ms, reason) = (Some(delay_ms), reason.to_owned());
-    settle::Verb::Release(Release { ranges, handle, delay_ms, counts, reason, backs_off: false })
+    settle::Verb::Release(Release {
+        ranges,
+        handle,
+        delay_ms,
+        counts,
+        reason,
+        backs_off: false,
+        to_back: false,
+    })
 }

@@ -156,6 +156,7 @@ fn on_the_wire((alike, messages): &Group) -> settle::Verb {
             counts,
             reason,
             backs_off: false,
+            to_back: false,
         }),
         Verb::Reject(reason) => settle::Verb::Reject(Reject { ranges, handle, reason }),
         Verb::Extend(lease_ms) => settle::Verb::Extend(Extend { ranges, handle, lease_ms }),

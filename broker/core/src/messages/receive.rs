@@ -27,8 +27,15 @@ pub(crate) async fn receive(
     connection: &Connection,
     request: ReceiveRequest,
 ) -> Result<ReceiveResponse, Refusal> {
-    let ReceiveRequest { topic, subscription, messages_max, wait_ms, lease_ms, consumer_name } =
-        request;
+    let ReceiveRequest {
+        topic,
+        subscription,
+        messages_max,
+        wait_ms,
+        lease_ms,
+        consumer_name,
+        expiry_counts,
+    } = request;
     at_most("messages_max", messages_max as usize)?;
     let mut rest = DoneRequest {
         topic: topic.clone(),
@@ -42,6 +49,7 @@ pub(crate) async fn receive(
         wait_ms,
         lease_ms,
         consumer_name,
+        expiry_counts,
         ..PullRequest::default()
     };
     let pulled = super::pull(shared, connection, pull).await?;
