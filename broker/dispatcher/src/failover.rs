@@ -1,4 +1,7 @@
 //! Assigns the segments of a failover subscription to consumers. It is a pure function, so the owners of all segments agree.
+//!
+//! For a topic with one segment the topic's name counts too, so consumers of many such topics share them. With several segments it does
+//! not: their owners may have different versions, and topics with the same keys keep each key on one consumer.
 
 use std::{
     cmp::Reverse,
@@ -18,12 +21,14 @@ use crate::looked::look;
 #[must_use]
 pub fn active_on<'a>(names: &[&'a str], segment: u32, segments: u32) -> Option<&'a str> {
     let segments = segments.max(segment.saturating_add(1));
-    choose(names.iter().map(|name| (0, *name)), segment, segments)
+    choose(names.iter().map(|name| (0, *name)), "", segment, segments)
 }
 
 /// The names among which [`active_on`] chooses, indexed so that a choice examines about as many names as there are segments.
 #[derive(Debug)]
 pub(crate) struct Candidates {
+    /// It changes only while there are no candidates.
+    pub(crate) topic: String,
     segment: u32,
     segments: u32,
     /// By priority: each name, preceded by the best rank of its pairs. Only those of the first priority get segments.
@@ -32,7 +37,12 @@ pub(crate) struct Candidates {
 
 impl Candidates {
     pub(crate) fn new(segment: u32, segments: u32) -> Self {
-        Self { segment, segments: segments.max(segment.saturating_add(1)), ranked: BTreeMap::new() }
+        Self {
+            topic: String::new(),
+            segment,
+            segments: segments.max(segment.saturating_add(1)),
+            ranked: BTreeMap::new(),
+        }
     }
 
     /// The segment, and how many there are.
@@ -42,7 +52,7 @@ impl Candidates {
 
     /// Without a priority the name is no candidate.
     pub(crate) fn set(&mut self, name: String, priority: Option<u32>) {
-        let entry = (ranks(&name, self.segments).min().unwrap_or(0), name);
+        let entry = (ranks(&self.topic, &name, self.segments).min().unwrap_or(0), name);
         self.ranked.retain(|_, names| !(names.remove(&entry) && names.is_empty()));
         if let Some(priority) = priority {
             self.ranked.entry(priority).or_default().insert(entry);
@@ -63,17 +73,18 @@ impl Candidates {
 
     pub(crate) fn active(&self) -> Option<&str> {
         let names = self.ranked.values().next()?.iter().map(|(best, name)| (*best, name.as_str()));
-        choose(names, self.segment, self.segments)
+        choose(names, &self.topic, self.segment, self.segments)
     }
 }
 
 /// The ranks of a name's pairs, by segment.
-fn ranks(name: &str, segments: u32) -> impl Iterator<Item = u32> {
+fn ranks(topic: &str, name: &str, segments: u32) -> impl Iterator<Item = u32> {
     look();
+    let topic = if segments == 1 { topic } else { "" };
     let mut text = String::new();
     (0..segments).map(move |number| {
         text.clear();
-        write!(text, "{number}/{name}").expect("a string takes it");
+        write!(text, "{topic}{number}/{name}").expect("a string takes it");
         key_hash(text.as_bytes())
     })
 }
@@ -81,6 +92,7 @@ fn ranks(name: &str, segments: u32) -> impl Iterator<Item = u32> {
 /// Names come in order of a rank that none of their pairs beats. A name is examined only when the choice reaches it.
 fn choose<'a>(
     names: impl ExactSizeIterator<Item = (u32, &'a str)>,
+    topic: &str,
     segment: u32,
     segments: u32,
 ) -> Option<&'a str> {
@@ -95,7 +107,7 @@ fn choose<'a>(
         while let Some((_, name)) =
             names.next_if(|(best, _)| pairs.peek().is_none_or(|Reverse(next)| *best <= next.0))
         {
-            let of_name = ranks(name, segments).zip(0..);
+            let of_name = ranks(topic, name, segments).zip(0..);
             pairs.extend(of_name.map(|(rank, number)| Reverse((rank, name, number, taken.len()))));
             taken.push(0);
         }
@@ -150,6 +162,18 @@ mod tests {
             let (least, most) = shares.fold((usize::MAX, 0), |(l, m), n| (l.min(n), m.max(n)));
             prop_assert!(most - least <= 1);
         }
+    }
+
+    #[test]
+    fn consumers_share_topics_with_one_segment() {
+        let mut shares: BTreeMap<String, u32> = BTreeMap::new();
+        for number in 0..300 {
+            let mut candidates = Candidates::new(0, 1);
+            candidates.topic = format!("public/default/t{number}");
+            (0..3).for_each(|n| candidates.set(format!("worker-{n}"), Some(0)));
+            *shares.entry(candidates.active().expect("some").to_owned()).or_default() += 1;
+        }
+        assert!(shares.values().all(|share| (70..130).contains(share)), "{shares:?}");
     }
 
     /// Brokers of every version must find the same.

@@ -13,8 +13,9 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     offset_set::{OffsetSet, unpack},
     storage::v1::{
-        Acked, AckedRuns, AcksEnded, BarrierOpened, Commit, CursorState, DeadLettered, DueStart,
-        GroupBegan, Idle, KeyTable, Leased, PendingAck, Redelivered, Reset, cursor_record::Record,
+        Acked, AckedRuns, AcksEnded, BarrierOpened, Commit, CursorState, DeadLettered, Delivered,
+        DueStart, GroupBegan, Idle, KeyTable, Leased, PendingAck, Redelivered, Reset,
+        cursor_record::Record,
     },
     txn::TxnId,
 };
@@ -46,6 +47,7 @@ pub struct Cursor {
     properties: BTreeMap<String, String>,
     commit: Option<Commit>,
     idle: Option<Idle>,
+    delivered: Option<Delivered>,
     is_barrier_open: bool,
     due_start: Option<DueStart>,
     group_began: Option<u64>,
@@ -262,6 +264,10 @@ impl Cursor {
             &Settlement::Idle { owner_epoch, idle_ms } => {
                 plain(Record::Idle(Idle { subscription, owner_epoch, idle_ms }))
             }
+            Settlement::Delivered { owner_epoch, packed } => {
+                let (owner_epoch, packed) = (*owner_epoch, packed.clone());
+                plain(Record::Delivered(Delivered { subscription, owner_epoch, packed }))
+            }
             Settlement::GroupBegan(offset) => {
                 plain(Record::GroupBegan(GroupBegan { subscription, offset: offset.0 }))
             }
@@ -436,6 +442,10 @@ impl Cursor {
                 self.idle = Some(*idle);
                 return;
             }
+            Record::Delivered(delivered) => {
+                self.delivered = Some(delivered.clone());
+                return;
+            }
             Record::GroupBegan(began) => {
                 self.group_began = Some(began.offset.min(self.group_began.unwrap_or(u64::MAX)));
                 return;
@@ -545,6 +555,13 @@ impl Cursor {
         left.map_or(0, |idle| idle.idle_ms)
     }
 
+    /// The runs that the owner before this epoch has recorded as delivered. Those of an earlier owner are incomplete.
+    pub(crate) fn delivered_before(&self, owner_epoch: u64) -> Option<Vec<(u64, u64)>> {
+        let left = self.delivered.as_ref()?;
+        (left.owner_epoch.checked_add(1) == Some(owner_epoch))
+            .then(|| unpack(0, &left.packed).collect())
+    }
+
     pub(crate) fn is_barrier_open(&self) -> bool {
         self.is_barrier_open
     }
@@ -646,6 +663,7 @@ impl Cursor {
             commit: self.commit.clone(),
             had_pending_acks: self.pending_acks.had_acks,
             idle: self.idle,
+            delivered: self.delivered.clone(),
             barrier_open: self.is_barrier_open,
             due_start: self.due_start,
             group_began: self.group_began,
@@ -674,6 +692,7 @@ impl Cursor {
             properties: state.properties.clone().into_iter().collect(),
             commit: state.commit.clone(),
             idle: state.idle,
+            delivered: state.delivered.clone(),
             is_barrier_open: state.barrier_open,
             due_start: state.due_start,
             group_began: state.group_began,
@@ -718,6 +737,7 @@ pub fn subscription_of(record: &Record) -> Option<SubscriptionId> {
         Record::AcksEnded(record) => record.subscription,
         Record::Stamped(record) => record.subscription,
         Record::Idle(record) => record.subscription,
+        Record::Delivered(record) => record.subscription,
         Record::GroupBegan(record) => record.subscription,
         Record::BarrierOpened(record) => record.subscription,
         Record::Reset(record) => record.subscription,

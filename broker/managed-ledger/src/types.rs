@@ -216,6 +216,8 @@ pub enum Settlement {
     Stamp(Stamp),
     /// Passes the time for which the subscription has been unused to the next owner. Needs feature level 14.
     Idle { owner_epoch: u64, idle_ms: u64 },
+    /// Passes the packed runs of the messages that may have been delivered to the next owner. Needs feature level 17.
+    Delivered { owner_epoch: u64, packed: Bytes },
     /// On the child of a split: the subscription no longer waits for the parent, until the cursor is reset (SP5, SP6). Needs feature
     /// level 16.
     BarrierOpened,

@@ -84,6 +84,7 @@ pub(crate) async fn receive(
         subscription: group.name.to_string(),
         messages_max: request.batch_size.clamp(1, MESSAGES_MAX as i32).cast_unsigned(),
         lease_ms,
+        expiry_counts: !is_push,
         ..ReceiveRequest::default()
     };
     let order = match (groups::is_fifo(&found.1), is_push) {

@@ -21,6 +21,8 @@ pub(crate) enum Verb {
     Reject,
     /// The client has seen it, so it comes again as redelivered.
     Requeue,
+    /// The same, behind the messages that wait.
+    RequeueToBack,
     /// The client has not seen it.
     Return,
     Damaged,
@@ -284,7 +286,7 @@ fn of_wire(verb: Verb, ranges: Vec<OffsetRange>, handle: Bytes) -> settle::Verb 
             let reason = "rejected by an AMQP consumer".to_owned();
             return settle::Verb::Reject(Reject { ranges, handle, reason });
         }
-        Verb::Requeue => (true, 0, ""),
+        Verb::Requeue | Verb::RequeueToBack => (true, 0, ""),
         Verb::Return => (false, 0, ""),
         Verb::Damaged => (true, DAMAGED_PAUSE_MS, "the message cannot be decoded"),
     };
@@ -296,6 +298,6 @@ fn of_wire(verb: Verb, ranges: Vec<OffsetRange>, handle: Bytes) -> settle::Verb 
         counts,
         reason,
         backs_off: false,
-        to_back: false,
+        to_back: verb == Verb::RequeueToBack,
     })
 }

@@ -42,6 +42,8 @@ const TURN_BYTES: usize = 128 << 10;
 /// The frames of a delivery beside its properties and its body, roughly.
 const DELIVERY_BYTES: usize = 128;
 const OPENS_AT_ONCE: usize = 16;
+/// The core's number for an `x-priority` of 0.
+const DEFAULT_PRIORITY: u32 = i32::MAX.cast_unsigned();
 /// Messages wait this long for a consumer whose prefetch is full.
 const SURPLUS_WAIT_MAX: Duration = Duration::from_millis(250);
 
@@ -125,7 +127,7 @@ impl Consumer {
             consumer_name: format!("{label}-{:016x}", client.amqp.core.random().u64()),
             route: Route::Relay.into(),
             feature_level: FEATURE_LEVEL,
-            priority,
+            priority: if queue.ignores_consumer_priorities { DEFAULT_PRIORITY } else { priority },
             alone: is_exclusive,
             stopped: matches!(role, Role::Getter(_)),
             as_queue: true,
@@ -199,8 +201,11 @@ impl Consumer {
 
     pub(crate) fn settle(&mut self, place: Place, verb: Verb) {
         self.unacked -= 1;
-        let verb =
-            if verb == Verb::Reject && !self.queue.dead_letters { Verb::Accept } else { verb };
+        let verb = match verb {
+            Verb::Reject if !self.queue.dead_letters => Verb::Accept,
+            Verb::Requeue if self.queue.requeues_to_back => Verb::RequeueToBack,
+            verb => verb,
+        };
         self.feeds[place.segment].held.settle(place.offset, verb);
     }
 

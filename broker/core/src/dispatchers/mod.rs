@@ -109,6 +109,8 @@ pub(crate) struct PullAsked {
     pub is_native: bool,
     /// Its leases last at the next owner (L4).
     pub has_lasting_leases: bool,
+    /// Each expired lease is a failed attempt.
+    pub expiry_counts: bool,
     /// The client's address, by which an operator finds a caller without a name.
     pub caller: Option<SocketAddr>,
 }

@@ -102,7 +102,11 @@ impl SettleWanted {
                 let reason =
                     verb.reason[..verb.reason.floor_char_boundary(REASON_BYTES_MAX)].into();
                 let (delay_ms, counts, backs_off) = (verb.delay_ms, verb.counts, verb.backs_off);
-                (verb.handle, Verb::Release { runs, delay_ms, counts, reason, backs_off })
+                if verb.to_back && counts && delay_ms == Some(0) {
+                    (verb.handle, Verb::Requeue { runs, reason })
+                } else {
+                    (verb.handle, Verb::Release { runs, delay_ms, counts, reason, backs_off })
+                }
             }
             Some(Asked::Reject(verb)) => {
                 if verb.reason.len() > REASON_BYTES_MAX {

@@ -25,16 +25,6 @@ impl Segment {
     pub(crate) fn note_consumer_call(&self) {
         self.ledger().note_clients(CONSUMER_COUNTS_FOR);
     }
-
-    /// Notes the delivery of a batch that ends at this offset.
-    pub(crate) fn note_delivery(&self, end: u64) {
-        self.delivered_below.fetch_max(end, Ordering::Relaxed);
-    }
-
-    /// No owner has delivered a message from this offset on.
-    pub(crate) fn never_delivered_from(&self) -> u64 {
-        self.delivered_below.load(Ordering::Relaxed).max(self.undelivered_from())
-    }
 }
 
 impl Ownership {

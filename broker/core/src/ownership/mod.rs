@@ -25,6 +25,7 @@ mod claims;
 mod clients;
 mod cursors;
 mod cut_off;
+mod deliveries;
 mod fetch_starts;
 mod find;
 mod key_state;
@@ -417,7 +418,7 @@ impl Ownership {
     #[boxed]
     pub(crate) async fn drop_segment(&self, id: SegmentId, why: Refusal) {
         if let Some(segment) = self.inner.registry.remove(id) {
-            let _late = timeout(LEASES_MAX, segment.dispatchers().stop()).await;
+            let _late = timeout(LEASES_MAX, segment.stop_deliveries()).await;
             segment.end(why);
             segment.ledger().close().await;
             self.inner.parts.metrics.segments.dec();

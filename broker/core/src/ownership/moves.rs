@@ -223,7 +223,7 @@ impl Ownership {
         let Some(removed) = self.inner.registry.remove(id) else { return }; // it was fenced or deleted meanwhile
         self.inner.parts.metrics.segments.dec();
         let close = async {
-            removed.dispatchers().stop().await;
+            removed.stop_deliveries().await;
             removed.ledger().close().await;
         };
         if timeout(CLOSE_MAX, close).await.is_err() {

@@ -24,8 +24,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    anonymous::Anonymous, fetch_starts::FetchStarts, key_state::KeyState, memory::MemoryCharge,
-    participation::Participation, unloaded::UnloadedSegments, unordered::UnorderedClients,
+    anonymous::Anonymous, deliveries::Deliveries, fetch_starts::FetchStarts, key_state::KeyState,
+    memory::MemoryCharge, participation::Participation, unloaded::UnloadedSegments,
+    unordered::UnorderedClients,
 };
 use crate::{
     catalog::{Subscription, queue_settings},
@@ -39,10 +40,7 @@ pub(crate) struct Segment {
     id: SegmentId,
     topic: TopicName,
     ledger: ManagedLedger,
-    /// No earlier owner has delivered a message from this offset on.
-    undelivered_from: u64,
-    /// The end of the batches that were delivered since the load.
-    pub(super) delivered_below: AtomicU64,
+    pub(super) deliveries: Mutex<Deliveries>,
     /// The time for which each subscription that expires had been unused at the load.
     idle_at_load: Mutex<BTreeMap<SubscriptionId, Duration>>,
     policy_version: Mutex<PolicyVersion>,
@@ -143,8 +141,7 @@ impl Segment {
         Self {
             id,
             topic,
-            undelivered_from: summary.map_or(ledger.next_offset().0, |it| it.undelivered_from),
-            delivered_below: AtomicU64::new(0),
+            deliveries: Mutex::new(Deliveries::new(summary, ledger.next_offset().0)),
             idle_at_load: Mutex::new(idle.collect()),
             policy_version: Mutex::default(),
             memory,
@@ -175,12 +172,6 @@ impl Segment {
     #[must_use]
     pub(crate) fn id(&self) -> SegmentId {
         self.id
-    }
-
-    /// The messages below this offset may have been delivered by an earlier owner.
-    #[must_use]
-    pub(crate) fn undelivered_from(&self) -> u64 {
-        self.undelivered_from
     }
 
     /// The time for which a subscription was unused before the load; zero at every further call.
@@ -353,6 +344,7 @@ impl Segment {
         self.ledger.set_length_limit(id, None);
         self.ledger.set_takes_overdue(id, false);
         self.dispatchers.end(id);
+        self.deliveries.lock().forget(id);
     }
 
     /// Ends the segment's streams. Only the first reason counts.

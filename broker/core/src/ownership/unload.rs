@@ -33,7 +33,7 @@ impl Ownership {
         self.inner.parts.metrics.segments.dec();
         let (done, closed) = oneshot::channel::<()>();
         self.inner.parts.tasks.spawn("unload", async move {
-            let _or_recovered_later = timeout(CLOSE_MAX, segment.dispatchers().stop()).await;
+            let _or_recovered_later = timeout(CLOSE_MAX, segment.stop_deliveries()).await;
             // Streams must end with this reason, not with that of a closed log.
             segment.end(loading(id));
             let _or_recovered_later = timeout(CLOSE_MAX, segment.ledger().close()).await;

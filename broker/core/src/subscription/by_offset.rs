@@ -62,6 +62,7 @@ pub(crate) async fn due(
         lease_ms: 0,
         is_native: true,
         has_lasting_leases: false,
+        expiry_counts: false,
         caller: None,
     };
     let command = |answer| Command::Pull(pull, answer);

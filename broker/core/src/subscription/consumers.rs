@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 
 use bytes::Bytes;
-use geminga_dispatcher::{AttachRefused, Attached, Batch, Claimed, Delivery, Presented};
+use geminga_dispatcher::{AttachRefused, Attached, Claimed, Delivery, Presented};
 use geminga_proto::{
     ids::{Epoch, SubscriptionId},
     v1::{self, Claim, ConsumeOpened, ConsumeReply, OffsetRange, consume_reply::Reply},
@@ -220,19 +220,17 @@ impl<S: ConsumerStream> Consumers<S> {
     }
 
     /// Moves a delivery's runs into its message. A first attempt may be a redelivery too, since an attempt does not count after a
-    /// crash (L4) or for a suspect (L7).
+    /// crash (L4) or for a suspect (L7). `was_delivered`: an earlier owner may have delivered one of the messages.
     pub(super) fn message(
         &mut self,
         core: &Core,
         delivery: &mut Delivery<Queued>,
-        undelivered_from: u64,
+        was_delivered: bool,
     ) -> v1::Delivery {
         let Delivery { consumer, attempt, lease_ms, .. } = *delivery;
         let redelivered = self.any_as_queue
             && self.by_id.get(&consumer).is_some_and(|consumer| consumer.as_queue)
-            && (attempt > 1
-                || delivery.batch.base() < undelivered_from
-                || core.has_suspects(delivery));
+            && (attempt > 1 || was_delivered || core.has_suspects(delivery));
         let handle = self.handle(consumer, attempt, core.seeks());
         let message = delivery_of(&delivery.batch.stored, offset_ranges(take(&mut delivery.runs)));
         v1::Delivery { attempt, handle, redelivered, lease_ms, ..message }

@@ -56,6 +56,7 @@ pub(crate) async fn pull_leased_here(
         lease_ms: 0,
         is_native: false,
         has_lasting_leases: false,
+        expiry_counts: false,
         caller: None,
     };
     let command = |answer| Command::Pull(pull, answer);

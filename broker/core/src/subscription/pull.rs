@@ -267,6 +267,8 @@ async fn pull_at(
         lease_ms: request.lease_ms,
         is_native: true,
         has_lasting_leases: true,
+        expiry_counts: request.expiry_counts
+            && shared.feature_level.get() >= geminga_proto::EXPIRY_COUNTS_SINCE,
         caller: Some(connection.pass().address),
     };
     let deliveries = pull.here(&segment, asked).await?;

@@ -112,6 +112,7 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
         let (next, settled) = ledger.settled(id)?;
         (cursor.mark_delete_next, cursor.holes) =
             (next.0, u32::try_from(settled.runs()).unwrap_or(u32::MAX));
+        cursor.delivered = segment.delivered(id);
         cursor.waiting_messages = rest.map(|rest| rest.waiting_messages);
         cursor.bytes = rest.and_then(|rest| rest.waiting_bytes).unwrap_or(cursor.bytes);
         if let Some(rest) = rest.filter(|rest| rest.expires_ms > 0) {

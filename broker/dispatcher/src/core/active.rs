@@ -15,13 +15,6 @@ impl<B: Batch> Core<B> {
         if self.terms.kind() != Kind::Failover || self.assignment.awaits_former(self.terms.now()) {
             return;
         }
-        // With one segment there is nothing to balance, and a consumer of whole batches cannot drop what it has prefetched.
-        if self.terms.whole_batches()
-            && self.assignment.place().1 == 1
-            && self.assignment.active().is_some()
-        {
-            return;
-        }
         let wanted = if self.terms.rules().keeps_active {
             self.longest_attached()
         } else {
@@ -65,25 +58,61 @@ impl<B: Batch> Core<B> {
         })
     }
 
-    /// On a shared subscription the next consumer begins at once, and a stopped one keeps its messages.
+    /// On a shared subscription the active consumer stays until it stops or leaves, or one with a higher priority is in line.
     fn choose_single(&mut self) {
-        let stays = |id: &u64| self.members.get(*id).is_some_and(|known| !known.is_stopped());
-        let Some(active) = self.assignment.active().filter(stays).or_else(|| self.next_in_line())
-        else {
+        let active = self.assignment.active().or_else(|| self.former_holder());
+        let former = active.and_then(|id| self.members.get(id));
+        if former.is_some_and(|known| !known.is_stopped() && !known.is_in_line()) {
+            return;
+        }
+        let must_wait = self.hands_over(active);
+        let in_line = self.members.iter().filter(|of| of.1.is_in_line());
+        let next = in_line.min_by_key(|of| (of.1.priority(), Some(of.0) != active, of.1.arrival));
+        let Some(next) = next.map(|of| of.0).filter(|id| !must_wait || Some(*id) == active) else {
             return;
         };
-        self.assignment.make_active(active);
-        if self.members.get(active).is_some_and(Consumer::is_in_line) {
-            self.change_consumer(active, |known| known.set_standby(false));
+        self.assignment.drain_no_more();
+        self.assignment.make_active(next);
+        self.change_consumer(next, |known| known.set_standby(false));
+    }
+
+    /// After a change of the owner, a consumer that holds messages was the active one.
+    fn former_holder(&self) -> Option<u64> {
+        let holders = self.members.iter().filter(|of| of.1.is_in_line() && !of.1.held().is_empty());
+        holders.min_by_key(|of| of.1.arrival).map(|of| of.0)
+    }
+
+    /// Whether messages of the former active consumer may still return, so that the next one must wait. A consumer that has stopped is
+    /// awaited only for the grace period, and keeps its messages after that.
+    fn hands_over(&mut self, former: Option<u64>) -> bool {
+        let now = self.terms.now();
+        let known = former.and_then(|id| Some((id, self.members.get(id)?)));
+        if let Some((id, known)) = known.filter(|of| !of.1.held().is_empty()) {
+            self.assignment.make_active(id);
+            if !known.is_stopped() {
+                self.assignment.drain_no_more();
+            }
+            if now < self.assignment.drain_until(self.terms.grace_from(now)) {
+                return true;
+            }
+        }
+        self.offsets.any_ending() || (self.members.in_grace(now) && self.offsets.unacked() > 0)
+    }
+
+    /// Puts the single active consumer back in line, if a consumer with this priority comes before it.
+    pub(super) fn yield_to(&mut self, priority: u32) {
+        let active = self.assignment.active().filter(|_| self.terms.has_single_consumer());
+        let yields = |id: &u64| self.members.get(*id).is_some_and(|it| priority < it.priority());
+        if let Some(id) = active.filter(yields) {
+            self.change_consumer(id, |known| known.set_standby(true));
         }
     }
 
-    /// After a change of the owner, a consumer that holds messages was the active one. The others wait for it during the grace.
-    fn next_in_line(&self) -> Option<u64> {
-        let in_line = self.members.iter().filter(|of| of.1.is_in_line());
-        let (id, next) = in_line.min_by_key(|of| (of.1.held().is_empty(), of.1.arrival))?;
-        let awaits_former = self.members.in_grace(self.terms.now()) && self.offsets.unacked() > 0;
-        (!awaits_former || !next.held().is_empty()).then_some(id)
+    /// Sets the topic's name, before the first consumer attaches. The failover consumers of many topics share them by it.
+    pub fn on_topic(&mut self, name: &str) {
+        if self.terms.kind() == Kind::Failover {
+            self.assignment.set_topic(name);
+        }
     }
 
     /// Applies a change of the rule that the first consumer stays.
@@ -94,6 +123,9 @@ impl<B: Batch> Core<B> {
             if self.terms.is_shared() {
                 self.assignment.has_left(id);
             }
+        }
+        if self.terms.is_shared() {
+            self.assignment.drain_no_more();
         }
     }
 

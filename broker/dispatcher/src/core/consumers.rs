@@ -16,9 +16,10 @@ impl<B: Batch> Core<B> {
     }
 
     /// Sets a consumer's priority before its first credit. On a shared subscription it gets messages only while no consumer with a
-    /// lower number can take any; on a failover subscription, only while none with a lower number is attached.
+    /// lower number can take any; with one active consumer, only while none with a lower number is attached.
     pub fn on_priority(&mut self, consumer: u64, priority: u32) {
         self.change_consumer(consumer, |known| known.set_priority(priority));
+        self.yield_to(priority);
     }
 
     /// Sets whether consumers that attach from now on get a prefetch window, on shared and key-shared subscriptions (L8). Windows

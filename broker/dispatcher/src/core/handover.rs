@@ -8,6 +8,8 @@ use super::{
 
 /// The name under which lasting leases are logged. No consumer can choose it.
 const LASTING: &str = "pull#lasting";
+/// The same for those whose expiry is a failed attempt.
+const COUNTING: &str = "pull#counting";
 /// A lease is merged into one of this many latest leases, if it has the same consumer, attempt and length.
 const LEASES_COMPARED: usize = 64;
 
@@ -24,8 +26,9 @@ impl<B: Batch> Core<B> {
     /// Restores a lease of the previous owner. A lasting one goes on; any other is kept until the grace ends.
     pub(super) fn restore_lease(&mut self, lease: Lease) {
         let Lease { consumer, name, runs, attempt, left_ms } = lease;
-        if name == LASTING && left_ms > 0 {
-            return self.hold_for_caller(consumer, &runs, attempt, left_ms);
+        if (name == LASTING || name == COUNTING) && left_ms > 0 {
+            self.hold_for_caller(consumer, &runs, attempt, left_ms);
+            return self.on_expiry_counts(consumer, name == COUNTING);
         }
         for &(start, end) in &runs {
             self.put_unsettled(start, end, State::Kept { by: consumer, attempt });
@@ -73,7 +76,7 @@ impl<B: Batch> Core<B> {
     pub(super) fn log_lease_end(&mut self, (start, end, state): StateRun) {
         let State::Held { by, attempt, .. } = state else { return };
         if self.has_lasting_leases(by) && self.terms.has_leases() {
-            let (name, runs) = (LASTING.to_owned(), vec![(start, end)]);
+            let (name, runs) = (logged_name(self.members.get(by)).to_owned(), vec![(start, end)]);
             let ended = Lease { consumer: by, name, runs, attempt, left_ms: 0 };
             // The lease itself may still wait, and must not be logged after its end.
             if let Some(earlier) = self.out.next_leases() {
@@ -137,5 +140,9 @@ impl<B: Batch> Core<B> {
 
 /// Empty if the consumer has left.
 fn logged_name(consumer: Option<&Consumer>) -> &str {
-    consumer.map_or("", |known| if known.has_lasting_leases { LASTING } else { known.name() })
+    consumer.map_or("", |known| match (known.has_lasting_leases, known.expiry_counts) {
+        (true, true) => COUNTING,
+        (true, false) => LASTING,
+        (false, _) => known.name(),
+    })
 }

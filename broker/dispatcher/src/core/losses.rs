@@ -148,6 +148,11 @@ impl<B: Batch> Core<B> {
         Evidence::Pulled { is_alone }
     }
 
+    /// Sets whether each expired lease of a caller is a failed attempt.
+    pub fn on_expiry_counts(&mut self, consumer: u64, counts: bool) {
+        self.change_consumer(consumer, |known| known.expiry_counts = counts);
+    }
+
     /// Handles the expiry of the leases of these held runs.
     pub(super) fn leases_ended(&mut self, runs: &[StateRun]) {
         let mut of_consumer: BTreeMap<u64, Vec<StateRun>> = BTreeMap::new();
@@ -158,7 +163,7 @@ impl<B: Batch> Core<B> {
         for (consumer, runs) in of_consumer {
             self.note_late_crash(consumer);
             let stuck_on = self.change_consumer(consumer, |known| known.lease_ended(runs[0].0));
-            let known = self.members.get(consumer);
+            let known = self.members.get(consumer).filter(|known| !known.expiry_counts);
             let Some(known) = known.filter(|_| self.terms.policy().attempts_max > 0) else {
                 ended.extend(runs.into_iter().map(Ended::failed));
                 continue;

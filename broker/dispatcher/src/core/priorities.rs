@@ -3,7 +3,10 @@
 //! The scout sorts fresh messages into levels. A message that becomes ready (a redelivery, or one that was delayed or in a
 //! transaction) is sorted again from its batch, so no memory is spent on the levels of messages that cannot be delivered.
 
-use super::{Batch, Core, Delivery, ReadOf, deliver::RUNS_MAX, parts::UnheldRun};
+use super::{
+    Batch, Core, Decision, Delivery, Presented, ReadOf, SettleRefused, deliver::RUNS_MAX,
+    parts::UnheldRun,
+};
 
 /// A read for a level reaches up to its last message within this many offsets.
 const NEAR_OFFSETS: u64 = 4_096;
@@ -17,7 +20,7 @@ impl<B: Batch> Core<B> {
             if !self.sort_ready() {
                 return None;
             }
-            let Some((level, run)) = self.next_of_levels() else { return self.deliver_fresh() };
+            let Some((level, run)) = self.next_by_priority() else { return self.deliver_fresh() };
             let (first, _, attempt) = run;
             let Some(batch) = self.reading.any_at(first) else {
                 self.read_level(level, run);
@@ -51,10 +54,45 @@ impl<B: Batch> Core<B> {
             let (end, max) = (end.min(batch.end()), self.terms.priority_max());
             let ready = self.offsets.within(first, end).filter(|run| run.2.is_ready());
             let with_level = |offset| (offset, batch.priority(place(&batch, offset)).min(max));
-            let sorted: Vec<_> = ready.flat_map(|run| run.0..run.1).map(with_level).collect();
+            let mut sorted: Vec<_> = ready.flat_map(|run| run.0..run.1).map(with_level).collect();
+            sorted.retain(|(offset, level)| !self.levels.requeues.sort(*offset, *level));
             self.levels.add(&sorted);
             self.levels.unsorted.remove(start, end);
         }
+    }
+
+    /// Releases messages as a failed attempt, and puts them behind those of their level that wait now.
+    pub(super) fn requeue(
+        &mut self,
+        who: Presented,
+        runs: &[(u64, u64)],
+        reason: String,
+    ) -> Result<Decision, SettleRefused> {
+        let found = self.found(who, runs, false)?;
+        let decision = self.release(who, runs, (Some(0), true, false), reason)?;
+        if self.terms.priority_max() > 0 {
+            let end = self.readable_end();
+            for offset in found.iter().flat_map(|run| run.0..run.1) {
+                self.levels.requeues.push(offset, end);
+            }
+        }
+        Ok(decision)
+    }
+
+    /// The memory for the order of requeued messages.
+    #[must_use]
+    pub fn requeues_bytes(&self) -> u64 {
+        self.levels.requeues.bytes()
+    }
+
+    /// As [`Self::next_of_levels`], or a requeued message whose turn has come.
+    fn next_by_priority(&mut self) -> Option<(u8, UnheldRun)> {
+        let (next, frontier) = (self.next_of_levels(), self.offsets.frontier());
+        let has_fresh = || frontier < self.readable_end() && !self.cannot_park_next();
+        let other = next.map(|(level, run)| (level, run.0));
+        let other = other.or_else(|| has_fresh().then_some((0, frontier)));
+        let Some((level, offset)) = self.levels.requeues.first_before(other) else { return next };
+        self.offsets.first_undelayed(offset, offset + 1).map(|run| (level, run)).or(next)
     }
 
     /// The first run of the highest level that has a ready or fresh message. Forgets the offsets before it.

@@ -41,6 +41,7 @@ impl<B: Batch> Core<B> {
             Verb::Release { runs, delay_ms, counts, reason, backs_off } => {
                 self.release(who, &runs, (delay_ms, counts, backs_off), reason)
             }
+            Verb::Requeue { runs, reason } => self.requeue(who, &runs, reason),
             Verb::Reject { runs, reason } => self.reject(who, &runs, reason),
             Verb::Extend { runs, lease_ms } => self.extend(who, &runs, lease_ms),
             Verb::Start { runs, is_isolated } => self.start(who, &runs, is_isolated),

@@ -246,6 +246,11 @@ pub enum Verb {
         /// A subscription without a backoff applies the default one.
         backs_off: bool,
     },
+    /// A release that counts, without a pause. With priorities, the messages go to the back of their level.
+    Requeue {
+        runs: Vec<(u64, u64)>,
+        reason: String,
+    },
     Reject {
         runs: Vec<(u64, u64)>,
         reason: String,

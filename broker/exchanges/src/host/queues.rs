@@ -66,6 +66,10 @@ pub struct Queue {
     pub dead_letters: bool,
     /// A redelivered message gets the header `x-delivery-count`.
     pub counts_deliveries: bool,
+    /// A message that a consumer requeues goes to the back, as on a quorum queue without a delivery limit.
+    pub requeues_to_back: bool,
+    /// Consumers' priorities have no effect, as on a classic queue with a single active consumer.
+    pub ignores_consumer_priorities: bool,
     auto_delete: bool,
     /// None for an inbox.
     topic_id: Option<TopicId>,
@@ -84,6 +88,8 @@ impl Queue {
             kind: SubscriptionType::Shared,
             dead_letters: definition.dead_letter_exchange().is_some(),
             counts_deliveries: false,
+            requeues_to_back: false,
+            ignores_consumer_priorities: definition.settings().1.keeps_active,
             auto_delete: definition.declared.auto_delete,
             _replies: None,
         }
@@ -91,6 +97,8 @@ impl Queue {
 
     fn of_subscription(name: &str, topic: Topic, subscription: Subscription) -> Self {
         let definition = Definition::of_attributes(&subscription.attributes);
+        let is_quorum = definition.as_ref().is_some_and(Definition::is_quorum);
+        let has_limit = subscription.settings.retry.as_ref().is_some_and(|it| it.attempts_max > 0);
         Self {
             name: name.to_owned(),
             segments: topic.segments.len() as u32,
@@ -99,7 +107,9 @@ impl Queue {
             kind: subscription.settings.r#type(),
             // Another protocol's subscription has a dead-letter topic.
             dead_letters: definition.is_none() || subscription.flags.routes_dead_letters,
-            counts_deliveries: definition.as_ref().is_some_and(Definition::is_quorum),
+            counts_deliveries: is_quorum,
+            requeues_to_back: is_quorum && !has_limit,
+            ignores_consumer_priorities: !is_quorum && subscription.queue.keeps_active,
             auto_delete: definition.is_some_and(|definition| definition.declared.auto_delete),
             subscription: subscription.name,
             _replies: None,

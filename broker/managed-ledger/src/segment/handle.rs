@@ -1,8 +1,11 @@
 //! The handle of a segment: publish, settle, statistics and shutdown. Reading is in `reads.rs`; policy, offload and compaction are
 //! in `storage.rs`.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use geminga_proto::{
+    DELIVERED_SINCE,
     ids::{Epoch, LedgerId, Offset, SubscriptionId},
     offset_set::OffsetSet,
     storage::v1::{Commit, DueStart},
@@ -163,6 +166,24 @@ impl ManagedLedger {
         cursors.get_mut(&subscription).map_or(0, |cursor| cursor.take_idle_ms(self.epoch().0))
     }
 
+    /// Records a [`Settlement::Delivered`], if the feature level allows it. This owner must deliver nothing afterwards.
+    #[must_use]
+    pub fn record_delivered(
+        &self,
+        subscription: SubscriptionId,
+        packed: Bytes,
+    ) -> Option<Outcome<Offset, SettleError>> {
+        let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
+        let delivered = Settlement::Delivered { owner_epoch: self.epoch().0, packed };
+        (level >= DELIVERED_SINCE).then(|| self.settle(subscription, delivered))
+    }
+
+    /// The half-open runs of the last owner's [`Settlement::Delivered`].
+    #[must_use]
+    pub fn delivered_before_load(&self, subscription: SubscriptionId) -> Option<Vec<(u64, u64)>> {
+        self.shared.cursors.lock().get(&subscription)?.delivered_before(self.epoch().0)
+    }
+
     /// Whether a [`Settlement::BarrierOpened`] is durable, and no reset has followed it.
     #[must_use]
     pub fn is_barrier_open(&self, subscription: SubscriptionId) -> bool {
@@ -184,7 +205,7 @@ impl ManagedLedger {
     /// The number of commits that were confirmed without a record. Those do not show that this owner is not fenced (C7).
     #[must_use]
     pub fn unchanged_commits(&self) -> u64 {
-        self.shared.unchanged_commits.load(std::sync::atomic::Ordering::Relaxed)
+        self.shared.unchanged_commits.load(Ordering::Relaxed)
     }
 
     /// The highest fence of a commit of the subscription's external consumers; 0 without one.

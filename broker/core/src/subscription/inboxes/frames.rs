@@ -160,7 +160,7 @@ impl Queue {
     pub(super) fn notify(&mut self, action: Action<Queued>) {
         match action {
             Action::Deliver(mut delivery) => {
-                let message = self.consumers.message(&self.core, &mut delivery, 0);
+                let message = self.consumers.message(&self.core, &mut delivery, false);
                 self.consumers.deliver(&mut self.core, delivery.consumer, message, None);
             }
             Action::Revoke { consumer, attempt, seeks, runs } => {

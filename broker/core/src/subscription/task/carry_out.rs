@@ -100,15 +100,14 @@ impl Dispatcher {
         let stored = &delivery.batch.stored;
         let header = &stored.header;
         let bytes = stored.payload.len();
-        self.segment.note_delivery(stored.end().0);
+        let was_delivered = self.segment.note_delivery(self.id, &delivery.runs);
         self.throttle.take(delivery.messages, bytes as u64);
         self.core.on_rate_wait(self.throttle.wait_ms());
         self.shared.metrics.dispatch_messages.inc_by(delivery.messages);
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);
         let isolation_ms = self.core.isolation_ms(&delivery);
-        let undelivered_from = self.segment.undelivered_from();
-        let mut message = self.members.message(&self.core, &mut delivery, undelivered_from);
+        let mut message = self.members.message(&self.core, &mut delivery, was_delivered);
         (message.suspect, message.isolation_ms) =
             (isolation_ms.is_some(), isolation_ms.unwrap_or(0));
         if let Some(pull) = self.pulls.get_mut(&consumer) {
@@ -166,7 +165,7 @@ impl Dispatcher {
             self.count_events(tally);
         }
         self.count_timers();
-        self.memory.set_backlog_bytes(self.core.last_errors_bytes());
+        self.memory.set_backlog_bytes(self.core.last_errors_bytes() + self.core.requeues_bytes());
         let (delayed, consumers) = self.core.gauges();
         let look = self.look_due <= self.now;
         if look {

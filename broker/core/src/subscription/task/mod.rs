@@ -217,6 +217,10 @@ impl Dispatcher {
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits(limits), owner, restored, (end, now));
         core.on_window(true);
+        core.on_topic(&segment.topic().to_string());
+        if segment.has_stopped_deliveries() {
+            core.stop();
+        }
         core.on_due_index(ledger.due_index().clone());
         if segment.split().is_some() {
             core.on_parent(ledger.is_barrier_open(subscription.id));

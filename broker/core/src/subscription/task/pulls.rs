@@ -91,6 +91,7 @@ impl Dispatcher {
         };
         if asked.has_lasting_leases {
             self.core.on_lasting_leases(consumer);
+            self.core.on_expiry_counts(consumer, asked.expiry_counts);
         }
         self.core.set_credit(consumer, asked.messages_max, asked.bytes_max);
         let deadline = Instant::now() + Duration::from_millis(asked.wait_ms);

@@ -83,6 +83,10 @@ impl Assignment {
         self.wanted = None;
     }
 
+    pub(crate) fn set_topic(&mut self, name: &str) {
+        name.clone_into(&mut self.candidates.topic);
+    }
+
     pub(crate) fn topic_has(&mut self, segments: u32) {
         if self.candidates.share(segments) {
             self.wanted = None;

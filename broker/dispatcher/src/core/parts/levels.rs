@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use geminga_proto::offset_set::OffsetSet;
 
+use super::requeues::Requeues;
 use crate::RangeSet;
 
 /// The scout waits at this many runs.
@@ -19,6 +20,7 @@ pub(crate) struct Levels {
     pub(crate) unsorted: RangeSet,
     /// The reads that the current deliveries have waited for, to learn the levels of those offsets.
     pub(crate) reads_awaited: u32,
+    pub(crate) requeues: Requeues,
 }
 
 impl Levels {

@@ -14,6 +14,7 @@
 //! - `unawaited`: accepts whose records are held back;
 //! - `dead_letters`: the decisions to dead-letter messages and their copies, each in order; `last_errors`: why attempts failed;
 //! - `scout`: the scout's position; `levels`, `sizes`: the priorities and the sizes that it has found;
+//! - `requeues`: the messages that went to the back of their priority level;
 //! - `expiry`: the timer of the first message, and which messages are new;
 //! - `drops`: dropped messages whose record is held back;
 //! - `outgoing`: actions and notifications for the core's caller;
@@ -38,6 +39,7 @@ mod pending_acks;
 mod rate;
 mod reading;
 mod records;
+mod requeues;
 mod scout;
 mod sizes;
 mod state;

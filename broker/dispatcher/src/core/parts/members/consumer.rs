@@ -45,6 +45,8 @@ pub(crate) struct Consumer {
     lease_ms: u64,
     /// Its leases last at the next owner, because it will not claim its messages (L4).
     pub(crate) has_lasting_leases: bool,
+    /// It asks for a retry by letting a lease expire, so that is no sign of a crash (L7).
+    pub(crate) expiry_counts: bool,
     /// It reports the start of each suspect, and so needs no lots (L7).
     reports_starts: bool,
     /// The suspect whose start it reported last.
@@ -94,6 +96,7 @@ impl Consumer {
             held: RangeSet::default(),
             lease_ms: 0,
             has_lasting_leases: false,
+            expiry_counts: false,
             reports_starts: false,
             started_last: None,
             held_several: false,

@@ -17,6 +17,9 @@ impl<B: Batch> Core<B> {
         self.keys.follow(&changed);
         if self.terms.scouts() {
             self.sizes.note_change(start, end);
+            if !state.is_some_and(|state| state.is_ready() || state.is_ending()) {
+                self.levels.requeues.remove(start, end);
+            }
             if self.terms.priority_max() > 0 && state.is_some_and(State::is_ready) {
                 self.levels.unsorted.insert(start, end);
             }
