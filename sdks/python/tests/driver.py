@@ -10,7 +10,10 @@ import threading
 import traceback
 from collections import defaultdict
 from collections.abc import Awaitable
+from math import inf
 from typing import Any
+
+from opentelemetry import context, propagate
 
 import geminga
 from geminga.v1.schemas_pb2 import SchemaVersion
@@ -96,6 +99,46 @@ async def check_by_key(message: geminga.HalfMessage) -> geminga.Decision:
     return decisions.get(message.key or b"", geminga.Decision.UNKNOWN)
 
 
+class Call:
+    """A handler that has started, and waits for `finish`."""
+
+    def __init__(self, messages: list[geminga.Received]) -> None:
+        self.messages, self.context = messages, context.get_current()
+        self.error: asyncio.Future[str | None] = asyncio.Future()
+
+
+class Worker:
+    def __init__(self, consumer: geminga.Consumer, request: Json) -> None:
+        self.consumer = consumer
+        self.calls: asyncio.Queue[Call | None] = asyncio.Queue()
+        if "batch_max" in request:
+            run = consumer.run_batches(
+                self.handle, request["batch_max"], request["batch_wait_ms"] / 1000, stop_timeout=inf
+            )
+        else:
+            run = consumer.run(
+                lambda one: self.handle([one]), concurrency=request.get("handlers", 16), stop_timeout=inf
+            )
+        self.running = asyncio.create_task(run)
+        self.running.add_done_callback(lambda _: self.calls.put_nowait(None))
+
+    async def handle(self, messages: list[geminga.Received]) -> None:
+        self.calls.put_nowait(call := Call(messages))
+        if (error := await call.error) is not None:
+            raise RuntimeError(error)
+
+    async def next_call(self) -> Call:
+        if (call := await self.calls.get()) is None:
+            self.calls.put_nowait(None)
+            raise self.running.exception() or geminga.Closed("the pool has ended")
+        return call
+
+    async def close(self) -> None:
+        self.consumer.stop()
+        await asyncio.wait([self.running])
+        await self.consumer.close()
+
+
 class Driver:
     """One method for each `op`."""
 
@@ -116,6 +159,10 @@ class Driver:
 
     async def send(self, request: Json) -> Json:
         producer, txn = self.objects[request["producer"]], self.objects.get(request.get("txn", 0))
+        if "job" in request or "trace" in request:  # until the end of this request's task
+            context.attach(
+                self.objects[request["job"]].context if "job" in request else propagate.extract(request["trace"])
+            )
         enqueue = producer.enqueue if txn is None else functools.partial(txn.send, producer)
         async with self.turns[request["producer"]]:
             pending = await enqueue(
@@ -176,6 +223,31 @@ class Driver:
         consumer = self.client.consumer(**given, settings=settings(request), queue=queue(request))
         self.objects[request["id"]] = await consumer
 
+    async def worker(self, request: Json) -> None:
+        await self.consumer(request)
+        self.objects[request["id"]] = Worker(self.objects[request["id"]], request)
+
+    async def job(self, request: Json) -> Json:
+        async with self.turns[request["worker"]]:
+            call = self.objects[request["id"]] = await self.objects[request["worker"]].next_call()
+        trace: dict[str, str] = {}
+        propagate.inject(trace, call.context)
+        return self.keep(request, call.messages) | {"trace": trace or None}
+
+    async def finish(self, request: Json) -> None:
+        self.objects[request["job"]].error.set_result(request.get("error"))
+
+    def keep(self, request: Json, messages: list[geminga.Received]) -> Json:
+        self.messages.update(((request["id"], index), message) for index, message in enumerate(messages))
+        return {"messages": [shown(message) for message in messages]}
+
+    async def receive_batch(self, request: Json) -> Json:
+        async with self.turns[request["source"]]:
+            return self.keep(
+                request,
+                await self.objects[request["source"]].receive_batch(**options(request, "messages_max", "wait_ms")),
+            )
+
     async def reader(self, request: Json) -> None:
         start = position(request.get("from", "earliest"))
         self.objects[request["id"]] = await self.client.reader(**options(request, "topic", "filter"), start=start)
@@ -191,8 +263,7 @@ class Driver:
         pulled = await self.client.pull(
             **options(request, "topic", "subscription", "messages_max", "wait_ms", "lease_ms")
         )
-        self.messages.update(((request["id"], index), message) for index, message in enumerate(pulled))
-        return {"messages": [shown(message) for message in pulled]}
+        return self.keep(request, pulled)
 
     async def settle(self, request: Json) -> None:
         place, verb = (request["message"], request.get("index", 0)), request["verb"]

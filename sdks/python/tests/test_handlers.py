@@ -50,7 +50,9 @@ def test_why_a_block_raised_is_logged_in_one_line_and_not_each_time(
 ) -> None:
     monkeypatch.setattr("geminga._message.failures", Failures())
     publish(client, topic, 1)
-    with client.consumer(topic, "work", start="earliest") as consumer:
+    with client.consumer(
+        topic, "work", start="earliest", settings=Settings(backoff=0.001, backoff_max=0.001)
+    ) as consumer:
         for now in [1] * 15 + [11]:
             monkeypatch.setattr("geminga._failures.monotonic", lambda now=now: now)
             with contextlib.suppress(ValueError), consumer.receive(TIMEOUT):

@@ -19,15 +19,17 @@ def publish(client: Client, topic: str, count: int, keys: int) -> None:
 
 
 @pytest.mark.parametrize("kind", ORDERED)
-@pytest.mark.parametrize(("how", "window"), [("block", 1000), ("release", 1), ("give_back", 6)])
+@pytest.mark.parametrize(
+    ("how", "window"), [("block", 1000), ("release", 1), ("give_back", 6), ("block", None), ("give_back", None)]
+)
 def test_each_key_stays_in_order_behind_what_goes_back(
-    client: Client, topic: str, kind: SubscriptionType, how: str, window: int
+    client: Client, topic: str, kind: SubscriptionType, how: str, window: int | None
 ) -> None:
     count, keys = 60, 3
     publish(client, topic, count, keys)
     done: list[int] = []
     failed: set[int] = set()
-    settings = Settings(kind, backoff=0.05 if how == "block" else 0)
+    settings = Settings(kind, attempts_max=0 if window else 9, backoff=0.05 if how == "block" else 0)
     with client.consumer(topic, "work", start="earliest", settings=settings, window_messages=window) as consumer:
         while len(done) < count:
             with contextlib.suppress(ZeroDivisionError), consumer.receive(TIMEOUT) as message:

@@ -22,13 +22,18 @@ Run = Callable[..., None]
 def run(request: pytest.FixtureRequest, server: str) -> Run:
     """Runs a handler on the subscription "work". It gets the message, and a function that stops the consumer."""
 
-    def in_threads(topic: str, settings: Settings, handler: Handler, **options: Any) -> None:
-        with Client(server) as client, client.consumer(topic, "work", start="earliest", settings=settings) as consumer:
+    def in_threads(topic: str, settings: Settings, handler: Handler, window: int | None = None, **options: Any) -> None:
+        with (
+            Client(server) as client,
+            client.consumer(topic, "work", start="earliest", settings=settings, window_messages=window) as consumer,
+        ):
             consumer.run(lambda message: handler(message, consumer.stop), **options)
 
-    async def in_tasks(topic: str, settings: Settings, handler: Handler, **options: Any) -> None:
+    async def in_tasks(
+        topic: str, settings: Settings, handler: Handler, window: int | None = None, **options: Any
+    ) -> None:
         async with geminga.Client(server) as client:
-            consumer = await client.consumer(topic, "work", start="earliest", settings=settings)
+            consumer = await client.consumer(topic, "work", start="earliest", settings=settings, window_messages=window)
 
             async def handle(message: geminga.Received) -> None:
                 for _ in range(message.offset % 4):  # so that handlers overtake each other
@@ -59,7 +64,10 @@ def dead_letter(client: Client, topic: str) -> geminga.Message:
 
 
 @pytest.mark.parametrize("kind", ["exclusive", "failover", "key_shared"])
-def test_each_key_keeps_its_order_though_handlers_fail(run: Run, client: Client, topic: str, kind: Any) -> None:
+@pytest.mark.parametrize("window", [None, 1000])
+def test_each_key_keeps_its_order_though_handlers_fail(
+    run: Run, client: Client, topic: str, kind: Any, window: int | None
+) -> None:
     count, keys = 600, 10
     wide = client.admin.create_topic(f"{topic}-wide", segments=3).name
     with client.producer(wide, batch_messages_max=16) as producer:
@@ -81,7 +89,7 @@ def test_each_key_keeps_its_order_though_handlers_fail(run: Run, client: Client,
             stop()
 
     # Two workers reach the limit of parked messages.
-    run(wide, Settings(kind), handle, concurrency=2 if kind == "key_shared" else 16)
+    run(wide, Settings(kind, backoff=0.001), handle, window, concurrency=2 if kind == "key_shared" else 16)
     for key in range(keys):
         expected = [(n, attempt) for n in range(key, count, keys) for attempt in range(1, 3 if n % 37 == 0 else 2)]
         assert [one for one in seen if one[0] % keys == key] == expected

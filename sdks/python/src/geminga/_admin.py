@@ -1,10 +1,11 @@
 """Tenants, namespaces, topics, subscriptions and policies. Answers are the messages of `geminga.admin.v1`."""
 
 from collections.abc import Iterable
-from typing import Literal, TypeVar
+from typing import TYPE_CHECKING, Literal, TypeVar
 
 from google.protobuf.message import Message as Proto
 
+from ._changes import Changes, changed
 from ._errors import Damaged
 from ._names import name, namespace_name, topic_name, unsigned
 from ._queues import ignored
@@ -13,6 +14,9 @@ from ._settings import STARTS, QueueSettings, Settings, Start, choice, queue_on_
 from .admin.v1 import admin_pb2 as wire
 from .reasons import InvalidRequest
 from .v1.common_pb2 import PARTITIONER_KAFKA, PARTITIONER_PULSAR, PARTITIONER_UNSPECIFIED, Policies
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 R = TypeVar("R", bound=Proto)
 _Listing = (
@@ -175,9 +179,23 @@ class Admin:
         return await self._call(request, wire.Subscription)
 
     async def update_subscription(
-        self, topic: str, subscription: str, settings: Settings, *, queue: QueueSettings | None = None
+        self,
+        topic: str,
+        subscription: str,
+        settings: Settings | None = None,
+        *,
+        queue: QueueSettings | None = None,
+        **changes: "Unpack[Changes]",
     ) -> wire.Subscription:
-        """Changes the retry policy and the lease; the type stays. `queue` replaces all queue settings."""
+        """Changes the named fields, as in `attempts_max=5, ttl=60`, and keeps all others.
+
+        `settings` instead replaces the whole retry policy and the lease, and `queue` all queue settings.
+        """
+        if settings is None and queue is None:
+            stored = await self.describe_subscription(topic, subscription)
+            return await self._configure(changed(stored, changes)) if changes else stored
+        if changes:
+            raise InvalidRequest("give either the fields to change, or whole `settings` and `queue`")
         request = wire.UpdateSubscriptionRequest(
             topic=topic_name(topic),
             name=name("subscription", subscription),

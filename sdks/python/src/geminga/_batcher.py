@@ -6,6 +6,7 @@ from collections import deque
 from dataclasses import dataclass
 from math import inf
 
+from ._errors import GemingaError
 from ._pending import Outcome
 from ._work import Work
 from .v1.publisher_pb2 import PublishFrame, Receipt
@@ -51,6 +52,8 @@ class Batch(Outcome):
         self.receipt: Receipt | None = None
         self.is_pinned = False
         """The application chose the segment of all its messages, so a split does not move them."""
+        self.removed: list[tuple[int, GemingaError]] = []
+        """The messages that were refused by themselves, in turn, each with the place that it had by then."""
         self.moved: list[tuple[Batch, int]] = []
         """After it was routed again: the newer batch of each message, and its place there."""
         self.parts_left = 0
@@ -61,7 +64,7 @@ class Batch(Outcome):
     @property
     def count(self) -> int:
         """Its messages, as long as it has no answer."""
-        return self.hi - self.lo + 1 if self.hi else len(self.entries)
+        return self.hi - self.lo + 1 - len(self.removed) if self.hi else len(self.entries)
 
 
 class Batcher:

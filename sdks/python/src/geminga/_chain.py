@@ -83,6 +83,9 @@ class Chain:
         self._refused, self._prev = True, pushed
         return self._answered(hi, leaves=for_good)
 
+    def in_flight(self, hi: int) -> Batch | None:
+        return next((batch for batch in self._batches if batch.hi == hi), None) if hi in self._flying else None
+
     def on_stale(self, hi: int) -> None:
         """It was refused as routed by an old layout, so it was never stored. Nor can those behind the first be."""
         if self._batches and self._batches[0].hi == hi:

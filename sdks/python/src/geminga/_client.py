@@ -50,6 +50,8 @@ from .v1.transactions_pb2 import BeginTransactionRequest
 
 DEFAULT_SERVER = "http://127.0.0.1:8650"
 _SUBSCRIBER = "/geminga.v1.Subscriber"
+_WINDOW_BYTES = 8 * 1024 * 1024
+_PROCESSING_TIME = 300.0
 _ACCESS = {
     "shared": publisher.ACCESS_MODE_SHARED,
     "exclusive": publisher.ACCESS_MODE_EXCLUSIVE,
@@ -199,17 +201,19 @@ class Client:
         name: str | None = None,
         segments: Iterable[int] | None = None,
         window_messages: int | None = None,
-        window_bytes: int = 8 * 1024 * 1024,
-        processing_time_max: float = 300,
+        window_bytes: int | None = None,
+        processing_time_max: float | None = None,
         create_topic: bool = False,
     ) -> Consumer:
-        """Opens a consumer. `start` creates a missing subscription; an existing one with other `settings` is an error.
+        """Opens a consumer. `start` creates a missing subscription, with `settings` and `queue`.
 
-        The same holds for `queue`: its filter, priorities, expiry and length limits.
+        An existing one keeps its own: another type is an error, and any other difference is logged.
 
-        The window is the prefetch limit per segment: 20,000 messages by default. On shared types the prefetch starts
-        at 16 and follows the rate of consumption. A message's lease is extended while it is prefetched, and for
-        `processing_time_max` after it was handed out.
+        The broker sends jobs as the application is free for them. With a window or `segments` the consumer prefetches
+        instead, by default up to 20,000 messages and 8 MiB per segment.
+
+        A message fails `processing_time_max` after it was handed out. By default that is 5 minutes or the longer lease
+        on shared types, and there is no limit on the others.
         """
         if (settings is not None or queue is not None) and start is None:
             raise InvalidRequest(
@@ -225,8 +229,16 @@ class Client:
             queue=queue_on_the_wire(queue),
             reports_starts=True,
         )
-        time = check.seconds("processing_time_max", processing_time_max)
-        inbox = self._inbox(opening, segments, Window.of(window_messages, window_bytes), time, create_topic)
+        time = _PROCESSING_TIME if processing_time_max is None else processing_time_max
+        consuming = Consuming(
+            opening,
+            Window.of(window_messages, _WINDOW_BYTES if window_bytes is None else window_bytes),
+            self._session.heartbeat,
+            check.seconds("processing_time_max", time),
+            has_own_limit=bool(processing_time_max),
+            is_worker=segments is None and window_messages is None and window_bytes is None,
+        )
+        inbox = self._inbox(consuming, segments, create_topic)
         return Consumer(self._session, inbox, self, opening.topic)
 
     def reader(
@@ -238,7 +250,7 @@ class Client:
         filter: str = "",
         segments: Iterable[int] | None = None,
         window_messages: int = 20_000,
-        window_bytes: int = 8 * 1024 * 1024,
+        window_bytes: int = _WINDOW_BYTES,
     ) -> Reader:
         """Opens a reader. With `compacted`, the compacted part of the log yields only each key's latest message.
 
@@ -251,15 +263,17 @@ class Client:
             compacted=compacted,
             filter=filter,
         )
-        inbox = self._inbox(opening, segments, Window.of(window_messages, window_bytes), 0, False)
+        consuming = Consuming(opening, Window.of(window_messages, window_bytes), self._session.heartbeat)
+        inbox = self._inbox(consuming, segments, False)
         return Reader(self._session, inbox, self, opening.topic)
 
     def transaction(
-        self, *, namespace: str = "public/default", timeout: float = 0, transactional_id: str = ""
+        self, *, namespace: str = "public/default", timeout: float = 0, transactional_id: str = "", held: bool = True
     ) -> Transaction:
         """Begins a transaction, which may use any topic of the namespace's tenant.
 
         The server aborts it after `timeout` seconds; 0 means one minute, or the policy's limit if that is lower.
+        While `held`, it also aborts it 5 seconds after this client has died or lost its connection.
         A `transactional_id` names this instance of a job, and has one transaction at a time: the next one waits,
         and raises `Busy` after the client's `open_timeout`. A client's first transaction with it aborts the open one
         of the previous holder, whose later ones raise `TxnFenced`.
@@ -268,18 +282,11 @@ class Client:
             namespace=check.namespace_name(namespace),
             timeout_ms=check.millis("timeout", timeout),
             transactional_id=transactional_id,
+            held=held,
         )
         return Transaction(self._session, TransactionCore(self._session, request), self)
 
-    def _inbox(
-        self,
-        opening: wire.OpenConsume,
-        segments: Iterable[int] | None,
-        window: Window,
-        time: float,
-        create: bool,
-    ) -> Inbox:
-        settings = Consuming(opening, window, time, self._session.heartbeat)
+    def _inbox(self, settings: Consuming, segments: Iterable[int] | None, create: bool) -> Inbox:
         return Inbox(self._session.connections, settings, None if segments is None else list(segments), create)
 
     async def pull(
@@ -321,16 +328,18 @@ class Client:
         subject: str | None = None,
         priority: int = 0,
         timeout: float = 30,
+        needs_subscription: bool = False,
     ) -> Reply:
         """Publishes a message to an existing topic, and returns the first reply of a consumer.
 
         Raises `NoReply` after `timeout` (at most an hour), when the message also expires. After that error and after
-        `Indeterminate`, a consumer may have processed the request.
+        `Indeterminate`, a consumer may have processed the request. With `needs_subscription`, a topic without one
+        raises `SubscriptionNotFound` at once.
         """
         self._session.check()
         message = on_the_wire(value, key, headers, subject, priority)
         topic, timeout = check.topic_name(topic), check.seconds("timeout", timeout)
-        return await runtime.run(send_request(self._session.connections, topic, message, timeout))
+        return await runtime.run(send_request(self._session.connections, topic, message, timeout, needs_subscription))
 
     async def seek(self, topic: str, subscription: str, to: Position, *, segment: int | None = None) -> dict[int, int]:
         """Moves a subscription, and revokes unsettled deliveries. Returns each segment's first unsettled offset."""

@@ -12,20 +12,19 @@ from time import monotonic
 from typing import Protocol
 
 from ._connections import Connections
-from ._errors import Closed, Damaged, Forked, GemingaError, Retry, Unavailable
-from ._exit import Unconfirmed
-from ._holds import Hold, Holds
+from ._errors import Damaged, GemingaError, Retry, Unavailable
+from ._holds import Hold
 from ._layout import Layout
 from ._line import FEATURE_LEVEL, Line
 from ._message import Origin
 from ._names import LONGEST
 from ._order import Order
-from ._pending import Outcome, locking
+from ._pending import Outcome
 from ._queues import ignored, needs_upgrade
 from ._records import offsets_of
 from ._runtime import runtime
-from ._settles import SETTLE_TIMEOUT, Ask, Request, Settles
-from ._status import in_stream
+from ._settler import SETTLE_LINGER, SWEEP, SegmentSettler
+from ._settles import Request
 from ._suspects import Suspect, isolation
 from ._window import Window
 from .reasons import (
@@ -42,9 +41,8 @@ from .v1 import subscriber_pb2 as wire
 from .v1.common_pb2 import SUBSCRIPTION_TYPE_FAILOVER, SUBSCRIPTION_TYPE_KEY_SHARED, SUBSCRIPTION_TYPE_SHARED, Route
 from .v1.publisher_pb2 import Ping
 
-_EXISTING_CONSUMER_WAIT = 2.0  # for one that is about to go
-_SETTLE_LINGER = 0.003
-_SWEEP = 5.0
+EXISTING_CONSUMER_WAIT = 2.0  # for one that is about to go
+NEEDS_AN_OPERATOR = (ReadDamaged, NewerVersion)  # retried like any break, and logged
 _ASK_POSITION_EVERY = 0.1
 _UNAWAITED_LEVEL = 11  # the feature level from which servers know unawaited accepts
 _CLAIMS_BYTES_MAX = 256 * 1024
@@ -56,8 +54,12 @@ class Consuming:
 
     open: wire.OpenConsume
     window: Window
-    processing_time_max: float
     heartbeat: float
+    processing_time_max: float = 0
+    has_own_limit: bool = False
+    """The application has chosen the processing time, so a longer lease does not overrule it."""
+    is_worker: bool = False
+    """It has chosen neither a window nor segments."""
 
 
 class Arrival:
@@ -77,6 +79,12 @@ class Receiver(Protocol):
 
     def arrive(self, news: Arrival | GemingaError) -> None: ...
 
+    def tell(self) -> None:
+        """There may be a message to take."""
+
+    def on_warning(self, warning: str) -> None:
+        """The server's remark on the settings, which may be empty or repeated."""
+
     def forget(self, line: ConsumeLine) -> None:
         """Drops what this line has delivered and the application has not seen."""
 
@@ -84,7 +92,7 @@ class Receiver(Protocol):
         """Messages that this stream has delivered no longer wait for a release, or its position has changed."""
 
 
-class ConsumeLine(Line[wire.ConsumeReply]):
+class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
     method = "/geminga.v1.Subscriber/Consume"
     reply = wire.ConsumeReply
 
@@ -98,13 +106,10 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         receiver: Receiver,
         open_by: float,
     ) -> None:
-        super().__init__(connections, layout, segment, settings.heartbeat, lock)
+        Line.__init__(self, connections, layout, segment, settings.heartbeat, lock)
+        SegmentSettler.__init__(self, settings.open.topic, settings.open.subscription)
         self._settings, self._receiver, self._open_by = settings, receiver, open_by
-        self.topic, self._reads = settings.open.topic, settings.open.HasField("reader")
-        self.subscription = settings.open.subscription
-        self._holds = Holds()
-        self._settles = Settles(self._holds, self._on_awaited)
-        self._wants_flush = False
+        self._reads = settings.open.HasField("reader")
         self.order = Order()
         self._frames: deque[wire.Settle] = deque()
         self.ready = Outcome()
@@ -114,15 +119,12 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         self.position = 0
         """Everything below it has arrived or is omitted; 0 between two streams."""
         self._position_at = 0.0
-        self.active = self.closing = False
-        self._over: GemingaError | None = None
-        self._attached = self._hears_resumes = self._claimed = self._rewinding = False
+        self.active = self._attached = self._hears_resumes = self._claimed = False
         self._claims_bytes_max = _CLAIMS_BYTES_MAX
         self._assigned = 0
         self._warned = ""  # the last error that was logged as a warning, since the last delivery
-        self._started_at = self._sweep_at = self._settled_at = self._warn_at = self._hold_until = monotonic()
+        self._started_at = self._sweep_at = self._settled_at = self._hold_until = monotonic()
         self._reset_credit()
-        isolation.add(self)
 
     def _reset_credit(self) -> None:
         self._window = self._settings.window
@@ -130,37 +132,11 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         self._granted_messages = self._granted_bytes = 0
         self._used_messages = self._used_bytes = self._taken_messages = self._taken_bytes = 0
 
-    @locking
-    def settle(self, hold: Hold, ask: Ask) -> Request:
-        """From any thread."""
-        with self.lock:
-            return self.request(hold, ask, monotonic() + SETTLE_TIMEOUT)
-
-    @locking
-    def _on_awaited(self) -> None:
-        with self.lock:
-            self._settles.hurry()
-            if self._settles.unflushed:
-                self._wants_flush = True
-                self.wake()
-
-    def request(self, hold: Hold, ask: Ask, deadline: float) -> Request:
-        returns = self.order.is_promised and ask.verb in ("release", "give_back")
-        if self._over is not None or self.closing:
-            if returns:
-                self._receiver.forget(self)
-            request = Request(hold, ask, deadline)
-            request.finish(error := self._over or Closed("the consumer is closed"))
-            if not isinstance(error, Forked):  # a child may have no thread to log on
-                self._settles.failure = error
-                self._warn(monotonic())
-            return request
-        if not self._settles.waiting:
-            self.wake()
-        request = self._settles.request(hold, ask, deadline)
-        if returns and not request.finished:
+    def on_release(self, hold: Hold, request: Request) -> None:
+        if self.order.is_promised and (self.over is not None or self.closing):
+            self._receiver.forget(self)
+        elif self.order.is_promised and not request.finished:
             self.order.on_release(hold)
-        return request
 
     def begin(self, hold: Hold) -> bool | Outcome:
         """Starts the processing time of a message that a pool has taken.
@@ -169,31 +145,10 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         """
         with self.lock:
             hold.keep_until = monotonic() + self._settings.processing_time_max
-            if self._holds.held.get(hold.offset) is not hold:
+            if self.unsettled.held.get(hold.offset) is not hold:
                 return False
             hold.in_work = True
             return (hold.suspect is None and isolation.turn is None) or isolation.wait_for(self, hold) or True
-
-    def holds(self, hold: Hold) -> bool:
-        """From any thread, without the lock."""
-        return self._over is None and self._holds.held.get(hold.offset) is hold
-
-    def has_work(self) -> bool:
-        """From any thread, without the lock."""
-        held = [] if self.ended.finished else list(self._holds.held.values())
-        return any(hold.in_work and hold.request is None for hold in held)
-
-    def report(self, hold: Hold, is_isolated: bool) -> Outcome:
-        return self.request(hold, Ask("extend", isolated=is_isolated), monotonic() + SETTLE_TIMEOUT)
-
-    def in_work(self) -> list[Hold]:
-        """The messages that the application has received and not settled."""
-        if self._over is not None:
-            return []
-        return [hold for hold in self._holds.held.values() if hold.keep_until != inf and hold.request is None]
-
-    def unconfirmed(self) -> list[Unconfirmed]:
-        return [Unconfirmed(request, 1, f"settles on {self.topic}") for request in self._settles.unanswered()]
 
     def on_taken(self, arrival: Arrival) -> None:
         """All of it was handed out. From any thread."""
@@ -230,7 +185,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         opening.segment, opening.layout_epoch, opening.route = self.segment, self.layout.table.epoch, route
         opening.heartbeat_ms, opening.feature_level = self.heartbeat_ms, FEATURE_LEVEL
         if not self._reads:
-            opening.claims.extend(self._holds.claims(self._claims_bytes_max, with_unseen=not self._hears_resumes))
+            opening.claims.extend(self.unsettled.claims(self._claims_bytes_max, with_unseen=not self._hears_resumes))
             opening.resumes, self._claimed = self._attached, bool(opening.claims)
         elif self.next_offset is not None:
             opening.reader.offset = self.next_offset
@@ -245,18 +200,19 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         if not self._attached and (error := ignored(self._settings.open.queue, opened.HasField("queue"))):
             self.give_up(error)
             return
+        self._receiver.on_warning(opened.warning)
         lease = opened.settings.lease_ms / 1000 or inf
-        if not self._holds.regrant(opened.granted, opened.mark_delete_next, now, lease):
+        if not self.unsettled.regrant(opened.granted, opened.mark_delete_next, now, lease):
             self.give_up(UnexpectedFrame("the server granted messages that were not claimed"))
             return
-        self._settles.on_regranted()
-        self._settles.server_holds_back = opened.feature_level >= _UNAWAITED_LEVEL
+        self.settles.on_regranted()
+        self.settles.server_holds_back = opened.feature_level >= _UNAWAITED_LEVEL
         self._attached, self._hears_resumes = True, opened.feature_level >= 2
         self.active, self._assigned = opened.settings.type != SUBSCRIPTION_TYPE_FAILOVER, 0
         self.order.is_promised = opened.settings.type != SUBSCRIPTION_TYPE_SHARED
         self.order.by_key = opened.settings.type == SUBSCRIPTION_TYPE_KEY_SHARED
         self._window = self._settings.window.at_open(self.order.by_key or not self.order.is_promised)
-        self._hold_until, self._rewinding = now, False
+        self._hold_until, self.owes_leave = now, False
         # A reader stays where it was placed: "latest" would lead further after a break, also from an empty segment.
         if self._reads and self.next_offset is None and not self._settings.open.reader.HasField("offset"):
             self.next_offset = opened.mark_delete_next
@@ -273,19 +229,14 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             self._on_delivery(reply.delivery, now)
         elif kind == "settled":
             self.backoff.reset()
-            self._settles.on_settled(reply.settled.token, reply.settled.mark_delete_next, now)
+            self.settles.on_settled(reply.settled.token, reply.settled.mark_delete_next, now)
         elif kind == "settle_refused":
-            refused = reply.settle_refused
-            error = in_stream(refused.reason, refused.message, refused.retry_safe)
-            for hold in self._settles.on_refused(refused.token, error, now):
-                if not self.closing:  # as after an abort: nobody else would settle it
-                    self.request(hold, Ask("release"), inf)
-            if error.retry is not Retry.NEVER and now >= self._hold_until:
+            if self.on_settle_refused(reply.settle_refused, now) and now >= self._hold_until:
                 self._hold_until = now + self.backoff.pause()
         elif kind == "reader_at":
             self._on_position(reply.reader_at.next_offset)
         elif kind == "revoked":
-            self._settles.on_revoked(reply.revoked)
+            self.settles.on_revoked(reply.revoked)
         elif kind == "assigned" and reply.assigned.epoch >= self._assigned:
             self.active, self._assigned = reply.assigned.active, reply.assigned.epoch
 
@@ -306,9 +257,9 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         self._warned, self.position = "", arrival.offsets[-1] + 1
         if not self._reads:
             lease = min(delivery.lease_ms / 1000, LONGEST)
-            arrival.holds, replaced = self._holds.add(arrival.offsets, delivery.handle, lease, now)
+            arrival.holds, replaced = self.unsettled.add(arrival.offsets, delivery.handle, lease, now)
             if replaced:
-                self._settles.on_replaced(replaced)
+                self.settles.on_replaced(replaced)
             if delivery.suspect:
                 for hold in arrival.holds:
                     hold.suspect = Suspect(delivery.isolation_ms / 1000, self._settings.processing_time_max)
@@ -317,46 +268,34 @@ class ConsumeLine(Line[wire.ConsumeReply]):
 
     def on_left(self) -> None:
         self._frames.clear()
-        self._settles.on_broken()
+        self.settles.on_broken()
 
     def on_failed(self, error: GemingaError, was_open: bool, retry_at: float) -> None:
         self.trouble, claimed = error, self._claimed and not was_open
-        self._rewinding = False
-        # Retried like any break, but only an operator can end it.
-        if isinstance(error, ReadDamaged | NewerVersion) and self._warned != str(error):
+        self.owes_leave = False
+        if isinstance(error, NEEDS_AN_OPERATOR) and self._warned != str(error):
             self._warned, words = str(error), "segment %d of %s cannot be read; retrying: %s"
             runtime.log(logging.WARNING, words, self.segment, self.topic, error)
         if claimed and isinstance(error, InvalidHandle):  # the subscription was deleted and made again
-            self._holds.lose(list(self._holds.held.values()))
+            self.unsettled.lose(list(self.unsettled.held.values()))
         elif claimed and isinstance(error, MessageTooLarge | InvalidRequest):
             self._claims_bytes_max //= 16
         else:
-            taken = isinstance(error, ConsumerExists) and retry_at > self._started_at + _EXISTING_CONSUMER_WAIT
+            taken = isinstance(error, ConsumerExists) and retry_at > self._started_at + EXISTING_CONSUMER_WAIT
             if error.retry is Retry.NEVER or (not self.ready.finished and (taken or retry_at >= self._open_by)):
                 self.give_up(error)
 
     def give_up(self, error: GemingaError) -> None:
+        self.over, self.active = self.over or error, False
         if not self.ended.finished:
-            self._over, self.active = error, False
             self.stop()
-            self._settles.fail(error)
+            self.settles.fail(error)
             if self.order.returning:  # nothing can bring them in order any more
                 self._receiver.forget(self)
             if self.ready.finished:
                 self._receiver.arrive(error)
             self.ready.finish(error)
-        self._warn(monotonic(), last=True)
-
-    def _warn(self, now: float, last: bool = False) -> None:
-        """Seldom: settles fail by the thousand."""
-        if self._settles.failure is not None and (last or now >= self._warn_at):
-            runtime.log(logging.WARNING, "a settle on %s failed: %s", self.topic, self._settles.failure)
-            self._settles.failure, self._warn_at = None, now + _SWEEP
-
-    def on_fork(self, lock: threading.Lock, error: Forked) -> None:
-        self.lock, self._over = lock, error
-        for request in self._settles.unanswered():
-            request.finish(error)
+        self.warn(monotonic(), last=True)
 
     def say_ping(self, now: float) -> None:
         self._say_credit(now)  # makes up for a lost frame
@@ -368,11 +307,11 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         )
 
     def work(self, now: float) -> float:
-        settles = self._settles
+        settles = self.settles
         if now >= self._sweep_at:
-            self._sweep_at = now + _SWEEP
+            self._sweep_at = now + SWEEP
             settles.expire(now)
-        self._warn(now)
+        self.warn(now)
         due = self._sweep_at
         if self.stream is not None and self.has_capacity and runtime.unpaused.is_set():
             # Settles go before credit, so that what is given back comes again before what lies behind it.
@@ -384,8 +323,7 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             self._end_stall()
         if self.stream is not None:
             self.stream.set_busy(bool(settles.awaited_frames))
-        # Amid a rewind there is no stream to leave by, and what was fetched ahead would count as failed.
-        if self.closing and not self._rewinding and not settles.unanswered():
+        if self.closing and not self.owes_leave and not settles.unanswered():
             self.end(None if self._reads else wire.ConsumeFrame(leave=wire.Leave()), now)
         return due
 
@@ -402,20 +340,20 @@ class ConsumeLine(Line[wire.ConsumeReply]):
         if self.order.by_key:
             self.order.stalled = False
             self._receiver.resume(self)
-        elif self.is_open and not self._settles.flying:  # their answers would be lost
-            self._rewinding = True
+        elif self.is_open and not self.settles.flying:  # their answers would be lost
+            self.owes_leave = True
             self._drop_stream()
             self._way.on_interrupted()
 
     def _send_settles(self, now: float) -> float:
-        settles, due = self._settles, inf
+        settles, due = self.settles, inf
         if self.closing or self.leave_by != inf or self.order.stalled:
             settles.hurry()
-            self._wants_flush = True
+            self.wants_flush = True
         if not self._frames:
             if settles.may_send:
                 # At once if none is in flight; else others may join for a moment.
-                due = max(self._hold_until, self._settled_at + _SETTLE_LINGER if settles.flying else now)
+                due = max(self._hold_until, self._settled_at + SETTLE_LINGER if settles.flying else now)
                 if now >= due:
                     self._frames += settles.frames()
                     self._settled_at, due = now, inf
@@ -424,8 +362,8 @@ class ConsumeLine(Line[wire.ConsumeReply]):
             self.send(wire.ConsumeFrame(settle=self._frames.popleft()), now)
         if self._frames:
             return inf  # the stream says when it has capacity
-        if self._wants_flush and settles.unflushed:
+        if self.wants_flush and settles.unflushed:
             settles.unflushed.clear()
             self.send(wire.ConsumeFrame(flush=wire.Flush()), now)
-        self._wants_flush = False
-        return min(due, self._holds.renew_at, now + _SETTLE_LINGER if settles.may_send and due == inf else inf)
+        self.wants_flush = False
+        return min(due, self.unsettled.renew_at, now + SETTLE_LINGER if settles.may_send and due == inf else inf)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from time import monotonic
 from typing import Generic, TypeVar
 
+from ._gathering import BatchLimits, awaited, batch, one
 from ._inbox import Ended, Inbox
 from ._message import Message, Received
 from ._names import no_timedelta
@@ -29,7 +29,7 @@ class Source(Part, Generic[M]):
 
     @property
     def segments(self) -> list[int]:
-        return [line.segment for line in self._inbox.lines]
+        return self._inbox.segments()
 
     async def receive(self, timeout: float | None = None) -> M:
         """Returns the next message, or raises TimeoutError after `timeout` seconds. Cancelling loses no message."""
@@ -38,10 +38,8 @@ class Source(Part, Generic[M]):
         self._handed_out += 1
         if self._handed_out % _TURN == 0:
             await asyncio.sleep(0)
-        deadline = None if timeout is None else monotonic() + timeout
-        while isinstance(taken := self._inbox.take(self._kind), Outcome):
-            if not await taken.wait(None if deadline is None else deadline - monotonic()):
-                raise TimeoutError(f"no message within {timeout} s")
+        if isinstance(taken := self._inbox.take(self._kind), Outcome):
+            return await awaited(one(self._inbox, self._kind, timeout))
         return taken
 
     def stop(self) -> None:
@@ -76,14 +74,39 @@ class Consumer(Source[Received]):
         messages (shared). After `stop` they have `stop_timeout` seconds; then they are cancelled, and `Indeterminate`
         is raised. Cancelling `run` cancels them at once. A cancelled handler costs its message no attempt.
 
+        A failed message backs off. The handler runs in its message's OpenTelemetry context.
+
         Call `run` once per consumer, and do not mix it with `receive`. `close` waits for the accepts.
         """
         await Pool(self._inbox, Received, concurrency, stop_timeout).run_tasks(handler)
 
+    async def receive_batch(self, messages_max: int, wait: float, *, timeout: float | None = None) -> list[Received]:
+        """Returns 1 to `messages_max` messages, at the latest `wait` seconds after the first has arrived.
+
+        Raises TimeoutError if none arrives within `timeout` seconds. Cancelling loses no message and uses no attempt.
+        """
+        await asyncio.sleep(0)
+        return await awaited(batch(self._inbox, Received, BatchLimits.of(messages_max, wait), timeout))
+
+    async def run_batches(
+        self,
+        handler: Callable[[list[Received]], Awaitable[object]],
+        messages_max: int,
+        wait: float,
+        *,
+        stop_timeout: float = 30,
+    ) -> None:
+        """As `run`, for one batch of `receive_batch` at a time.
+
+        Returning accepts the messages that the handler has not settled, and an exception releases them all.
+        """
+        pool = Pool(self._inbox, Received, 1, stop_timeout, BatchLimits.of(messages_max, wait))
+        await pool.run_tasks(lambda messages: handler(list(messages)))  # the handler may change its list
+
     @property
     def active_segments(self) -> list[int]:
         """The segments that deliver to this consumer; on a failover subscription it is a standby for the others."""
-        return [line.segment for line in self._inbox.lines if line.active]
+        return self._inbox.segments(only_active=True)
 
 
 class Reader(Source[Message]):

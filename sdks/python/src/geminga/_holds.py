@@ -20,7 +20,9 @@ _CLAIMS_MAX = 1_000
 class Hold:
     """One delivery of one message. It stays the same over breaks, while its handle changes."""
 
-    __slots__ = ("offset", "handle", "lease", "renew_at", "keep_until", "lost", "request", "in_work", "suspect")
+    __slots__ = (
+        "offset", "handle", "lease", "renew_at", "keep_until", "expires_at", "lost", "request", "in_work", "suspect",
+    )  # fmt: skip
 
     def __init__(self, offset: int, handle: bytes, lease: float, renew_at: float) -> None:
         self.offset = offset
@@ -29,6 +31,7 @@ class Hold:
         self.renew_at = renew_at
         self.keep_until = inf
         """Until when its lease is renewed; without end as long as the application has not seen it."""
+        self.expires_at = inf
         self.lost = False
         """It was taken from us unsettled."""
         self.request: Request | None = None
@@ -76,15 +79,19 @@ class Holds:
 
     def add(self, offsets: list[int], handle: bytes, lease: float, now: float) -> tuple[list[Hold], list[Hold]]:
         """Returns the new holds, and those of an earlier delivery that they replace."""
+        renew_at = now + lease / 2 if lease else inf
+        self.renew_at = min(self.renew_at, renew_at)
+        holds = [Hold(offset, handle, lease, renew_at) for offset in offsets]
+        return holds, self.put(offsets, holds)
+
+    def put(self, offsets: list[int], holds: Iterable[Hold]) -> list[Hold]:
+        """Returns the holds of an earlier delivery that these replace."""
         self.mark = min(self.mark, offsets[0])  # the subscription was moved back
         replaced = [self.held[offset] for offset in self.held.keys() & offsets]
         for hold in replaced:
             hold.lost = True
-        renew_at = now + lease / 2 if lease else inf
-        self.renew_at = min(self.renew_at, renew_at)
-        holds = [Hold(offset, handle, lease, renew_at) for offset in offsets]
         self.held.update(zip(offsets, holds, strict=True))
-        return holds, replaced
+        return replaced
 
     def within(self, first: int, last: int) -> list[Hold]:
         if last - first < len(self.held):

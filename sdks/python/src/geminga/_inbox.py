@@ -1,4 +1,8 @@
-"""The prefetch queue of a consumer or reader. Messages are handed out one by one in the caller's thread."""
+"""The messages of a consumer or reader, which are handed out one by one in the caller's thread.
+
+They come from one `Work` stream, or are prefetched by a `Consume` stream for each segment. A consumer without a chosen
+window or segments opens `Work`, and asks for no job until its first call shows which of the two suits it.
+"""
 
 from __future__ import annotations
 
@@ -11,22 +15,28 @@ from collections.abc import Container, Sequence
 from dataclasses import replace
 from math import inf
 from time import monotonic
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from ._connections import Connections
 from ._consume_line import Arrival, ConsumeLine, Consuming
-from ._errors import Closed, Damaged, Forked, GemingaError
+from ._demand import Waiter
+from ._errors import Closed, Damaged, Forked, GemingaError, printable
 from ._exit import Unconfirmed
+from ._holds import Hold
 from ._layout import Layout
-from ._message import Message, reject_damaged, release_failed
+from ._message import Held, Message, reject_damaged, release_failed
 from ._pending import Outcome, locking
 from ._records import split
 from ._runtime import runtime
+from ._settler import SegmentSettler
+from ._settles import ACCEPT, SETTLE_TIMEOUT, Ask
 from ._suspects import isolation
+from ._work_line import WorkLine
 from .reasons import InvalidRequest, SegmentNotFound, SubscriptionNotFound
 from .v1.subscriber_pb2 import SUBSCRIPTION_START_EARLIEST
 
 M = TypeVar("M", bound=Message)
+H = TypeVar("H", bound=Held)
 
 _CLOSE_TIMEOUT = 30.0
 _NO_FAULT_OF_A_MESSAGE = (GemingaError, TimeoutError, asyncio.TimeoutError)  # `receive` and settles raise these
@@ -34,6 +44,10 @@ _NO_FAULT_OF_A_MESSAGE = (GemingaError, TimeoutError, asyncio.TimeoutError)  # `
 
 class Ended(Closed):
     """No more messages will arrive, and all errors were reported."""
+
+
+def _place(message: Held) -> tuple[SegmentSettler, Hold]:
+    return message._origin.settler, message._hold  # type: ignore[return-value]
 
 
 class Inbox:
@@ -45,10 +59,13 @@ class Inbox:
         self._layout = self._new_layout()
         self._lock = threading.Lock()
         self.lines: list[ConsumeLine] = []
+        self.worker: WorkLine | None = None
+        self._is_chosen = self._is_switching = self._has_warned = False
         self._ready: dict[ConsumeLine, deque[Arrival]] = {}  # none is empty; they take turns, a delivery each
         self._stalled: dict[ConsumeLine, deque[Arrival]] = {}  # set aside, so that other segments go on
         self._parents: dict[ConsumeLine, tuple[ConsumeLine, int]] = {}  # of a reader's waiting children, with the cuts
         self._errors: deque[GemingaError] = deque()
+        self._unseen: deque[Held] = deque()  # of batches that were cancelled
         self._news: Outcome | None = None
         self._refusal: GemingaError | None = Closed("it is not open: use `async with`, or await it")
         self._has_pool = False
@@ -61,13 +78,35 @@ class Inbox:
         opening = self._settings.open
         return Layout(self._connections, opening.topic, "consume", opening.subscription)
 
+    @property
+    def _streams(self) -> Sequence[ConsumeLine | WorkLine]:
+        return self.lines if self.worker is None else [self.worker]
+
+    @property
+    def _settlers(self) -> Sequence[SegmentSettler]:
+        return self.lines if self.worker is None else list(self.worker.segments.values())
+
+    def segments(self, only_active: bool = False) -> list[int]:
+        if (worker := self.worker) is not None:
+            return [one for one in self._layout.table.segments if not only_active or worker.is_active(one)]
+        return [line.segment for line in self.lines if not only_active or line.active]
+
+    @property
+    def processing_time_max(self) -> float:
+        return self._settings.processing_time_max or inf
+
+    @property
+    def ends_batch(self) -> bool:
+        """Whether no message follows until some are settled."""
+        return self.worker is not None and self.worker.ends_batch and not self.worker.jobs.waiting
+
     def on_fork(self) -> None:
         self._lock = threading.Lock()  # another thread may have held it
-        if self._refusal is None or self.lines:
+        if self._refusal is None or self._streams:
             self._refusal = error = Forked("consumers, readers and their messages stay with the parent process")
-            for line in self.lines:
-                line.on_fork(self._lock, error)
-            self.lines, self._layout = [], self._new_layout()
+            for settler in self._settlers:
+                settler.on_fork(self._lock, error)
+            self.lines, self.worker, self._layout = [], None, self._new_layout()
 
     async def open(self, timeout: float) -> None:
         deadline = monotonic() + timeout
@@ -78,14 +117,31 @@ class Inbox:
             raise InvalidRequest("there is no segment to consume")
         if missing := set(segments) - set(known):
             raise SegmentNotFound(f"{self._settings.open.topic} has no segment {min(missing)}")
+        if self._settings.is_worker:
+            self.worker = WorkLine(self._connections, self._layout, self._lock, self._settings, self, deadline)
+            try:
+                return await self._open_streams(deadline)
+            except InvalidRequest:  # the cluster is too old; any other cause refuses the next open too
+                self.worker = None
         with self._lock:
-            if isinstance(self._refusal, Ended):
-                raise Closed("closed while opening")
-            self._refusal = None
-            for segment in segments:
-                line = ConsumeLine(self._connections, self._layout, segment, self._lock, self._settings, self, deadline)
-                self._add(line)
-        for line in self.lines:
+            self._check_opening()
+            self._add_lines(segments, deadline)
+        return await self._open_streams(deadline)
+
+    def _check_opening(self) -> None:
+        if isinstance(self._refusal, Ended):
+            raise Closed("closed while opening")
+
+    def _add_lines(self, segments: Sequence[int], deadline: float) -> None:
+        for segment in segments:
+            self._add(ConsumeLine(self._connections, self._layout, segment, self._lock, self._settings, self, deadline))
+
+    async def _open_streams(self, deadline: float) -> None:
+        with self._lock:
+            self._check_opening()
+            if self.worker is not None:
+                self.worker.wake()
+        for line in self._streams:
             if not await line.ready.wait(deadline - monotonic()):
                 raise line.trouble
             try:
@@ -94,9 +150,43 @@ class Inbox:
                 if not self._settings.open.HasField("create_at"):
                     error.args = (f'{error.args[0]}: start="earliest" or "latest" creates it',)
                 raise
+        with self._lock:
+            if not isinstance(self._refusal, Ended):
+                self._refusal = None
         if self._segments is None:
             self._layout.listeners.append(self._follow_growth)
             self._follow_growth()
+
+    @locking
+    def choose_source(self, use: Literal["batches", "pool"]) -> None:
+        with self._lock:
+            self._choose_source(use)
+
+    def _choose_source(self, use: Literal["receive", "batches", "pool"]) -> None:
+        if self.worker is None or self._refusal is not None or (self._is_chosen and use != "pool"):
+            return
+        self._is_chosen, self._is_switching = True, use == "receive" and self.worker.is_plain_log
+        if self._is_switching:
+            runtime.soon(self._switch_to_prefetch)
+        else:
+            self.worker.prepare(use == "pool")
+
+    def _switch_to_prefetch(self) -> None:
+        """The new streams replace the worker by its name, so that no other consumer takes its place meanwhile."""
+        with self._lock:
+            worker = self.worker
+            if self._is_switching and worker is not None and not worker.ended.finished and self._refusal is None:
+                self._add_lines(self._layout.table.segments, inf)
+                for line in self.lines:
+                    line.ready.finish()
+                    line.active, line.owes_leave = worker.is_active(line.segment), True
+                self.worker = None
+                worker.stop()
+
+    def on_warning(self, warning: str) -> None:
+        if warning and not self._has_warned:
+            self._has_warned = True
+            runtime.log(logging.WARNING, "%s", printable(warning))
 
     def _follow_growth(self) -> None:
         """Takes up the segments that the topic has gained."""
@@ -145,9 +235,9 @@ class Inbox:
             self._ready[news.line].append(news)
         else:
             self._ready[news.line] = deque([news])
-        self._tell()
+        self.tell()
 
-    def _tell(self) -> None:
+    def tell(self) -> None:
         if self._news is not None:
             self._news.finish()
             self._news = None
@@ -163,10 +253,22 @@ class Inbox:
     def resume(self, line: ConsumeLine) -> None:
         if line in self._stalled:
             self._ready[line] = self._stalled.pop(line)
-        self._tell()
+        self.tell()
 
     @locking
-    def take(self, kind: type[M], busy: Container[object] = (), keep: float | None = None) -> M | Outcome:
+    def add_waiter(self, waiter: Waiter) -> None:
+        with self._lock:
+            if self.worker is not None and not self._is_switching:
+                self.worker.demand.add(waiter, monotonic())
+
+    def remove_waiter(self, waiter: Waiter, has_missed: bool) -> None:
+        if (worker := self.worker) is not None and not self._is_switching:
+            worker.demand.remove(waiter, has_missed, monotonic())
+
+    @locking
+    def take(
+        self, kind: type[M], waiter: Waiter | None = None, busy: Container[object] = (), keep: float | None = None
+    ) -> M | Outcome:
         """The next message of a segment that is not `busy`, or what to wait for before asking again. From any thread.
 
         Its lease is extended for `keep` seconds; by default for the consumer's processing time. With `keep`, the caller
@@ -175,6 +277,13 @@ class Inbox:
         with self._lock:
             if self._refusal is not None:
                 raise copy.copy(self._refusal)
+            if self._unseen:
+                self._give_back_unseen()
+            if self.worker is not None:
+                if not self._is_chosen:
+                    self._choose_source("receive")
+                if (job := self.worker.take(kind, waiter)) is not None:
+                    return job
             while (line := self._next_line(busy)) is not None:
                 # A segment's error comes behind what it delivered, but does not wait for other segments to run dry.
                 if self._errors and not any(one.ended.finished for one in self._ready):
@@ -183,7 +292,7 @@ class Inbox:
                     return message
             if self._errors:
                 raise copy.copy(self._errors.popleft())
-            if all(line.ended.finished for line in self.lines):
+            if all(line.ended.finished for line in self._streams):
                 raise Ended("no message will arrive any more")
             if self._news is None:
                 self._news = Outcome()
@@ -244,6 +353,51 @@ class Inbox:
             line.request(hold, reject_damaged(damage), inf)
 
     @locking
+    def still_valid(self, batch: list[H]) -> list[H]:
+        """Ends the gathering of a batch. A revoked or expired message goes back with the later ones of its segment."""
+        with self._lock:
+            now, valid = monotonic(), []
+            spoiled: set[SegmentSettler] = set()
+            for message in batch:
+                settler, hold = _place(message)
+                if hold.lost or now >= hold.expires_at or settler in spoiled:
+                    spoiled.add(settler)
+                    self._give_back(message)
+                else:
+                    valid.append(message)
+            if self.worker is not None:
+                self.worker.on_change()
+            return valid
+
+    def give_back(self, batch: Sequence[Held]) -> None:
+        """For messages that the application has not seen. It takes no lock: the garbage collector may call it."""
+        if batch and not all(line.ended.finished for line in self._streams):
+            self._unseen += batch
+            runtime.soon(self._on_unseen)
+
+    def _on_unseen(self) -> None:
+        with self._lock:
+            self._give_back_unseen()
+
+    def _give_back_unseen(self) -> None:
+        while self._unseen:
+            self._give_back(self._unseen.popleft())
+
+    def _give_back(self, message: Held) -> None:
+        settler, hold = _place(message)
+        if settler.holds(hold) and not settler.closing:
+            settler.request(hold, Ask("give_back"), inf)
+
+    @locking
+    def settle_batch(self, batch: Sequence[Held], error: BaseException | None) -> None:
+        """Settles what a handler has left, in one step, so that the server sees that the messages failed together."""
+        ask, deadline = ACCEPT if error is None else release_failed(error), monotonic() + SETTLE_TIMEOUT
+        with self._lock:
+            for settler, hold in map(_place, batch):
+                if hold.request is None:
+                    settler.request(hold, ask, deadline)
+
+    @locking
     def reserve_for_pool(self) -> None:
         with self._lock:
             if self._has_pool:
@@ -256,7 +410,7 @@ class Inbox:
         if isinstance(error, Exception) and not isinstance(error, _NO_FAULT_OF_A_MESSAGE) and not self._has_pool:
             ask = release_failed(error)
             with self._lock:
-                in_work = [(line, hold) for line in self.lines for hold in line.in_work()]
+                in_work = [(line, hold) for line in self._settlers for hold in line.in_work()]
                 if len(in_work) == 1:  # of several it is unknown which one failed
                     line, hold = in_work[0]
                     line.request(hold, ask, inf)
@@ -264,15 +418,20 @@ class Inbox:
     def on_exit(self) -> list[Unconfirmed]:
         """With no message in work it leaves as `close` does; else the exit is a crash to the server."""
         with self._lock:
-            awaited = [one for line in self.lines for one in line.unconfirmed()]
-            if not any(line.in_work() for line in self.lines):
+            awaited = [one for line in self._settlers for one in line.unconfirmed()]
+            if not any(line.in_work() for line in self._settlers):
                 self.stop()
-                for line in self.lines:
-                    if line.is_open and not line.ended.finished:
-                        line.closing = True
-                        line.wake()
-                        awaited.append(Unconfirmed(line.ended, 0, ""))
+                self._begin_closing()
+                awaited += [Unconfirmed(line.ended, 0, "") for line in self._streams if line.is_open or line.owes_leave]
             return awaited
+
+    def _begin_closing(self) -> None:
+        for settler in self._settlers:
+            settler.closing = True
+        for line in self._streams:
+            if not line.ended.finished:
+                line.closing = True
+                line.wake()
 
     def stop(self) -> None:
         """Hands out nothing more. It takes no lock, so a signal handler may call it."""
@@ -287,18 +446,19 @@ class Inbox:
                 self._refusal = Ended("it is closed")
             self._ready.clear()
             self._stalled.clear()
-            self._tell()
+            if self.worker is not None and not self.worker.stopping:
+                self.worker.stopping = True
+                self.worker.wake()
+            self.tell()
         self.stopped.finish()
 
     async def close(self) -> None:
         """Waits until all that was asked is answered, then gives back what is still held."""
         self.refuse_more()
         with self._lock:
-            for line in self.lines:
-                line.closing = True
-                line.wake()
+            self._begin_closing()
         deadline = monotonic() + _CLOSE_TIMEOUT
-        for line in self.lines:
+        for line in self._streams:
             await line.ended.wait(deadline - monotonic())
         self.abort()
 
@@ -306,5 +466,5 @@ class Inbox:
         self.refuse_more()
         self._layout.stop()
         with self._lock:
-            for line in self.lines:
+            for line in self._streams:
                 line.give_up(Closed("the consumer is closed"))

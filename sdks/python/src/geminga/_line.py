@@ -26,8 +26,9 @@ from .reasons import MetadataUnavailable, UnexpectedFrame
 from .v1.common_pb2 import ROUTE_AUTO, ROUTE_RELAY, Route
 from .v1.publisher_pb2 import PublishReply
 from .v1.subscriber_pb2 import ConsumeReply
+from .v1.workers_pb2 import WorkReply
 
-R = TypeVar("R", PublishReply, ConsumeReply)
+R = TypeVar("R", PublishReply, ConsumeReply, WorkReply)
 
 FEATURE_LEVEL = 16
 _OPEN_TIMEOUT = 20.0  # the server may have to load the segment first
@@ -51,6 +52,8 @@ class Line(abc.ABC, Generic[R]):
         self.is_open = False
         self.leave_by = inf
         """When the server wants us gone."""
+        self.owes_leave = False
+        """We have ended a consumer's stream ourselves. Closing waits for the next one, or it would count as a crash."""
         self.ended = Outcome()
         self._pulse = Heartbeat(0, False, 0)
         self._began_at = self._retry_at = 0.0
@@ -233,11 +236,12 @@ class Line(abc.ABC, Generic[R]):
                     self.on_frame(kind, reply, now)
             elif kind == "opened":
                 self.is_open = True
-                self._pulse = Heartbeat(self.heartbeat_ms / 1000, reply.opened.feature_level >= 2, now)
+                is_promised = isinstance(reply, WorkReply) or reply.opened.feature_level >= 2
+                self._pulse = Heartbeat(self.heartbeat_ms / 1000, is_promised, now)
                 self.on_opened(reply, now)
             elif kind in ("assigned", "revoked"):
                 self.fail(Unavailable("the server did not answer the open"), now)
-            elif kind not in (None, "pong"):
+            elif kind not in (None, "ping", "pong"):
                 self.fail(UnexpectedFrame("unexpected response to the request to open a stream"), now)
             self._advance(now)
 

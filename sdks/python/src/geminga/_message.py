@@ -172,7 +172,7 @@ def release(delay: float | None, reason: str) -> Ask:
 
 
 def release_failed(error: BaseException) -> Ask:
-    return release(None, "".join(format_exception_only(error)).strip())
+    return release(None, "".join(format_exception_only(error)).strip())._replace(backs_off=True)
 
 
 def give_back(delay: float) -> Ask:
@@ -197,7 +197,7 @@ class Received(Held):
     """A message that this consumer holds until it settles it.
 
     Each method sends its request at once. Await the result to wait until it is durable, or skip that to pipeline.
-    `async with message` accepts it, or releases it if the block raises, and does not wait.
+    `async with message` accepts it, or releases it with a backoff if the block raises, and does not wait.
     """
 
     __slots__ = ()

@@ -58,6 +58,12 @@ def unsigned(what: str, number: int, bits: int = 64) -> int:
     return number
 
 
+def positive(what: str, number: int) -> int:
+    if not isinstance(number, int) or number < 1:
+        raise InvalidRequest(f"{what} is {number!r}: expected a whole number, 1 or more")
+    return number
+
+
 class Address(NamedTuple):
     host: str
     port: int

@@ -54,7 +54,13 @@ class Sent(Pending[Receipt]):
 
     def _value(self) -> Receipt:
         batch, place = self._batch, self._place
-        while batch.moved:
+        while batch.removed or batch.moved:
+            for at, error in batch.removed:
+                if at == place:
+                    raise copy.copy(error)
+                place -= at < place
+            if not batch.moved:
+                break
             batch, place = batch.moved[place]
             batch.check()
         receipt = batch.receipt

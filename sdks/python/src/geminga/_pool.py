@@ -6,26 +6,30 @@ import asyncio
 import inspect
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
+from contextlib import nullcontext
 from time import monotonic
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
+from . import _trace
 from ._consume_line import ConsumeLine
+from ._demand import Waiter
 from ._errors import GemingaError, Indeterminate
+from ._failures import failures
+from ._gathering import BatchLimits, Wait, batch
 from ._inbox import Ended, Inbox
+from ._jobs import Job, Lane
 from ._message import Held
-from ._names import LONGEST, seconds
+from ._names import LONGEST, positive, seconds
 from ._pending import Outcome
 from ._suspects import isolation
-from .reasons import InvalidRequest
+from ._work_line import WorkLine
 
 H = TypeVar("H", bound=Held)
 
-Lane = int | tuple[int, bytes]
-"""Messages that are handled one after the other: those of a segment, or of a key in a segment."""
-
 _PARKED_PER_WORKER = 64  # may wait for their key: this far the pool looks ahead for keys that are free
 _UNWIND = 2.0  # for cancelled handlers to run their `finally` blocks
+_NO_SPAN = nullcontext()
 
 
 def _line_of(message: Held) -> ConsumeLine:
@@ -44,10 +48,11 @@ def _lane_of(message: Held) -> Lane | None:
 class Pool(Generic[H]):
     """The state that the workers of one run share. The run ends when the inbox is stopped."""
 
-    def __init__(self, inbox: Inbox, kind: type[H], concurrency: int, stop_timeout: float) -> None:
-        if not isinstance(concurrency, int) or concurrency < 1:
-            raise InvalidRequest(f"concurrency is {concurrency!r}: expected a whole number, 1 or more")
-        self._inbox, self._kind, self._concurrency = inbox, kind, concurrency
+    def __init__(
+        self, inbox: Inbox, kind: type[H], concurrency: int, stop_timeout: float, batches: BatchLimits | None = None
+    ) -> None:
+        self._inbox, self._kind, self._concurrency = inbox, kind, positive("concurrency", concurrency)
+        self._batches, self._spans, self._idle = batches, _trace.spans(), Waiter(concurrency)
         self._stop_timeout = seconds("stop_timeout", stop_timeout)
         self._lock = threading.Lock()
         self._busy: dict[Lane, deque[H]] = {}  # the lanes that a worker has, with the messages parked behind it
@@ -55,19 +60,53 @@ class Pool(Generic[H]):
         self._space = Outcome()  # a message is parked no more
         self._error: BaseException | None = None
         inbox.reserve_for_pool()
+        if batches is None:
+            inbox.choose_source("pool")
+            inbox.add_waiter(self._idle)
 
-    def _steps(self) -> Iterator[H | Outcome]:
+    def _steps(self) -> Generator[H | list[H] | Wait, None, None]:
         """The life of one worker: messages to handle, and events to wait for."""
+        try:
+            if self._batches is not None:
+                yield from self._batch_steps(self._batches)
+            elif self._inbox.worker is not None:
+                yield from self._job_steps(self._inbox.worker)
+            else:
+                yield from self._prefetch_steps()
+        except Ended:
+            pass
+        except GemingaError as error:
+            self._fail(error)
+
+    def _batch_steps(self, limits: BatchLimits) -> Iterator[list[H] | Wait]:
         while True:
+            messages = yield from batch(self._inbox, self._kind, limits, None)
+            hold = messages[0]._hold
+            assert hold is not None
+            isolation.handled.add(hold)
             try:
-                taken = self._take()
-            except Ended:
-                return
-            except GemingaError as error:
-                self._fail(error)
-                return
-            if isinstance(taken, Outcome):
+                yield messages
+            finally:
+                isolation.handled.discard(hold)
+
+    def _job_steps(self, worker: WorkLine) -> Iterator[H | Wait]:
+        while True:
+            if isinstance(taken := self._inbox.take(self._kind, self._idle), Outcome):
+                yield Wait(taken)
+                continue
+            job = taken._hold
+            assert isinstance(job, Job)
+            isolation.handled.add(job)
+            try:
                 yield taken
+            finally:
+                isolation.handled.discard(job)
+            worker.finish(job, self._idle)
+
+    def _prefetch_steps(self) -> Iterator[H | Wait]:
+        while True:
+            if isinstance(taken := self._take(), Outcome):
+                yield Wait(taken)
                 continue
             lane = _lane_of(taken)
             message: H | None = taken
@@ -75,7 +114,7 @@ class Pool(Generic[H]):
                 hold = message._hold
                 assert hold is not None
                 while isinstance(begun := _line_of(message).begin(hold), Outcome):
-                    yield begun
+                    yield Wait(begun)
                     if self._inbox.stopped.finished:
                         return
                 if begun:  # else it was revoked while it was parked, and comes again
@@ -88,14 +127,14 @@ class Pool(Generic[H]):
                     while lane is not None and (request := hold.request) is not None and not request.finished:
                         if request.ask.verb not in ("release", "give_back"):
                             break
-                        yield request
+                        yield Wait(request)
                 message = None if lane is None else self._next_in(lane)
 
     def _take(self) -> H | Outcome:
         """A message whose lane is free, and is the caller's from now on."""
         with self._lock:
             while self._parked < self._concurrency * _PARKED_PER_WORKER or self._inbox.stopped.finished:
-                taken = self._inbox.take(self._kind, self._busy, LONGEST)
+                taken = self._inbox.take(self._kind, None, self._busy, LONGEST)
                 if isinstance(taken, Outcome) or (lane := _lane_of(taken)) is None:
                     return taken
                 if lane not in self._busy:
@@ -126,8 +165,13 @@ class Pool(Generic[H]):
         with self._lock:
             self._space.finish()
 
-    def _finish(self, message: H, error: BaseException | None) -> None:
-        message._leave_block(error, with_traceback=True)
+    def _finish(self, job: H | list[H], error: BaseException | None) -> None:
+        if isinstance(job, list):
+            self._inbox.settle_batch(job, error)
+            if isinstance(error, Exception):
+                failures.tell(f"a batch of {len(job)} from {job[0]!r}", job[0].attempt, error, with_traceback=True)
+        else:
+            job._leave_block(error, with_traceback=True)
         if error is not None and not isinstance(error, Exception | asyncio.CancelledError):  # such as sys.exit()
             self._fail(error)
 
@@ -137,19 +181,20 @@ class Pool(Generic[H]):
         if late:
             raise Indeterminate(f"{late} handlers did not finish within the stop_timeout of {self._stop_timeout:g} s")
 
-    async def run_tasks(self, handler: Callable[[H], Awaitable[object]]) -> None:
+    async def run_tasks(self, handler: Callable[[Any], Awaitable[object]]) -> None:
         cancelling = False
 
         async def work() -> None:
             for step in self._steps():
-                if isinstance(step, Outcome):
-                    await step.wait()
+                if isinstance(step, Wait):
+                    await step.event.wait(step.timeout)
                     continue
                 try:
-                    if not inspect.isawaitable(handling := handler(step)):
-                        self._fail(TypeError("the handler must be `async def`; geminga.sync runs plain functions"))
-                        return
-                    await handling
+                    with (self._spans and self._spans.around(step)) or _NO_SPAN:
+                        if not inspect.isawaitable(handling := handler(step)):
+                            self._fail(TypeError("the handler must be `async def`; geminga.sync runs plain functions"))
+                            return
+                        await handling
                 except asyncio.CancelledError as error:
                     await asyncio.sleep(0)  # where all tasks are cancelled, the run must notice that first
                     if cancelling:
@@ -175,15 +220,17 @@ class Pool(Generic[H]):
                 await asyncio.wait(running, timeout=_UNWIND)
         self._end(len(late))
 
-    def run_threads(self, handler: Callable[[H], object]) -> None:
+    def run_threads(self, handler: Callable[[Any], object]) -> None:
         def work() -> None:
             try:
                 for step in self._steps():
-                    if isinstance(step, Outcome):
-                        step.block()
+                    if isinstance(step, Wait):
+                        step.event.block(step.timeout)
                         continue
                     try:
-                        if inspect.iscoroutine(handling := handler(step)):
+                        with (self._spans and self._spans.around(step)) or _NO_SPAN:
+                            handling = handler(step)
+                        if inspect.iscoroutine(handling):
                             handling.close()
                             self._fail(TypeError("geminga.sync cannot run an `async def` handler: use geminga.Client"))
                             return

@@ -19,6 +19,7 @@ from ._queues import NO_TTL, QUEUES_LEVEL, needs_upgrade
 from ._records import Compression, compress
 from ._runtime import runtime
 from ._status import in_stream
+from ._unpack import remove_record
 from .reasons import InvalidRequest, LayoutChanged, ProducerExpired, ProducerFenced, UnexpectedFrame
 from .v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, Route
 from .v1.publisher_pb2 import AccessMode, BatchRefused, OpenPublish, Ping, PublishFrame, PublishReply
@@ -55,6 +56,10 @@ class StreamNumbers:
                 return None
             self.first = last + (1 << 20)  # what the former one still has on its way stays below
         return self.first
+
+
+def _outcome(batch: Batch, error: GemingaError) -> GemingaError:
+    return Indeterminate(f"it may or may not be stored: {error}") if batch.uncertain else error
 
 
 class PublishLine(Line[PublishReply]):
@@ -156,11 +161,26 @@ class PublishLine(Line[PublishReply]):
             return
         if isinstance(error, LayoutChanged):
             self._chain.on_stale(refused.hi_sequence)
+        if refused.HasField("record") and self._remove_invalid(refused, error):
+            return
         for_good = error.retry is Retry.NEVER
         if batch := self._chain.on_refused(refused.hi_sequence, refused.pushed_sequence, for_good):
             self._fail_all([batch], error)
         elif not for_good and now >= self._hold_until:
             self._trouble, self._hold_until = f": {error}", now + self.backoff.pause()
+
+    def _remove_invalid(self, refused: BatchRefused, error: GemingaError) -> bool:
+        """Fails one message, so that the rest of its batch is sent again. False if they must share one outcome."""
+        batch = self._chain.in_flight(refused.hi_sequence)
+        if batch is None or batch.work is not None or error.retry is not Retry.NEVER or refused.record >= batch.count:
+            return False
+        if not batch.removed:
+            runtime.log(logging.WARNING, "a message for %s failed: %s", self._settings.topic, error)
+        remove_record(batch, refused.record, self._settings.compression)
+        batch.removed.append((refused.record, _outcome(batch, error)))
+        if self._chain.on_refused(refused.hi_sequence, refused.pushed_sequence, for_good=not batch.count):
+            self._answer(batch, None)
+        return True
 
     def on_left(self) -> None:
         self._chain.on_broken()
@@ -193,7 +213,7 @@ class PublishLine(Line[PublishReply]):
         count = 0
         for batch in batches:
             count += batch.count if batch.work is None else 0  # a transaction reports its own failure
-            self._answer(batch, Indeterminate(f"it may or may not be stored: {error}") if batch.uncertain else error)
+            self._answer(batch, _outcome(batch, error))
         if count:
             runtime.log(logging.WARNING, "%d messages for %s failed: %s", count, self._settings.topic, error)
 

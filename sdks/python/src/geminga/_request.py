@@ -104,7 +104,9 @@ def _is_unsent(error: GemingaError) -> bool:
     return isinstance(error, Distrusted) or any(sign in str(error) for sign in _NEVER_CONNECTED)
 
 
-async def send_request(connections: Connections, topic: str, message: wire.Message, timeout: float) -> Reply:
+async def send_request(
+    connections: Connections, topic: str, message: wire.Message, timeout: float, needs_subscription: bool
+) -> Reply:
     """On the SDK's thread. It is repeated only while it was certainly not published."""
     if not 0 < timeout <= _TIMEOUT_MAX:
         raise InvalidRequest(f"the timeout is {timeout!r}: expected more than 0 seconds, and at most an hour")
@@ -112,6 +114,7 @@ async def send_request(connections: Connections, topic: str, message: wire.Messa
     while True:
         left = min(max(deadline - monotonic(), 0.001), timeout)
         call = wire.RequestCall(topic=topic, message=message, timeout_ms=max(round(left * 1000), 1))
+        call.needs_subscription = needs_subscription
         answer = await connections._attempt(f"{_MESSAGES}/Request", call.SerializeToString(), left + _ANSWER_MARGIN)
         if isinstance(answer, bytes):
             return _received(answer)

@@ -15,8 +15,8 @@ Accepts are sent as unawaited, so that the server may hold their record for a se
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from itertools import groupby
+from collections.abc import Callable, Iterable, Iterator
+from itertools import count, groupby
 from math import inf
 from operator import attrgetter
 from typing import Literal, NamedTuple
@@ -26,6 +26,7 @@ from ._holds import RANGES_MAX, Hold, Holds, on_the_wire, runs
 from ._pending import Outcome, Pending
 from .reasons import InvalidHandle
 from .v1 import subscriber_pb2 as wire
+from .v1.workers_pb2 import HeldJobs
 
 SETTLE_TIMEOUT = 60.0
 # gRPC hands over one reply for each turn of two threads. On a busy machine, with an answer for each message,
@@ -43,6 +44,8 @@ class Ask(NamedTuple):
     """Makes an extend the report that the application is about to get a suspect."""
     txn: str = ""
     """Makes an accept pending until this transaction ends, and a release the report of its abort."""
+    backs_off: bool = False
+    """The release is a handler's failure: without a backoff of the subscription, the server's default applies."""
 
     def frame(self, token: int, handle: bytes, ranges: list[list[int]]) -> wire.Settle:
         if self.verb == "accept_up_to":
@@ -57,7 +60,7 @@ class Ask(NamedTuple):
         if self.verb == "extend":
             return wire.Settle(token=token, extend=wire.Extend(ranges=named, handle=handle, lease_ms=self.ms))
         release = wire.Release(ranges=named, handle=handle, delay_ms=self.ms, counts=self.verb == "release")
-        release.reason = self.reason
+        release.reason, release.backs_off = self.reason, self.backs_off
         return wire.Settle(token=token, release=release, txn=self.txn)
 
 
@@ -91,7 +94,9 @@ class Request(Outcome, Pending[None]):
 
 
 class Settles:
-    def __init__(self, holds: Holds, on_awaited: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, holds: Holds, on_awaited: Callable[[], None] = lambda: None, tokens: Iterator[int] | None = None
+    ) -> None:
         self._holds, self._on_awaited = holds, on_awaited
         self.server_holds_back = False
         """The server knows unawaited accepts."""
@@ -103,7 +108,7 @@ class Settles:
         self._renewals: dict[int, list[list[int]]] = {}
         self._covered: dict[int, list[Hold]] = {}  # what was held when an accept of everything was sent
         self._overtakable: set[Request] = set()  # releases and rejects without an answer
-        self._token = 0
+        self._tokens = tokens or count(1)
         self.failure: GemingaError | None = None
         """The last one, for the log: nobody may be waiting for its answer."""
 
@@ -114,7 +119,7 @@ class Settles:
             return earlier
         request = Request(hold, ask, deadline, self._on_awaited)
         is_held = self._holds.held.get(hold.offset) is hold
-        if hold.lost or (earlier is not None and not (_accepts(ask) and _accepts(earlier.ask))):
+        if hold.lost or (earlier is not None and not (accepts(ask) and accepts(earlier.ask))):
             self._answer(request, NotHeld(_NOT_HELD))
         elif ask is ACCEPT_UP_TO and (not is_held or earlier is not None or self._overtakes(hold)):
             return self._accept_each(request)
@@ -124,7 +129,7 @@ class Settles:
             self.waiting.append(request)
             if ask.verb != "extend":
                 hold.request = request
-                if not _accepts(ask):
+                if not accepts(ask):
                     self._overtakable.add(request)
         return request
 
@@ -189,14 +194,14 @@ class Settles:
         return frames
 
     def _frame(self, ask: Ask, handle: bytes, ranges: list[list[int]], requests: list[Request]) -> wire.Settle:
-        self._token += 1
-        self.flying[self._token] = requests
+        token = next(self._tokens)
+        self.flying[token] = requests
         if ask is ACCEPT_UP_TO:
-            self._covered[self._token] = self._holds.within(self._holds.mark, ranges[-1][1])
-        frame = ask.frame(self._token, handle, ranges)
-        if self.server_holds_back and not self._prompt_rounds and _accepts(ask):
+            self._covered[token] = self._holds.within(self._holds.mark, ranges[-1][1])
+        frame = ask.frame(token, handle, ranges)
+        if self.server_holds_back and not self._prompt_rounds and accepts(ask):
             frame.unawaited = True
-            self.unflushed.add(self._token)
+            self.unflushed.add(token)
         else:
             self.unflushed.clear()  # the server writes them before this one
         return frame
@@ -207,10 +212,10 @@ class Settles:
         asked = {one.hold.offset for sent in self.flying.values() for one in sent}
         frames = []
         for lease, handle, ranges in self._holds.renewals(now, asked):
-            self._token += 1
-            self._renewals[self._token] = ranges
+            token = next(self._tokens)
+            self._renewals[token] = ranges
             # Not "the subscription's", which may have become shorter than the time to the next renewal.
-            frames.append(Ask("extend", round(lease * 1000)).frame(self._token, handle, ranges))
+            frames.append(Ask("extend", round(lease * 1000)).frame(token, handle, ranges))
         return frames
 
     def on_settled(self, token: int, mark: int, now: float) -> None:
@@ -262,11 +267,14 @@ class Settles:
         self.drop_lost(keep_accepts=True)
         return unsettled
 
-    def on_revoked(self, revoked: wire.Revoked) -> None:
-        for hold in self._holds.revoke(revoked.ranges, revoked.handle):
-            if hold.request is not None and hold.request.ask.txn:
+    def on_revoked(self, revoked: wire.Revoked | HeldJobs) -> list[Hold]:
+        holds = self._holds.revoke(revoked.ranges, revoked.handle)
+        for hold in holds:
+            # After a break, a worker's message is also revoked because its ack had arrived.
+            if hold.request is not None and hold.request.ask.txn and not hold.request.uncertain:
                 hold.request.is_revoked = True
         self.drop_lost()
+        return holds
 
     def on_replaced(self, holds: Iterable[Hold]) -> None:
         """Delivered again: a release on its way has had its effect; an accept of unknown outcome had none."""
@@ -281,7 +289,7 @@ class Settles:
     def drop_lost(self, keep_accepts: bool = False) -> None:
         """Answers what waits in vain. What is on its way is answered by the server."""
         for request in self.waiting:
-            if request.hold.lost and not (keep_accepts and _is_repeated(request.ask)):
+            if request.hold.lost and not ((keep_accepts or request.uncertain) and _is_repeated(request.ask)):
                 self._not_held(request)
 
     def on_broken(self) -> None:
@@ -342,10 +350,10 @@ class Settles:
         self.waiting = []
 
 
-def _accepts(ask: Ask) -> bool:
+def accepts(ask: Ask) -> bool:
     return ask is ACCEPT or ask is ACCEPT_UP_TO
 
 
 def _is_repeated(ask: Ask) -> bool:
     """Whether it is sent once more after a break, even if its message is not granted."""
-    return _accepts(ask) or bool(ask.txn)
+    return accepts(ask) or bool(ask.txn)

@@ -20,7 +20,7 @@ from ._runtime import runtime
 # Longer isolations apply only to consumers with a longer processing time. They would stall one that collects batches.
 _ISOLATION_MAX = 300.0
 _REPORT_TIMEOUT = 5.0  # the application then gets the suspect without the server's answer
-_CHECK_REPORT, _CHECK_TURN = 0.002, 0.02  # waits are rare, so other messages pay for no wake-up
+_CHECK_REPORT, CHECK_TURN = 0.002, 0.02  # waits are rare, so other messages pay for no wake-up
 
 
 class Holder(Protocol):
@@ -64,6 +64,13 @@ class Isolation:
         with self._lock:
             self._lines.add(line)
 
+    def is_taken(self) -> bool:
+        """Whether a suspect is isolated now."""
+        if self.turn is None:
+            return False
+        with self._lock:
+            return self._isolated(monotonic()) is not None
+
     def wait_for(self, line: Holder, hold: Hold) -> Outcome | None:
         """None if the application may get the message now; else the event after which to ask again.
 
@@ -83,7 +90,7 @@ class Isolation:
     def _pause(self, line: Holder, hold: Hold, now: float) -> float:
         suspect, isolated = hold.suspect, self._isolated(now)
         if isolated is not None and isolated is not suspect:
-            return _CHECK_TURN
+            return CHECK_TURN
         if suspect is None:
             return 0
         if suspect.report is None:
@@ -92,7 +99,7 @@ class Isolation:
                 self.turn, self._until, isolated = (line, hold, suspect), now + suspect.isolation, suspect
             if isolated is not None:
                 if self._has_work():
-                    return _CHECK_TURN
+                    return CHECK_TURN
                 self._until = now + _REPORT_TIMEOUT + suspect.isolation
             suspect.report, suspect.report_by = line.report(hold, isolated is not None), now + _REPORT_TIMEOUT
         if not suspect.report.finished and now < suspect.report_by:

@@ -1,30 +1,34 @@
-"""W3C trace context, by OpenTelemetry where the application has it."""
+"""W3C trace context and baggage, by OpenTelemetry where the application has it."""
+
+from __future__ import annotations
 
 import functools
 import re
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._spans import Spans
 
 _TRACEPARENT = re.compile(rb"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][13579bdf]")
 
 
 @functools.cache
 def injector() -> Callable[[list[tuple[str, bytes]]], None] | None:
-    """Returns a function that adds the current span to headers without one; None without opentelemetry-api."""
+    """Returns a function that adds the current context to headers; None without opentelemetry-api."""
     try:
-        from opentelemetry.trace import INVALID_SPAN, get_current_span
-        from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+        from ._spans import inject
     except ImportError:
         return None
-    propagator = TraceContextTextMapPropagator()
-
-    def inject(headers: list[tuple[str, bytes]]) -> None:
-        if get_current_span() is INVALID_SPAN or any(name == "traceparent" for name, _ in headers):
-            return
-        carrier: dict[str, str] = {}
-        propagator.inject(carrier)
-        headers += [(name, value.encode()) for name, value in carrier.items()]
-
     return inject
+
+
+def spans() -> Spans | None:
+    if injector() is None:
+        return None
+    from ._spans import Spans
+
+    return Spans()
 
 
 def recorded(headers: Sequence[tuple[str, bytes]]) -> str:

@@ -15,6 +15,8 @@ from typing import Any, TypeVar
 from google.protobuf.message import Message as Proto
 
 from ._errors import Closed, Forked, GemingaError, Indeterminate
+from ._holds import Hold
+from ._keeper import Keeper
 from ._message import Held, release, release_failed
 from ._outbox import Blocked, Outbox, Receipt, Sent
 from ._pending import Outcome, Pending, locking
@@ -25,6 +27,7 @@ from ._session import Part, Session, close_timeout
 from ._settles import Ask
 from ._status import UnknownCall
 from ._work import Work
+from ._work_line import WorkSegment
 from .reasons import (
     Busy,
     InvalidRequest,
@@ -62,8 +65,9 @@ class TransactionCore:
         self._ending: Job[None] | None = None
         self._retry_until = 0.0
         self._is_commit_requested = self._is_closed = False
-        self._turn = contextlib.ExitStack()  # closing it lets the next transaction of the transactional id begin
+        self._turn = contextlib.ExitStack()  # closing it ends the hold, and lets the id's next transaction begin
         self._accepted = 0
+        self._jobs: list[tuple[WorkSegment, Hold]] = []  # the jobs that follow them depend on the outcome
         self._origins: set[tuple[str, str, int]] = set()  # topic, subscription and segment of the accepted messages
         self.reason = ""
         """The application's reason for an abort."""
@@ -114,6 +118,8 @@ class TransactionCore:
             raise UnexpectedFrame("the server answered without a transaction id")
         if request.transactional_id:
             epochs[key] = begun.epoch
+        if begun.held:
+            self._turn.callback(Keeper(self._session.connections, begun.txn).stop)
         self.work.id, self._retry_until = begun.txn, monotonic() + begun.timeout_ms / 1000
 
     @property
@@ -178,6 +184,8 @@ class TransactionCore:
             assert message._origin.settler is not None
             self._check_open(message._origin.settler.connections, "message")
             self._accepted += 1
+            if isinstance(message._origin.settler, WorkSegment) and message._hold is not None:
+                self._jobs.append((message._origin.settler, message._hold))
             self._origins.add((message.topic, message._origin.settler.subscription, message.segment))
             self._awaited[message._settle(Ask("accept", txn=self.work.id))._outcome()] = None
 
@@ -224,6 +232,7 @@ class TransactionCore:
 
     async def _end(self, awaited: list[Outcome], outboxes: list[Outbox]) -> None:
         request, timeout = wire.EndTransactionRequest(txn=self.work.id), self._session.open_timeout
+        is_committed = False
         try:
             with contextlib.suppress(GemingaError):
                 await self._flush(awaited, outboxes)
@@ -243,7 +252,10 @@ class TransactionCore:
                 raise
             except GemingaError as error:
                 raise Indeterminate(f"the commit of transaction {self.work.id}: {error}") from None
+            is_committed = True
         finally:
+            for segment, job in self._jobs:
+                segment.on_transaction_end(job, is_committed)
             self._turn.close()
             self._session.forget(self)
 

@@ -1,8 +1,8 @@
-"""Takes a batch that was not stored apart, so that its messages can be routed again. No I/O."""
+"""Takes a batch that was not stored apart, so that its messages can be routed or sent again. No I/O."""
 
 from ._batcher import Batch, Entry
 from ._queues import NO_TTL
-from ._records import split
+from ._records import Compression, compress, split
 from ._wire import varint
 
 
@@ -18,3 +18,18 @@ def unpack(batch: Batch) -> list[tuple[Entry, tuple[int, int] | None]]:
         schedule = index.priority[place] if index.priority else 0, index.ttl_ms[place] if index.ttl_ms else NO_TTL
         messages.append((entry, None if schedule == (0, NO_TTL) else schedule))
     return messages
+
+
+def remove_record(batch: Batch, place: int, compression: Compression | None) -> None:
+    """The batch keeps its sequences."""
+    assert batch.frame is not None
+    old = batch.frame.batch
+    plain = b"".join(b"\x0a" + varint(len(body)) + body for at, body in enumerate(split(old)) if at != place)
+    old.ClearField("payload")
+    batch.frame = type(batch.frame)(batch=old)  # a message frees a replaced value only with itself
+    frame = batch.frame.batch
+    frame.codec, payload = compress(plain, compression)
+    frame.payload, frame.uncompressed_size, frame.count = payload, len(plain), frame.count - 1
+    batch.size = len(payload)
+    for _, column in frame.index.ListFields():
+        del column[place]

@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from .. import _consumer, _message, _producer
 from .._exit import wait_or_report
+from .._gathering import BatchLimits, batch, blocked, one
 from .._inbox import Ended
 from .._message import Held, Message
 from .._names import no_timedelta
@@ -28,7 +29,7 @@ class Received(Held):
     """A message that this consumer holds until it settles it.
 
     Each method waits until its effect is durable; with `wait=False` it returns the pending result instead.
-    `with message` accepts it, or releases it if the block raises, and does not wait.
+    `with message` accepts it, or releases it with a backoff if the block raises, and does not wait.
     """
 
     __slots__ = ()
@@ -156,8 +157,8 @@ class Producer(_Opened):
 
     def flush(self) -> None:
         """Waits until every message queued so far has succeeded or failed. Each receipt reports the outcome."""
-        for batch in self._outbox.flush():
-            batch.block()
+        for unanswered in self._outbox.flush():
+            unanswered.block()
 
 
 class _Source(_Opened, Generic[M]):
@@ -169,16 +170,14 @@ class _Source(_Opened, Generic[M]):
 
     @property
     def segments(self) -> list[int]:
-        return [line.segment for line in self._inbox.lines]
+        return self._inbox.segments()
 
     def receive(self, timeout: float | None = None) -> M:
         """Returns the next message. Raises TimeoutError after `timeout` seconds."""
         if timeout is not None:
             no_timedelta("timeout", timeout)
-        deadline = None if timeout is None else monotonic() + timeout
-        while isinstance(taken := self._inbox.take(self._kind), Outcome):
-            if not taken.block(None if deadline is None else deadline - monotonic()):
-                raise TimeoutError(f"no message within {timeout} s")
+        if isinstance(taken := self._inbox.take(self._kind), Outcome):
+            return blocked(one(self._inbox, self._kind, timeout))
         return taken
 
     def stop(self) -> None:
@@ -211,10 +210,21 @@ class Consumer(_Source[Received]):
         """
         Pool(self._inbox, Received, concurrency, stop_timeout).run_threads(handler)
 
+    def receive_batch(self, messages_max: int, wait: float, *, timeout: float | None = None) -> list[Received]:
+        """Returns 1 to `messages_max` messages, as `geminga.Consumer.receive_batch`."""
+        return blocked(batch(self._inbox, Received, BatchLimits.of(messages_max, wait), timeout))
+
+    def run_batches(
+        self, handler: Callable[[list[Received]], object], messages_max: int, wait: float, *, stop_timeout: float = 30
+    ) -> None:
+        """As `geminga.Consumer.run_batches`, in a thread. It stops as `run` does."""
+        pool = Pool(self._inbox, Received, 1, stop_timeout, BatchLimits.of(messages_max, wait))
+        pool.run_threads(lambda messages: handler(list(messages)))  # the handler may change its list
+
     @property
     def active_segments(self) -> list[int]:
         """The segments that deliver to this consumer; on a failover subscription it is a standby for the others."""
-        return [line.segment for line in self._inbox.lines if line.active]
+        return self._inbox.segments(only_active=True)
 
 
 class Reader(_Source[Message]):

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from geminga.v1 import common_pb2 as geminga_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19geminga/v1/messages.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\"\xef\x02\n\x07Message\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12\x31\n\x07headers\x18\x03 \x03(\x0b\x32 .geminga.v1.Message.HeadersEntry\x12\x1a\n\revent_time_ms\x18\x04 \x01(\x04H\x02\x88\x01\x01\x12\x1a\n\rdeliver_at_ms\x18\x05 \x01(\x04H\x03\x88\x01\x01\x12)\n\rother_headers\x18\x06 \x03(\x0b\x32\x12.geminga.v1.Header\x12\x15\n\x08priority\x18\x07 \x01(\rH\x04\x88\x01\x01\x12\x13\n\x06ttl_ms\x18\x08 \x01(\x04H\x05\x88\x01\x01\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\x06\n\x04_keyB\x08\n\x06_valueB\x10\n\x0e_event_time_msB\x10\n\x0e_deliver_at_msB\x0b\n\t_priorityB\t\n\x07_ttl_ms\"\xa1\x01\n\x0bSendRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12%\n\x08messages\x18\x02 \x03(\x0b\x32\x13.geminga.v1.Message\x12\x15\n\rproducer_name\x18\x03 \x01(\t\x12\x16\n\x0e\x66irst_sequence\x18\x04 \x01(\x04\x12\x14\n\x07segment\x18\x05 \x01(\rH\x00\x88\x01\x01\x12\x0b\n\x03txn\x18\x06 \x01(\tB\n\n\x08_segment\"2\n\x0cSendResponse\x12\"\n\x08receipts\x18\x01 \x03(\x0b\x32\x10.geminga.v1.Sent\"\xa3\x02\n\x04Sent\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x12\n\nretry_safe\x18\x03 \x01(\x08\x12\x16\n\x0eretry_after_ms\x18\x04 \x01(\x04\x12\x0f\n\x07segment\x18\x05 \x01(\r\x12\x13\n\x06offset\x18\x06 \x01(\x04H\x00\x88\x01\x01\x12\x11\n\tduplicate\x18\x07 \x01(\x08\x12*\n\x05level\x18\x08 \x01(\x0e\x32\x1b.geminga.v1.DurabilityLevel\x12.\n\x07\x64\x65tails\x18\t \x03(\x0b\x32\x1d.geminga.v1.Sent.DetailsEntry\x1a.\n\x0c\x44\x65tailsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\t\n\x07_offset\"V\n\x0bRequestCall\x12\r\n\x05topic\x18\x01 \x01(\t\x12$\n\x07message\x18\x02 \x01(\x0b\x32\x13.geminga.v1.Message\x12\x12\n\ntimeout_ms\x18\x03 \x01(\x04\"4\n\x0cRequestReply\x12$\n\x07message\x18\x01 \x01(\x0b\x32\x13.geminga.v1.Message\"\x85\x01\n\x0eReceiveRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x14\n\x0cmessages_max\x18\x03 \x01(\r\x12\x0f\n\x07wait_ms\x18\x04 \x01(\x04\x12\x10\n\x08lease_ms\x18\x05 \x01(\x04\x12\x15\n\rconsumer_name\x18\x06 \x01(\t\"9\n\x0fReceiveResponse\x12&\n\x08messages\x18\x01 \x03(\x0b\x32\x14.geminga.v1.Received\"\x99\x01\n\x08Received\x12$\n\x07message\x18\x01 \x01(\x0b\x32\x13.geminga.v1.Message\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07\x61ttempt\x18\x03 \x01(\r\x12\x17\n\x0fpublish_time_ms\x18\x04 \x01(\x04\x12\x10\n\x08lease_ms\x18\x05 \x01(\x04\x12\x0f\n\x07segment\x18\x06 \x01(\r\x12\x0e\n\x06offset\x18\x07 \x01(\x04\"\x8d\x03\n\x0b\x44oneRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x0e\n\x06\x61\x63\x63\x65pt\x18\x03 \x03(\t\x12\x30\n\x07release\x18\x04 \x03(\x0b\x32\x1f.geminga.v1.DoneRequest.Release\x12.\n\x06reject\x18\x05 \x03(\x0b\x32\x1e.geminga.v1.DoneRequest.Reject\x12.\n\x06\x65xtend\x18\x06 \x03(\x0b\x32\x1e.geminga.v1.DoneRequest.Extend\x12\x0b\n\x03txn\x18\x07 \x01(\t\x1a\\\n\x07Release\x12\n\n\x02id\x18\x01 \x01(\t\x12\x15\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x11\n\tgive_back\x18\x03 \x01(\x08\x12\x0e\n\x06reason\x18\x04 \x01(\tB\x0b\n\t_delay_ms\x1a$\n\x06Reject\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x1a&\n\x06\x45xtend\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\"5\n\x0c\x44oneResponse\x12%\n\x08outcomes\x18\x01 \x03(\x0b\x32\x13.geminga.v1.Outcome\"J\n\x07Outcome\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x12\n\nretry_safe\x18\x04 \x01(\x08\x32\x82\x02\n\x08Messages\x12\x39\n\x04Send\x12\x17.geminga.v1.SendRequest\x1a\x18.geminga.v1.SendResponse\x12\x42\n\x07Receive\x12\x1a.geminga.v1.ReceiveRequest\x1a\x1b.geminga.v1.ReceiveResponse\x12\x39\n\x04\x44one\x12\x17.geminga.v1.DoneRequest\x1a\x18.geminga.v1.DoneResponse\x12<\n\x07Request\x12\x17.geminga.v1.RequestCall\x1a\x18.geminga.v1.RequestReplyB\x02P\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19geminga/v1/messages.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\"\xef\x02\n\x07Message\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12\x31\n\x07headers\x18\x03 \x03(\x0b\x32 .geminga.v1.Message.HeadersEntry\x12\x1a\n\revent_time_ms\x18\x04 \x01(\x04H\x02\x88\x01\x01\x12\x1a\n\rdeliver_at_ms\x18\x05 \x01(\x04H\x03\x88\x01\x01\x12)\n\rother_headers\x18\x06 \x03(\x0b\x32\x12.geminga.v1.Header\x12\x15\n\x08priority\x18\x07 \x01(\rH\x04\x88\x01\x01\x12\x13\n\x06ttl_ms\x18\x08 \x01(\x04H\x05\x88\x01\x01\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\x06\n\x04_keyB\x08\n\x06_valueB\x10\n\x0e_event_time_msB\x10\n\x0e_deliver_at_msB\x0b\n\t_priorityB\t\n\x07_ttl_ms\"\xb7\x01\n\x0bSendRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12%\n\x08messages\x18\x02 \x03(\x0b\x32\x13.geminga.v1.Message\x12\x15\n\rproducer_name\x18\x03 \x01(\t\x12\x16\n\x0e\x66irst_sequence\x18\x04 \x01(\x04\x12\x14\n\x07segment\x18\x05 \x01(\rH\x00\x88\x01\x01\x12\x0b\n\x03txn\x18\x06 \x01(\t\x12\x14\n\x0clayout_epoch\x18\x07 \x01(\x04\x42\n\n\x08_segment\"H\n\x0cSendResponse\x12\"\n\x08receipts\x18\x01 \x03(\x0b\x32\x10.geminga.v1.Sent\x12\x14\n\x0clayout_epoch\x18\x02 \x01(\x04\"\xc3\x02\n\x04Sent\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x12\n\nretry_safe\x18\x03 \x01(\x08\x12\x16\n\x0eretry_after_ms\x18\x04 \x01(\x04\x12\x0f\n\x07segment\x18\x05 \x01(\r\x12\x13\n\x06offset\x18\x06 \x01(\x04H\x00\x88\x01\x01\x12\x11\n\tduplicate\x18\x07 \x01(\x08\x12*\n\x05level\x18\x08 \x01(\x0e\x32\x1b.geminga.v1.DurabilityLevel\x12.\n\x07\x64\x65tails\x18\t \x03(\x0b\x32\x1d.geminga.v1.Sent.DetailsEntry\x12\x0e\n\x06repeat\x18\n \x01(\x08\x12\x0e\n\x06resend\x18\x0b \x01(\x08\x1a.\n\x0c\x44\x65tailsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\t\n\x07_offset\"r\n\x0bRequestCall\x12\r\n\x05topic\x18\x01 \x01(\t\x12$\n\x07message\x18\x02 \x01(\x0b\x32\x13.geminga.v1.Message\x12\x12\n\ntimeout_ms\x18\x03 \x01(\x04\x12\x1a\n\x12needs_subscription\x18\x04 \x01(\x08\"4\n\x0cRequestReply\x12$\n\x07message\x18\x01 \x01(\x0b\x32\x13.geminga.v1.Message\"\x85\x01\n\x0eReceiveRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x14\n\x0cmessages_max\x18\x03 \x01(\r\x12\x0f\n\x07wait_ms\x18\x04 \x01(\x04\x12\x10\n\x08lease_ms\x18\x05 \x01(\x04\x12\x15\n\rconsumer_name\x18\x06 \x01(\t\"9\n\x0fReceiveResponse\x12&\n\x08messages\x18\x01 \x03(\x0b\x32\x14.geminga.v1.Received\"\x99\x01\n\x08Received\x12$\n\x07message\x18\x01 \x01(\x0b\x32\x13.geminga.v1.Message\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07\x61ttempt\x18\x03 \x01(\r\x12\x17\n\x0fpublish_time_ms\x18\x04 \x01(\x04\x12\x10\n\x08lease_ms\x18\x05 \x01(\x04\x12\x0f\n\x07segment\x18\x06 \x01(\r\x12\x0e\n\x06offset\x18\x07 \x01(\x04\"\x8d\x03\n\x0b\x44oneRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x0e\n\x06\x61\x63\x63\x65pt\x18\x03 \x03(\t\x12\x30\n\x07release\x18\x04 \x03(\x0b\x32\x1f.geminga.v1.DoneRequest.Release\x12.\n\x06reject\x18\x05 \x03(\x0b\x32\x1e.geminga.v1.DoneRequest.Reject\x12.\n\x06\x65xtend\x18\x06 \x03(\x0b\x32\x1e.geminga.v1.DoneRequest.Extend\x12\x0b\n\x03txn\x18\x07 \x01(\t\x1a\\\n\x07Release\x12\n\n\x02id\x18\x01 \x01(\t\x12\x15\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x11\n\tgive_back\x18\x03 \x01(\x08\x12\x0e\n\x06reason\x18\x04 \x01(\tB\x0b\n\t_delay_ms\x1a$\n\x06Reject\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x1a&\n\x06\x45xtend\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\"5\n\x0c\x44oneResponse\x12%\n\x08outcomes\x18\x01 \x03(\x0b\x32\x13.geminga.v1.Outcome\"J\n\x07Outcome\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x12\n\nretry_safe\x18\x04 \x01(\x08\x32\x82\x02\n\x08Messages\x12\x39\n\x04Send\x12\x17.geminga.v1.SendRequest\x1a\x18.geminga.v1.SendResponse\x12\x42\n\x07Receive\x12\x1a.geminga.v1.ReceiveRequest\x1a\x1b.geminga.v1.ReceiveResponse\x12\x39\n\x04\x44one\x12\x17.geminga.v1.DoneRequest\x1a\x18.geminga.v1.DoneResponse\x12<\n\x07Request\x12\x17.geminga.v1.RequestCall\x1a\x18.geminga.v1.RequestReplyB\x02P\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,35 +42,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MESSAGE_HEADERSENTRY']._serialized_start=310
   _globals['_MESSAGE_HEADERSENTRY']._serialized_end=356
   _globals['_SENDREQUEST']._serialized_start=437
-  _globals['_SENDREQUEST']._serialized_end=598
-  _globals['_SENDRESPONSE']._serialized_start=600
-  _globals['_SENDRESPONSE']._serialized_end=650
-  _globals['_SENT']._serialized_start=653
-  _globals['_SENT']._serialized_end=944
-  _globals['_SENT_DETAILSENTRY']._serialized_start=887
-  _globals['_SENT_DETAILSENTRY']._serialized_end=933
-  _globals['_REQUESTCALL']._serialized_start=946
-  _globals['_REQUESTCALL']._serialized_end=1032
-  _globals['_REQUESTREPLY']._serialized_start=1034
-  _globals['_REQUESTREPLY']._serialized_end=1086
-  _globals['_RECEIVEREQUEST']._serialized_start=1089
-  _globals['_RECEIVEREQUEST']._serialized_end=1222
-  _globals['_RECEIVERESPONSE']._serialized_start=1224
-  _globals['_RECEIVERESPONSE']._serialized_end=1281
-  _globals['_RECEIVED']._serialized_start=1284
-  _globals['_RECEIVED']._serialized_end=1437
-  _globals['_DONEREQUEST']._serialized_start=1440
-  _globals['_DONEREQUEST']._serialized_end=1837
-  _globals['_DONEREQUEST_RELEASE']._serialized_start=1667
-  _globals['_DONEREQUEST_RELEASE']._serialized_end=1759
-  _globals['_DONEREQUEST_REJECT']._serialized_start=1761
-  _globals['_DONEREQUEST_REJECT']._serialized_end=1797
-  _globals['_DONEREQUEST_EXTEND']._serialized_start=1799
-  _globals['_DONEREQUEST_EXTEND']._serialized_end=1837
-  _globals['_DONERESPONSE']._serialized_start=1839
-  _globals['_DONERESPONSE']._serialized_end=1892
-  _globals['_OUTCOME']._serialized_start=1894
-  _globals['_OUTCOME']._serialized_end=1968
-  _globals['_MESSAGES']._serialized_start=1971
-  _globals['_MESSAGES']._serialized_end=2229
+  _globals['_SENDREQUEST']._serialized_end=620
+  _globals['_SENDRESPONSE']._serialized_start=622
+  _globals['_SENDRESPONSE']._serialized_end=694
+  _globals['_SENT']._serialized_start=697
+  _globals['_SENT']._serialized_end=1020
+  _globals['_SENT_DETAILSENTRY']._serialized_start=963
+  _globals['_SENT_DETAILSENTRY']._serialized_end=1009
+  _globals['_REQUESTCALL']._serialized_start=1022
+  _globals['_REQUESTCALL']._serialized_end=1136
+  _globals['_REQUESTREPLY']._serialized_start=1138
+  _globals['_REQUESTREPLY']._serialized_end=1190
+  _globals['_RECEIVEREQUEST']._serialized_start=1193
+  _globals['_RECEIVEREQUEST']._serialized_end=1326
+  _globals['_RECEIVERESPONSE']._serialized_start=1328
+  _globals['_RECEIVERESPONSE']._serialized_end=1385
+  _globals['_RECEIVED']._serialized_start=1388
+  _globals['_RECEIVED']._serialized_end=1541
+  _globals['_DONEREQUEST']._serialized_start=1544
+  _globals['_DONEREQUEST']._serialized_end=1941
+  _globals['_DONEREQUEST_RELEASE']._serialized_start=1771
+  _globals['_DONEREQUEST_RELEASE']._serialized_end=1863
+  _globals['_DONEREQUEST_REJECT']._serialized_start=1865
+  _globals['_DONEREQUEST_REJECT']._serialized_end=1901
+  _globals['_DONEREQUEST_EXTEND']._serialized_start=1903
+  _globals['_DONEREQUEST_EXTEND']._serialized_end=1941
+  _globals['_DONERESPONSE']._serialized_start=1943
+  _globals['_DONERESPONSE']._serialized_end=1996
+  _globals['_OUTCOME']._serialized_start=1998
+  _globals['_OUTCOME']._serialized_end=2072
+  _globals['_MESSAGES']._serialized_start=2075
+  _globals['_MESSAGES']._serialized_end=2333
 # @@protoc_insertion_point(module_scope)

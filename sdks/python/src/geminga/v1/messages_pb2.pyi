@@ -34,29 +34,33 @@ class Message(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., event_time_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ..., other_headers: _Optional[_Iterable[_Union[_common_pb2.Header, _Mapping]]] = ..., priority: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class SendRequest(_message.Message):
-    __slots__ = ("topic", "messages", "producer_name", "first_sequence", "segment", "txn")
+    __slots__ = ("topic", "messages", "producer_name", "first_sequence", "segment", "txn", "layout_epoch")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_NAME_FIELD_NUMBER: _ClassVar[int]
     FIRST_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
     topic: str
     messages: _containers.RepeatedCompositeFieldContainer[Message]
     producer_name: str
     first_sequence: int
     segment: int
     txn: str
-    def __init__(self, topic: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., producer_name: _Optional[str] = ..., first_sequence: _Optional[int] = ..., segment: _Optional[int] = ..., txn: _Optional[str] = ...) -> None: ...
+    layout_epoch: int
+    def __init__(self, topic: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., producer_name: _Optional[str] = ..., first_sequence: _Optional[int] = ..., segment: _Optional[int] = ..., txn: _Optional[str] = ..., layout_epoch: _Optional[int] = ...) -> None: ...
 
 class SendResponse(_message.Message):
-    __slots__ = ("receipts",)
+    __slots__ = ("receipts", "layout_epoch")
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
     receipts: _containers.RepeatedCompositeFieldContainer[Sent]
-    def __init__(self, receipts: _Optional[_Iterable[_Union[Sent, _Mapping]]] = ...) -> None: ...
+    layout_epoch: int
+    def __init__(self, receipts: _Optional[_Iterable[_Union[Sent, _Mapping]]] = ..., layout_epoch: _Optional[int] = ...) -> None: ...
 
 class Sent(_message.Message):
-    __slots__ = ("reason", "message", "retry_safe", "retry_after_ms", "segment", "offset", "duplicate", "level", "details")
+    __slots__ = ("reason", "message", "retry_safe", "retry_after_ms", "segment", "offset", "duplicate", "level", "details", "repeat", "resend")
     class DetailsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +77,8 @@ class Sent(_message.Message):
     DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
+    REPEAT_FIELD_NUMBER: _ClassVar[int]
+    RESEND_FIELD_NUMBER: _ClassVar[int]
     reason: str
     message: str
     retry_safe: bool
@@ -82,17 +88,21 @@ class Sent(_message.Message):
     duplicate: bool
     level: _common_pb2.DurabilityLevel
     details: _containers.ScalarMap[str, str]
-    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., retry_safe: bool = ..., retry_after_ms: _Optional[int] = ..., segment: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: bool = ..., level: _Optional[_Union[_common_pb2.DurabilityLevel, str]] = ..., details: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    repeat: bool
+    resend: bool
+    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., retry_safe: bool = ..., retry_after_ms: _Optional[int] = ..., segment: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: bool = ..., level: _Optional[_Union[_common_pb2.DurabilityLevel, str]] = ..., details: _Optional[_Mapping[str, str]] = ..., repeat: bool = ..., resend: bool = ...) -> None: ...
 
 class RequestCall(_message.Message):
-    __slots__ = ("topic", "message", "timeout_ms")
+    __slots__ = ("topic", "message", "timeout_ms", "needs_subscription")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    NEEDS_SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
     topic: str
     message: Message
     timeout_ms: int
-    def __init__(self, topic: _Optional[str] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    needs_subscription: bool
+    def __init__(self, topic: _Optional[str] = ..., message: _Optional[_Union[Message, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., needs_subscription: bool = ...) -> None: ...
 
 class RequestReply(_message.Message):
     __slots__ = ("message",)

@@ -166,18 +166,20 @@ class PublishOpened(_message.Message):
     def __init__(self, producer_name: _Optional[str] = ..., resume_token: _Optional[bytes] = ..., producer_epoch: _Optional[int] = ..., last_persisted_sequence: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., max_batch_bytes: _Optional[int] = ..., max_message_bytes: _Optional[int] = ..., granted_batches: _Optional[int] = ..., granted_bytes: _Optional[int] = ..., feature_level: _Optional[int] = ..., deduplicates: bool = ..., checkpoint: _Optional[bytes] = ..., stream_number: _Optional[int] = ...) -> None: ...
 
 class BatchRefused(_message.Message):
-    __slots__ = ("hi_sequence", "reason", "message", "retry_safe", "pushed_sequence")
+    __slots__ = ("hi_sequence", "reason", "message", "retry_safe", "pushed_sequence", "record")
     HI_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     RETRY_SAFE_FIELD_NUMBER: _ClassVar[int]
     PUSHED_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
     hi_sequence: int
     reason: str
     message: str
     retry_safe: bool
     pushed_sequence: int
-    def __init__(self, hi_sequence: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., retry_safe: bool = ..., pushed_sequence: _Optional[int] = ...) -> None: ...
+    record: int
+    def __init__(self, hi_sequence: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., retry_safe: bool = ..., pushed_sequence: _Optional[int] = ..., record: _Optional[int] = ...) -> None: ...
 
 class PublishCredit(_message.Message):
     __slots__ = ("granted_batches", "granted_bytes")

@@ -70,7 +70,7 @@ HELD_BY_SCOUT_LIMIT: HeldBy
 HELD_BY_WAITS_FOR_PARENT: HeldBy
 
 class OpenConsume(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue")
+    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue", "feed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +97,7 @@ class OpenConsume(_message.Message):
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     STOPPED_FIELD_NUMBER: _ClassVar[int]
     AS_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    FEED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     layout_epoch: int
@@ -123,7 +124,18 @@ class OpenConsume(_message.Message):
     queue: _common_pb2.QueueSettings
     stopped: bool
     as_queue: bool
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ...) -> None: ...
+    feed: Feed
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ..., feed: _Optional[_Union[Feed, _Mapping]] = ...) -> None: ...
+
+class Feed(_message.Message):
+    __slots__ = ("instance", "stream_number", "serial")
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    STREAM_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    instance: int
+    stream_number: int
+    serial: bool
+    def __init__(self, instance: _Optional[int] = ..., stream_number: _Optional[int] = ..., serial: bool = ...) -> None: ...
 
 class Roam(_message.Message):
     __slots__ = ()
@@ -194,18 +206,20 @@ class AcceptUpTo(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., handle: _Optional[bytes] = ...) -> None: ...
 
 class Release(_message.Message):
-    __slots__ = ("ranges", "handle", "delay_ms", "counts", "reason")
+    __slots__ = ("ranges", "handle", "delay_ms", "counts", "reason", "backs_off")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    BACKS_OFF_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
     handle: bytes
     delay_ms: int
     counts: bool
     reason: str
-    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., delay_ms: _Optional[int] = ..., counts: bool = ..., reason: _Optional[str] = ...) -> None: ...
+    backs_off: bool
+    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., delay_ms: _Optional[int] = ..., counts: bool = ..., reason: _Optional[str] = ..., backs_off: bool = ...) -> None: ...
 
 class Reject(_message.Message):
     __slots__ = ("ranges", "handle", "reason")
@@ -246,7 +260,7 @@ class OffsetRange(_message.Message):
     def __init__(self, first: _Optional[int] = ..., last: _Optional[int] = ...) -> None: ...
 
 class ConsumeFrame(_message.Message):
-    __slots__ = ("open", "credit", "settle", "ping", "leave", "flush", "stop", "take")
+    __slots__ = ("open", "credit", "settle", "ping", "leave", "flush", "stop", "take", "lost", "batch_failed")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     SETTLE_FIELD_NUMBER: _ClassVar[int]
@@ -255,6 +269,8 @@ class ConsumeFrame(_message.Message):
     FLUSH_FIELD_NUMBER: _ClassVar[int]
     STOP_FIELD_NUMBER: _ClassVar[int]
     TAKE_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    BATCH_FAILED_FIELD_NUMBER: _ClassVar[int]
     open: OpenConsume
     credit: Credit
     settle: Settle
@@ -263,7 +279,9 @@ class ConsumeFrame(_message.Message):
     flush: Flush
     stop: Stop
     take: Take
-    def __init__(self, open: _Optional[_Union[OpenConsume, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., ping: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., flush: _Optional[_Union[Flush, _Mapping]] = ..., stop: _Optional[_Union[Stop, _Mapping]] = ..., take: _Optional[_Union[Take, _Mapping]] = ...) -> None: ...
+    lost: Lost
+    batch_failed: BatchFailed
+    def __init__(self, open: _Optional[_Union[OpenConsume, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., ping: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., flush: _Optional[_Union[Flush, _Mapping]] = ..., stop: _Optional[_Union[Stop, _Mapping]] = ..., take: _Optional[_Union[Take, _Mapping]] = ..., lost: _Optional[_Union[Lost, _Mapping]] = ..., batch_failed: _Optional[_Union[BatchFailed, _Mapping]] = ...) -> None: ...
 
 class Flush(_message.Message):
     __slots__ = ()
@@ -278,21 +296,55 @@ class Stopped(_message.Message):
     def __init__(self) -> None: ...
 
 class Take(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("messages", "followers", "bytes", "returned")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWERS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    RETURNED_FIELD_NUMBER: _ClassVar[int]
+    messages: int
+    followers: int
+    bytes: int
+    returned: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    def __init__(self, messages: _Optional[int] = ..., followers: _Optional[int] = ..., bytes: _Optional[int] = ..., returned: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ...) -> None: ...
 
 class Taken(_message.Message):
-    __slots__ = ("waiting",)
+    __slots__ = ("waiting", "ready")
     WAITING_FIELD_NUMBER: _ClassVar[int]
+    READY_FIELD_NUMBER: _ClassVar[int]
     waiting: int
-    def __init__(self, waiting: _Optional[int] = ...) -> None: ...
+    ready: Ready
+    def __init__(self, waiting: _Optional[int] = ..., ready: _Optional[_Union[Ready, _Mapping]] = ...) -> None: ...
+
+class Ready(_message.Message):
+    __slots__ = ("priority", "messages", "only_followers")
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    ONLY_FOLLOWERS_FIELD_NUMBER: _ClassVar[int]
+    priority: int
+    messages: int
+    only_followers: bool
+    def __init__(self, priority: _Optional[int] = ..., messages: _Optional[int] = ..., only_followers: bool = ...) -> None: ...
+
+class BatchFailed(_message.Message):
+    __slots__ = ("total",)
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    total: int
+    def __init__(self, total: _Optional[int] = ...) -> None: ...
+
+class Lost(_message.Message):
+    __slots__ = ("sent", "total")
+    SENT_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    sent: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    total: int
+    def __init__(self, sent: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., total: _Optional[int] = ...) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class ConsumeOpened(_message.Message):
-    __slots__ = ("mark_delete_next", "layout_epoch", "epoch", "max_outstanding_messages", "settings", "granted", "compacted_to", "feature_level", "stays_home", "instance", "inbox", "queue")
+    __slots__ = ("mark_delete_next", "layout_epoch", "epoch", "max_outstanding_messages", "settings", "granted", "compacted_to", "feature_level", "stays_home", "instance", "inbox", "queue", "warning")
     MARK_DELETE_NEXT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -305,6 +357,7 @@ class ConsumeOpened(_message.Message):
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     INBOX_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     mark_delete_next: int
     layout_epoch: int
     epoch: int
@@ -317,7 +370,8 @@ class ConsumeOpened(_message.Message):
     instance: int
     inbox: str
     queue: _common_pb2.QueueSettings
-    def __init__(self, mark_delete_next: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., epoch: _Optional[int] = ..., max_outstanding_messages: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., granted: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., compacted_to: _Optional[int] = ..., feature_level: _Optional[int] = ..., stays_home: bool = ..., instance: _Optional[int] = ..., inbox: _Optional[str] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
+    warning: str
+    def __init__(self, mark_delete_next: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., epoch: _Optional[int] = ..., max_outstanding_messages: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., granted: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., compacted_to: _Optional[int] = ..., feature_level: _Optional[int] = ..., stays_home: bool = ..., instance: _Optional[int] = ..., inbox: _Optional[str] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Assigned(_message.Message):
     __slots__ = ("active", "epoch")
@@ -338,7 +392,7 @@ class Revoked(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., all: bool = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms", "priority", "ttl_ms", "deliver_at_ms", "redelivered")
+    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms", "priority", "ttl_ms", "deliver_at_ms", "redelivered", "lot", "follows", "expires_in_ms")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     FORMAT_FIELD_NUMBER: _ClassVar[int]
@@ -360,6 +414,9 @@ class Delivery(_message.Message):
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     DELIVER_AT_MS_FIELD_NUMBER: _ClassVar[int]
     REDELIVERED_FIELD_NUMBER: _ClassVar[int]
+    LOT_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_IN_MS_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     count: int
     format: _common_pb2.PayloadFormat
@@ -381,7 +438,10 @@ class Delivery(_message.Message):
     ttl_ms: _containers.RepeatedScalarFieldContainer[int]
     deliver_at_ms: _containers.RepeatedScalarFieldContainer[int]
     redelivered: bool
-    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ..., priority: _Optional[_Iterable[int]] = ..., ttl_ms: _Optional[_Iterable[int]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., redelivered: bool = ...) -> None: ...
+    lot: int
+    follows: _containers.RepeatedScalarFieldContainer[int]
+    expires_in_ms: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ..., priority: _Optional[_Iterable[int]] = ..., ttl_ms: _Optional[_Iterable[int]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., redelivered: bool = ..., lot: _Optional[int] = ..., follows: _Optional[_Iterable[int]] = ..., expires_in_ms: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Settled(_message.Message):
     __slots__ = ("token", "mark_delete_next")
@@ -410,7 +470,7 @@ class ReaderAt(_message.Message):
     def __init__(self, next_offset: _Optional[int] = ...) -> None: ...
 
 class ConsumeReply(_message.Message):
-    __slots__ = ("opened", "delivery", "settled", "settle_refused", "go_away", "pong", "assigned", "revoked", "reader_at", "roam", "stopped", "taken")
+    __slots__ = ("opened", "delivery", "settled", "settle_refused", "go_away", "pong", "assigned", "revoked", "reader_at", "roam", "stopped", "taken", "ready")
     OPENED_FIELD_NUMBER: _ClassVar[int]
     DELIVERY_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
@@ -423,6 +483,7 @@ class ConsumeReply(_message.Message):
     ROAM_FIELD_NUMBER: _ClassVar[int]
     STOPPED_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
+    READY_FIELD_NUMBER: _ClassVar[int]
     opened: ConsumeOpened
     delivery: Delivery
     settled: Settled
@@ -435,7 +496,8 @@ class ConsumeReply(_message.Message):
     roam: Roam
     stopped: Stopped
     taken: Taken
-    def __init__(self, opened: _Optional[_Union[ConsumeOpened, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., settle_refused: _Optional[_Union[SettleRefused, _Mapping]] = ..., go_away: _Optional[_Union[_common_pb2.GoAway, _Mapping]] = ..., pong: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., assigned: _Optional[_Union[Assigned, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., reader_at: _Optional[_Union[ReaderAt, _Mapping]] = ..., roam: _Optional[_Union[Roam, _Mapping]] = ..., stopped: _Optional[_Union[Stopped, _Mapping]] = ..., taken: _Optional[_Union[Taken, _Mapping]] = ...) -> None: ...
+    ready: Ready
+    def __init__(self, opened: _Optional[_Union[ConsumeOpened, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., settle_refused: _Optional[_Union[SettleRefused, _Mapping]] = ..., go_away: _Optional[_Union[_common_pb2.GoAway, _Mapping]] = ..., pong: _Optional[_Union[_publisher_pb2.Ping, _Mapping]] = ..., assigned: _Optional[_Union[Assigned, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., reader_at: _Optional[_Union[ReaderAt, _Mapping]] = ..., roam: _Optional[_Union[Roam, _Mapping]] = ..., stopped: _Optional[_Union[Stopped, _Mapping]] = ..., taken: _Optional[_Union[Taken, _Mapping]] = ..., ready: _Optional[_Union[Ready, _Mapping]] = ...) -> None: ...
 
 class SettleRequest(_message.Message):
     __slots__ = ("topic", "segment", "subscription", "settle")
@@ -614,7 +676,7 @@ class SegmentExplained(_message.Message):
     def __init__(self, segment: _Optional[int] = ..., broker: _Optional[str] = ..., first_offset: _Optional[int] = ..., mark_delete_next: _Optional[int] = ..., next_offset: _Optional[int] = ..., held: _Optional[_Iterable[_Union[Held, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[ConsumerState, _Mapping]]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., summary: _Optional[str] = ..., evicted: _Optional[int] = ..., delays_ignored: _Optional[int] = ..., stable_offset: _Optional[int] = ..., filtered: _Optional[int] = ..., expired: _Optional[int] = ..., overflowed: _Optional[int] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class Held(_message.Message):
-    __slots__ = ("by", "messages", "first_offset", "consumer", "until_ms", "txn", "principal", "blocker")
+    __slots__ = ("by", "messages", "first_offset", "consumer", "until_ms", "txn", "principal", "blocker", "attempts", "last_error")
     BY_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -623,6 +685,8 @@ class Held(_message.Message):
     TXN_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     BLOCKER_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
     by: HeldBy
     messages: int
     first_offset: int
@@ -631,7 +695,9 @@ class Held(_message.Message):
     txn: str
     principal: str
     blocker: Blocker
-    def __init__(self, by: _Optional[_Union[HeldBy, str]] = ..., messages: _Optional[int] = ..., first_offset: _Optional[int] = ..., consumer: _Optional[str] = ..., until_ms: _Optional[int] = ..., txn: _Optional[str] = ..., principal: _Optional[str] = ..., blocker: _Optional[_Union[Blocker, _Mapping]] = ...) -> None: ...
+    attempts: int
+    last_error: str
+    def __init__(self, by: _Optional[_Union[HeldBy, str]] = ..., messages: _Optional[int] = ..., first_offset: _Optional[int] = ..., consumer: _Optional[str] = ..., until_ms: _Optional[int] = ..., txn: _Optional[str] = ..., principal: _Optional[str] = ..., blocker: _Optional[_Union[Blocker, _Mapping]] = ..., attempts: _Optional[int] = ..., last_error: _Optional[str] = ...) -> None: ...
 
 class Blocker(_message.Message):
     __slots__ = ("segment", "offset")

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dgeminga/v1/transactions.proto\x12\ngeminga.v1\"\x82\x01\n\x17\x42\x65ginTransactionRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x04\x12\x18\n\x10transactional_id\x18\x03 \x01(\t\x12\x17\n\nheld_epoch\x18\x04 \x01(\x04H\x00\x88\x01\x01\x42\r\n\x0b_held_epoch\"J\n\x18\x42\x65ginTransactionResponse\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x04\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\"4\n\x15\x45ndTransactionRequest\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x0e\n\x06\x63ommit\x18\x02 \x01(\x08\"\x18\n\x16\x45ndTransactionResponse\"O\n\x17ListTransactionsRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\"b\n\x18ListTransactionsResponse\x12-\n\x0ctransactions\x18\x01 \x03(\x0b\x32\x17.geminga.v1.Transaction\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"V\n\x1a\x44\x65scribeTransactionRequest\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x18\n\x10transactional_id\x18\x03 \x01(\t\"1\n\x1aRecoverTransactionsRequest\x12\x13\n\x0b\x63oordinator\x18\x01 \x01(\r\"D\n\x1bRecoverTransactionsResponse\x12\x14\n\x0c\x65ntries_lost\x18\x01 \x01(\x04\x12\x0f\n\x07\x61\x62orted\x18\x02 \x03(\t\"\x81\x03\n\x0bTransaction\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x18\n\x10transactional_id\x18\x03 \x01(\t\x12\x11\n\tprincipal\x18\x04 \x01(\t\x12+\n\x05state\x18\x05 \x01(\x0e\x32\x1c.geminga.v1.TransactionState\x12-\n\x0c\x61\x62ort_reason\x18\x06 \x01(\x0e\x32\x17.geminga.v1.AbortReason\x12\x13\n\x0b\x62\x65gun_at_ms\x18\x07 \x01(\x04\x12\x13\n\x0b\x64\x65\x61\x64line_ms\x18\x08 \x01(\x04\x12\x39\n\x0cparticipants\x18\t \x03(\x0b\x32#.geminga.v1.Transaction.Participant\x12\x13\n\x0bproducer_id\x18\n \x01(\x03\x12\r\n\x05\x65poch\x18\x0b \x01(\x04\x1a@\n\x0bParticipant\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12\x11\n\tconfirmed\x18\x03 \x01(\x08*\xd3\x01\n\x10TransactionState\x12!\n\x1dTRANSACTION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16TRANSACTION_STATE_OPEN\x10\x01\x12 \n\x1cTRANSACTION_STATE_COMMITTING\x10\x02\x12\x1e\n\x1aTRANSACTION_STATE_ABORTING\x10\x03\x12\x1f\n\x1bTRANSACTION_STATE_COMMITTED\x10\x04\x12\x1d\n\x19TRANSACTION_STATE_ABORTED\x10\x05*\xb5\x01\n\x0b\x41\x62ortReason\x12\x1c\n\x18\x41\x42ORT_REASON_UNSPECIFIED\x10\x00\x12\x1a\n\x16\x41\x42ORT_REASON_REQUESTED\x10\x01\x12\x18\n\x14\x41\x42ORT_REASON_TIMEOUT\x10\x02\x12\x17\n\x13\x41\x42ORT_REASON_FENCED\x10\x03\x12\x1e\n\x1a\x41\x42ORT_REASON_ADMINISTRATOR\x10\x04\x12\x19\n\x15\x41\x42ORT_REASON_RECOVERY\x10\x05\x32\xac\x03\n\x0cTransactions\x12R\n\x05\x42\x65gin\x12#.geminga.v1.BeginTransactionRequest\x1a$.geminga.v1.BeginTransactionResponse\x12L\n\x03\x45nd\x12!.geminga.v1.EndTransactionRequest\x1a\".geminga.v1.EndTransactionResponse\x12Q\n\x04List\x12#.geminga.v1.ListTransactionsRequest\x1a$.geminga.v1.ListTransactionsResponse\x12K\n\x08\x44\x65scribe\x12&.geminga.v1.DescribeTransactionRequest\x1a\x17.geminga.v1.Transaction\x12Z\n\x07Recover\x12&.geminga.v1.RecoverTransactionsRequest\x1a\'.geminga.v1.RecoverTransactionsResponseB\x02P\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dgeminga/v1/transactions.proto\x12\ngeminga.v1\"\x90\x01\n\x17\x42\x65ginTransactionRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x04\x12\x18\n\x10transactional_id\x18\x03 \x01(\t\x12\x17\n\nheld_epoch\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x0c\n\x04held\x18\x05 \x01(\x08\x42\r\n\x0b_held_epoch\"X\n\x18\x42\x65ginTransactionResponse\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x04\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x0c\n\x04held\x18\x04 \x01(\x08\"%\n\x16HoldTransactionRequest\x12\x0b\n\x03txn\x18\x01 \x01(\t\"\x16\n\x14HoldTransactionReply\"4\n\x15\x45ndTransactionRequest\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x0e\n\x06\x63ommit\x18\x02 \x01(\x08\"\x18\n\x16\x45ndTransactionResponse\"O\n\x17ListTransactionsRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\"b\n\x18ListTransactionsResponse\x12-\n\x0ctransactions\x18\x01 \x03(\x0b\x32\x17.geminga.v1.Transaction\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"V\n\x1a\x44\x65scribeTransactionRequest\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x18\n\x10transactional_id\x18\x03 \x01(\t\"1\n\x1aRecoverTransactionsRequest\x12\x13\n\x0b\x63oordinator\x18\x01 \x01(\r\"D\n\x1bRecoverTransactionsResponse\x12\x14\n\x0c\x65ntries_lost\x18\x01 \x01(\x04\x12\x0f\n\x07\x61\x62orted\x18\x02 \x03(\t\"\x81\x03\n\x0bTransaction\x12\x0b\n\x03txn\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x18\n\x10transactional_id\x18\x03 \x01(\t\x12\x11\n\tprincipal\x18\x04 \x01(\t\x12+\n\x05state\x18\x05 \x01(\x0e\x32\x1c.geminga.v1.TransactionState\x12-\n\x0c\x61\x62ort_reason\x18\x06 \x01(\x0e\x32\x17.geminga.v1.AbortReason\x12\x13\n\x0b\x62\x65gun_at_ms\x18\x07 \x01(\x04\x12\x13\n\x0b\x64\x65\x61\x64line_ms\x18\x08 \x01(\x04\x12\x39\n\x0cparticipants\x18\t \x03(\x0b\x32#.geminga.v1.Transaction.Participant\x12\x13\n\x0bproducer_id\x18\n \x01(\x03\x12\r\n\x05\x65poch\x18\x0b \x01(\x04\x1a@\n\x0bParticipant\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12\x11\n\tconfirmed\x18\x03 \x01(\x08*\xd3\x01\n\x10TransactionState\x12!\n\x1dTRANSACTION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16TRANSACTION_STATE_OPEN\x10\x01\x12 \n\x1cTRANSACTION_STATE_COMMITTING\x10\x02\x12\x1e\n\x1aTRANSACTION_STATE_ABORTING\x10\x03\x12\x1f\n\x1bTRANSACTION_STATE_COMMITTED\x10\x04\x12\x1d\n\x19TRANSACTION_STATE_ABORTED\x10\x05*\xb5\x01\n\x0b\x41\x62ortReason\x12\x1c\n\x18\x41\x42ORT_REASON_UNSPECIFIED\x10\x00\x12\x1a\n\x16\x41\x42ORT_REASON_REQUESTED\x10\x01\x12\x18\n\x14\x41\x42ORT_REASON_TIMEOUT\x10\x02\x12\x17\n\x13\x41\x42ORT_REASON_FENCED\x10\x03\x12\x1e\n\x1a\x41\x42ORT_REASON_ADMINISTRATOR\x10\x04\x12\x19\n\x15\x41\x42ORT_REASON_RECOVERY\x10\x05\x32\xfc\x03\n\x0cTransactions\x12R\n\x05\x42\x65gin\x12#.geminga.v1.BeginTransactionRequest\x1a$.geminga.v1.BeginTransactionResponse\x12N\n\x04Hold\x12\".geminga.v1.HoldTransactionRequest\x1a .geminga.v1.HoldTransactionReply0\x01\x12L\n\x03\x45nd\x12!.geminga.v1.EndTransactionRequest\x1a\".geminga.v1.EndTransactionResponse\x12Q\n\x04List\x12#.geminga.v1.ListTransactionsRequest\x1a$.geminga.v1.ListTransactionsResponse\x12K\n\x08\x44\x65scribe\x12&.geminga.v1.DescribeTransactionRequest\x1a\x17.geminga.v1.Transaction\x12Z\n\x07Recover\x12&.geminga.v1.RecoverTransactionsRequest\x1a\'.geminga.v1.RecoverTransactionsResponseB\x02P\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,32 +32,36 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'geminga.v1.transactions_pb2
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'P\001'
-  _globals['_TRANSACTIONSTATE']._serialized_start=1113
-  _globals['_TRANSACTIONSTATE']._serialized_end=1324
-  _globals['_ABORTREASON']._serialized_start=1327
-  _globals['_ABORTREASON']._serialized_end=1508
+  _globals['_TRANSACTIONSTATE']._serialized_start=1204
+  _globals['_TRANSACTIONSTATE']._serialized_end=1415
+  _globals['_ABORTREASON']._serialized_start=1418
+  _globals['_ABORTREASON']._serialized_end=1599
   _globals['_BEGINTRANSACTIONREQUEST']._serialized_start=46
-  _globals['_BEGINTRANSACTIONREQUEST']._serialized_end=176
-  _globals['_BEGINTRANSACTIONRESPONSE']._serialized_start=178
-  _globals['_BEGINTRANSACTIONRESPONSE']._serialized_end=252
-  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=254
-  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=306
-  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=308
-  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=332
-  _globals['_LISTTRANSACTIONSREQUEST']._serialized_start=334
-  _globals['_LISTTRANSACTIONSREQUEST']._serialized_end=413
-  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_start=415
-  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_end=513
-  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_start=515
-  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_end=601
-  _globals['_RECOVERTRANSACTIONSREQUEST']._serialized_start=603
-  _globals['_RECOVERTRANSACTIONSREQUEST']._serialized_end=652
-  _globals['_RECOVERTRANSACTIONSRESPONSE']._serialized_start=654
-  _globals['_RECOVERTRANSACTIONSRESPONSE']._serialized_end=722
-  _globals['_TRANSACTION']._serialized_start=725
-  _globals['_TRANSACTION']._serialized_end=1110
-  _globals['_TRANSACTION_PARTICIPANT']._serialized_start=1046
-  _globals['_TRANSACTION_PARTICIPANT']._serialized_end=1110
-  _globals['_TRANSACTIONS']._serialized_start=1511
-  _globals['_TRANSACTIONS']._serialized_end=1939
+  _globals['_BEGINTRANSACTIONREQUEST']._serialized_end=190
+  _globals['_BEGINTRANSACTIONRESPONSE']._serialized_start=192
+  _globals['_BEGINTRANSACTIONRESPONSE']._serialized_end=280
+  _globals['_HOLDTRANSACTIONREQUEST']._serialized_start=282
+  _globals['_HOLDTRANSACTIONREQUEST']._serialized_end=319
+  _globals['_HOLDTRANSACTIONREPLY']._serialized_start=321
+  _globals['_HOLDTRANSACTIONREPLY']._serialized_end=343
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=345
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=397
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=399
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=423
+  _globals['_LISTTRANSACTIONSREQUEST']._serialized_start=425
+  _globals['_LISTTRANSACTIONSREQUEST']._serialized_end=504
+  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_start=506
+  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_end=604
+  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_start=606
+  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_end=692
+  _globals['_RECOVERTRANSACTIONSREQUEST']._serialized_start=694
+  _globals['_RECOVERTRANSACTIONSREQUEST']._serialized_end=743
+  _globals['_RECOVERTRANSACTIONSRESPONSE']._serialized_start=745
+  _globals['_RECOVERTRANSACTIONSRESPONSE']._serialized_end=813
+  _globals['_TRANSACTION']._serialized_start=816
+  _globals['_TRANSACTION']._serialized_end=1201
+  _globals['_TRANSACTION_PARTICIPANT']._serialized_start=1137
+  _globals['_TRANSACTION_PARTICIPANT']._serialized_end=1201
+  _globals['_TRANSACTIONS']._serialized_start=1602
+  _globals['_TRANSACTIONS']._serialized_end=2110
 # @@protoc_insertion_point(module_scope)

@@ -37,26 +37,40 @@ ABORT_REASON_ADMINISTRATOR: AbortReason
 ABORT_REASON_RECOVERY: AbortReason
 
 class BeginTransactionRequest(_message.Message):
-    __slots__ = ("namespace", "timeout_ms", "transactional_id", "held_epoch")
+    __slots__ = ("namespace", "timeout_ms", "transactional_id", "held_epoch", "held")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     HELD_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     timeout_ms: int
     transactional_id: str
     held_epoch: int
-    def __init__(self, namespace: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., transactional_id: _Optional[str] = ..., held_epoch: _Optional[int] = ...) -> None: ...
+    held: bool
+    def __init__(self, namespace: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., transactional_id: _Optional[str] = ..., held_epoch: _Optional[int] = ..., held: bool = ...) -> None: ...
 
 class BeginTransactionResponse(_message.Message):
-    __slots__ = ("txn", "timeout_ms", "epoch")
+    __slots__ = ("txn", "timeout_ms", "epoch", "held")
     TXN_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
     txn: str
     timeout_ms: int
     epoch: int
-    def __init__(self, txn: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
+    held: bool
+    def __init__(self, txn: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., held: bool = ...) -> None: ...
+
+class HoldTransactionRequest(_message.Message):
+    __slots__ = ("txn",)
+    TXN_FIELD_NUMBER: _ClassVar[int]
+    txn: str
+    def __init__(self, txn: _Optional[str] = ...) -> None: ...
+
+class HoldTransactionReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class EndTransactionRequest(_message.Message):
     __slots__ = ("txn", "commit")

@@ -40,6 +40,11 @@ class TransactionsStub(object):
                 request_serializer=geminga_dot_v1_dot_transactions__pb2.BeginTransactionRequest.SerializeToString,
                 response_deserializer=geminga_dot_v1_dot_transactions__pb2.BeginTransactionResponse.FromString,
                 _registered_method=True)
+        self.Hold = channel.unary_stream(
+                '/geminga.v1.Transactions/Hold',
+                request_serializer=geminga_dot_v1_dot_transactions__pb2.HoldTransactionRequest.SerializeToString,
+                response_deserializer=geminga_dot_v1_dot_transactions__pb2.HoldTransactionReply.FromString,
+                _registered_method=True)
         self.End = channel.unary_unary(
                 '/geminga.v1.Transactions/End',
                 request_serializer=geminga_dot_v1_dot_transactions__pb2.EndTransactionRequest.SerializeToString,
@@ -68,6 +73,14 @@ class TransactionsServicer(object):
 
     def Begin(self, request, context):
         """Returns the id to put into the `txn` field of batches and acks.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Hold(self, request, context):
+        """Keeps the caller's transaction open, at most until its timeout, and makes it `held`. Replies at once and then every second; after
+        3 s without a reply, call another broker. Ends with TXN_NOT_OPEN after the transaction. Since feature level 17.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -109,6 +122,11 @@ def add_TransactionsServicer_to_server(servicer, server):
                     servicer.Begin,
                     request_deserializer=geminga_dot_v1_dot_transactions__pb2.BeginTransactionRequest.FromString,
                     response_serializer=geminga_dot_v1_dot_transactions__pb2.BeginTransactionResponse.SerializeToString,
+            ),
+            'Hold': grpc.unary_stream_rpc_method_handler(
+                    servicer.Hold,
+                    request_deserializer=geminga_dot_v1_dot_transactions__pb2.HoldTransactionRequest.FromString,
+                    response_serializer=geminga_dot_v1_dot_transactions__pb2.HoldTransactionReply.SerializeToString,
             ),
             'End': grpc.unary_unary_rpc_method_handler(
                     servicer.End,
@@ -159,6 +177,33 @@ class Transactions(object):
             '/geminga.v1.Transactions/Begin',
             geminga_dot_v1_dot_transactions__pb2.BeginTransactionRequest.SerializeToString,
             geminga_dot_v1_dot_transactions__pb2.BeginTransactionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Hold(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/geminga.v1.Transactions/Hold',
+            geminga_dot_v1_dot_transactions__pb2.HoldTransactionRequest.SerializeToString,
+            geminga_dot_v1_dot_transactions__pb2.HoldTransactionReply.FromString,
             options,
             channel_credentials,
             insecure,

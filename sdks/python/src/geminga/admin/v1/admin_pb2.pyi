@@ -252,8 +252,10 @@ class DeleteTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DeleteTopicResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("dead_letter_topics",)
+    DEAD_LETTER_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    dead_letter_topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, dead_letter_topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Subscription(_message.Message):
     __slots__ = ("topic", "name", "id", "created_at_ms", "start", "cursors", "settings", "kafka_group", "queue", "covered_segments")
@@ -342,16 +344,18 @@ class CreateSubscriptionRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., start: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
 
 class UpdateSubscriptionRequest(_message.Message):
-    __slots__ = ("topic", "name", "settings", "queue")
+    __slots__ = ("topic", "name", "settings", "queue", "fields")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     name: str
     settings: _common_pb2.SubscriptionSettings
     queue: _common_pb2.QueueSettings
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ...) -> None: ...
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., fields: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListDelayedRequest(_message.Message):
     __slots__ = ("topic", "subscription", "segment", "page_size", "page_token")

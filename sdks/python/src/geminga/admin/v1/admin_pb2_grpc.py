@@ -348,7 +348,8 @@ class AdminServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def UpdateSubscription(self, request, context):
-        """Replaces `settings`, `queue` or both; one that is absent is kept, and so is the type. Takes effect within seconds.
+        """Changes the named `fields` atomically. Without any, replaces `settings`, `queue` or both; one that is absent is kept. The type
+        cannot change. Takes effect within seconds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
