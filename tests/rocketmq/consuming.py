@@ -118,12 +118,11 @@ def a_push_consumer_with_default_settings_gets_a_failed_message_again_after_10_s
 
 @scenario(*GEMINGA, group=None)
 def a_group_that_its_consumer_created_dead_letters_what_is_never_acknowledged(test: Test) -> None:
-    """The topic has several segments, so the last attempt is repeated until the message has expired alone four times."""
     consumer = test.simple()
     consumer.expect()
     test.geminga("sub", "update", test.name, test.name, "--attempts-max", 2)
-    test.geminga("produce", test.name, "--segment", 0, given="ignored\n")  # whose number does not show that there are others
-    assert [consumer.take(1, invisible=1)[0].attempt for _ in range(4)] == [1, 2, 2, 2]
+    test.geminga("produce", test.name, "--segment", 0, given="ignored\n")
+    assert [consumer.take(1, invisible=1)[0].attempt for _ in range(2)] == [1, 2]
     consumer.expect()
     _dead_letter(test, "ignored")
 

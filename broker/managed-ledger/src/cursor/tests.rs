@@ -518,3 +518,14 @@ fn an_open_barrier_survives_a_snapshot_but_no_reset() {
     cursor.apply(&opened);
     assert!(!cursor.is_barrier_open(), "the record is from before the reset");
 }
+
+#[test]
+fn only_the_next_owner_relies_on_the_delivered_runs() {
+    let (mut cursor, packed) = (Cursor::default(), vec![2u8, 3].into());
+    let delivered = Settlement::Delivered { owner_epoch: 4, packed };
+    let record = cursor.settle(ID, &delivered, &bounds(10)).expect("in range").record;
+    assert_eq!(subscription_of(&record), Some(ID));
+    cursor.apply(&record);
+    let found = [4, 5, 6].map(|epoch| restored(&cursor).delivered_before(epoch));
+    assert_eq!(found, [None, Some(vec![(2, 5)]), None]);
+}

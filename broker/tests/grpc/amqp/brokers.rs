@@ -44,9 +44,7 @@ async fn clients_at_either_broker_keep_their_messages_and_their_order_while_the_
 
     there.send(2, &ack(1)).await;
     here.send(1, &BasicAck { delivery_tag: 2, multiple: true }).await;
-    // The new owner cannot know whether the old one has delivered a message that it had.
-    let later = here.deliveries(1, 2).await.join(" ").replace('*', "");
-    assert_eq!(later, "3:c 4:d");
+    assert_eq!(here.deliveries(1, 2).await, ["3:c", "4:d"]);
     here.send(1, &BasicAck { delivery_tag: 4, multiple: true }).await;
     here.ok(1, &ChannelClose::default()).await;
     there.ok(2, &ChannelClose::default()).await;
@@ -108,7 +106,7 @@ async fn stop_under_clients(broker: geminga_broker::Broker) {
 async fn assert_only_unacked_are_left(broker: &geminga_broker::Broker) {
     let (mut wire, mut left) = (Wire::to(broker).await, Vec::new());
     for _ in 0..3 {
-        left.push(wire.get(1, "q").await.expect("an answer").replace('*', ""));
+        left.push(wire.get(1, "q").await.expect("an answer"));
     }
     assert_eq!(left, ["1:waiting", "2:late", ""]);
 }

@@ -5,6 +5,7 @@ mod brokers;
 pub(crate) mod client;
 mod connections;
 mod messages;
+mod redelivery;
 mod spill;
 
 use bytes::Bytes;

@@ -583,3 +583,22 @@ async fn a_consumer_that_hangs_up_in_a_short_pause_leaves_without_a_grace_period
     wire.subscribe(&shared, 10).await.expect("subscribed");
     assert_eq!(next(&mut wire).await.0, 0);
 }
+
+#[tokio::test]
+async fn failover_consumers_share_topics_without_partitions() {
+    let (cluster, mut wire) = start().await;
+    let mut shares = [0; 2];
+    for number in 0..8 {
+        let topic = format!("t{number}");
+        for worker in 0..2 {
+            let asked = consumer(2 * number + worker, &topic, Sharing::Failover);
+            let named = pb::Subscribe { name: Some(format!("worker-{worker}")), ..asked };
+            wire.subscribe(&named, 1).await.expect("subscribed");
+        }
+        let mut sender = Wire::to(cluster.broker()).await;
+        sender.open(&producer(0, &topic)).await.expect("opened");
+        sender.publish(&single("a")).await;
+        shares[wire.receive().await.command.consumer_id as usize % 2] += 1;
+    }
+    assert!(!shares.contains(&0), "{shares:?}");
+}

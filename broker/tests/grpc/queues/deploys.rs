@@ -96,6 +96,7 @@ async fn a_failure_backs_off_and_only_those_who_may_consume_see_its_error() {
             counts: true,
             reason: "no such card".into(),
             backs_off: true,
+            to_back: false,
         };
         settle(&mut worker, Verb::Release(failed)).await.expect("released");
         got = delivery(&mut worker).await;

@@ -316,3 +316,20 @@ async fn members_that_come_back_with_a_wider_filter_get_what_was_sent_in_between
     assert!(cluster.subscription(TOPIC, "g").await.queue.expect("a filter").filter.contains("'a'"));
     assert_eq!(only(&client, wanting("a || b")).await.body, "b");
 }
+
+#[tokio::test]
+async fn each_expiry_of_a_simple_consumers_batch_is_a_failed_attempt_of_all_its_messages() {
+    let (cluster, client) = started().await;
+    create_group(&cluster.client().await, TOPIC, "g", retrying(SubscriptionType::Shared, 2)).await;
+    for body in ["a", "b", "c"] {
+        client.send(body, System::default()).await;
+    }
+    let (invisible_for, mut attempts) = (Some(pb::Time::of_ms(100)), Vec::new());
+    while attempts.len() < 6 {
+        let got = client.receive(pb::ReceiveRequest { invisible_for, ..simple("t", "g") }).await;
+        assert!(!got.is_empty(), "only {attempts:?}");
+        attempts.extend(got.iter().map(|one| system(one).attempt()));
+    }
+    attempts.sort_unstable();
+    assert_eq!(attempts, [1, 1, 1, 2, 2, 2]);
+}

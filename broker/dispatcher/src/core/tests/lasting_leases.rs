@@ -95,3 +95,19 @@ fn a_restored_lease_does_not_settle_past_a_redelivery_whose_key_is_unknown() {
         assert_eq!(core.settle(EARLIER, Verb::Accept { runs: vec![(1, 2)] }).is_ok(), is_valid);
     }
 }
+
+#[test]
+fn an_expiry_that_counts_also_counts_at_the_next_owner() {
+    for (counts, attempt) in [(false, 1), (true, 2)] {
+        let mut former = pulled(Kind::Shared, true);
+        former.on_expiry_counts(7, counts);
+        let restored = Restored { leases: former.stop(), ..Restored::default() };
+        let policy = Policy { kind: Kind::Shared, attempts_max: 5, ..with_one(0).1 };
+        let mut core: Core<Stored> = Core::new(policy, LIMITS, OWNER, restored, (2, 1));
+        core.on_time(3_200);
+        let Some(Action::Record { change: Change::Redeliver(items), .. }) = core.step() else {
+            panic!("the leases end")
+        };
+        assert!(items.iter().all(|item| item.attempt == attempt), "{items:?}");
+    }
+}

@@ -427,3 +427,43 @@ fn the_first_consumer_stays_active_until_it_stops_and_then_the_second_follows() 
         assert_eq!((run.publish(1), run.served, run.core.gauges().1), (vec![4], 4, 3), "{kind:?}");
     }
 }
+
+#[test]
+fn the_next_active_consumer_waits_for_a_lost_one_and_for_a_stopped_one_only_during_the_grace() {
+    for (is_lost, next) in [(true, &[0, 1, 2][..]), (false, &[1, 2][..])] {
+        let mut run = Run::new(Rules { keeps_active: true, ..Rules::default() });
+        run.append(3);
+        assert_eq!(run.take(1), [0]);
+        run.attach(2);
+        run.core.on_as_queue(2);
+        run.core.on_credit(2, 100, u64::MAX);
+        if is_lost {
+            run.core.detach(1, false);
+        } else {
+            run.core.on_stop(1);
+        }
+        assert_eq!(run.work(), NONE);
+        assert_eq!(run.wait(LIMITS.grace_ms), next);
+    }
+}
+
+#[test]
+fn requeued_messages_come_in_their_new_order_between_the_waiting_and_the_later_ones_of_their_level()
+{
+    let mut run = Run::new(Rules { priority_max: 1, ..Rules::default() });
+    run.append(12);
+    let urgent = |offset: &u64| super::log::priority_of(*offset) > 0;
+    let mut expected: Vec<u64> = (0..12).filter(urgent).collect();
+    assert_eq!(run.take(2), expected[..2]);
+    expected.swap(0, 1);
+    for offset in &expected[..2] {
+        let who = Presented { consumer: 1, attempt: 1, earlier: false };
+        let requeue = Verb::Requeue { runs: vec![(*offset, offset + 1)], reason: String::new() };
+        run.core.settle(who, requeue).expect("held");
+    }
+    run.publish(6);
+    expected.rotate_left(2);
+    expected.extend((12..18).filter(urgent));
+    assert_eq!(run.take(expected.len() as u64), expected);
+    assert_eq!(run.core.requeues_bytes(), 0);
+}
