@@ -39,6 +39,8 @@ pub const FRAME_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// Largest gRPC message that holds names and numbers only, bytes (S4).
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// Largest frame of a worker.
+pub const WORK_FRAME_BYTES_MAX: usize = 512 * 1024;
 /// An encoded range of offsets: two numbers of up to 10 bytes, their tags, and the range's own tag and length.
 const RANGE_BYTES_MAX: usize = 24;
 

@@ -29,6 +29,9 @@ use crate::{errors::Refusal, store_watch::read_all};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The level from which every owner serves a worker's feeds.
+const WORKERS_SINCE: u32 = 17;
+
 /// Pause between two checks while the level is lower than this version's.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -41,6 +44,7 @@ pub(crate) enum Feature<'a> {
     Schemas,
     Splits,
     Transactions,
+    Workers,
     /// The syntax that this filter uses.
     Filter(Option<&'a Filter>),
 }
@@ -67,6 +71,9 @@ impl Feature<'_> {
             Self::Splits => (SPLITS_SINCE, "segments cannot be split until every node is upgraded"),
             Self::Transactions => {
                 (TRANSACTIONS_SINCE, "transactions are not available until every node is upgraded")
+            }
+            Self::Workers => {
+                (WORKERS_SINCE, "worker streams are not available until every node is upgraded")
             }
             Self::Filter(filter) => (
                 filter.map_or(0, Filter::feature_level),

@@ -56,6 +56,7 @@ const ORDER: &[&str] = &[
     "unloading",
     "segments",
     "session",
+    "work",
     "extension",
     "pulsar",
     "services",

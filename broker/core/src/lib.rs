@@ -32,6 +32,7 @@
 //! start   services                              builds the parts, runs the listeners, stops
 //! pulsar                                        names, ids and calls that Pulsar's listener and its admin API share
 //! extension                                     the interface for the exchanges
+//! work                                          a worker's stream, on top of consume streams
 //! session                                       the interface for protocols
 //! segments                                      a segment's owner answers other brokers
 //! admin   discovery   tier   backups unloading  administration and background tasks
@@ -99,6 +100,7 @@ mod tier;
 mod transactions;
 mod unloading;
 mod usage;
+mod work;
 
 pub use self::{
     auth::{basic_credentials, kafka_acl},

@@ -59,7 +59,7 @@ geminga_runtime::metrics! {
         pub connections: Gauge = "geminga_broker_connections", "Open connections";
         pub connections_refused: Counter = "geminga_broker_connections_refused", "Connections refused because of a connection limit";
         pub clients_disconnected: Counter = "geminga_broker_clients_disconnected", "Connections closed at an admin's request";
-        /// `kind`: publish, consume, watch or tier.
+        /// `kind`: publish, consume, work, watch or tier.
         pub streams: Family<StreamKind, Gauge> = "geminga_broker_streams", "Open streams";
         pub refused: Family<RefusedFor, Counter> = "geminga_broker_refused", "Refused calls, batches and settles";
         /// `call`: send, receive, done or request.
@@ -99,6 +99,9 @@ geminga_runtime::metrics! {
         pub lease_expiries: Counter = "geminga_broker_dispatch_lease_expiries", "Messages whose lease expired";
         pub suspects: Counter = "geminga_broker_dispatch_suspects",
             "Messages to be redelivered in small batches, because their consumer was lost or their lease expired";
+        pub jobs_started: Counter = "geminga_broker_jobs_started", "Jobs that workers have started";
+        pub jobs_returned: Counter = "geminga_broker_jobs_returned", "Jobs that went back to their subscription without being started";
+        pub jobs_timed_out: Counter = "geminga_broker_jobs_timed_out", "Jobs that failed because they exceeded their worker's processing time";
         pub key_range_moves: Counter = "geminga_broker_dispatch_key_range_moves", "Key ranges moved to another consumer";
         /// As far as dispatchers know.
         pub delayed: Gauge = "geminga_broker_dispatch_delayed", "Delayed messages that are not due yet";

@@ -11,7 +11,11 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
-use geminga_core::{Accepted, Credentials, Refusal, Session, Socket, config::Limits, unreadable};
+use geminga_core::{
+    Accepted, Credentials, Refusal, Session, Socket,
+    config::{Limits, WORK_FRAME_BYTES_MAX},
+    unreadable,
+};
 use geminga_proto::CLUSTER_HEADER;
 use geminga_runtime::pieces::Pieces;
 use hyper::{
@@ -61,6 +65,7 @@ pub struct Foreign {
 pub(crate) enum BatchCall {
     PublishStream,
     Consume,
+    Work,
     Pull,
     Peek,
 }
@@ -70,6 +75,7 @@ impl BatchCall {
         let call = match request.uri().path() {
             "/geminga.v1.Publisher/PublishStream" => Self::PublishStream,
             "/geminga.v1.Subscriber/Consume" => Self::Consume,
+            "/geminga.v1.Workers/Work" => Self::Work,
             "/geminga.v1.Subscriber/Pull" => Self::Pull,
             "/geminga.v1.Subscriber/Peek" => Self::Peek,
             _ => return None,
@@ -80,7 +86,7 @@ impl BatchCall {
     }
 
     pub(crate) fn is_stream(self) -> bool {
-        matches!(self, Self::PublishStream | Self::Consume)
+        matches!(self, Self::PublishStream | Self::Consume | Self::Work)
     }
 }
 
@@ -208,6 +214,9 @@ impl Calls {
             }
             BatchCall::Consume => {
                 self.replies(session.consume(Requests::new(body, of_consumer).boxed())?)
+            }
+            BatchCall::Work => {
+                self.replies(session.work(Requests::new(body, WORK_FRAME_BYTES_MAX).boxed())?)
             }
             BatchCall::Pull => {
                 let request = Requests::new(body, of_consumer).only().await?;

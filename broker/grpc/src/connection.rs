@@ -96,7 +96,7 @@ fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group
         let mut progress = None;
         *next.lock() = match call {
             Some(BatchCall::PublishStream) => Kind::PublishStream,
-            Some(BatchCall::Consume) => {
+            Some(BatchCall::Consume | BatchCall::Work) => {
                 let own = Arc::<Progress>::default();
                 progress = Some(Arc::clone(&own));
                 let stalled = accepted.clone().relayed_stream_stalled(move || own.position());

@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc};
 use futures::{StreamExt, future::BoxFuture};
 use geminga_core::{
     Connections, CoreHandle,
-    config::{FRAME_OVERHEAD_BYTES, REQUEST_BYTES_MAX},
+    config::{FRAME_OVERHEAD_BYTES, REQUEST_BYTES_MAX, WORK_FRAME_BYTES_MAX},
 };
 use geminga_exchanges::Exchanges;
 use geminga_proto::{
@@ -18,7 +18,7 @@ use geminga_proto::{
         discovery_server::DiscoveryServer, half_messages_server::HalfMessagesServer,
         messages_server::MessagesServer, publisher_server::PublisherServer,
         schemas_server::SchemasServer, subscriber_server::SubscriberServer,
-        transactions_server::TransactionsServer,
+        transactions_server::TransactionsServer, workers_server::WorkersServer,
     },
 };
 use geminga_runtime::tasks::Tasks;
@@ -33,10 +33,11 @@ use crate::{
 };
 
 /// The names that balancers ask about: the whole server, and each service.
-const HEALTH_OF: [&str; 9] = [
+const HEALTH_OF: [&str; 10] = [
     "",
     PublisherServer::<Services>::NAME,
     SubscriberServer::<Services>::NAME,
+    WorkersServer::<Services>::NAME,
     MessagesServer::<Services>::NAME,
     HalfMessagesServer::<Services>::NAME,
     TransactionsServer::<Services>::NAME,
@@ -88,6 +89,7 @@ pub fn routes(core: &CoreHandle, exchanges: &Exchanges, routes: Routes) -> (Rout
             HalfMessagesServer::new(services())
                 .max_decoding_message_size(limits.batch_bytes_max as usize + FRAME_OVERHEAD_BYTES),
         )
+        .add_service(WorkersServer::new(services()).max_decoding_message_size(WORK_FRAME_BYTES_MAX))
         .add_service(DiscoveryServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(
             TransactionsServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX),

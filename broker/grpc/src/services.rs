@@ -13,7 +13,7 @@ use geminga_proto::{
     v1::{
         self, discovery_server::Discovery, half_messages_server::HalfMessages,
         messages_server::Messages, publisher_server::Publisher, schemas_server::Schemas,
-        subscriber_server::Subscriber, transactions_server::Transactions,
+        subscriber_server::Subscriber, transactions_server::Transactions, workers_server::Workers,
     },
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -132,6 +132,18 @@ service! {
         ) -> Answer<Self::ConsumeStream> {
             let (session, frames) = self.split(request);
             replies(session.consume(inbound(frames)))
+        }
+    }
+}
+
+service! {
+    Workers in v1 {}
+    and {
+        type WorkStream = Replies<OutboxStream<v1::WorkReply>>;
+
+        async fn work(&self, request: Request<Streaming<v1::WorkFrame>>) -> Answer<Self::WorkStream> {
+            let (session, frames) = self.split(request);
+            replies(session.work(inbound(frames)))
         }
     }
 }

@@ -59,3 +59,4 @@ mod totals;
 mod transactions;
 mod types;
 mod unique_names;
+mod workers;

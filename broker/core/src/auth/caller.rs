@@ -62,6 +62,8 @@ pub(crate) struct Pass {
     pub is_internal: bool,
     /// A missing topic is not created for the request.
     pub creates_no_topic: bool,
+    /// The broker opens the stream for a worker, so it uses no stream slot of the connection.
+    pub is_feed: bool,
     /// The permissions that the request was admitted with. It needs them for as long as it lasts.
     pub(super) needs: Mutex<Vec<(Action, Scope)>>,
     /// The missing permissions that the mode `observe` has counted for a request of several operations.
@@ -77,6 +79,7 @@ impl Pass {
             is_relayed: false,
             is_internal: false,
             creates_no_topic: false,
+            is_feed: false,
             needs: Mutex::default(),
             observed: None,
         }

@@ -142,6 +142,13 @@ impl Connection {
         self.with(self.pass().fork(), self.tenant())
     }
 
+    /// The same caller, for the streams that the broker opens for its worker.
+    pub(crate) fn for_feeds(&self) -> Self {
+        let mut pass = self.pass().fork();
+        pass.is_feed = true;
+        self.logged_in(pass, self.tenant())
+    }
+
     /// The same handle, with [`Pass::observing_once`].
     pub(crate) fn observing_once(&self) -> Self {
         let (pass, is_login) = (self.pass().observing_once(), self.request.is_login);
@@ -384,10 +391,11 @@ impl Connection {
     /// # Errors
     /// TOO_MANY_STREAMS.
     pub(crate) fn stream_slot(&self) -> Result<StreamSlot, Refusal> {
-        let taken = self.inner.streams.fetch_add(1, Ordering::Relaxed);
+        let slots = usize::from(!self.pass().is_feed);
+        let taken = self.inner.streams.fetch_add(slots, Ordering::Relaxed);
         let slot = StreamSlot(self.clone()); // releases the slot on refusal too
         let streams_max = self.inner.streams_max.load(Ordering::Relaxed);
-        if taken >= streams_max {
+        if slots > 0 && taken >= streams_max {
             let message = format!(
                 "the connection is at its limit of {taken} streams; close unused ones, or open another connection"
             );
@@ -416,6 +424,6 @@ pub(crate) struct StreamSlot(Connection);
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {
-        self.0.inner.streams.fetch_sub(1, Ordering::Relaxed);
+        self.0.inner.streams.fetch_sub(usize::from(!self.0.pass().is_feed), Ordering::Relaxed);
     }
 }

@@ -1,0 +1,420 @@
+//! A worker between scripted owners and a scripted client.
+
+use std::collections::VecDeque;
+
+use geminga_proto::v1::{
+    Accept, Delivery, Extend, Jobs, Release, SegmentSettle, Settle, SettleRefused, Settled, Take,
+    settle::Verb,
+};
+use proptest::prelude::*;
+
+use super::*;
+
+const HANDLE: Bytes = Bytes::from_static(b"handle");
+
+fn ranges(start: u64, end: u64) -> Vec<OffsetRange> {
+    offset_ranges([(start, end)])
+}
+
+fn all_of(ranges: &[OffsetRange]) -> Vec<u64> {
+    ranges.iter().flat_map(|range| range.first..=range.last).collect()
+}
+
+fn opened(segments: usize, serial: bool) -> Worker {
+    let open = OpenWork {
+        serial,
+        decodes_batches: true,
+        processing_ms_max: 60_000,
+        ..OpenWork::default()
+    };
+    let mut worker = Worker::new(&open, segments).expect("valid");
+    (0..segments).for_each(|segment| worker.on_opened(segment, &[]));
+    worker
+}
+
+fn ready(priority: u32) -> Ready {
+    Ready { priority, messages: 1_000_000, only_followers: false }
+}
+
+fn free(free: u32) -> Flow {
+    Flow { free, clock_ms: 1, ..Flow::default() }
+}
+
+fn delivery(start: u64, end: u64) -> Delivery {
+    let (count, deliver) = ((end - start) as u32, ranges(start, end));
+    Delivery { base_offset: start, count, deliver, handle: HANDLE, ..Delivery::default() }
+}
+
+fn settle(segment: usize, verb: Verb) -> Vec<SegmentSettle> {
+    let settle = Some(Settle { token: 77, verb: Some(verb), ..Settle::default() });
+    vec![SegmentSettle { segment: segment as u32, settle }]
+}
+
+fn accept(segment: usize, start: u64, end: u64) -> Vec<SegmentSettle> {
+    settle(segment, Verb::Accept(Accept { ranges: ranges(start, end), handle: HANDLE }))
+}
+
+fn fail(segment: usize, offset: u64) -> Vec<SegmentSettle> {
+    let ranges = ranges(offset, offset + 1);
+    let release =
+        Release { ranges, handle: HANDLE, counts: true, backs_off: true, ..Release::default() };
+    settle(segment, Verb::Release(release))
+}
+
+impl Worker {
+    fn flow(&mut self, flow: Flow) {
+        self.on_flow(flow).expect("valid");
+    }
+
+    /// Each with its segment, its messages and the offsets that it returns.
+    fn takes(&mut self) -> Vec<(usize, u32, Vec<u64>)> {
+        self.step(true);
+        let takes = self.frames.drain(..).filter_map(|(segment, frame)| match frame {
+            Frame::Take(take) => Some((segment, take.messages, all_of(&take.returned))),
+            _ => None,
+        });
+        takes.filter(|take| take.1 > 0 || !take.2.is_empty()).collect()
+    }
+
+    fn answer(&mut self, segment: usize, delivery: Delivery) -> Jobs {
+        self.on_delivery(segment, delivery);
+        self.on_taken(segment, Some(ready(0)));
+        self.flush_jobs();
+        match take(&mut self.replies).pop() {
+            Some((Reply::Jobs(jobs), _)) => jobs,
+            _ => Jobs::default(),
+        }
+    }
+}
+
+/// Of its two segments it has started the offsets 0 to 2 of the first.
+fn with_three_jobs(serial: bool) -> Worker {
+    let mut worker = opened(2, serial);
+    worker.flow(free(3));
+    worker.on_ready(0, ready(0));
+    assert_eq!(worker.takes(), [(0, 3, vec![])]);
+    worker.answer(0, delivery(0, 3));
+    worker.flow(Flow { started: ranges(1, 4), ..free(0) });
+    assert_eq!(worker.takes(), [], "busy handlers get nothing ahead");
+    worker
+}
+
+#[test]
+fn a_fast_handler_gets_twice_as_much_with_each_round_trip_until_it_slows_down() {
+    let (mut worker, mut next) = (opened(1, false), 0);
+    worker.flow(free(1));
+    worker.on_ready(0, ready(0));
+    for count in (0..12).map(|round| 1_u32 << round) {
+        assert_eq!(worker.takes(), [(0, count, vec![])]);
+        let end = next + u64::from(count);
+        worker.answer(0, delivery(next, end));
+        worker.flow(Flow {
+            started: ranges(next + 1, end + 1),
+            settles: accept(0, next, end),
+            ..free(1)
+        });
+        next = end;
+    }
+    worker.now_ms = 200;
+    assert_eq!(worker.takes(), [(0, 1, vec![])]);
+}
+
+#[test]
+fn credit_goes_by_priority_and_past_a_silent_owner_whose_surplus_is_returned() {
+    let mut worker = opened(3, false);
+    [0, 0, 5]
+        .into_iter()
+        .enumerate()
+        .for_each(|(segment, priority)| worker.on_ready(segment, ready(priority)));
+    worker.flow(free(1));
+    assert_eq!(worker.takes(), [(2, 1, vec![])]);
+    worker.now_ms = worker.next_ms().expect("the take gets late");
+    assert_eq!(worker.takes(), [(0, 1, vec![])]);
+    assert_eq!(worker.answer(0, delivery(0, 1)).runs.len(), 1);
+    assert_eq!(worker.answer(2, delivery(9, 10)).runs, []);
+    worker.flow(free(2));
+    assert_eq!(worker.takes(), [(1, 1, vec![]), (2, 0, vec![9])]);
+}
+
+#[test]
+fn a_job_expires_on_the_clients_clock_counted_from_the_take() {
+    let mut worker = opened(1, false);
+    worker.flow(Flow { clock_ms: 5_000, ..free(2) });
+    worker.now_ms = 10;
+    worker.on_ready(0, ready(0));
+    worker.takes();
+    worker.now_ms = 50;
+    let jobs = worker.answer(0, Delivery { expires_in_ms: vec![0, 300], ..delivery(0, 2) });
+    assert_eq!(jobs.runs[0].expires_at_ms, [0, 5_310]);
+}
+
+#[test]
+fn a_worker_drains_for_a_suspect_and_then_gets_nothing_beside_it() {
+    let (mut worker, suspect) = (with_three_jobs(true), || Delivery { lot: 1, ..delivery(7, 8) });
+    worker.on_ready(1, ready(1));
+    worker.flow(Flow { batch: true, ..free(5) });
+    worker.takes();
+    let jobs = worker.answer(1, suspect());
+    assert!(jobs.runs.is_empty() && jobs.ends_batch);
+    assert_eq!(worker.takes(), []);
+    worker.flow(Flow { settles: accept(0, 0, 3), ..free(8) });
+    assert_eq!(worker.takes(), [(1, 1, vec![7])]);
+    assert_eq!(worker.answer(1, suspect()).runs.len(), 1);
+    worker.now_ms = 50_000;
+    assert_eq!(worker.takes(), []);
+}
+
+#[test]
+fn a_loop_that_settles_only_full_batches_gets_more_than_its_lot_after_a_wait() {
+    let mut worker = with_three_jobs(false);
+    worker.flow(free(1));
+    worker.takes();
+    worker.answer(0, Delivery { lot: 2, isolation_ms: 30_000, ..delivery(3, 4) });
+    assert_eq!((worker.takes(), worker.next_ms()), (vec![], Some(30_000)));
+    worker.now_ms = 30_000;
+    assert_eq!(worker.takes(), [(0, 1, vec![3])]);
+}
+
+#[test]
+fn a_loss_names_unreported_jobs_too_with_the_total_of_all_segments() {
+    let mut worker = with_three_jobs(true);
+    worker.flow(Flow { settles: accept(0, 0, 1), ..free(1) });
+    worker.answer(1, delivery(5, 6));
+    worker.frames.clear();
+    worker.enter(Phase::Lost);
+    let lost = |sent| Frame::Lost(Lost { sent, total: 3 });
+    assert_eq!(worker.frames, [(0, lost(ranges(1, 3))), (1, lost(ranges(5, 6)))]);
+}
+
+#[test]
+fn a_new_feed_repeats_settles_and_revokes_only_unsettled_jobs_that_it_has_lost() {
+    let mut worker = with_three_jobs(true);
+    worker.flow(Flow { settles: accept(0, 0, 1), ..free(0) });
+    let sent = worker.frames[0].clone();
+    worker.on_closed(0);
+    assert_eq!(worker.claims(0), [Claim { handle: HANDLE, ranges: ranges(0, 3) }]);
+    worker.on_opened(0, &[Claim { handle: "new".into(), ranges: ranges(1, 2) }]);
+    let revoked = Reply::Revoked(HeldJobs { segment: 0, handle: HANDLE, ranges: ranges(2, 3) });
+    assert_eq!((&worker.frames[0], &worker.replies[0].0), (&sent, &revoked));
+}
+
+#[test]
+fn the_jobs_of_a_finally_refused_settle_go_back() {
+    for (reason, unsettled, returned) in [("INVALID_HANDLE", 0, 3), ("SEGMENT_FENCED", 3, 0)] {
+        let mut worker = with_three_jobs(true);
+        worker.flow(Flow { settles: accept(0, 0, 3), ..free(0) });
+        worker.on_refused(
+            0,
+            SettleRefused { token: 1, reason: reason.into(), ..SettleRefused::default() },
+        );
+        assert_eq!(
+            (worker.table.unsettled(), worker.feeds[0].returned.len()),
+            (unsettled, returned)
+        );
+        let refused = &worker.outcomes.refused[0];
+        assert_eq!((refused.token, refused.retry_safe), (77, returned == 0));
+    }
+}
+
+#[test]
+fn a_job_fails_after_its_processing_time_unless_it_was_extended() {
+    let mut worker = with_three_jobs(true);
+    worker.now_ms = 30_000;
+    let extend = Verb::Extend(Extend { ranges: ranges(0, 1), handle: HANDLE, lease_ms: 0 });
+    worker.flow(Flow { settles: settle(0, extend), ..free(0) });
+    for (now_ms, timed_out) in [(59_999, 0), (60_000, 2), (90_000, 3)] {
+        worker.now_ms = now_ms;
+        worker.step(true);
+        assert_eq!(worker.counts.timed_out, timed_out);
+    }
+}
+
+#[test]
+fn each_release_of_a_failed_batch_names_the_size_of_the_whole_batch() {
+    let mut worker = with_three_jobs(true);
+    for offset in 0..3 {
+        worker.flow(Flow { batch: true, settles: fail(0, offset), ..free(0) });
+        assert!(
+            matches!(take(&mut worker.frames)[0].1, Frame::BatchFailed(batch) if batch.total == 3)
+        );
+    }
+}
+
+const MESSAGES: u64 = 30;
+
+/// The owner of a segment, with the frames on their way to it and from it. A message's key is its offset modulo `keys`.
+#[derive(Default)]
+struct Owner {
+    keys: u64,
+    held: BTreeSet<u64>,
+    accepted: BTreeSet<u64>,
+    inbound: VecDeque<Frame>,
+    outbound: VecDeque<consume_reply::Reply>,
+}
+
+impl Owner {
+    fn apply(&mut self) {
+        use consume_reply::Reply as Of;
+        match self.inbound.pop_front() {
+            Some(Frame::Take(Take { messages, mut followers, returned, .. })) => {
+                all_of(&returned).into_iter().for_each(|offset| self.release(offset));
+                let mut left = messages;
+                for offset in (0..MESSAGES).filter(|offset| !self.accepted.contains(offset)) {
+                    let previous =
+                        offset.checked_sub(self.keys).filter(|it| !self.accepted.contains(it));
+                    let may_go = previous.is_none_or(|it| followers > 0 && self.held.contains(&it));
+                    if left > 0 && may_go && self.held.insert(offset) {
+                        left -= 1;
+                        followers -= u32::from(previous.is_some());
+                        let follows = vec![previous.map_or(0, |_| self.keys)];
+                        self.outbound.push_back(Of::Delivery(Delivery {
+                            follows,
+                            ..delivery(offset, offset + 1)
+                        }));
+                    }
+                }
+                let taken = geminga_proto::v1::Taken { waiting: 0, ready: Some(ready(0)) };
+                self.outbound.extend((messages > 0).then_some(Of::Taken(taken)));
+            }
+            Some(Frame::Settle(Settle { token, verb, .. })) => {
+                match verb {
+                    Some(Verb::Accept(it)) => {
+                        assert!(self.held.remove(&it.ranges[0].first), "a started job is held");
+                        self.accepted.insert(it.ranges[0].first);
+                    }
+                    Some(Verb::Release(it)) => self.release(it.ranges[0].first),
+                    _ => {}
+                }
+                self.outbound.push_back(Of::Settled(Settled { token, mark_delete_next: 0 }));
+            }
+            _ => {}
+        }
+    }
+
+    fn release(&mut self, offset: u64) {
+        if self.held.remove(&offset) {
+            let followers =
+                (offset..MESSAGES).step_by(self.keys as usize).filter(|it| self.held.remove(it));
+            let ranges = offset_ranges(followers.map(|it| (it, it + 1)));
+            self.outbound.push_back(consume_reply::Reply::Revoked(geminga_proto::v1::Revoked {
+                ranges,
+                handle: HANDLE,
+                all: false,
+            }));
+        }
+    }
+}
+
+/// A pool of three handlers that follows docs/clients/workers.md.
+#[derive(Default)]
+struct Pool {
+    /// Segment, offset and `after`, by number.
+    waiting: BTreeMap<u64, (usize, u64, u64)>,
+    started: BTreeMap<u64, (usize, u64)>,
+    /// The counts of frames after which these numbers are forgotten.
+    failed: BTreeMap<u64, u64>,
+    done: BTreeSet<(usize, u64)>,
+    flows: u64,
+    outbound: VecDeque<Flow>,
+}
+
+impl Pool {
+    fn receive(&mut self, reply: Reply, keys: u64) {
+        let mut applied = 0;
+        match reply {
+            Reply::Jobs(jobs) => {
+                applied = jobs.flows_applied;
+                for run in jobs.runs {
+                    let offset = run.delivery.expect("set").deliver[0].first;
+                    self.waiting
+                        .insert(run.first_number, (run.segment as usize, offset, run.after[0]));
+                }
+            }
+            Reply::Revoked(revoked) => self.waiting.retain(|number, job| {
+                let stays =
+                    job.0 != revoked.segment as usize || !all_of(&revoked.ranges).contains(&job.1);
+                self.failed.extend((!stays).then_some((*number, self.flows + 1)));
+                stays
+            }),
+            _ => {}
+        }
+        self.report(free(0), keys);
+        self.failed.retain(|_, flows| *flows > applied);
+    }
+
+    fn finish(&mut self, succeeds: bool, keys: u64) {
+        let Some((number, (segment, offset))) = self.started.pop_last() else { return };
+        let settles = if succeeds {
+            self.done.insert((segment, offset));
+            accept(segment, offset, offset + 1)
+        } else {
+            self.failed.insert(number, self.flows + 1);
+            fail(segment, offset)
+        };
+        self.report(Flow { settles, ..free(0) }, keys);
+    }
+
+    fn return_oldest(&mut self, keys: u64) {
+        let Some((number, _)) = self.waiting.pop_first() else { return };
+        self.failed.insert(number, self.flows + 1);
+        self.report(Flow { returned: ranges(number, number + 1), ..free(0) }, keys);
+    }
+
+    fn report(&mut self, mut flow: Flow, keys: u64) {
+        self.flows += 1;
+        for (number, (segment, offset, after)) in take(&mut self.waiting) {
+            if self.failed.contains_key(&after) {
+                self.failed.insert(number, self.flows);
+                flow.returned.extend(ranges(number, number + 1));
+            } else if self.started.len() == 3
+                || self.started.contains_key(&after)
+                || self.waiting.contains_key(&after)
+            {
+                self.waiting.insert(number, (segment, offset, after));
+            } else {
+                assert!(
+                    offset < keys || self.done.contains(&(segment, offset - keys)),
+                    "out of order"
+                );
+                assert!(!self.done.contains(&(segment, offset)), "repeated");
+                self.started.insert(number, (segment, offset));
+                flow.started.extend(ranges(number, number + 1));
+            }
+        }
+        self.outbound.push_back(Flow { free: 3 - self.started.len() as u32, ..flow });
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn every_job_is_done_once_in_the_order_of_its_key_whichever_frames_are_late(
+        keys in 1..6_u64,
+        steps in prop::collection::vec((0..24_u8, 0..2_usize), 0..1_500),
+    ) {
+        let (mut worker, mut pool) = (opened(2, true), Pool::default());
+        let mut owners = [0, 1].map(|segment| {
+            worker.on_ready(segment, ready(0));
+            Owner { keys, ..Owner::default() }
+        });
+        pool.report(free(0), keys);
+        let fair = [(0, 0), (0, 1), (4, 0), (4, 1), (10, 0), (15, 0), (19, 0)].into_iter().cycle().take(7_000);
+        for (step, segment) in steps.into_iter().chain(fair) {
+            match step {
+                0..4 => owners[segment].apply(),
+                4..10 => owners[segment].outbound.pop_front().into_iter().for_each(|reply| worker.on_reply(segment, reply)),
+                10..15 => pool.outbound.pop_front().into_iter().for_each(|flow| worker.flow(flow)),
+                15..19 if !worker.replies.is_empty() => pool.receive(worker.replies.remove(0).0, keys),
+                19..22 => pool.finish(step < 21, keys),
+                22 => pool.return_oldest(keys),
+                23 => worker.now_ms += 40 * segment as u64,
+                _ => {}
+            }
+            worker.step(true);
+            worker.frames.drain(..).for_each(|(segment, frame)| owners[segment].inbound.push_back(frame));
+        }
+        prop_assert_eq!(owners.map(|owner| owner.accepted.len() as u64), [MESSAGES; 2]);
+        prop_assert_eq!((worker.table.unsettled(), worker.table.blocked, worker.memory_bytes()), (0, 0, 0));
+    }
+}

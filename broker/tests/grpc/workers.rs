@@ -1,0 +1,313 @@
+//! `Workers.Work`, frame by frame: one stream for the segments of all brokers.
+
+use std::{collections::VecDeque, time::Duration};
+
+use geminga_proto::{
+    admin::v1::SplitSegmentRequest,
+    reason::Reason,
+    v1::{
+        Accept, Delivery, Flow, HeldJobs, Leave, Message, OffsetRange, OpenWork, RetryPolicy,
+        SegmentSettle, SendRequest, Settle, SettleOutcomes, SubscriptionSettings,
+        SubscriptionStart, SubscriptionType, WorkFrame, WorkReply, messages_client::MessagesClient,
+        settle::Verb, work_frame::Frame, work_reply::Reply, workers_client::WorkersClient,
+    },
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout_at},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use crate::{
+    access,
+    harness::{Client, Cluster, Pair, TIMEOUT, eventually, fact, refused},
+    newer::kill_and_hold_level,
+};
+
+const TOPIC: &str = "public/default/jobs";
+
+struct Job {
+    number: u64,
+    /// Its segment, handle and offset.
+    id: HeldJobs,
+    delivery: Delivery,
+    message: Message,
+}
+
+struct Worker {
+    frames: mpsc::Sender<WorkFrame>,
+    replies: Streaming<WorkReply>,
+    jobs: VecDeque<Job>,
+}
+
+fn one(number: u64) -> Vec<OffsetRange> {
+    vec![OffsetRange { first: number, last: number }]
+}
+
+fn open_as(kind: SubscriptionType, instance: u64) -> OpenWork {
+    let retry = Some(RetryPolicy { attempts_max: 5, ..RetryPolicy::default() });
+    OpenWork {
+        topic: TOPIC.into(),
+        subscription: "s".into(),
+        create_at: Some(SubscriptionStart::Earliest.into()),
+        settings: Some(SubscriptionSettings {
+            r#type: kind.into(),
+            retry,
+            ..SubscriptionSettings::default()
+        }),
+        create_topic: true,
+        instance,
+        stream_number: 1,
+        serial: true,
+        ..OpenWork::default()
+    }
+}
+
+fn shared(instance: u64) -> OpenWork {
+    open_as(SubscriptionType::Shared, instance)
+}
+
+fn free(free: u32) -> Flow {
+    Flow { free, clock_ms: 1, ..Flow::default() }
+}
+
+async fn publish(client: &Client, segment: u32, count: usize) {
+    let messages = vec![Message { value: Some("job".into()), ..Message::default() }; count];
+    let request = SendRequest {
+        topic: TOPIC.into(),
+        segment: Some(segment),
+        messages,
+        ..SendRequest::default()
+    };
+    MessagesClient::new(client.channel.clone()).send(request).await.expect("stored");
+}
+
+impl Worker {
+    async fn open(client: &Client, open: OpenWork) -> Result<Self, Status> {
+        let (frames, outbound) = mpsc::channel(64);
+        let call =
+            WorkersClient::new(client.channel.clone()).work(ReceiverStream::new(outbound)).await;
+        let mut worker = Self { frames, replies: call?.into_inner(), jobs: VecDeque::new() };
+        worker.send(Frame::Open(open)).await;
+        worker.send(Frame::Flow(free(0))).await;
+        assert!(matches!(worker.reply().await?, Some(Reply::Opened(_))));
+        Ok(worker)
+    }
+
+    async fn send(&self, frame: Frame) {
+        let _or_the_replies_say_why = self.frames.send(WorkFrame { frame: Some(frame) }).await;
+    }
+
+    /// The next reply that is no ping. Its jobs are moved to `jobs`.
+    async fn reply(&mut self) -> Result<Option<Reply>, Status> {
+        let by = Instant::now() + TIMEOUT;
+        let mut reply = loop {
+            match timeout_at(by, self.replies.message())
+                .await
+                .expect("a reply in time")?
+                .and_then(|it| it.reply)
+            {
+                Some(Reply::Ping(_)) => {}
+                other => break other,
+            }
+        };
+        if let Some(Reply::Jobs(jobs)) = &mut reply {
+            for run in jobs.runs.drain(..) {
+                let delivery = run.delivery.expect("set");
+                let offsets = delivery.deliver.iter().flat_map(|range| range.first..=range.last);
+                for ((number, offset), message) in
+                    (run.first_number..).zip(offsets).zip(run.messages)
+                {
+                    let id = HeldJobs {
+                        segment: run.segment,
+                        handle: delivery.handle.clone(),
+                        ranges: one(offset),
+                    };
+                    self.jobs.push_back(Job { number, id, delivery: delivery.clone(), message });
+                }
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Asks for a job, and does not report its start.
+    async fn receive(&mut self) -> Job {
+        self.send(Frame::Flow(free(1))).await;
+        loop {
+            if let Some(job) = self.jobs.pop_front() {
+                return job;
+            }
+            assert!(matches!(self.reply().await, Ok(Some(Reply::Jobs(_)))));
+        }
+    }
+
+    async fn start(&mut self) -> Job {
+        let job = self.receive().await;
+        self.send(Frame::Flow(Flow { started: one(job.number), ..free(0) })).await;
+        job
+    }
+
+    async fn try_accept(&mut self, id: &HeldJobs) -> SettleOutcomes {
+        let verb =
+            Some(Verb::Accept(Accept { ranges: id.ranges.clone(), handle: id.handle.clone() }));
+        let settle = Some(Settle { token: 7, verb, ..Settle::default() });
+        self.send(Frame::Flow(Flow {
+            settles: vec![SegmentSettle { segment: id.segment, settle }],
+            ..free(0)
+        }))
+        .await;
+        loop {
+            match self.reply().await {
+                Ok(Some(Reply::Outcomes(outcomes))) => return outcomes,
+                Ok(Some(Reply::Jobs(_))) => {}
+                other => panic!("no outcome: {other:?}"),
+            }
+        }
+    }
+
+    async fn accept(&mut self, job: &Job) {
+        assert_eq!(self.try_accept(&job.id).await.refused, []);
+    }
+}
+
+#[tokio::test]
+async fn one_stream_gets_the_jobs_of_both_brokers_and_of_a_new_segment() {
+    let pair = Pair::start(|_| {}).await;
+    let client = pair.cluster.client().await;
+    client.topic(TOPIC, 16).await;
+    let mut worker = Worker::open(&client, shared(1)).await.expect("opened");
+    let split = SplitSegmentRequest { name: TOPIC.into(), ..SplitSegmentRequest::default() };
+    client.admin().split_segment(split).await.expect("split");
+    for segment in 0..17 {
+        publish(&client, segment, 1).await;
+        let job = worker.start().await;
+        assert_eq!((job.id.segment, job.message.value.as_deref()), (segment, Some(&b"job"[..])));
+        worker.accept(&job).await;
+    }
+    worker.send(Frame::Leave(Leave {})).await;
+    assert_eq!(worker.reply().await.expect("a clean end"), None);
+    assert_eq!(pair.cluster.metric("geminga_broker_jobs_started"), 17);
+}
+
+#[tokio::test]
+async fn a_busy_worker_leaves_jobs_to_others_and_returning_or_leaving_costs_no_attempt() {
+    let cluster = Cluster::start_with(|config| config.limits.streams_per_connection_max = 2).await;
+    let client = cluster.client().await;
+    let mut first = Worker::open(&client, shared(1)).await.expect("opened");
+    let mut second =
+        Worker::open(&client, shared(2)).await.expect("feeds use no slots of the connection");
+    publish(&client, 0, 3).await;
+    first.start().await;
+    let returned = first.receive().await;
+    assert_eq!(second.start().await.id.ranges, one(2));
+    first.send(Frame::Flow(Flow { returned: one(returned.number), ..free(0) })).await;
+    let job = second.start().await;
+    assert_eq!((job.id.ranges, job.delivery.attempt), (one(1), 1));
+    first.send(Frame::Leave(Leave {})).await;
+    let job = second.start().await;
+    assert_eq!((job.id.ranges, job.delivery.attempt), (one(0), 1));
+}
+
+#[tokio::test]
+async fn a_job_outlasts_a_broken_stream_and_the_stop_of_its_entry_broker_and_owner() {
+    let pair = Pair::start(|config| config.limits.consumer_grace = TIMEOUT).await;
+    let (client, other) = (pair.cluster.client().await, Client::of(&pair.other).await);
+    client.topic(TOPIC, 16).await;
+    publish(&client, pair.segment_of_other(TOPIC).await, 2).await;
+    let mut relayed = Worker::open(&client, shared(1)).await.expect("opened");
+    let of_relayed = relayed.start().await;
+    let job = Worker::open(&client, shared(2)).await.expect("opened").start().await;
+    let resumed =
+        |stream_number| OpenWork { stream_number, held: vec![job.id.clone()], ..shared(2) };
+    let mut worker = Worker::open(&other, resumed(2)).await.expect("resumed");
+    let _stopped = pair.other.shutdown().await;
+    assert!(matches!(worker.reply().await, Ok(Some(Reply::GoAway(_)))));
+    Worker::open(&client, resumed(3)).await.expect("resumed").accept(&job).await;
+    relayed.accept(&of_relayed).await;
+}
+
+#[tokio::test]
+async fn a_job_that_is_lost_with_its_workers_comes_alone_although_no_start_was_reported() {
+    let pair = Pair::start(|config| config.limits.consumer_grace = Duration::from_millis(50)).await;
+    let client = pair.cluster.client().await;
+    client.topic(TOPIC, 16).await;
+    publish(&client, pair.segment_of_other(TOPIC).await, 1).await;
+    let mut is_alone = Vec::new();
+    for instance in 1..4 {
+        let mut worker =
+            Worker::open(&pair.cluster.client().await, shared(instance)).await.expect("opened");
+        is_alone.push(worker.receive().await.delivery.isolation_ms > 0);
+    }
+    assert_eq!(is_alone, [false, false, true]);
+}
+
+#[tokio::test]
+async fn a_job_that_takes_too_long_is_revoked_and_uses_an_attempt() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let mut worker = Worker::open(&client, OpenWork { processing_ms_max: 300, ..shared(1) })
+        .await
+        .expect("opened");
+    publish(&client, 0, 1).await;
+    let job = worker.start().await;
+    assert_eq!(worker.reply().await.expect("open"), Some(Reply::Revoked(job.id.clone())));
+    assert_eq!(worker.receive().await.delivery.attempt, 2);
+    assert_eq!(worker.try_accept(&job.id).await.refused[0].reason, "INVALID_HANDLE");
+}
+
+#[tokio::test]
+async fn invalid_frames_get_typed_errors() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let held = |last| {
+        vec![HeldJobs { ranges: vec![OffsetRange { first: 1, last }], ..HeldJobs::default() }]
+    };
+    for (open, expected) in [
+        (OpenWork { create_topic: false, ..shared(1) }, Reason::TopicNotFound),
+        (shared(0), Reason::InvalidRequest),
+        (OpenWork { held: held(0), ..shared(1) }, Reason::InvalidRequest),
+        (OpenWork { held: held(u64::MAX - 1), ..shared(1) }, Reason::InvalidRequest),
+        (OpenWork { consumer_name: "x".repeat(600_000), ..shared(1) }, Reason::MessageTooLarge),
+    ] {
+        assert_eq!(refused(Worker::open(&client, open).await), expected);
+    }
+    let frames = [
+        (Frame::Open(shared(1)), Reason::UnexpectedFrame),
+        (Frame::Flow(Flow::default()), Reason::InvalidRequest),
+        (Frame::Flow(Flow { started: one(u64::MAX), ..free(0) }), Reason::InvalidRequest),
+        (
+            Frame::Flow(Flow { settles: vec![SegmentSettle::default(); 5_000], ..free(0) }),
+            Reason::InvalidRequest,
+        ),
+    ];
+    for (instance, (frame, expected)) in (1..).zip(frames) {
+        let mut worker = Worker::open(&client, shared(instance)).await.expect("opened");
+        let outcomes = worker.try_accept(&HeldJobs { segment: 9, ..HeldJobs::default() }).await;
+        assert_eq!(outcomes.refused[0].reason, "SEGMENT_NOT_FOUND");
+        worker.send(frame).await;
+        assert_eq!(refused(worker.reply().await), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_exclusive_worker_keeps_others_out_until_it_loses_its_grant() {
+    let cluster = Cluster::start_with(access::on).await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    let client = cluster.showing(&cluster.user("a", &["consume public"]).await).await;
+    let open = |instance| Worker::open(&client, open_as(SubscriptionType::Exclusive, instance));
+    let mut worker = open(1).await.expect("opened");
+    assert_eq!(refused(open(2).await), Reason::ConsumerExists);
+    cluster.revoke("user:a consume public").await;
+    assert_eq!(refused(worker.reply().await), Reason::AccessEnded);
+    eventually("its feeds have ended", async || cluster.broker().held().streams == 0).await;
+}
+
+#[tokio::test]
+async fn a_worker_is_refused_until_every_node_is_upgraded() {
+    let mut cluster = Cluster::start().await;
+    kill_and_hold_level(&mut cluster, 16).await;
+    cluster.start_broker(|_| {}).await;
+    let status = Worker::open(&cluster.client().await, shared(1)).await.err().expect("refused");
+    assert_eq!(fact(&status, "feature_level"), "16");
+}
