@@ -221,7 +221,7 @@ async fn a_job_outlasts_a_broken_stream_and_the_stop_of_its_entry_broker_and_own
     let resumed =
         |stream_number| OpenWork { stream_number, held: vec![job.id.clone()], ..shared(2) };
     let mut worker = Worker::open(&other, resumed(2)).await.expect("resumed");
-    let _stopped = pair.other.shutdown().await;
+    pair.other.shutdown(TIMEOUT).await;
     assert!(matches!(worker.reply().await, Ok(Some(Reply::GoAway(_)))));
     Worker::open(&client, resumed(3)).await.expect("resumed").accept(&job).await;
     relayed.accept(&of_relayed).await;

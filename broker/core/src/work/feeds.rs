@@ -111,12 +111,12 @@ impl Feeds {
         self.template.create_at = None;
     }
 
-    /// Whether nothing is left to do for a worker that has left or is lost.
+    /// Whether nothing is left to do for a worker whose stream ends.
     pub(super) fn have_ended(&self, worker: &Worker) -> bool {
         self.all.iter().enumerate().all(|(segment, feed)| match feed.link {
             Link::Closed => true,
             Link::Opening(_) => !is_wanted(segment, worker),
-            Link::Open(_) => false,
+            Link::Open(_) => worker.phase() == Phase::Moving && !worker.awaits_answers(segment),
         })
     }
 
@@ -272,6 +272,6 @@ fn is_wanted(segment: usize, worker: &Worker) -> bool {
     match worker.phase() {
         Phase::Working | Phase::Stopping => true,
         Phase::Leaving => worker.has_settles(segment),
-        Phase::Lost => false,
+        Phase::Lost | Phase::Moving => false,
     }
 }

@@ -96,31 +96,34 @@ impl<'a> WorkStream<'a> {
         self.read_feeds(context, now)?;
         self.answer_open(now)?;
         self.read_client(context, now);
-        let must_reconnect =
-            self.ending.is_none() && (self.read_layouts(context)? || self.is_old(now));
+        if self.ending.is_none() && (self.read_layouts(context)? || self.is_old(now)) {
+            self.end(Phase::Moving, Ok(()), now);
+        }
         self.memory.resize(ByteCharge::in_steps(self.worker.memory_bytes() as u64));
         self.worker.step(self.is_opened && self.takes_replies() && !self.lacks_memory());
         self.feeds.send(&mut self.worker);
         self.send_replies(now);
         self.count();
-        if must_reconnect {
-            self.push(Reply::GoAway(GoAway::default()), 0, now);
-            return Poll::Ready(Ok(()));
-        }
-        match &self.ending {
-            Some((_, result)) if self.feeds.have_ended(&self.worker) => {
-                return Poll::Ready(result.clone());
-            }
-            Some((by, result)) if *by <= now => {
-                let message = "a segment's owner has not confirmed the worker's last frames: its unsettled jobs are redelivered";
-                return Poll::Ready(
-                    result.clone().and(Err(Refusal::new(Reason::DeadlineExceeded, message))),
-                );
-            }
-            _ => {}
+        if let Some(result) = self.result(now) {
+            return Poll::Ready(result);
         }
         self.set_alarm(context, now);
         Poll::Pending
+    }
+
+    /// None while the stream goes on.
+    fn result(&mut self, now: Instant) -> Option<Result<(), Refusal>> {
+        let have_ended = self.ending.is_some() && self.feeds.have_ended(&self.worker);
+        let (_, result) = self.ending.take_if(|(by, _)| have_ended || *by <= now)?;
+        match self.worker.phase() {
+            Phase::Moving => self.push(Reply::GoAway(GoAway::default()), 0, now),
+            Phase::Leaving if !have_ended => {
+                let message = "a segment's owner has not confirmed the worker's last frames: its unsettled jobs are redelivered";
+                return Some(Err(Refusal::new(Reason::DeadlineExceeded, message)));
+            }
+            _ => {}
+        }
+        Some(result)
     }
 
     /// The pings wake the task often enough for all other deadlines of the stream.
@@ -211,7 +214,11 @@ impl<'a> WorkStream<'a> {
     fn end(&mut self, phase: Phase, result: Result<(), Refusal>, now: Instant) {
         tracing::debug!(is_lost = phase == Phase::Lost, "a worker's stream ends");
         self.worker.enter(phase);
-        self.ending = Some((now + self.session.config().limits.open_deadline, result));
+        let limits = &self.session.config().limits;
+        // A worker that moves must resume within the grace period of the feeds that have ended already.
+        let wait =
+            if phase == Phase::Moving { limits.consumer_grace / 5 } else { limits.open_deadline };
+        self.ending = Some((now + wait, result));
     }
 
     /// Returns whether the client must reconnect.
@@ -241,7 +248,7 @@ impl<'a> WorkStream<'a> {
     }
 
     fn answer_open(&mut self, now: Instant) -> Result<(), Refusal> {
-        if self.is_opened {
+        if self.is_opened || self.worker.phase() >= Phase::Lost {
             return Ok(());
         }
         self.feeds.send(&mut self.worker);

@@ -49,6 +49,8 @@ pub(super) enum Phase {
     Leaving,
     /// The client's stream has broken.
     Lost,
+    /// The client is asked to reconnect once its settles are answered.
+    Moving,
 }
 
 /// The state of one segment that outlives the streams of its feed.
@@ -261,6 +263,7 @@ impl Worker {
         let frame = match self.phase {
             Phase::Working => return,
             Phase::Stopping => Frame::Stop(Stop {}),
+            Phase::Moving => Frame::Flush(Flush {}),
             Phase::Leaving => Frame::Leave(Leave {}),
             // A crash outruns the report of a start, so waiting jobs count too.
             Phase::Lost => {

@@ -10,7 +10,10 @@ use geminga_proto::{
 };
 
 use super::{Job, Phase, RANGES_MAX, Stage, Worker, by_handle, saturated};
-use crate::{dispatchers::SettleWanted, errors::Refusal};
+use crate::{
+    dispatchers::{SettleWanted, offset_ranges},
+    errors::Refusal,
+};
 
 /// Deadlines are rounded up to this, so that jobs share runs and checks.
 const DEADLINE_STEP_MS: u64 = 100;
@@ -93,7 +96,7 @@ impl Worker {
             .batch_size
             .filter(|_| is_handler_error)
             .map(|size| BatchFailed { total: saturated(size) });
-        let runs = self.apply(segment, verb, token, is_in_txn)?;
+        let (runs, is_stale) = self.apply(segment, verb, token, is_in_txn);
         // An encoded range has at least two bytes, and a decoded one 16.
         let bytes = size_of::<PendingSettle>()
             + size_of_val(&runs[..])
@@ -101,28 +104,36 @@ impl Worker {
         let settle = Settle { token, ..settle };
         let mut pending =
             PendingSettle { settle, client_token, runs, failed_batch, is_sent: false, bytes };
-        if self.feeds[segment].is_open {
+        if self.feeds[segment].is_open && !is_stale {
             pending.send(segment, &mut self.frames);
         } else {
             self.needed.insert(segment);
         }
         self.feeds[segment].settles.insert(token, pending);
         self.settle_bytes += bytes;
+        if is_stale {
+            let message =
+                "the settle names a job that was revoked, or whose start was not reported";
+            self.on_refused(
+                segment,
+                Refusal::new(Reason::InvalidHandle, message).settle_refused(token),
+            );
+        }
         Ok(())
     }
 
-    /// Changes the started jobs that the verb names, and returns those that it ends. The owner judges all other offsets.
+    /// Changes the started jobs that the verb names. Returns those that it ends, and whether it names a waiting one.
     fn apply(
         &mut self,
         segment: usize,
         verb: Verb,
         token: u64,
         is_in_txn: bool,
-    ) -> Result<Vec<(u64, u64)>, Refusal> {
+    ) -> (Vec<(u64, u64)>, bool) {
         let (settling, is_cumulative) =
             (Stage::Settling { token }, matches!(verb, Verb::UpTo { .. }));
         let (named, stage, fails) = match verb {
-            Verb::Release { .. } if is_in_txn => return Ok(Vec::new()),
+            Verb::Release { .. } if is_in_txn => return (Vec::new(), false),
             Verb::Accept { runs } => (runs, settling, self.is_serial && is_in_txn),
             Verb::UpTo { end } => (vec![(end - 1, end)], settling, self.is_serial && is_in_txn),
             Verb::Release { runs, .. } | Verb::Requeue { runs, .. } => (runs, settling, true),
@@ -145,13 +156,7 @@ impl Worker {
         if !ended.is_empty() {
             self.lots.on_settle();
         }
-        if is_stale {
-            ended.into_iter().for_each(|(start, end)| self.give_back(segment, start, end));
-            let message =
-                "the settle names a job that was revoked, or whose start was not reported";
-            return Err(Refusal::new(Reason::InvalidHandle, message));
-        }
-        Ok(ended)
+        (ended, is_stale)
     }
 
     pub(super) fn repeat_settles(&mut self, segment: usize) {
@@ -161,41 +166,61 @@ impl Worker {
     }
 
     pub(super) fn on_settled(&mut self, segment: usize, settled: Settled) {
-        if let Some(token) = self.conclude(segment, settled.token, Outcome::Settled) {
-            self.outcomes.settled.push(Settled { token, ..settled });
-        }
+        let Some(pending) = self.conclude(segment, settled.token, None) else { return };
+        self.outcomes
+            .settled
+            .extend(pending.client_token.map(|token| Settled { token, ..settled }));
     }
 
+    /// A feed has no leases, so each job of the settle must stay with a client that may settle it again, be settled, or go back.
     pub(super) fn on_refused(&mut self, segment: usize, refused: SettleRefused) {
-        let reason = Reason::parse(&refused.reason).unwrap_or(Reason::Internal);
-        // A settle may be repeated also if its outcome is unknown.
-        let retry_safe = refused.retry_safe || Refusal::new(reason, "").is_transient();
-        let may_follow = retry_safe || reason == Reason::InvalidRequest;
-        let outcome = if may_follow { Outcome::StillHeld } else { Outcome::Abandoned };
-        if let Some(token) = self.conclude(segment, refused.token, outcome) {
+        let stage = self.started_stage(0);
+        let Some(pending) = self.conclude(segment, refused.token, Some(stage)) else { return };
+        let PendingSettle { settle, client_token, runs, .. } = pending;
+        if let Some(token) = client_token {
+            let reason = Reason::parse(&refused.reason).unwrap_or(Reason::Internal);
+            // A settle may be repeated also if its outcome is unknown.
+            let retry_safe = refused.retry_safe || Refusal::new(reason, "").is_transient();
             self.outcomes.refused.push(SettleRefused { token, retry_safe, ..refused });
-        }
-    }
-
-    /// Returns the client's token.
-    fn conclude(&mut self, segment: usize, token: u64, outcome: Outcome) -> Option<u64> {
-        let pending = self.feeds[segment].settles.remove(&token)?;
-        self.settle_bytes -= pending.bytes;
-        for (first, until) in pending.runs {
-            for (start, end, job) in self.table.within(segment, first, until) {
-                match outcome {
-                    // A released message may come again before the answer.
-                    _ if job.stage != (Stage::Settling { token }) => {}
-                    Outcome::Settled => self.table.put(segment, start, end, None),
-                    Outcome::StillHeld if pending.client_token.is_some() => {
-                        let stage = self.started_stage(0);
-                        self.table.put(segment, start, end, Some(Job { stage, ..job }));
-                    }
-                    Outcome::StillHeld | Outcome::Abandoned => self.give_back(segment, start, end),
+            if retry_safe || reason == Reason::InvalidRequest || runs.is_empty() {
+                return;
+            }
+            // Clients merge settles, and one revoked job must not make its neighbours run twice.
+            if let Some(mut verb) = settle.verb.filter(|_| settle.txn.is_empty()) {
+                let ranges = match &mut verb {
+                    settle::Verb::Accept(it) => &mut it.ranges,
+                    settle::Verb::Release(it) => &mut it.ranges,
+                    settle::Verb::Reject(it) => &mut it.ranges,
+                    _ => return,
+                };
+                *ranges = offset_ranges(runs.iter().copied());
+                if runs.len() <= RANGES_MAX {
+                    return self.settle_own(segment, verb);
                 }
             }
         }
-        pending.client_token
+        runs.into_iter().for_each(|(start, end)| self.give_back(segment, start, end));
+    }
+
+    /// Removes a settle, and moves its jobs to this stage or forgets them. Its runs become those that it still had.
+    fn conclude(
+        &mut self,
+        segment: usize,
+        token: u64,
+        stage: Option<Stage>,
+    ) -> Option<PendingSettle> {
+        let mut pending = self.feeds[segment].settles.remove(&token)?;
+        self.settle_bytes -= pending.bytes;
+        for (first, until) in std::mem::take(&mut pending.runs) {
+            for (start, end, job) in self.table.within(segment, first, until) {
+                // A released message may come again before the answer.
+                if job.stage == (Stage::Settling { token }) {
+                    self.table.put(segment, start, end, stage.map(|stage| Job { stage, ..job }));
+                    pending.runs.push((start, end));
+                }
+            }
+        }
+        Some(pending)
     }
 
     pub(super) fn fail_overdue(&mut self) {
@@ -225,15 +250,6 @@ impl Worker {
             }
         }
     }
-}
-
-#[derive(Clone, Copy)]
-enum Outcome {
-    Settled,
-    /// The client may settle the jobs again.
-    StillHeld,
-    /// It will not, and a feed has no lease that would free them.
-    Abandoned,
 }
 
 impl PendingSettle {

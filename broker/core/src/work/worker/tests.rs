@@ -199,21 +199,25 @@ fn a_new_feed_repeats_settles_and_revokes_only_unsettled_jobs_that_it_has_lost()
 }
 
 #[test]
-fn the_jobs_of_a_finally_refused_settle_go_back() {
-    for (reason, unsettled, returned) in [("INVALID_HANDLE", 0, 3), ("SEGMENT_FENCED", 3, 0)] {
-        let mut worker = with_three_jobs(true);
+fn a_revoked_job_does_not_make_the_others_of_its_settle_run_again() {
+    let mut worker = with_three_jobs(true);
+    let refused = |token, reason: &str| SettleRefused {
+        token,
+        reason: reason.into(),
+        ..SettleRefused::default()
+    };
+    worker.revoke(0, &ranges(0, 1));
+    for (token, reason) in [(1, "SEGMENT_FENCED"), (2, "INVALID_HANDLE")] {
         worker.flow(Flow { settles: accept(0, 0, 3), ..free(0) });
-        worker.on_refused(
-            0,
-            SettleRefused { token: 1, reason: reason.into(), ..SettleRefused::default() },
-        );
-        assert_eq!(
-            (worker.table.unsettled(), worker.feeds[0].returned.len()),
-            (unsettled, returned)
-        );
-        let refused = &worker.outcomes.refused[0];
-        assert_eq!((refused.token, refused.retry_safe), (77, returned == 0));
+        worker.on_refused(0, refused(token, reason));
     }
+    let rest = accept(0, 1, 3).remove(0).settle.expect("set");
+    assert_eq!(worker.frames[2..], [(0, Frame::Settle(Settle { token: 3, ..rest }))]);
+    worker.on_refused(0, refused(3, "INVALID_HANDLE"));
+    let answers =
+        Vec::from_iter(worker.outcomes.refused.iter().map(|it| (it.token, it.retry_safe)));
+    assert_eq!(answers, [(77, true), (77, false)]);
+    assert_eq!(worker.takes(), [(0, 0, vec![1, 2])]);
 }
 
 #[test]
