@@ -33,9 +33,10 @@ mod runs;
 
 pub use self::core::{
     Action, AttachRefused, Attached, Batch, Blocker, Cause, Change, Chunk, Claimed, ConsumerSeen,
-    Core, CoreLimits, DeadLetter, Decision, Delivery, Explained, HeldBy, HeldUp, Kind, Lease,
-    Length, MessageExplained, Owner, Policy, Presented, Question, ReadOf, RecordFailed, Redelivery,
-    Restored, Rules, SettleRefused, Suspect, TIMER_BYTES, Tally, Verb, name_for_call,
+    Core, CoreLimits, DeadLetter, Decision, Delivery, Explained, FeedOpen, HeldBy, HeldUp, Jobs,
+    Kind, Lease, Length, MessageExplained, Offer, Owner, Policy, Presented, Question, ReadOf,
+    RecordFailed, Redelivery, Restored, Rules, SettleRefused, Suspect, TIMER_BYTES, Take, Tally,
+    Verb, name_for_call,
 };
 pub use affinity::Affinity;
 pub use failover::active_on;

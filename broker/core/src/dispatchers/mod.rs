@@ -81,6 +81,7 @@ pub(crate) struct ConsumerSpec {
     pub alone: bool,
     pub stopped: bool,
     pub as_queue: bool,
+    pub feed: Option<geminga_proto::v1::Feed>,
 }
 
 /// The way in which a consumer settles messages, and keeps those of its previous stream.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 
 use bytes::Bytes;
-use geminga_dispatcher::{AttachRefused, Attached, Claimed, Delivery, Presented};
+use geminga_dispatcher::{AttachRefused, Attached, Claimed, Delivery, FeedOpen, Presented};
 use geminga_proto::{
     ids::{Epoch, SubscriptionId},
     v1::{self, Claim, ConsumeOpened, ConsumeReply, OffsetRange, consume_reply::Reply},
@@ -109,6 +109,11 @@ impl<S: ConsumerStream> Consumers<S> {
             .then_some("other consumers, so this one cannot be exclusive: close them first")
     }
 
+    /// The number of the consumer, if it is a feed.
+    pub(super) fn feed_id(&self, spec: &ConsumerSpec, principal: &str) -> Option<u64> {
+        spec.feed.map(|feed| self.signer.feed(principal, feed.instance))
+    }
+
     /// Checks the claims. An invalid handle refuses them all; one that a seek has revoked is left out.
     pub(super) fn claims(
         &self,
@@ -135,15 +140,19 @@ impl<S: ConsumerStream> Consumers<S> {
         claims: &[Claimed],
         limits: &Limits,
     ) -> Result<ConsumeOpened, AttachRefused> {
-        if let Some(earlier) = spec.replaced_in(core) {
+        if let Some(earlier) = spec.replaced_in(core).filter(|earlier| *earlier != id) {
             self.take_back_unsent(core, earlier);
         }
         let name = spec.name_in(core, id);
-        let attached = match spec.acks {
-            Acks::ByBatch { replaces: Some(earlier) } => {
+        let attached = match (&spec.acks, spec.feed) {
+            (&Acks::ByHandle { resumes, .. }, Some(v1::Feed { stream_number, serial, .. })) => {
+                let open = FeedOpen { stream_number, is_serial: serial, resumes };
+                core.attach_feed(id, &name, claims, open)?
+            }
+            (&Acks::ByBatch { replaces: Some(earlier) }, _) => {
                 core.take_over(id, earlier).map(|()| Attached::default())?
             }
-            Acks::ByHandle { resumes: true, .. } => core.resume(id, &name, claims)?,
+            (Acks::ByHandle { resumes: true, .. }, _) => core.resume(id, &name, claims)?,
             _ => core.attach(id, &name, claims)?,
         };
         if spec.reports_starts {
@@ -245,7 +254,8 @@ impl<S: ConsumerStream> Consumers<S> {
         held: Option<Arc<Permit>>,
     ) {
         let Some(outbox) = self.get(&id).map(S::outbox) else { return };
-        let bytes = message.payload.len() + message.schedule_bytes();
+        let jobs_bytes = 8 * (message.follows.len() + message.expires_in_ms.len());
+        let bytes = message.payload.len() + message.schedule_bytes() + jobs_bytes;
         outbox.push_holding(ConsumeReply { reply: Some(Reply::Delivery(message)) }, bytes, held);
         if !outbox.is_open() {
             core.on_outbox(id, false);
@@ -335,7 +345,9 @@ impl<S: ConsumerStream> Consumer<S> {
 impl ConsumerSpec {
     /// The consumer's name. Consumers of whole batches may repeat a name, and replace nobody by that.
     fn name_in(&self, core: &Core, id: u64) -> String {
-        let at = self.caller.map(|address| format!("@{address}")).unwrap_or_default();
+        // A feed keeps its name when its worker changes brokers.
+        let caller = self.caller.filter(|_| self.feed.is_none());
+        let at = caller.map(|address| format!("@{address}")).unwrap_or_default();
         match self.name.as_str() {
             "" => format!("consumer-{id:016x}{at}"),
             name if matches!(self.acks, Acks::ByBatch { .. }) && core.named(name).is_some() => {

@@ -25,7 +25,7 @@ const SIGNATURE: usize = 16;
 pub(crate) struct Handle {
     pub epoch: Epoch,
     pub subscription: SubscriptionId,
-    /// The consumer instance: drawn at random for each stream.
+    /// The consumer instance: drawn at random for each stream, except for a feed.
     pub consumer: u64,
     /// Below 2^24.
     pub attempt: u32,
@@ -55,6 +55,14 @@ impl Signer {
         mac.update(fields);
         let full = mac.finalize().into_bytes();
         full[..SIGNATURE].try_into().expect("32 bytes have 16")
+    }
+
+    /// The consumer instance of a worker's feed. It is the same at every owner, and no other principal can choose it.
+    pub(crate) fn feed(&self, principal: &str, instance: u64) -> u64 {
+        // The input is longer than a handle's fields, so the result is no part of any handle's signature.
+        let input =
+            [&[0u8; FIELDS][..], &instance.to_be_bytes()[..], principal.as_bytes()].concat();
+        u128::from_be_bytes(self.signature(&input)) as u64
     }
 
     /// The bytes on the wire.

@@ -237,6 +237,7 @@ pub(super) fn consumer_spec(open: &OpenConsume, acks: Acks, if_missing: IfMissin
         alone: open.alone,
         stopped: open.stopped,
         as_queue: open.as_queue,
+        feed: open.feed,
     }
 }
 
@@ -255,6 +256,11 @@ async fn check_queue(shared: &SharedContext, open: &OpenConsume) -> Result<(), R
 }
 
 fn parse_acks(open: &OpenConsume) -> Result<Acks, Refusal> {
+    let is_other = open.reader.is_some() || open.whole_batches != 0;
+    if open.feed.is_some_and(|feed| feed.instance == 0 || is_other) {
+        let message = "a feed needs an instance other than 0, and neither reader nor whole_batches";
+        return Err(Refusal::request(message));
+    }
     let (claims, resumes) = (open.claims.clone(), open.resumes);
     let replaces = (open.replaces != 0).then_some(open.replaces);
     match PayloadFormat::try_from(open.whole_batches) {

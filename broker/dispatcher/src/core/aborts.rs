@@ -20,7 +20,7 @@ use super::{
 /// A lot is this many times smaller than the transaction that aborted.
 const LOTS_OF_A_TRANSACTION: u64 = 4;
 /// The inconclusive aborts that make a dead letter: of a message that may have been alone, and of one that was not.
-const INCONCLUSIVE_MAX: (u32, u32) = (4, 6);
+pub(super) const INCONCLUSIVE_MAX: (u32, u32) = (4, 6);
 /// The longest random pause after each inconclusive abort.
 const PAUSES_MS_MAX: [u64; 4] = [2_500, 10_000, 40_000, 160_000];
 

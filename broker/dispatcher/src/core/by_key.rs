@@ -29,15 +29,19 @@ impl<B: Batch> Core<B> {
         let State::Ready { attempt } = self.offsets.state(first)? else { return None };
         let capacity = self.capacity(self.members.get(consumer)?);
         let (until, mut runs, mut messages) = (self.lease_until(consumer), Vec::new(), 0);
-        let mut from = first;
+        let (mut from, mut followers) = (first, self.followers_left(consumer));
         while messages < capacity
             && runs.len() < RUNS_MAX
             && let Some(offset) = self.head_in(consumer, attempt, (from, end))
         {
+            from = offset + 1;
+            if !self.fits(consumer, offset, &mut followers) {
+                continue;
+            }
             // The next message of its key may be delivered too, once this one is held.
             self.put(offset, offset + 1, Some(State::Held { by: consumer, attempt, until }));
             runs.push((offset, offset + 1));
-            (messages, from) = (messages + 1, offset + 1);
+            messages += 1;
         }
         merge_runs(&mut runs);
         self.give(consumer, batch, runs, attempt)
@@ -45,14 +49,20 @@ impl<B: Batch> Core<B> {
 
     /// The next consumer whose first message is below `until` and in memory, that message and its batch. If there is none, a batch may be missing.
     fn next_turn(&mut self, until: u64) -> Option<(u64, u64, B)> {
-        let turns = self.keys.turns();
-        while let Some((consumer, first)) = turns.next(self.members.served(), until) {
+        while let Some((consumer, first)) = self.keys.turns().next(self.members.served(), until) {
+            let mut followers = self.followers_left(consumer);
+            if !self.fits(consumer, first, &mut followers) {
+                let fits = |offset: &u64| self.fits(consumer, *offset, &mut followers);
+                let next = self.keys.heads(consumer, first, u64::MAX).find(fits);
+                self.keys.turns().set(consumer, next);
+                continue;
+            }
             match self.reading.at_hand(first) {
                 Some(batch) => return Some((consumer, first, batch)),
-                None => turns.step_aside(consumer),
+                None => self.keys.turns().step_aside(consumer),
             }
         }
-        self.reading.set_missing(turns.to_read(self.reading.replayed_from()));
+        self.reading.set_missing(self.keys.turns().to_read(self.reading.replayed_from()));
         None
     }
 
@@ -80,7 +90,7 @@ impl<B: Batch> Core<B> {
     /// batch, or no consumer to scan for.
     fn scan_batch(&mut self) -> bool {
         let left = self.unacked_left();
-        let nobody = self.members.free().next().is_none() || self.keys.table_is_empty();
+        let nobody = !self.members.any_waits() || self.keys.table_is_empty();
         if left == 0 || nobody || self.looked_too_far() || self.unknown_key().is_some() {
             return false;
         }
@@ -150,6 +160,8 @@ impl<B: Batch> Core<B> {
                 continue;
             }
             let taker = holder.or_else(|| self.keys.taker(hash)).filter(|_| left > 0);
+            // Followers are counted only among ready messages.
+            let taker = taker.filter(|taker| self.followers_left(*taker).is_none());
             let capacity = taker.and_then(|taker| {
                 let capacity = self.members.get(taker).map_or(0, |known| self.capacity(known));
                 Some((taker, rooms.entry(taker).or_insert(capacity)))

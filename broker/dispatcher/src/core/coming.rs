@@ -12,6 +12,8 @@ pub enum AttachRefused {
     Taken(String),
     #[error("the subscription has reached its limit of {0} consumers on this segment")]
     TooMany(usize),
+    #[error("the worker has opened a later stream")]
+    Outdated,
 }
 
 /// The limit on callers of pulls that wait or hold messages. They have no streams, and are not counted as consumers.
@@ -56,8 +58,19 @@ impl<B: Batch> Core<B> {
 
     fn come(&mut self, consumer: u64, name: &str, claims: &[Claimed], resumes: bool) -> Attached {
         let earlier = self.members.named(name);
-        let was_active = earlier.is_some() && self.assignment.active() == earlier;
         self.enter_consumer(consumer, name, Link::Stream);
+        self.succeed((consumer, name), earlier, claims, resumes)
+    }
+
+    /// Gives a consumer that has just entered its claims, and the place of the `earlier` one with its name.
+    pub(super) fn succeed(
+        &mut self,
+        (consumer, name): (u64, &str),
+        earlier: Option<u64>,
+        claims: &[Claimed],
+        resumes: bool,
+    ) -> Attached {
+        let was_active = earlier.is_some() && self.assignment.active() == earlier;
         // Only its name shows that a consumer of whole batches has reconnected.
         self.keep_pending_acks((consumer, name), claims, resumes || self.terms.whole_batches());
         let attached = Attached { granted: self.grant(consumer, earlier, claims) };
@@ -67,7 +80,8 @@ impl<B: Batch> Core<B> {
             if self.members.get(earlier).is_some_and(|known| known.link() == Link::Stream) {
                 self.out.push(Action::Replaced { consumer: earlier });
             }
-            self.let_go(earlier, !lost_nothing && !resumes);
+            // A feed resumes under its own number, so this is another worker.
+            self.let_go(earlier, self.is_feed(earlier) || (!lost_nothing && !resumes));
         }
         if resumes {
             self.free_kept(name);
@@ -109,7 +123,7 @@ impl<B: Batch> Core<B> {
     }
 
     /// Checks that there is capacity for one more stream or caller, or for the successor of an earlier one with this name.
-    fn check_place(&self, name: &str, calls: bool) -> Result<(), AttachRefused> {
+    pub(super) fn check_place(&self, name: &str, calls: bool) -> Result<(), AttachRefused> {
         let earlier = self.members.named(name);
         if self.terms.kind() == Kind::Exclusive {
             for (id, other) in self.members.iter() {

@@ -148,6 +148,7 @@ impl<B: Batch> Core<B> {
     pub(super) fn lose_consumers(&mut self) {
         let now = self.terms.now();
         while let Some(id) = self.members.take_due(now) {
+            self.end_phase(id);
             self.change_consumer(id, |known| known.on_time(now));
             let Some(known) = self.members.get(id) else { continue };
             match known.link() {

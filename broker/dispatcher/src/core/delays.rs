@@ -217,10 +217,7 @@ impl<B: Batch> Core<B> {
             return 0;
         }
         // A consumer with credit looks past blocked keys as far as it does for fresh messages.
-        if self.terms.by_key()
-            && self.members.free().next().is_some()
-            && !self.keys.looked_too_far()
-        {
+        if self.terms.by_key() && self.members.any_waits() && !self.keys.looked_too_far() {
             return TURN_MESSAGES;
         }
         let parked = self.terms.limits().parked_messages_max.saturating_sub(self.offsets.ready());

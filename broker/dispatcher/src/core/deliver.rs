@@ -30,6 +30,10 @@ impl<B: Batch> Core<B> {
             if let Some(delivery) = self.next_delivery() {
                 return Some(Action::Deliver(delivery));
             }
+            // The scan by key goes on for as long as a feed waits.
+            if self.terms.by_key() && self.members.feeds().waiting() > 0 {
+                self.wake_feeds();
+            }
             // Messages that the frontier has passed may be ready, and so may those behind dropped ones.
             if !self.out.is_empty() || (self.offsets.frontier(), self.offsets.dropped()) == before {
                 return self.out.next().or_else(|| self.read());
@@ -74,7 +78,8 @@ impl<B: Batch> Core<B> {
     fn held_by_rate(&mut self) -> bool {
         let holds = self.rate.holds();
         let deliverable = || self.has_next() && !self.offsets.barrier_comes_first();
-        let waits = holds && deliverable() && self.taker().is_some();
+        let has_taker = || self.taker().is_some() || !self.members.feeds().is_empty();
+        let waits = holds && deliverable() && has_taker();
         self.rate.set_waits(waits);
         holds
     }
@@ -87,7 +92,8 @@ impl<B: Batch> Core<B> {
             Kind::Shared | Kind::KeyShared => self.members.next_free()?,
         };
         let capacity = self.capacity(self.members.get(next)?);
-        (capacity > 0).then_some((next, capacity))
+        let is_in_order = self.terms.is_shared() || self.capacity_in_order(next) > 0;
+        (capacity > 0 && is_in_order).then_some((next, capacity))
     }
 
     /// Advances the frontier past offsets that are not fresh, and drops the batches below it from the queue.
@@ -135,7 +141,8 @@ impl<B: Batch> Core<B> {
                 break (consumer, batch, step, first, end);
             }
         };
-        let capacity = self.capacity(self.members.get(consumer)?);
+        let capacity =
+            self.capacity(self.members.get(consumer)?).min(self.share_of(consumer, &batch));
         let State::Ready { attempt } = self.offsets.state(first)? else { return None };
         let next_run = |at: u64| match step {
             Some(step) => self.offsets.due_order().next_run(step, at),
@@ -192,6 +199,7 @@ impl<B: Batch> Core<B> {
                 return None;
             }
             let consumer = self.taker_of(&batch, consumer)?;
+            let capacity = capacity.min(self.share_of(consumer, &batch));
             let (runs, messages, looked_until) = self.fresh_runs(&batch, (from, end), capacity);
             let moved = looked_until > self.offsets.frontier();
             self.offsets.looked_until(looked_until);
@@ -272,13 +280,19 @@ impl<B: Batch> Core<B> {
             let early = self.count_not_due(&batch, &runs);
             self.out.count(|tally| tally.delays_ignored += early);
         }
-        let batch = batch.cut(&runs);
         let mut messages = 0;
         for (start, end) in &runs {
             self.put(*start, *end, Some(State::Held { by: consumer, attempt, until }));
             messages += end - start;
         }
-        let bytes = batch.bytes();
+        self.burst.count(consumer, messages);
+        let jobs = self.note_jobs(consumer, &batch, &runs, attempt);
+        let batch = batch.cut(&runs);
+        // The caller cuts a compressed batch for a feed.
+        let bytes = match jobs {
+            Some(_) if !batch.can_be_cut() => batch.bytes() * messages / u64::from(batch.count()),
+            _ => batch.bytes(),
+        };
         self.change_consumer(consumer, |known| known.use_credit(messages, bytes));
         self.size_window(consumer);
         self.members.was_served(consumer);
@@ -290,6 +304,6 @@ impl<B: Batch> Core<B> {
         if self.terms.has_leases() {
             self.log_lease(consumer, &runs, attempt, lease_ms);
         }
-        Some(Delivery { consumer, batch, runs, messages, attempt, lease_ms })
+        Some(Delivery { consumer, batch, runs, messages, attempt, lease_ms, jobs })
     }
 }

@@ -34,6 +34,14 @@ impl<B: Batch> Core<B> {
         matches!(expiry, First::Known(_, Some(time_ms)) if time_ms <= self.terms.now())
     }
 
+    /// The rest of the TTL of a message that is being delivered; 0: it does not expire on its way.
+    pub(super) fn expires_in_ms(&self, batch: &B, offset: u64, attempt: u32) -> u64 {
+        match self.expiry_of(batch, offset, attempt) {
+            First::Known(_, Some(time_ms)) => time_ms.saturating_sub(self.terms.now()).max(1),
+            _ => 0,
+        }
+    }
+
     /// The first run that waits for a consumer, with the attempt of its next delivery.
     fn first_to_expire(&self) -> Option<(u64, u64, u32)> {
         let (from, end) = (self.offsets.mark_delete(), self.offsets.end());

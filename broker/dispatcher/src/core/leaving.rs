@@ -35,6 +35,8 @@ impl<B: Batch> Core<B> {
         if self.members.get(consumer).is_none() {
             return;
         }
+        // Without a report it was the feed's broker that failed, not its worker.
+        let counts = counts && self.feed(consumer).is_none_or(|feed| feed.lost_with.is_some());
         let loss = if counts { self.note_loss(consumer) } else { None };
         let held = self.leave_consumer(consumer).unwrap_or_default();
         self.block_keys_of(consumer);
@@ -60,7 +62,7 @@ impl<B: Batch> Core<B> {
     }
 
     /// Makes these held runs ready for redelivery, with their attempt unchanged. Their consumers already know.
-    fn give_back(&mut self, runs: &[StateRun]) {
+    pub(super) fn give_back(&mut self, runs: &[StateRun]) {
         runs.iter().for_each(|run| self.make_ready(*run));
         self.revoke_followers(runs);
     }

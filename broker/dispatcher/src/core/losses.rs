@@ -12,7 +12,7 @@
 //! A worker may also die of a message of another segment or topic. So a message that was lost alone is put on *trial*
 //! (`parts/members/trial.rs`), and its losses count only when the trial has proven that it causes them.
 //!
-//! Lots and trials are the fallback. Current SDKs report which suspects they start, and need neither (`starts.rs`).
+//! Lots and trials are the fallback. Consumers that report starts (`starts.rs`) and feeds (`feed_losses.rs`) need neither.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,11 +51,13 @@ pub(super) struct Loss {
     had_more: bool,
     held_several: bool,
     reports_starts: bool,
+    /// Of a feed: the messages that its worker had on all segments.
+    total: Option<u32>,
 }
 
 /// The evidence against the messages of a loss.
 #[derive(Clone, Copy, Debug)]
-enum Evidence {
+pub(super) enum Evidence {
     /// The consumer held several messages, or the loss is not counted.
     None,
     /// A stream was lost with this message alone.
@@ -99,6 +101,7 @@ impl<B: Batch> Core<B> {
             had_more: known.has_expired_messages(),
             held_several: known.held_several(),
             reports_starts: known.reports_starts(),
+            total: known.feed.as_ref().and_then(|feed| feed.lost_with),
         })
     }
 
@@ -112,6 +115,10 @@ impl<B: Batch> Core<B> {
 
     /// Handles a lost consumer. `runs` are all the messages that it held.
     pub(super) fn consumer_lost(&mut self, loss: Loss, runs: &[StateRun]) {
+        if let Some(total) = loss.total.filter(|_| self.terms.policy().attempts_max > 0) {
+            let ended = self.judge_worker(runs, total, loss.at_ms);
+            return self.end_attempts(&ended, "its consumer was lost");
+        }
         let may_count =
             !loss.reports_starts && !loss.had_more && self.terms.policy().attempts_max > 0;
         let evidence = match *runs {
@@ -256,7 +263,7 @@ impl<B: Batch> Core<B> {
     }
 
     /// The number of attempts that a loss counts as failed, given how often the message has now been lost alone or started.
-    fn failed(&self, evidence: Evidence, state: State, losses_alone: u32) -> u32 {
+    pub(super) fn failed(&self, evidence: Evidence, state: State, losses_alone: u32) -> u32 {
         let State::Held { attempt, .. } = state else { return 0 };
         let max = self.terms.policy().attempts_max;
         // The earlier losses count together with the one that completes the evidence.
@@ -291,6 +298,7 @@ impl<B: Batch> Core<B> {
     /// message is a suspect, and returns the latest offset at which the delivery ends. None means that the consumer or the message
     /// now waits, and the caller must choose again.
     pub(super) fn admit(&mut self, consumer: u64, first: u64, end: u64) -> Option<u64> {
+        let end = end.min(self.admit_to_take(consumer, first)?);
         let known = self.members.get(consumer);
         let Some(known) = known.filter(|_| self.terms.policy().attempts_max > 0) else {
             return Some(end);

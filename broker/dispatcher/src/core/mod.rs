@@ -16,6 +16,8 @@
 //! - `active`: which consumer gets everything, if only one does;
 //! - `deliver`, `by_key`: the next delivery; `reads`: the reads that it needs; `followers`: the messages that are revoked together
 //!   with another;
+//! - `bursts`: each free consumer's share of the deliverable messages;
+//! - `feeds`: the consumers of workers; `takes`: their offers and credit; `jobs`: their order; `feed_losses`: their poison messages;
 //! - `whole_batches`, `chunks`, `without_handle`: consumers that treat a batch as one entry, and settle by offsets alone;
 //! - `joined`: the chunks of a message that other consumers get whole;
 //! - `delays`: messages with a delivery time, and the reads for them; `distant`: those that need no read;
@@ -48,6 +50,7 @@ mod aborts;
 mod active;
 mod around;
 mod attempts;
+mod bursts;
 mod by_key;
 mod chunks;
 mod claims;
@@ -59,8 +62,11 @@ mod distant;
 mod drops;
 mod expiry;
 mod explain;
+mod feed_losses;
+mod feeds;
 mod followers;
 mod handover;
+mod jobs;
 mod joined;
 mod leaving;
 mod lengths;
@@ -80,6 +86,7 @@ mod settles;
 mod splits;
 mod starts;
 mod status;
+mod takes;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -94,11 +101,12 @@ pub use parts::TIMER_BYTES;
 pub use settings::{CoreLimits, Kind, Owner, Policy, Rules};
 pub use splits::{Blocker, Question};
 pub use types::{
-    Action, Attached, Batch, Cause, Change, Chunk, Claimed, DeadLetter, Decision, Delivery, Lease,
-    Length, Presented, ReadOf, RecordFailed, Redelivery, Restored, SettleRefused, Suspect, Tally,
-    Verb,
+    Action, Attached, Batch, Cause, Change, Chunk, Claimed, DeadLetter, Decision, Delivery,
+    FeedOpen, Jobs, Lease, Length, Offer, Presented, ReadOf, RecordFailed, Redelivery, Restored,
+    SettleRefused, Suspect, Take, Tally, Verb,
 };
 
+use bursts::Burst;
 use parts::{
     Assignment, Chunks, DeadLetters, Drops, Expiry, Joined, Keys, LastErrors, Levels, Members,
     Offsets, Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled,
@@ -113,6 +121,7 @@ pub struct Core<B> {
     offsets: Offsets,
     members: Members,
     assignment: Assignment,
+    burst: Burst,
     keys: Keys,
     chunks: Chunks,
     joined: Joined,
@@ -164,6 +173,7 @@ impl<B: Batch> Core<B> {
             members: Members::new(grace_until),
             assignment,
             keys: Keys::new(restored.keys),
+            burst: Burst::default(),
             chunks: Chunks::default(),
             joined: Joined::default(),
             rate: Throttled::default(),
@@ -232,6 +242,9 @@ impl<B: Batch> Core<B> {
         while self.out.is_empty() {
             if let Some(action) = self.dispatch() {
                 return Some(action);
+            }
+            if !self.members.feeds().is_empty() {
+                self.serve_feeds();
             }
             if !self.after_deliveries() {
                 break;

@@ -5,7 +5,7 @@
 
 use super::{
     Batch, Core, Decision, Delivery, Presented, ReadOf, SettleRefused, deliver::RUNS_MAX,
-    parts::UnheldRun,
+    parts::UnheldRun, reads::FEED_READ_AHEAD,
 };
 
 /// A read for a level reaches up to its last message within this many offsets.
@@ -20,7 +20,11 @@ impl<B: Batch> Core<B> {
             if !self.sort_ready() {
                 return None;
             }
-            let Some((level, run)) = self.next_by_priority() else { return self.deliver_fresh() };
+            let next = self.next_by_priority();
+            if !self.takes_priority(consumer, next.map_or(0, |next| next.0)) {
+                continue;
+            }
+            let Some((level, run)) = next else { return self.deliver_fresh() };
             let (first, _, attempt) = run;
             let Some(batch) = self.reading.any_at(first) else {
                 self.read_level(level, run);
@@ -31,10 +35,35 @@ impl<B: Batch> Core<B> {
                 None => self.park_unless_due(level, first, &batch),
             };
             let Some(end) = end else { continue };
-            let capacity = self.capacity(self.members.get(consumer)?);
+            let capacity =
+                self.capacity(self.members.get(consumer)?).min(self.share_of(consumer, &batch));
             let consumer = self.taker_of(&batch, consumer)?;
             let runs = self.take_of_level(level, run, (&batch, end), capacity);
             return self.give(consumer, batch, runs, attempt.unwrap_or(1));
+        }
+    }
+
+    /// The level of the next message, as far as it is known.
+    pub(super) fn next_priority(&mut self) -> u8 {
+        if self.terms.priority_max() == 0 || !self.keeps_order() {
+            return 0;
+        }
+        self.next_by_priority().map_or(0, |next| next.0)
+    }
+
+    /// Finds the levels of ready messages without credit, because a busy worker chooses its next segment by them.
+    pub(super) fn sort_for_offers(&mut self) {
+        let may_read =
+            !self.reading.failed() && !self.records.resetting() && !self.terms.stopping();
+        if self.terms.priority_max() == 0 || !may_read || self.reading.replaying() {
+            return;
+        }
+        self.sort_ready();
+        let (wanted, generation) = ((FEED_READ_AHEAD, u64::MAX), self.records.generation());
+        let bytes_max = self.terms.limits().read_ahead_bytes_max;
+        if let Some(read) = self.reading.read_missing(&self.offsets, wanted, bytes_max, generation)
+        {
+            self.out.push(read);
         }
     }
 

@@ -5,16 +5,26 @@ use crate::RangeSet;
 
 /// The most runs that one read for redeliveries and timers looks for.
 const NEEDED_RUNS_MAX: usize = 1_024;
+/// The messages that are read beyond the takes of feeds, which may ask for one at a time.
+pub(super) const FEED_READ_AHEAD: u64 = 256;
 
 impl<B: Batch> Core<B> {
-    /// Messages and bytes that consumers would take now.
+    /// Messages and bytes that consumers would take now. A feed that is not known to be busy counts for one message.
     pub(super) fn wanted(&self) -> (u64, u64) {
         let of_one = |(id, capacity)| Some((capacity, self.members.get(id)?.credit_bytes()));
         let (messages, bytes) = match self.terms.kind() {
             Kind::Exclusive | Kind::Failover => self.taker().and_then(of_one).unwrap_or_default(),
             Kind::Shared | Kind::KeyShared => self.members.wanted(),
         };
-        (messages.min(self.unacked_left()), bytes)
+        let feeds = self.members.feeds().waiting() + self.members.feeds().expected();
+        let bytes = if feeds > 0 { u64::MAX } else { bytes };
+        (messages.saturating_add(feeds).min(self.unacked_left()), bytes)
+    }
+
+    fn wanted_of_read(&self) -> (u64, u64) {
+        let (messages, bytes) = self.wanted();
+        let reads_ahead = messages > 0 && !self.members.feeds().is_empty();
+        (messages.saturating_add(if reads_ahead { FEED_READ_AHEAD } else { 0 }), bytes)
     }
 
     /// The next read: for a redelivery if one needs it, else what is fresh.
@@ -25,8 +35,12 @@ impl<B: Batch> Core<B> {
         let (bytes_max, generation) =
             (self.terms.limits().read_ahead_bytes_max, self.records.generation());
         if self.reading.misses_batch() {
-            let replay =
-                self.reading.read_missing(&self.offsets, self.wanted(), bytes_max, generation);
+            let replay = self.reading.read_missing(
+                &self.offsets,
+                self.wanted_of_read(),
+                bytes_max,
+                generation,
+            );
             if replay.is_some() {
                 return replay;
             }
@@ -49,7 +63,7 @@ impl<B: Batch> Core<B> {
             return None;
         }
         let messages_max = self.fresh_messages_max(next);
-        self.reading.read_fresh(self.wanted(), (messages_max, bytes_max), generation)
+        self.reading.read_fresh(self.wanted_of_read(), (messages_max, bytes_max), generation)
     }
 
     /// The runs of `[from, until)` that a read for redeliveries and timers is about, in order. The read may leave out batches that

@@ -31,7 +31,8 @@ impl<B: Batch> Core<B> {
         if here.is_empty() {
             return if self.members.len() == 0 { HeldBy::NoConsumer } else { HeldBy::Grace };
         }
-        let with_credit = || here.iter().filter(|consumer| consumer.credit() > 0);
+        let with_credit =
+            || here.iter().filter(|consumer| consumer.credit() > 0 || consumer.awaits_offer());
         if with_credit().next().is_none() {
             return HeldBy::NoCredit;
         }
@@ -41,7 +42,10 @@ impl<B: Batch> Core<B> {
         if self.unacked_is_full() || with_credit().all(|consumer| self.holds_its_most(consumer)) {
             return HeldBy::UnackedLimit;
         }
-        if self.chunks.is_blocked || here.iter().all(|consumer| self.capacity(consumer) == 0) {
+        let is_full = |consumer: &&Consumer| {
+            self.capacity(consumer) == 0 && !(consumer.awaits_offer() && consumer.outbox_open())
+        };
+        if self.chunks.is_blocked || here.iter().all(is_full) {
             return HeldBy::SlowConnection;
         }
         if self.rate.holds() {
@@ -94,7 +98,7 @@ impl<B: Batch> Core<B> {
         };
         let by = match () {
             () if !consumer.is_here() => HeldBy::Grace,
-            () if consumer.credit() == 0 => HeldBy::NoCredit,
+            () if consumer.credit() == 0 && !consumer.awaits_offer() => HeldBy::NoCredit,
             () if self.unacked_is_full() || self.holds_its_most(consumer) => HeldBy::UnackedLimit,
             () if !consumer.outbox_open() => HeldBy::SlowConnection,
             () if self.rate.holds() => HeldBy::RateLimit,

@@ -109,7 +109,7 @@ impl<B: Batch> Core<B> {
                 let held = State::Held { by, attempt, until };
                 let stands =
                     self.terms.kind() != Kind::Failover || self.assignment.active() == Some(by);
-                if stands && self.members.get(by).is_some() {
+                if stands && self.members.get(by).is_some_and(|known| known.held().contains(s)) {
                     self.put(s, e, Some(held));
                     self.revoke_too_early(s, e);
                 } else {

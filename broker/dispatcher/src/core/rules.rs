@@ -50,7 +50,13 @@ impl<B: Batch> Core<B> {
     /// Does the work that needs no consumer, when there is nothing to deliver. Returns whether it has dropped messages, which
     /// may have kept others waiting.
     pub(super) fn after_deliveries(&mut self) -> bool {
-        if !self.is_reading() || self.members.free().next().is_none() {
+        if !self.is_reading() {
+            self.burst.end();
+        }
+        let awaits_read = self.is_reading() && self.members.any_waits();
+        if !awaits_read && self.members.feeds().expected() > 0 {
+            self.expiry.age_later(self.readable_end(), self.terms.now());
+        } else if !awaits_read {
             self.expiry.age(self.readable_end(), self.terms.now());
         }
         if !self.terms.has_rules() || self.records.resetting() || self.terms.stopping() {

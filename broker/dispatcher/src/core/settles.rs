@@ -229,10 +229,13 @@ impl<B: Batch> Core<B> {
         (delay_ms, counts, backs_off): (Option<u64>, bool, bool),
         mut reason: String,
     ) -> Result<Decision, SettleRefused> {
+        let total = self.take_failed_batch(who.consumer);
         let found = self.found(who, runs, false)?;
         let policy = self.terms.policy();
         let max = policy.attempts_max;
-        if counts && max > 0 && who.attempt >= max {
+        let is_last = counts && max > 0 && who.attempt >= max;
+        let suspect = if is_last { self.spared_in_batch(&found, total) } else { None };
+        if is_last && suspect.is_none() {
             self.check_dead_letter_capacity(&found)?;
             if reason.is_empty() {
                 reason.push_str("released, and it was delivered as often as it may be");
@@ -258,10 +261,10 @@ impl<B: Batch> Core<B> {
         }
         self.begin_settling(&found, false);
         self.revoke_followers(&found);
-        let attempt = who.attempt.saturating_add(u32::from(counts));
+        let attempt = who.attempt.saturating_add(u32::from(counts && !is_last));
         let items: Vec<Redelivery> = found
             .iter()
-            .map(|&(start, end, _)| Redelivery { start, end, attempt, due_ms, suspect: None })
+            .map(|&(start, end, _)| Redelivery { start, end, attempt, due_ms, suspect })
             .collect();
         Ok(Decision::Recorded(self.record(What::Release(items.clone()), Change::Redeliver(items))))
     }
@@ -306,7 +309,7 @@ impl<B: Batch> Core<B> {
     ) -> Result<Decision, SettleRefused> {
         let found = self.found(who, runs, false)?;
         let lease = self.lease_of(who.consumer);
-        if lease == 0 && !who.earlier {
+        if lease == 0 && (!who.earlier || self.is_feed(who.consumer)) {
             return Ok(Decision::Now); // the consumer has them as long as it is connected
         }
         let lease_ms = match lease_ms {

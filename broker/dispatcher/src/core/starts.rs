@@ -40,7 +40,8 @@ impl<B: Batch> Core<B> {
     pub fn isolation_ms(&self, delivery: &Delivery<B>) -> Option<u32> {
         let suspect = self.members.suspects.at(delivery.runs.first()?.0)?;
         let reports = self.members.get(delivery.consumer)?.reports_starts();
-        isolation_ms(suspect).filter(|_| reports && self.terms.policy().attempts_max > 0)
+        let length_ms = isolation_ms(suspect).filter(|ms| *ms > 0 || delivery.jobs.is_none());
+        length_ms.filter(|_| reports && self.terms.policy().attempts_max > 0)
     }
 
     /// The end of the messages in `[first, end)` that can share a delivery to a consumer that reports starts.

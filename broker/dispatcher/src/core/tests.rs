@@ -7,6 +7,7 @@ mod costs;
 mod cursor;
 mod delays;
 mod explained;
+mod feeds;
 mod lasting_leases;
 mod log;
 mod losses;

@@ -72,6 +72,10 @@ pub trait Batch: Clone {
         let _all_of_it = runs;
         self.clone()
     }
+    /// False if [`Self::cut`] returns all of a large batch.
+    fn can_be_cut(&self) -> bool {
+        true
+    }
     /// The batch as it is kept for a redelivery or a timer: it holds no memory of the batches that were read with it.
     fn detached(&self) -> Self {
         self.clone()
@@ -364,6 +368,16 @@ pub enum Action<B> {
     Replaced {
         consumer: u64,
     },
+    /// Notify a feed that it may take messages.
+    Offer {
+        consumer: u64,
+        offer: Offer,
+    },
+    /// A feed's take has ended. With no offer, it is notified of the next one.
+    Taken {
+        consumer: u64,
+        offer: Option<Offer>,
+    },
     /// Write these leases without waiting (L2).
     LogLeases(Vec<Lease>),
     /// Store the copies of dead letters, whose numbers follow each other, or those of the first ones; answer with `on_published`.
@@ -383,6 +397,46 @@ pub struct Delivery<B> {
     pub attempt: u32,
     /// The duration of the consumer's lease; 0: as long as it is connected.
     pub lease_ms: u64,
+    /// Set for a feed.
+    pub jobs: Option<Box<Jobs>>,
+}
+
+/// The stream of a feed.
+#[derive(Clone, Copy, Debug)]
+pub struct FeedOpen {
+    pub stream_number: u64,
+    /// Its worker starts a message only when the previous one of the key is finished.
+    pub is_serial: bool,
+    /// As in [`Core::resume`](super::Core::resume).
+    pub resumes: bool,
+}
+
+/// Messages that a segment may have for a feed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offer {
+    pub priority: u8,
+    /// An estimate, at least 1.
+    pub messages: u64,
+    pub only_followers: bool,
+}
+
+/// The most that a feed asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Take {
+    pub messages: u64,
+    /// For a serial feed: the part of them that may follow a message that it holds.
+    pub followers: u64,
+    pub bytes: u64,
+}
+
+/// The conditions for starting a delivery's messages. Each list has an element for each of them, or none if all would be 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Jobs {
+    /// The most messages that their worker may have; 0: they are no suspects.
+    pub lot: u32,
+    /// The distance back to the offset that the message follows.
+    pub follows: Vec<u64>,
+    pub expires_in_ms: Vec<u64>,
 }
 
 /// Event counts for metrics.

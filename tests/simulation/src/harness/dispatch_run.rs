@@ -440,6 +440,7 @@ impl<'a> Dispatch<'a> {
                 }
             }
             Action::Assign { .. } | Action::Replaced { .. } => {}
+            Action::Offer { .. } | Action::Taken { .. } => {}
             Action::LogLeases(leases) => {
                 let records = leases.into_iter().map(lease_record).collect();
                 self.serving.ledger.log_leases(ID, records);

@@ -26,6 +26,14 @@ impl DeliveryThrottle {
         Some(wait.as_millis() as u64)
     }
 
+    /// Undoes the charge for messages and bytes that came back unused.
+    pub(crate) fn give_back(&mut self, amount: (u64, u64)) {
+        for (bucket, place) in &mut self.0 {
+            bucket.give_back(place.0, amount);
+            *place = bucket.end(place.0);
+        }
+    }
+
     pub(crate) fn take(&mut self, messages: u64, bytes: u64) {
         for (bucket, place) in &mut self.0 {
             *place = bucket.take(place.0, (messages, bytes));

@@ -104,6 +104,9 @@ fn parse(shared: &SharedContext, open: &OpenConsume) -> Result<ConsumerSpec, Ref
         let words = "an inbox has no reader: leave out reader, filter, compacted and whole_batches";
         return Err(Refusal::request(words));
     }
+    if open.feed.is_some() {
+        return Err(Refusal::request("an inbox has no workers: leave out feed"));
+    }
     let acks = Acks::ByHandle { claims: open.claims.clone(), resumes: open.resumes };
     Ok(ConsumerSpec { reports_starts: false, ..consumer_spec(open, acks, IfMissing::Refuse) })
 }

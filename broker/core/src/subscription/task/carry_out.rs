@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use geminga_proto::reason::Reason;
-use geminga_proto::v1::{Assigned, Settled, consume_reply::Reply};
+use geminga_proto::v1::{Assigned, Settled, Taken, consume_reply::Reply};
+use geminga_runtime::budget::ByteBudget;
 use tokio::time::Instant;
 
-use super::{super::durable, Dispatcher, Done, explain::held_by, queued::Queued};
+use super::{super::durable, Dispatcher, Done, explain::held_by, feeds::ready, queued::Queued};
 use crate::{dispatchers::Answer, errors::Refusal, spans};
 use geminga_dispatcher::{Action, Blocker, Change, Delivery, HeldBy, Kind, Tally};
 
@@ -17,6 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(super) enum AnswerTo {
     Stream {
         consumer: u64,
+        stream: u64,
         token: u64,
         /// The tokens of later accepts that share the record.
         later: Vec<u64>,
@@ -63,6 +65,13 @@ impl Dispatcher {
             Action::Assign { consumer, active, epoch } => {
                 self.members.reply(consumer, Reply::Assigned(Assigned { active, epoch }));
             }
+            Action::Offer { consumer, offer } => {
+                self.members.reply(consumer, Reply::Ready(ready(offer)));
+            }
+            Action::Taken { consumer, offer } => {
+                let (waiting, ready) = (self.core.length().messages, offer.map(ready));
+                self.members.reply(consumer, Reply::Taken(Taken { waiting, ready }));
+            }
             Action::Replaced { consumer } => {
                 let message = "a consumer of the same name took its place";
                 self.finish(consumer, Err(Refusal::new(Reason::ConsumerReplaced, message)));
@@ -97,6 +106,15 @@ impl Dispatcher {
 
     fn deliver(&mut self, mut delivery: Delivery<Queued>) {
         let consumer = delivery.consumer;
+        if delivery.jobs.is_some() {
+            let bytes_max = self.shared.config.limits.read_ahead_bytes_max;
+            let own = self.inflated.get_or_insert_with(|| ByteBudget::new(bytes_max));
+            let part =
+                delivery.batch.cut_inflated(&delivery.runs, own, &self.shared.dispatch_bytes);
+            if let Some(part) = part {
+                delivery.batch = part;
+            }
+        }
         let stored = &delivery.batch.stored;
         let header = &stored.header;
         let bytes = stored.payload.len();
@@ -110,6 +128,11 @@ impl Dispatcher {
         let mut message = self.members.message(&self.core, &mut delivery, was_delivered);
         (message.suspect, message.isolation_ms) =
             (isolation_ms.is_some(), isolation_ms.unwrap_or(0));
+        if let Some(jobs) = delivery.jobs {
+            message.lot = jobs.lot;
+            message.follows = jobs.follows;
+            message.expires_in_ms = jobs.expires_in_ms;
+        }
         if let Some(pull) = self.pulls.get_mut(&consumer) {
             pull.push(message);
         } else {
@@ -120,12 +143,13 @@ impl Dispatcher {
 
     pub(super) fn answer(&mut self, to: AnswerTo, result: Result<u64, Refusal>) {
         match to {
-            AnswerTo::Stream { consumer, token, later, began } => {
+            AnswerTo::Stream { consumer, stream, token, later, began } => {
                 self.shared.metrics.settle_duration.observe((self.now - began).as_secs_f64());
                 if let Err(refusal) = &result {
                     self.shared.metrics.refuse(refusal.reason);
                 }
-                let Some(member) = self.members.get_mut(&consumer) else { return };
+                let member = self.members.get_mut(&consumer);
+                let Some(member) = member.filter(|member| member.stream == stream) else { return };
                 member.settles = member.settles.saturating_sub(1 + later.len());
                 for token in std::iter::once(token).chain(later) {
                     member.push(match &result {

@@ -30,6 +30,15 @@ impl Dispatcher {
             Some(Ok(frame)) => frame,
         };
         match frame.frame {
+            Some(
+                frame
+                @ (Frame::Take(_) | Frame::Lost(_) | Frame::BatchFailed(_) | Frame::Credit(_)),
+            ) if member.is_feed => {
+                if let Err(refusal) = self.feed_frame(consumer, frame) {
+                    self.lose(consumer);
+                    self.finish(consumer, Err(refusal));
+                }
+            }
             Some(Frame::Credit(Credit { messages, bytes })) => {
                 self.core.on_credit(consumer, messages, bytes);
             }
@@ -41,8 +50,8 @@ impl Dispatcher {
                     HELD_FRAMES_MAX.min(self.shared.config.limits.settles_in_flight_max / 2);
                 let may_wait =
                     settle.unawaited && member.settles < held_max && member.ending.is_none();
-                let (token, later) = (settle.token, Vec::new());
-                let to = AnswerTo::Stream { consumer, token, later, began: self.now };
+                let (stream, token, later) = (member.stream, settle.token, Vec::new());
+                let to = AnswerTo::Stream { consumer, stream, token, later, began: self.now };
                 let ranges_max = self.shared.config.limits.settle_ranges_max;
                 if settle.txn.is_empty() {
                     self.expand_release(consumer, &mut settle);
@@ -84,7 +93,9 @@ impl Dispatcher {
                 Some(Frame::Settle(settle)) => {
                     !matches!(settle.verb, Some(Verb::Extend(_) | Verb::Started(_)))
                 }
-                other => matches!(other, Some(Frame::Leave(_))),
+                other => {
+                    matches!(other, Some(Frame::Leave(_) | Frame::Lost(_) | Frame::BatchFailed(_)))
+                }
             };
             if counts {
                 self.frame(consumer, Some(Ok(frame)));

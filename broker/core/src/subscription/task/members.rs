@@ -23,8 +23,14 @@ use crate::{
 };
 use geminga_dispatcher::{AttachRefused, Kind};
 
+/// This many times more workers float than other consumers, because an idle feed holds no messages and needs no client connection.
+const FLOATING_FEEDS: u32 = 8;
+
 /// A consumer's stream.
 pub(super) struct Member {
+    /// Distinguishes the streams of a feed, so that none gets the answers of an earlier one.
+    pub(super) stream: u64,
+    pub(super) is_feed: bool,
     pub(super) outbox: Outbox<ConsumeReply>,
     ended: Answer<()>,
     pub(super) outbox_waker: SourceWaker,
@@ -106,7 +112,8 @@ impl Dispatcher {
             let _gone = ended.send(Ok(()));
             return;
         }
-        let consumer = self.shared.random.u64();
+        let (stream, is_feed) = (self.shared.random.u64(), spec.feed.is_some());
+        let consumer = self.members.feed_id(&spec, &principal).unwrap_or(stream);
         let opened = match self.attach_to_core(consumer, &spec, &principal, segments) {
             Ok(opened) => opened,
             Err(refusal) => {
@@ -115,11 +122,17 @@ impl Dispatcher {
                 return;
             }
         };
+        if is_feed {
+            self.finish(consumer, Err(outdated()));
+        }
         self.adopt();
+        let homes = if is_feed { segments.div_ceil(FLOATING_FEEDS) } else { segments };
         let stays_home = spec.home != Home::Unspecified
             && matches!(self.core.kind(), Kind::Shared | Kind::KeyShared)
-            && !self.affinity.join(consumer, segments, spec.home == Home::Stayed);
+            && !self.affinity.join(consumer, homes, spec.home == Home::Stayed);
         let member = Member {
+            stream,
+            is_feed,
             outbox,
             ended,
             frames: Some(frames),
@@ -167,7 +180,7 @@ impl Dispatcher {
         let claims = self.members.claims(&self.core, spec, limits)?;
         self.core.on_segments(segments);
         self.check_replaced(&spec.acks, principal)?;
-        if let Some(earlier) = spec.replaced_in(&self.core) {
+        if let Some(earlier) = spec.replaced_in(&self.core).filter(|earlier| *earlier != consumer) {
             self.affinity.leave(earlier);
         }
         let attached = self.members.attach(&mut self.core, consumer, spec, &claims, limits);
@@ -177,6 +190,7 @@ impl Dispatcher {
                 Refusal::new(Reason::ConsumerExists, message).with("consumer", by)
             }
             AttachRefused::TooMany(_) => self.too_many_consumers(),
+            AttachRefused::Outdated => outdated(),
         })
     }
 
@@ -256,4 +270,8 @@ impl Dispatcher {
             self.answer(to, Err(why.clone()));
         }
     }
+}
+
+fn outdated() -> Refusal {
+    Refusal::new(Reason::ConsumerReplaced, AttachRefused::Outdated.to_string())
 }

@@ -4,6 +4,7 @@
 //! - `inbox`, `events`: the event for the next turn; `unawaited`: the time limit for held accepts;
 //! - `members`: the consumers' streams; `frames`: their frames; `lives`: their heartbeats and endings; `pulls`: calls that wait for
 //!   messages; `watchers`: callers that wait on all segments at once;
+//! - `feeds`: the frames of consumers that take jobs for workers;
 //! - `modes`: consumers that take whole batches, or read the compacted view;
 //! - `queue`: the subscription's rules, and the requests of queues; `queued`: a batch with the results of the filter;
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
@@ -19,6 +20,7 @@ mod delays;
 mod events;
 mod explain;
 mod external;
+mod feeds;
 mod frames;
 mod inbox;
 mod lives;
@@ -51,7 +53,7 @@ use geminga_proto::{
     storage::v1::DueStart,
     v1::{QueueSettings, SubscriptionSettings},
 };
-use geminga_runtime::watch;
+use geminga_runtime::{budget::ByteBudget, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -130,6 +132,8 @@ pub(super) struct Dispatcher {
     settings: SubscriptionSettings,
     queue: QueueSettings,
     marks: Marks,
+    /// Limits the batches that are kept inflated for feeds.
+    inflated: Option<ByteBudget>,
     core: Core<Queued>,
     mode: Mode,
     /// As `since` of [`ManagedLedger::read_compacted`].
@@ -238,6 +242,7 @@ impl Dispatcher {
             marks: Marks::of(&subscription.queue)?,
             dead_letters: DeadLetters::new(&segment, subscription),
             core,
+            inflated: None,
             mode: Mode::default(),
             view_since: None,
             due_start: ledger.due_start(subscription.id),

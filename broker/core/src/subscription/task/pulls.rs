@@ -74,7 +74,7 @@ impl Dispatcher {
             Ok(consumer) => consumer,
             Err(refused) => {
                 let refusal = match refused {
-                    AttachRefused::Taken(_) => {
+                    AttachRefused::Taken(_) | AttachRefused::Outdated => {
                         Refusal::new(Reason::ConsumerExists, refused.to_string())
                     }
                     AttachRefused::TooMany(0) => self.too_many_consumers(),

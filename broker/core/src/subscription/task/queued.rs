@@ -12,10 +12,10 @@ use geminga_proto::{
     v1::{Codec, PayloadFormat, QueueSettings},
 };
 use geminga_records::{StoredBatch, filter::Filter};
-use geminga_runtime::budget::Permit;
+use geminga_runtime::budget::{ByteBudget, Permit};
 
 use super::{
-    super::reader::part_of,
+    super::{read_budget, reader::part_of},
     withheld::{Withheld, Withholding},
 };
 use crate::{catalog::queue_settings::parse_filter, errors::Refusal};
@@ -31,6 +31,8 @@ pub(in crate::subscription) struct Queued {
     pub(in crate::subscription) stored: Arc<StoredBatch>,
     pub(in crate::subscription) held: Option<Arc<Permit>>,
     index: Option<Arc<OnceLock<Index>>>,
+    /// Of a compressed batch: its inflated form once a feed has taken a part, with its share of the dispatcher's limit.
+    plain: Option<Arc<OnceLock<(Queued, Permit)>>>,
     marked: Option<Arc<Marked>>,
     withheld: Option<Arc<Withheld>>,
     delays: bool,
@@ -50,6 +52,24 @@ impl Queued {
     pub(super) fn withholding(self, rules: Option<Withholding<'_>>) -> Self {
         let Some(rules) = rules else { return self };
         Self { withheld: rules.of(&self.stored, self.delays).map(Arc::new), ..self }
+    }
+
+    /// As [`Batch::cut`], for a compressed batch. It is inflated once, within the dispatcher's `own` budget and the broker's. None: the
+    /// whole batch is delivered.
+    pub(super) fn cut_inflated(
+        &self,
+        runs: &[(u64, u64)],
+        own: &ByteBudget,
+        shared: &ByteBudget,
+    ) -> Option<Self> {
+        let slot = self.plain.as_ref().filter(|_| is_minor_part(&self.stored, runs))?;
+        if slot.get().is_none() && !read_budget::is_scarce(shared) {
+            let bytes = u64::from(self.stored.header.uncompressed_size);
+            let (share, held) = (own.try_acquire(bytes)?, shared.try_acquire(bytes)?);
+            let (stored, held) = (Arc::new(inflate(&self.stored)?), Some(Arc::new(held)));
+            slot.get_or_init(|| (Self { stored, held, plain: None, ..self.clone() }, share));
+        }
+        Some(slot.get()?.0.cut(runs))
     }
 
     fn withholds(&self, first: u64, end: u64) -> bool {
@@ -150,6 +170,10 @@ impl Batch for Queued {
         Some(Chunk { message: chunk.message, is_first: chunk.index == 0, is_last: chunk.is_last() })
     }
 
+    fn can_be_cut(&self) -> bool {
+        self.plain.is_none()
+    }
+
     fn detached(&self) -> Self {
         if self.stored.payload.len() >= COPIED_BELOW_BYTES {
             return self.clone();
@@ -171,6 +195,7 @@ impl Batch for Queued {
             stored,
             held,
             index: None,
+            plain: None,
             marked: None,
             withheld: None,
             delays: false,
@@ -194,8 +219,10 @@ pub(in crate::subscription) fn queued(
     let ttls = index.is_some_and(|index| !index.ttl_ms.is_empty());
     let for_others = !stored.is_for(Some(reader));
     let index = (stored.header.count > INDEXED_ABOVE).then(Arc::default);
+    let plain = is_packed(&stored).then(Arc::default);
     Queued {
         stored,
+        plain,
         held: held.map(Arc::new),
         index,
         marked: None,
@@ -273,23 +300,29 @@ impl Marks {
     }
 }
 
-/// As [`part_of`], for a compressed batch. None if the part would be no smaller.
-fn inflated_part(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<StoredBatch> {
-    let (header, wanted) = (&stored.header, runs.iter().map(|run| run.1 - run.0).sum::<u64>());
-    let is_packed =
-        header.codec() != Codec::Unspecified && header.format() == PayloadFormat::Native;
-    if !is_packed || wanted * 2 > u64::from(header.count) {
-        return None;
-    }
-    let records = Records::open(
-        header.codec(),
-        header.uncompressed_size,
-        header.count,
-        stored.payload.clone(),
-    );
+fn is_packed(stored: &StoredBatch) -> bool {
+    stored.header.codec() != Codec::Unspecified && stored.header.format() == PayloadFormat::Native
+}
+
+fn is_minor_part(stored: &StoredBatch, runs: &[(u64, u64)]) -> bool {
+    runs.iter().map(|run| run.1 - run.0).sum::<u64>() * 2 <= u64::from(stored.header.count)
+}
+
+fn inflate(stored: &StoredBatch) -> Option<StoredBatch> {
+    let (header, payload) = (&stored.header, stored.payload.clone());
+    let records = Records::open(header.codec(), header.uncompressed_size, header.count, payload);
     let mut plain = stored.clone();
     plain.payload = records.ok()?.into_payload();
     plain.header.set_codec(Codec::Unspecified);
+    Some(plain)
+}
+
+/// As [`part_of`], for a compressed batch. None if the part would be no smaller.
+fn inflated_part(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<StoredBatch> {
+    if !is_packed(stored) || !is_minor_part(stored, runs) {
+        return None;
+    }
+    let plain = inflate(stored)?;
     let part =
         part_of(&plain, runs, None).filter(|part| part.payload.len() < stored.payload.len())?;
     // A slice would keep the whole inflated batch in memory, outside the budget.
@@ -384,6 +417,16 @@ mod tests {
         let read = Marks::of(&queue).expect("valid").apply(read);
         assert_eq!((0..100).filter(|at| read.is_wanted(*at)).collect::<Vec<_>>(), [7]);
         assert_eq!(read.message_bytes(7), 4 * 57);
+        let (own, shared) = (ByteBudget::new(1 << 20), ByteBudget::new(1 << 30));
+        for n in [3, 90] {
+            let offset = 1_000 + u64::from(n);
+            let job = read.cut_inflated(&[(offset, offset + 1)], &own, &shared).expect("a part");
+            assert_eq!(
+                job.stored.payload,
+                RecordBatch { records: vec![record(n)] }.encode_to_vec()
+            );
+            assert_eq!(shared.in_use(), plain.len() as u64, "for feeds it is inflated once");
+        }
         let cut = read.cut(&[(1_007, 1_008)]);
         assert_eq!((cut.base(), cut.count()), (1_007, 1));
         assert_eq!(cut.stored.payload, RecordBatch { records: vec![record(7)] }.encode_to_vec());

@@ -131,8 +131,9 @@ impl Dispatcher {
     }
 
     fn set_waiting(&mut self, to: &AnswerTo, is_waiting: bool) {
-        if let AnswerTo::Stream { consumer, .. } = to
+        if let AnswerTo::Stream { consumer, stream, .. } = to
             && let Some(member) = self.members.get_mut(consumer)
+            && member.stream == *stream
         {
             member.waits_for_ack = is_waiting;
             member.resume();

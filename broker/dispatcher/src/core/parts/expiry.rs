@@ -1,5 +1,6 @@
 //! The one timer for expiry, and the messages that have just appeared.
 
+use super::members::PHASE_MS;
 use crate::RangeSet;
 
 /// The core's knowledge of the first message that waits for a consumer.
@@ -23,6 +24,8 @@ pub(crate) struct Expiry {
     /// The end of the log, and the time, when the core last had nothing to deliver.
     new_from: u64,
     new_after_ms: u64,
+    /// The next values of these two, while a woken feed is awaited.
+    postponed: Option<(u64, u64)>,
     /// Earlier messages whose transactions have ended since.
     decided: RangeSet,
     /// The messages that have expired since the last read for the first one began, and the time of that read.
@@ -36,6 +39,7 @@ impl Expiry {
             first: First::Nothing,
             new_from: end,
             new_after_ms: now_ms,
+            postponed: None,
             decided: RangeSet::default(),
             expired: 0,
             read_ms: 0,
@@ -57,11 +61,21 @@ impl Expiry {
     /// No message that has appeared so far is new any more.
     pub(crate) fn age(&mut self, end: u64, now_ms: u64) {
         (self.new_from, self.new_after_ms) = (end, now_ms);
+        self.postponed = None;
         if !self.decided.is_empty() {
             self.decided = RangeSet::default();
         }
         if let First::New(_) = self.first {
             self.first = First::Unread;
+        }
+    }
+
+    /// As [`Self::age`], once woken feeds have had their time to take the messages.
+    pub(crate) fn age_later(&mut self, end: u64, now_ms: u64) {
+        let (until, since_ms) = *self.postponed.get_or_insert((end, now_ms));
+        if now_ms.abs_diff(since_ms) >= PHASE_MS {
+            self.age(until, since_ms.min(now_ms));
+            self.postponed = Some((end, now_ms));
         }
     }
 

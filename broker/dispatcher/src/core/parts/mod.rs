@@ -57,7 +57,7 @@ pub(crate) use joined::{Joined, KeptChunk};
 pub(crate) use keys::Keys;
 pub(crate) use last_errors::LastErrors;
 pub(crate) use levels::Levels;
-pub(crate) use members::{Consumer, Link, Members, NAMELESS, POOL, Start};
+pub(crate) use members::{Consumer, Feed, Link, Members, NAMELESS, POOL, Phase, Rank, Start};
 pub(crate) use offsets::{Offsets, ReadTimes, StateRun, UnheldRun};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use pending_acks::{AbortReport, PendingAcks};

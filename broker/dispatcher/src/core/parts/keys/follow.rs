@@ -13,7 +13,7 @@ impl Keys {
             && ((*start, *end), *holder) == (changed.run(), by)
             && !changed.orphaned()
         {
-            return;
+            return self.touch(by);
         }
         self.set(changed.run(), changed.state(), changed.orphaned());
     }
@@ -40,6 +40,7 @@ impl Keys {
             let holder = self.held.remove(&key);
             if let Some(by) = holder {
                 self.acked.remove(&(*hash, by, *offset));
+                self.touch(by);
             }
             let waits = match state {
                 // The settle of a consumer that left may still fail, so later messages wait for its result.
@@ -133,6 +134,33 @@ impl Keys {
         let Some((consumer, free)) = self.seats.taken(seat) else { return };
         let first = if free { self.heads_of_seat(seat, 0, u64::MAX).next() } else { None };
         self.turns.set(consumer, first);
+        if self.watched.contains(&consumer) {
+            self.touched.insert(consumer);
+        }
+    }
+
+    /// Notes that a feed has changed. From now on changes of its keys are noted too.
+    pub(crate) fn watch(&mut self, feed: u64) {
+        self.watched.insert(feed);
+        self.touched.insert(feed);
+    }
+
+    pub(crate) fn unwatch(&mut self, consumer: u64) {
+        self.watched.remove(&consumer);
+        self.touched.remove(&consumer);
+    }
+
+    pub(crate) fn take_touched(&mut self) -> Option<u64> {
+        self.touched.pop_first()
+    }
+
+    /// A message of this consumer may be finished. For a feed, the next one of the key is then no follower any more.
+    fn touch(&mut self, consumer: u64) {
+        if self.watched.contains(&consumer)
+            && let Some(seat) = self.seats.of_consumer(consumer)
+        {
+            self.look_at_seat(seat);
+        }
     }
 
     pub(super) fn find_head(&mut self, hash: u32) {

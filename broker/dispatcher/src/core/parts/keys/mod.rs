@@ -50,6 +50,9 @@ pub(crate) struct Keys {
     heads: BTreeSet<(u32, u64)>,
     /// Index: consumers that can take messages and have a deliverable one.
     turns: Turns,
+    /// The feeds, and those whose deliverable messages may have changed since they were last examined.
+    watched: BTreeSet<u64>,
+    touched: BTreeSet<u64>,
     /// Handles of an earlier owner are invalid from this offset on. The attempt of a message whose key is not known yet has ended,
     /// and later messages may have the same key (L4).
     doubt: u64,
@@ -76,6 +79,8 @@ impl Keys {
             head_of: BTreeMap::new(),
             heads: BTreeSet::new(),
             turns: Turns::default(),
+            watched: BTreeSet::new(),
+            touched: BTreeSet::new(),
             doubt: u64::MAX,
             allows_overtaking: false,
         }
@@ -119,6 +124,19 @@ impl Keys {
         let hash = *self.hash_of.get(&offset)?;
         let ((_, first), by) = self.held.range((hash, 0)..=(hash, u64::MAX)).next()?;
         Some((*first, *by))
+    }
+
+    /// The earlier messages with this message's key that are with a consumer, the nearest first.
+    pub(crate) fn held_before(&self, offset: u64) -> impl Iterator<Item = u64> + '_ {
+        let range = self.hash_of.get(&offset).map(|hash| (*hash, 0)..(*hash, offset));
+        self.held.range(range.unwrap_or((0, 0)..(0, 0))).rev().map(|(key, _)| key.1)
+    }
+
+    /// Whether a message with this message's key is acknowledged in an open transaction.
+    pub(crate) fn has_pending_ack(&self, offset: u64) -> bool {
+        self.hash_of.get(&offset).is_some_and(|hash| {
+            self.acked.range((*hash, 0, 0)..=(*hash, u64::MAX, u64::MAX)).next().is_some()
+        })
     }
 
     /// The consumer that may get a fresh message of this hash. It owns the hash and can take messages, no other consumer holds a

@@ -14,7 +14,7 @@ pub(crate) struct Turns {
 
 impl Turns {
     /// Sets the first message that a consumer may get now; none if there is no such message, or the consumer cannot take it.
-    pub(super) fn set(&mut self, consumer: u64, first: Option<u64>) {
+    pub(crate) fn set(&mut self, consumer: u64, first: Option<u64>) {
         let before = match first {
             Some(first) => self.first.insert(consumer, first),
             None => self.first.remove(&consumer),

@@ -1,6 +1,11 @@
 //! One consumer: its connection, its remaining credit, and the messages that it holds.
 
-use super::{accepted::Accepted, lot::Lot, window::Window};
+use super::{
+    accepted::Accepted,
+    feed::{Feed, Rank},
+    lot::Lot,
+    window::Window,
+};
 use crate::{ConsumerSeen, Kind, RangeSet};
 
 /// The way in which a consumer is connected.
@@ -77,6 +82,7 @@ pub(crate) struct Consumer {
     pub(super) candidate: bool,
     /// It is a caller without a name on a key-shared subscription.
     pub(crate) is_of_pool: bool,
+    pub(crate) feed: Option<Box<Feed>>,
 }
 
 impl Consumer {
@@ -113,6 +119,7 @@ impl Consumer {
             idle: false,
             candidate: false,
             is_of_pool: false,
+            feed: None,
         }
     }
 
@@ -175,10 +182,37 @@ impl Consumer {
 
     /// The number of messages that it could take now, if it may hold `held_max`.
     pub(crate) fn capacity(&self, held_max: u64) -> u64 {
+        self.credit().min(self.space(held_max))
+    }
+
+    /// Whether a feed could take a message.
+    pub(crate) fn would_take(&self, held_max: u64) -> bool {
+        !self.is_stopped && self.space(held_max) > 0
+    }
+
+    /// Whether it is a feed that knows of no message.
+    pub(crate) fn awaits_offer(&self) -> bool {
+        !self.is_stopped && self.feed.as_ref().is_some_and(|feed| feed.offered == Rank::Nothing)
+    }
+
+    /// Begins a stream of a feed.
+    pub(crate) fn open_feed(&mut self, feed: Feed) {
+        (self.feed, self.link, self.window) = (Some(Box::new(feed)), Link::Stream, None);
+        (self.outbox_open, self.reports_starts) = (true, true);
+        self.grant_more(0, 0);
+    }
+
+    /// The mean size of the messages that it was given.
+    pub(crate) fn mean_bytes(&self) -> u64 {
+        self.used_bytes / self.used_messages.max(1)
+    }
+
+    /// Its capacity with unlimited credit.
+    fn space(&self, held_max: u64) -> u64 {
         if !self.is_here() || !self.outbox_open || self.is_in_line() {
             return 0;
         }
-        self.credit().min(held_max.saturating_sub(self.held.len())).min(self.prefetch_capacity())
+        held_max.saturating_sub(self.held.len()).min(self.prefetch_capacity())
     }
 
     /// The number of messages that its lot and its window still allow.
@@ -341,7 +375,11 @@ impl Consumer {
 
     /// The lease for messages delivered to it now, given the lease of other consumers; 0: as long as it is connected.
     pub(crate) fn lease_ms(&self, of_others: u64) -> u64 {
-        if matches!(self.link, Link::Pull { .. }) { self.lease_ms } else { of_others }
+        match self.link {
+            Link::Pull { .. } => self.lease_ms,
+            _ if self.feed.is_some() => 0,
+            _ => of_others,
+        }
     }
 
     pub(crate) fn seen(&self, active: bool) -> ConsumerSeen {
@@ -360,7 +398,8 @@ impl Consumer {
         match self.link {
             Link::Stream => {
                 let window = self.window.as_ref().and_then(Window::next_time);
-                window.into_iter().chain(self.lot.next_time()).min()
+                let phase = self.feed.as_deref().and_then(Feed::next_time);
+                window.or(phase).into_iter().chain(self.lot.next_time()).min()
             }
             Link::Broken { since } => Some(since.saturating_add(grace_ms)),
             Link::Pull { until, share_until, .. } => {
@@ -385,7 +424,7 @@ impl Consumer {
         self.held_several |= self.held.len() > 1;
     }
 
-    pub(super) fn hold_no_more(&mut self, start: u64, end: u64) {
+    pub(crate) fn hold_no_more(&mut self, start: u64, end: u64) {
         self.held.remove(start, end);
         if self.held.is_empty() {
             (self.late_settle_ms, self.keys_moved, self.held_several) = (None, false, false);
@@ -450,6 +489,9 @@ impl Consumer {
 
     pub(crate) fn clock_is_set(&mut self, moved: impl Fn(u64) -> u64) {
         self.lot.move_time(&moved);
+        if let Some(feed) = &mut self.feed {
+            feed.until_ms = moved(feed.until_ms);
+        }
         if let Some(window) = &mut self.window {
             window.move_time(&moved);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{super::Terms, Consumer, POOL};
+use super::{super::Terms, Consumer, FeedLine, POOL, Phase};
 
 /// Indexes and sums over the consumers. Each consumer stores its own contribution, so only differences are applied.
 #[derive(Debug, Default)]
@@ -22,6 +22,7 @@ pub(super) struct Indexes {
     /// The pool's callers that are free, as (arrival, consumer), and the number of those that are candidates.
     pub(super) free_of_pool: BTreeSet<(u64, u64)>,
     pub(super) candidates_of_pool: usize,
+    pub(super) feeds: FeedLine,
 }
 
 impl Indexes {
@@ -34,6 +35,15 @@ impl Indexes {
         self.set_hoards(id, known.hoards(terms.kind()));
         self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
         self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));
+        match &known.feed {
+            Some(feed) if known.is_here() => {
+                let listens = !matches!(feed.phase, Phase::Taking | Phase::Paused)
+                    && known.would_take(terms.limits().unacked_per_consumer_max);
+                self.feeds.set(id, feed.phase, listens.then_some(feed.offered));
+            }
+            Some(_) => self.feeds.remove(id),
+            None => {}
+        }
     }
 
     /// Removes a consumer from the indexes.
@@ -43,6 +53,7 @@ impl Indexes {
         self.set_hoards(id, false);
         self.set_due(id, known, None);
         self.set_candidate(known, false);
+        self.feeds.remove(id);
     }
 
     fn set_wants(&mut self, id: u64, known: &mut Consumer, wants: (u64, u64)) {

@@ -2,7 +2,9 @@
 
 mod accepted;
 mod consumer;
+mod feed;
 mod indexes;
+mod line;
 mod lot;
 mod suspects;
 mod trial;
@@ -10,9 +12,10 @@ mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::{accepted::AcceptedByLeft, indexes::Indexes, suspects::Suspects};
+use self::{accepted::AcceptedByLeft, indexes::Indexes, line::FeedLine, suspects::Suspects};
 pub(crate) use self::{
     consumer::{Consumer, Link},
+    feed::{Feed, PHASE_MS, Phase, Rank},
     suspects::Start,
 };
 use super::{Terms, offsets::Changed};
@@ -171,6 +174,31 @@ impl Members {
         Some(self.indexes.free.range(after).next().map_or(first, |(_, id)| *id))
     }
 
+    /// The number of free consumers of the first priority.
+    pub(crate) fn count_in_turn(&self) -> u64 {
+        let free = &self.indexes.free;
+        match (free.first(), free.last()) {
+            (Some(first), Some(last)) if first.0 < last.0 => {
+                free.range(..=(first.0, u64::MAX)).count() as u64
+            }
+            _ => free.len() as u64,
+        }
+    }
+
+    /// Whether a consumer is free, or a feed waits for an offer.
+    pub(crate) fn any_waits(&self) -> bool {
+        !self.indexes.free.is_empty() || self.indexes.feeds.waiting() > 0
+    }
+
+    pub(crate) fn feeds(&self) -> &FeedLine {
+        &self.indexes.feeds
+    }
+
+    /// After a change of its phase or its offer, [`Core::look_at`] must follow.
+    pub(crate) fn feed_mut(&mut self, id: u64) -> Option<&mut Feed> {
+        self.consumers.get_mut(&id)?.feed.as_deref_mut()
+    }
+
     pub(crate) fn served(&self) -> u64 {
         self.served
     }
@@ -289,6 +317,7 @@ impl<B: Batch> Core<B> {
     pub(crate) fn leave_consumer(&mut self, id: u64) -> Option<RangeSet> {
         let held = self.members.leave(id)?;
         self.keys.stand_up(id);
+        self.keys.unwatch(id);
         self.assignment.has_left(id);
         Some(held)
     }
@@ -306,6 +335,9 @@ impl<B: Batch> Core<B> {
         self.members.indexes.follow(id, known, &self.terms);
         if was_free != (known.wants.0 > 0) {
             self.keys.set_free(id, !was_free);
+        }
+        if known.feed.is_some() && self.terms.by_key() {
+            self.keys.watch(id);
         }
         Some(changed)
     }

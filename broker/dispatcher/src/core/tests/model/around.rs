@@ -68,7 +68,7 @@ impl Model {
                     self.publishing = letters;
                 }
                 Action::Replaced { consumer } => self.peers.retain(|peer| peer.id != consumer),
-                Action::Assign { .. } => {}
+                Action::Assign { .. } | Action::Offer { .. } | Action::Taken { .. } => {}
             }
         }
         self.check_drops()?;

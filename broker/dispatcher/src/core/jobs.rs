@@ -1,0 +1,132 @@
+//! The order of a feed's messages. A message *follows* the previous one of its key (of the segment, with ordered delivery) that the feed
+//! holds and has not begun to settle. A serial feed gets only as many followers as it asks for, and none of a pending ack.
+
+use super::{Batch, Core, Jobs, Kind, State};
+
+/// The place of a message in its key, for a serial feed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    First,
+    Follower,
+    Blocked,
+}
+
+impl<B: Batch> Core<B> {
+    fn previous_held(&self, consumer: u64, offset: u64) -> Option<u64> {
+        if self.terms.by_key() {
+            let is_held = |at: &u64| self.offsets.state(*at).is_some_and(State::is_held);
+            return self.keys.held_before(offset).find(is_held);
+        }
+        let (held, mut below) = (self.members.get(consumer)?.held(), offset);
+        loop {
+            let last = held.end_below(below).checked_sub(1)?;
+            let (start, _, state) = self.offsets.at(last)?;
+            if state.is_held() {
+                return Some(last);
+            }
+            below = start;
+        }
+    }
+
+    pub(super) fn place_of(&self, consumer: u64, offset: u64) -> Place {
+        if self.connected_feed(consumer).is_none_or(|feed| !feed.is_serial) {
+            return Place::First;
+        }
+        let is_blocked = match () {
+            () if !self.has_pending_acks() => false,
+            () if self.terms.by_key() => self.keys.has_pending_ack(offset),
+            () => self.pending_acks.transactions_of(consumer).next().is_some(),
+        };
+        match () {
+            () if is_blocked => Place::Blocked,
+            () if self.previous_held(consumer, offset).is_some() => Place::Follower,
+            () => Place::First,
+        }
+    }
+
+    /// With ordered delivery, the place of the segment's next message.
+    pub(super) fn place_of_next(&self, consumer: u64) -> Place {
+        let fresh = || self.offsets.next_fresh(self.offsets.frontier(), u64::MAX).map(|run| run.0);
+        self.place_of(consumer, self.offsets.first_ready().or_else(fresh).unwrap_or(u64::MAX))
+    }
+
+    /// The best place among the next messages of a feed's keys. It passes only keys of which the feed has a message.
+    pub(super) fn best_place(&self, consumer: u64) -> Place {
+        let mut best = Place::Blocked;
+        for offset in self.keys.heads(consumer, 0, u64::MAX) {
+            match self.place_of(consumer, offset) {
+                Place::First => return Place::First,
+                Place::Follower => best = Place::Follower,
+                Place::Blocked => {}
+            }
+        }
+        best
+    }
+
+    /// The followers that a consumer may still get. None: the places of its messages do not matter now.
+    pub(super) fn followers_left(&self, consumer: u64) -> Option<u64> {
+        let feed = self.connected_feed(consumer).filter(|feed| feed.is_serial)?;
+        let credit = self.members.get(consumer)?.credit();
+        (feed.followers < credit || self.has_pending_acks()).then_some(feed.followers)
+    }
+
+    /// Whether a consumer may get this message. A follower is deducted from `followers`.
+    pub(super) fn fits(&self, consumer: u64, offset: u64, followers: &mut Option<u64>) -> bool {
+        let Some(left) = followers else { return true };
+        match self.place_of(consumer, offset) {
+            Place::First => true,
+            Place::Follower if *left > 0 => {
+                *left -= 1;
+                true
+            }
+            Place::Follower | Place::Blocked => false,
+        }
+    }
+
+    /// With ordered delivery, the most messages that a consumer's limit on followers allows.
+    pub(super) fn capacity_in_order(&self, consumer: u64) -> u64 {
+        let Some(followers) = self.followers_left(consumer) else { return u64::MAX };
+        match self.place_of_next(consumer) {
+            Place::First => followers.saturating_add(1),
+            Place::Follower => followers,
+            Place::Blocked => 0,
+        }
+    }
+
+    /// If the consumer is a feed: counts the runs that it has just been given against its take, and describes them.
+    pub(super) fn note_jobs(
+        &mut self,
+        consumer: u64,
+        batch: &B,
+        runs: &[(u64, u64)],
+        attempt: u32,
+    ) -> Option<Box<Jobs>> {
+        self.connected_feed(consumer)?;
+        let is_ordered = self.terms.kind() != Kind::Shared;
+        let expires = batch.has_ttls() || self.terms.rules().ttl_ms.is_some();
+        let mut jobs = Jobs { lot: self.lot_for_feed(runs.first()?.0), ..Jobs::default() };
+        for &(start, end) in runs {
+            if is_ordered {
+                jobs.follows.extend((start..end).map(|at| match () {
+                    () if at > start && !self.terms.by_key() => 1,
+                    () => self.previous_held(consumer, at).map_or(0, |previous| at - previous),
+                }));
+            }
+            if expires {
+                let left = (start..end).map(|at| self.expires_in_ms(batch, at, attempt));
+                jobs.expires_in_ms.extend(left);
+            }
+        }
+        for list in [&mut jobs.follows, &mut jobs.expires_in_ms] {
+            if list.iter().all(|value| *value == 0) {
+                list.clear();
+            }
+        }
+        let followers = jobs.follows.iter().filter(|distance| **distance > 0).count() as u64;
+        self.change_feed(consumer, |feed| {
+            feed.taken += runs.iter().map(|run| run.1 - run.0).sum::<u64>();
+            feed.followers = feed.followers.saturating_sub(followers);
+        });
+        Some(Box::new(jobs))
+    }
+}

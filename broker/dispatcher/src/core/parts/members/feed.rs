@@ -1,0 +1,71 @@
+//! The state of a consumer that is a worker's feed (`feeds.rs`).
+
+use crate::Offer;
+
+/// The longest time of any phase but [`Phase::Idle`].
+pub(crate) const PHASE_MS: u64 = 100;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    Idle,
+    /// A take is expected, so no other feed is woken for its share.
+    Woken,
+    Taking,
+    /// It got only its share, and is expected to ask for more.
+    Served,
+    /// Its take got nothing of what was offered. Another offer now would make a busy loop.
+    Paused,
+}
+
+/// The worth of an offer. A feed is notified only when that rises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    #[default]
+    Nothing,
+    Followers,
+    Priority(u8),
+}
+
+impl Rank {
+    pub(crate) fn of(offer: Option<Offer>) -> Self {
+        match offer {
+            None => Self::Nothing,
+            Some(offer) if offer.only_followers => Self::Followers,
+            Some(offer) => Self::Priority(offer.priority),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Feed {
+    pub(crate) stream_number: u64,
+    pub(crate) is_serial: bool,
+    pub(crate) phase: Phase,
+    /// The end of the phase.
+    pub(super) until_ms: u64,
+    /// The last offer that it was sent.
+    pub(crate) offered: Rank,
+    /// The messages that its take has asked for and got, and the followers that it may still get.
+    pub(crate) asked: u64,
+    pub(crate) taken: u64,
+    pub(crate) followers: u64,
+    /// Its worker is lost, and had this many messages on all segments.
+    pub(crate) lost_with: Option<u32>,
+    /// The size of the batch whose error the next release reports.
+    pub(crate) failed_with: u32,
+}
+
+impl Feed {
+    pub(crate) fn new(stream_number: u64, is_serial: bool) -> Self {
+        Self { stream_number, is_serial, ..Self::default() }
+    }
+
+    pub(crate) fn begin(&mut self, phase: Phase, now_ms: u64) {
+        (self.phase, self.until_ms) = (phase, now_ms.saturating_add(PHASE_MS));
+    }
+
+    pub(crate) fn next_time(&self) -> Option<u64> {
+        (self.phase != Phase::Idle).then_some(self.until_ms)
+    }
+}

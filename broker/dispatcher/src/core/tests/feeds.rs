@@ -1,0 +1,440 @@
+//! Feeds: offers, takes, order, resumption and poison messages. Also the division of bursts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use geminga_proto::txn::TxnOutcome;
+use proptest::prelude::*;
+
+use super::{
+    log::{Log, ReadBatch, txn_id},
+    *,
+};
+
+const ORDERED: [Kind; 3] = [Kind::KeyShared, Kind::Exclusive, Kind::Failover];
+
+#[derive(Clone, Copy, Debug)]
+struct Job {
+    by: u64,
+    attempt: u32,
+    after: Option<u64>,
+    lot: u32,
+    is_alone: bool,
+    expires_in_ms: u64,
+}
+
+/// A core, and what the brokers of its workers know.
+struct Workers {
+    core: Core<ReadBatch>,
+    log: Log,
+    offers: BTreeMap<u64, Offer>,
+    taking: BTreeSet<u64>,
+    jobs: BTreeMap<u64, Job>,
+    settled: crate::RangeSet,
+    dead: Vec<u64>,
+    deliveries: usize,
+}
+
+impl Workers {
+    fn new(kind: Kind, attempts_max: u32, feeds: u64) -> Self {
+        let policy = Policy { kind, attempts_max, ..with_one(0).1 };
+        let limits =
+            CoreLimits { unacked_messages_max: 9_000, unacked_per_consumer_max: 9_000, ..LIMITS };
+        let mut workers = Self {
+            core: Core::new(policy, limits, OWNER, Restored::default(), (0, 1)),
+            log: Log::default(),
+            offers: BTreeMap::new(),
+            taking: BTreeSet::new(),
+            jobs: BTreeMap::new(),
+            settled: crate::RangeSet::default(),
+            dead: Vec::new(),
+            deliveries: 0,
+        };
+        (1..=feeds).for_each(|id| workers.open(id, 1, false).expect("free"));
+        workers
+    }
+
+    fn open(&mut self, id: u64, stream_number: u64, earlier: bool) -> Result<(), AttachRefused> {
+        let claim = |at: u64| Claimed {
+            presented: Presented { earlier, ..self.who(at) },
+            runs: vec![(at, at + 1)],
+        };
+        let claims: Vec<Claimed> = self.held(id).into_iter().map(claim).collect();
+        let open = FeedOpen { stream_number, is_serial: true, resumes: stream_number > 1 };
+        let granted = self.core.attach_feed(id, &format!("w{id}"), &claims, open)?.granted;
+        let kept: Vec<u64> =
+            granted.iter().flat_map(|of| &of.1).flat_map(|run| run.0..run.1).collect();
+        self.jobs.retain(|at, job| job.by != id || kept.contains(at));
+        self.offers.remove(&id);
+        self.run();
+        Ok(())
+    }
+
+    fn run(&mut self) {
+        self.log.report_to(&mut self.core);
+        while let Some(action) = self.log.step(&mut self.core) {
+            match action {
+                Action::Read { of, generation, from, .. } => {
+                    let batches = self.log.read(self.core.kind(), from).take(2);
+                    self.core.on_read(of, generation, batches);
+                }
+                Action::Deliver(delivery) => self.delivered(delivery),
+                Action::Offer { consumer, offer } => _ = self.offers.insert(consumer, offer),
+                Action::Taken { consumer, offer } => {
+                    assert!(self.taking.remove(&consumer));
+                    self.offers.remove(&consumer);
+                    self.offers.extend(offer.map(|offer| (consumer, offer)));
+                }
+                Action::Revoke { runs, .. } => {
+                    self.jobs.retain(|at, _| !runs.iter().any(|run| (run.0..run.1).contains(at)));
+                }
+                Action::Record { id, change } => {
+                    match change {
+                        Change::Accept(runs) => {
+                            runs.iter().for_each(|run| self.settled.insert(run.0, run.1))
+                        }
+                        Change::DeadLetter(all) => {
+                            self.dead.extend(all.iter().map(|one| one.offset))
+                        }
+                        _ => {}
+                    }
+                    self.core.on_recorded(id, Ok(self.settled.next_outside(0)));
+                }
+                _ => {}
+            }
+        }
+        assert!(self.taking.is_empty(), "each take is answered");
+    }
+
+    fn delivered(&mut self, delivery: Delivery<ReadBatch>) {
+        let is_alone = self.core.isolation_ms(&delivery).is_some();
+        let Delivery { consumer: by, attempt, runs, jobs, .. } = delivery;
+        assert_eq!(jobs.is_some(), self.taking.contains(&by));
+        let jobs = jobs.unwrap_or_default();
+        self.deliveries += 1;
+        for (n, at) in runs.iter().flat_map(|run| run.0..run.1).enumerate() {
+            let after = jobs.follows.get(n).filter(|back| **back > 0).map(|back| at - back);
+            let mut earlier = self.jobs.range(..at).rev().map(|of| *of.0);
+            assert_eq!(after, earlier.find(|other| self.precedes(*other, at)));
+            let expires_in_ms = jobs.expires_in_ms.get(n).copied().unwrap_or(0);
+            let job = Job { by, attempt, after, lot: jobs.lot, is_alone, expires_in_ms };
+            assert!(self.jobs.insert(at, job).is_none(), "{at} has two holders");
+        }
+    }
+
+    fn precedes(&self, earlier: u64, later: u64) -> bool {
+        match self.core.kind() {
+            Kind::Shared => false,
+            Kind::KeyShared => key_of(earlier) == key_of(later),
+            Kind::Exclusive | Kind::Failover => true,
+        }
+    }
+
+    fn publish(&mut self, count: u32) {
+        self.log.published.insert(self.log.end(), self.core.terms.now());
+        self.log.append(count, 10, Vec::new(), None);
+        self.run();
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.core.on_time(self.core.terms.now() + ms);
+        self.run();
+    }
+
+    fn take(&mut self, id: u64, messages: u64, followers: u64) -> Vec<u64> {
+        let before = self.held(id);
+        assert!(self.core.on_take(id, Take { messages, followers, bytes: u64::MAX }));
+        self.taking.extend((messages > 0).then_some(id));
+        self.run();
+        let got: Vec<u64> = self.held(id).into_iter().filter(|at| !before.contains(at)).collect();
+        assert!(got.len() as u64 <= messages);
+        assert!(got.iter().filter(|at| self.jobs[at].after.is_some()).count() as u64 <= followers);
+        got
+    }
+
+    fn held(&self, id: u64) -> Vec<u64> {
+        self.jobs.iter().filter(|of| of.1.by == id).map(|of| *of.0).collect()
+    }
+
+    fn woken(&self) -> Vec<u64> {
+        self.offers.keys().copied().collect()
+    }
+
+    fn who(&self, at: u64) -> Presented {
+        Presented { consumer: self.jobs[&at].by, attempt: self.jobs[&at].attempt, earlier: false }
+    }
+
+    fn settle(&mut self, offsets: &[u64], accepts: bool) {
+        let (who, runs, reason) = (self.who(offsets[0]), runs_of(offsets), String::new());
+        let verb = match accepts {
+            true => Verb::Accept { runs },
+            false => Verb::Release { runs, delay_ms: None, counts: true, reason, backs_off: false },
+        };
+        self.jobs.retain(|at, _| !offsets.contains(at));
+        self.core.settle_unawaited(who, verb).expect("held");
+        self.run();
+    }
+
+    /// The stream breaks for good. With `elsewhere`, its worker is reported lost with so many jobs of other segments.
+    fn lose(&mut self, id: u64, elsewhere: Option<u32>) {
+        let held = self.held(id);
+        if let Some(others) = elsewhere {
+            self.core.on_worker_lost(id, &runs_of(&held), held.len() as u32 + others);
+        }
+        self.jobs.retain(|_, job| job.by != id);
+        self.core.detach(id, false);
+        self.wait(LIMITS.grace_ms);
+        self.open(id, 1, false).expect("free");
+    }
+}
+
+fn runs_of(offsets: &[u64]) -> Vec<(u64, u64)> {
+    offsets.iter().map(|at| (*at, at + 1)).collect()
+}
+
+#[test]
+fn one_feed_is_woken_for_a_message_the_next_if_it_is_busy_and_all_if_it_is_silent() {
+    let mut workers = Workers::new(Kind::Shared, 0, 4);
+    workers.publish(1);
+    assert_eq!(workers.woken(), [1]);
+    workers.take(1, 0, 0);
+    assert_eq!(workers.woken(), [1, 2]);
+    workers.wait(100);
+    assert_eq!(workers.woken(), [1, 2, 3, 4]);
+    assert_eq!(workers.take(4, 5, 0), [0]);
+    assert_eq!(workers.woken(), [1, 2, 3]);
+}
+
+#[test]
+fn woken_feeds_share_a_burst() {
+    let mut workers = Workers::new(Kind::Shared, 0, 4);
+    workers.publish(100);
+    assert_eq!([1, 2, 3, 4].map(|id| workers.take(id, 100, 0).len()), [25; 4]);
+}
+
+#[test]
+fn consumers_with_credit_share_a_burst_and_get_a_backlog_in_whole_batches() {
+    for priority_max in [0, 3] {
+        let mut workers = Workers::new(Kind::Shared, 0, 0);
+        workers.core.on_rules(Rules { priority_max, ..Rules::default() });
+        for id in 1..=4 {
+            workers.core.attach(id, &format!("c{id}"), &[]).expect("free");
+            workers.core.on_credit(id, 5_000, u64::MAX);
+        }
+        workers.log.append(1, 10, Vec::new(), None);
+        workers.publish(119);
+        let is_near =
+            |workers: &Workers, id, even: usize| workers.held(id).len().abs_diff(even) <= 3;
+        assert!((1..=4).all(|id| is_near(&workers, id, 30)));
+        workers.jobs.retain(|_, job| job.by != 4);
+        workers.core.detach(4, true);
+        workers.run();
+        assert!((1..=3).all(|id| is_near(&workers, id, 40)), "redeliveries are divided too");
+        workers.deliveries = 0;
+        (0..30).for_each(|_| workers.log.append(50, 10, Vec::new(), None));
+        workers.run();
+        assert!(priority_max > 0 || workers.deliveries == 30);
+    }
+}
+
+#[test]
+fn a_busy_feed_learns_of_a_higher_priority_and_a_take_ends_where_that_falls() {
+    let mut workers = Workers::new(Kind::Shared, 0, 1);
+    workers.core.on_rules(Rules { priority_max: 3, ..Rules::default() });
+    workers.publish(1);
+    workers.take(1, 0, 0);
+    workers.publish(6);
+    assert_eq!(workers.offers[&1].priority, 3);
+    assert_eq!(workers.take(1, 9, 0), [3, 6]);
+    assert_eq!(workers.offers[&1].priority, 2);
+    workers.settle(&[3], false);
+    assert_eq!(workers.offers[&1].priority, 3);
+}
+
+#[test]
+fn a_waiting_feed_counts_as_free_for_a_ttl_of_zero_and_a_length_limit() {
+    let brief = Rules { ttl_ms: Some(0), ..Rules::default() };
+    for rules in [brief, Rules { messages_max: Some(0), ..Rules::default() }] {
+        for kind in [Kind::Shared, Kind::KeyShared, Kind::Exclusive] {
+            let mut workers = Workers::new(kind, 0, 1);
+            workers.core.on_rules(rules.clone());
+            workers.publish(1);
+            workers.wait(10);
+            assert_eq!(workers.take(1, 1, 1), [0], "{kind:?} {rules:?}");
+            workers.publish(1);
+            workers.take(1, 0, 0);
+            workers.wait(100);
+            assert!(workers.take(1, 1, 1).is_empty(), "{kind:?} {rules:?}");
+        }
+    }
+}
+
+#[test]
+fn a_job_has_the_rest_of_its_ttl_and_a_return_costs_no_attempt() {
+    let mut workers = Workers::new(Kind::Shared, 1, 1);
+    workers.log.ttls.insert(1, 500);
+    workers.publish(2);
+    workers.take(1, 2, 0);
+    workers.wait(200);
+    assert_eq!(workers.core.on_returned(1, &[(0, u64::MAX)]), (2, 10), "no lease has ended");
+    workers.jobs.clear();
+    workers.take(1, 2, 0);
+    let of = |at: u64| (workers.jobs[&at].attempt, workers.jobs[&at].expires_in_ms);
+    assert_eq!([0, 1].map(of), [(1, 0), (1, 300)]);
+}
+
+#[test]
+fn a_feed_is_woken_when_a_rate_limit_or_the_barrier_of_a_split_opens() {
+    for kind in ORDERED {
+        let mut workers = Workers::new(kind, 0, 1);
+        workers.core.on_parent(false);
+        workers.publish(1);
+        workers.core.on_rate_wait(Some(7));
+        workers.core.on_parent_answer(0, true);
+        workers.run();
+        assert_eq!((workers.offers.len(), workers.core.next_rate_ms()), (0, Some(7)));
+        workers.core.on_rate_time(7);
+        workers.run();
+        assert_eq!(workers.woken(), [1]);
+    }
+}
+
+#[test]
+fn a_follower_waits_for_an_accept_but_not_for_its_record_and_for_a_commit() {
+    for kind in ORDERED {
+        let mut workers = Workers::new(kind, 0, 1);
+        workers.publish(20);
+        let keys = workers.take(1, 20, 0).len() as u64;
+        assert_eq!(keys, if kind == Kind::KeyShared { 5 } else { 1 });
+        assert!(workers.offers[&1].only_followers);
+        workers.settle(&[0], true);
+        assert!(!workers.offers[&1].only_followers);
+        assert_eq!(workers.take(1, 20, 0), [keys]);
+        let accept = Verb::Accept { runs: runs_of(&[keys]) };
+        workers.core.settle_in(txn_id(1), workers.who(keys), &accept).expect("held");
+        workers.jobs.remove(&keys);
+        assert!(!workers.take(1, 20, 20).contains(&(2 * keys)));
+        assert!(workers.offers.is_empty());
+        workers.core.on_outcome(txn_id(1), TxnOutcome::Committed, 1);
+        workers.run();
+        assert_eq!(workers.woken(), [1]);
+        assert_eq!(workers.take(1, 20, 1), [2 * keys, 3 * keys]);
+    }
+}
+
+#[test]
+fn a_resumed_feed_keeps_its_claims_and_handles_also_at_the_next_owner() {
+    for kind in ORDERED.into_iter().chain([Kind::Shared]) {
+        let mut workers = Workers::new(kind, 1, 1);
+        workers.publish(3);
+        workers.take(1, 3, 3);
+        workers.core.on_worker_lost(1, &[(0, 3)], 3);
+        workers.core.detach(1, false);
+        workers.jobs.remove(&2);
+        workers.open(1, 3, false).expect("later");
+        assert_eq!(workers.open(1, 2, false), Err(AttachRefused::Outdated));
+        workers.wait(1_000);
+        assert_eq!(workers.take(1, 3, 3), [2]);
+        assert_eq!((workers.jobs[&2].attempt, workers.jobs[&2].lot), (1, 0));
+        let restored = Restored { leases: workers.core.stop(), ..Restored::default() };
+        workers.core = Core::new(workers.core.policy(), LIMITS, OWNER, restored, (3, 1));
+        workers.open(1, 3, true).expect("free");
+        let who = Presented { earlier: true, ..workers.who(0) };
+        workers.core.settle(who, Verb::Extend { runs: vec![(0, 3)], lease_ms: 0 }).expect("held");
+        workers.wait(1_000);
+        workers.core.settle(who, Verb::Accept { runs: vec![(0, 3)] }).expect("held");
+    }
+}
+
+#[test]
+fn only_a_reported_loss_makes_suspects_and_their_lot_follows_the_total() {
+    let mut workers = Workers::new(Kind::Shared, 1, 1);
+    workers.publish(1);
+    for (elsewhere, lot) in [(None, 0), (Some(39), 0), (Some(39), u32::MAX), (None, 10), (None, 10)]
+    {
+        workers.take(1, 1, 0);
+        assert_eq!((workers.jobs[&0].lot, workers.jobs[&0].is_alone), (lot, false));
+        workers.lose(1, elsewhere);
+    }
+}
+
+#[test]
+fn a_poison_message_in_a_batch_is_the_only_dead_letter() {
+    for kind in ORDERED.into_iter().chain([Kind::Shared]) {
+        for crashes in [true, false] {
+            let (mut workers, mut sizes) = (Workers::new(kind, 2, 1), Vec::new());
+            workers.publish(100);
+            while !workers.offers.is_empty() {
+                let batch = workers.take(1, 100, 100);
+                if !batch.contains(&0) {
+                    workers.settle(&batch, true);
+                    continue;
+                }
+                sizes.push(batch.len());
+                assert!(sizes.len() < 9, "{kind:?} {sizes:?}");
+                if workers.jobs[&0].is_alone {
+                    let start = Verb::Start { runs: vec![(0, 1)], is_isolated: true };
+                    workers.core.settle(workers.who(0), start).expect("held");
+                }
+                if crashes {
+                    workers.lose(1, Some(0));
+                } else {
+                    workers.core.on_batch_failed(1, batch.len() as u32);
+                    workers.settle(&batch, false);
+                }
+            }
+            assert_eq!(sizes, [100, 100, 25, 7, 2, 1], "{kind:?}");
+            assert_eq!((workers.dead, workers.settled.len()), (vec![0], 99), "{kind:?}");
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn workers_that_follow_offers_get_every_message_in_order_without_any_timer(
+        kind in prop::sample::select(vec![Kind::Shared, Kind::KeyShared, Kind::Exclusive, Kind::Failover]),
+        priority_max in prop::sample::select(vec![0u8, 3]),
+        events in prop::collection::vec((0..12u8, 0..3u64, 0..6u64, 0..4u64), 0..80),
+    ) {
+        let feeds = if kind == Kind::Exclusive { 1 } else { 3 };
+        let (mut workers, mut done) = (Workers::new(kind, 1_000, feeds), BTreeSet::new());
+        workers.core.on_rules(Rules { priority_max, ..Rules::default() });
+        for (what, id, n, followers) in events {
+            let id = 1 + id % feeds;
+            let held = workers.held(id);
+            let (kept, rest) = held.split_at(held.len().min(n as usize));
+            match what {
+                0 | 1 => workers.publish(1 + n as u32),
+                2..=5 => _ = workers.take(id, n, followers),
+                6 if !kept.is_empty() => {
+                    let at = kept[0];
+                    let is_next = (0..at).all(|other| done.contains(&other) || !workers.precedes(other, at));
+                    prop_assert!(is_next && done.insert(at));
+                    workers.settle(&[at], true);
+                }
+                7 if !held.is_empty() => {
+                    workers.core.on_returned(id, &runs_of(&held[1..]));
+                    workers.jobs.retain(|at, _| !held[1..].contains(at));
+                    workers.settle(&held[..1], false);
+                }
+                8 => {
+                    workers.jobs.retain(|at, _| !rest.contains(at));
+                    workers.open(id, 2, false).expect("not lower");
+                }
+                9 => workers.lose(id, (n > 0).then_some(n as u32)),
+                10 => workers.wait(n * 30),
+                _ => {}
+            }
+        }
+        for _ in 0..10_000 {
+            if let Some(&at) = workers.jobs.keys().next() {
+                prop_assert!(done.insert(at));
+                workers.settle(&[at], true);
+            } else if let Some(&id) = workers.offers.keys().next() {
+                workers.take(id, 2, 0);
+            } else {
+                break;
+            }
+        }
+        prop_assert_eq!((done.len() as u64, workers.offers.len()), (workers.log.end(), 0));
+    }
+}
