@@ -72,6 +72,11 @@ impl Parts {
         self.client.0.streams.spawn(&self.tasks, name, Box::pin(stream));
     }
 
+    /// The same parts, for tasks that end independently.
+    pub(crate) fn sibling(&self, name: &str) -> Self {
+        self.client.parts(name)
+    }
+
     pub(crate) fn held_epochs(&self) -> &HeldEpochs {
         &self.client.0.held_epochs
     }

@@ -19,10 +19,10 @@ use geminga_proto::{
     },
     reason::Retry,
     v1::{
-        ConsumeFrame, ConsumeReply, PublishFrame, PublishReply, discovery_client::DiscoveryClient,
-        half_messages_client::HalfMessagesClient, messages_client::MessagesClient,
-        schemas_client::SchemasClient, subscriber_client::SubscriberClient,
-        transactions_client::TransactionsClient,
+        ConsumeFrame, ConsumeReply, PublishFrame, PublishReply, WorkFrame, WorkReply,
+        discovery_client::DiscoveryClient, half_messages_client::HalfMessagesClient,
+        messages_client::MessagesClient, schemas_client::SchemasClient,
+        subscriber_client::SubscriberClient, transactions_client::TransactionsClient,
     },
 };
 use hyper_util::rt::TokioIo;
@@ -471,6 +471,19 @@ impl Connections {
         self.open(owner, first, "/geminga.v1.Subscriber/Consume").await
     }
 
+    /// Opens a worker's stream.
+    pub(crate) async fn work(
+        &self,
+        first: (WorkFrame, usize),
+    ) -> Result<(mpsc::Sender<WorkFrame>, Replies<WorkReply>), Status> {
+        self.open(None, first, "/geminga.v1.Workers/Work").await
+    }
+
+    /// The connection that the next stream to any broker gets.
+    pub(crate) fn contact(&self) -> Arc<Contact> {
+        self.with_pool(&To::Any, |shared, at| Arc::clone(&shared[at].contact))
+    }
+
     /// A subscriber client for one call.
     pub(crate) fn subscriber_call(&self) -> SubscriberClient<Channel> {
         SubscriberClient::new(self.channel())
@@ -511,6 +524,12 @@ impl Connections {
     pub(crate) fn half_messages(&self) -> (HalfMessagesClient<Channel>, Place) {
         let (Pooled { channel, .. }, place) = self.for_stream(&To::Any);
         (HalfMessagesClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX), place)
+    }
+
+    /// As [`Self::messages`].
+    pub(crate) fn transaction_stream(&self) -> (TransactionsClient<Channel>, Place) {
+        let (Pooled { channel, .. }, place) = self.for_stream(&To::Any);
+        (TransactionsClient::new(channel), place)
     }
 
     pub(crate) fn access(&self) -> AccessClient<Channel> {

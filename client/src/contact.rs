@@ -138,7 +138,14 @@ impl Contact {
             matches!(reason, None | Some(Reason::MetadataUnavailable | Reason::ShuttingDown))
         });
         self.has_refused.fetch_or(cannot_work, Ordering::Relaxed);
-        if cannot_work && self.server.lock().as_ref().is_some_and(|one| self.dialer.leaves(one)) {
+        if cannot_work {
+            self.leave();
+        }
+    }
+
+    /// Sends new work to another server, unless this one was left a moment ago.
+    pub(crate) fn leave(&self) {
+        if self.server.lock().as_ref().is_some_and(|one| self.dialer.leaves(one)) {
             self.retire();
         }
     }

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use geminga_proto::{
     CLUSTER_HEADER,
-    v1::{ConsumeFrame, PublishFrame, publish_frame},
+    v1::{ConsumeFrame, PublishFrame, WorkFrame, publish_frame},
 };
 use http_body::{Body as _, Frame};
 use prost::{
@@ -50,6 +50,8 @@ pub(crate) trait Encode: Message + Sized + 'static {
 }
 
 impl Encode for ConsumeFrame {}
+
+impl Encode for WorkFrame {}
 
 impl Encode for PublishFrame {
     fn put(mut self, buffer: &mut BytesMut) -> Option<Bytes> {

@@ -26,6 +26,7 @@
 //! - [`Consumer`] is a stream over all segments of a topic. Each message is delivered at least once until it is settled. The
 //!   consumer keeps received messages across reconnects if the server grants its claim, and extends their leases for as long as the
 //!   application requests. Settling a message that it no longer holds fails with [`Error::NotHeld`].
+//! - [`Consumer::run`] and [`Consumer::run_batches`] call handlers in the order that the subscription promises, and stop gracefully.
 //! - A [`Transaction`] publishes to any topics and acknowledges on any subscriptions of one tenant: all of it, or nothing.
 //! - A [`HalfProducer`] publishes a message if and only if a transaction in the application's database commits.
 //! - [`ProcessorBuilder`] stores each output of an input exactly once, under the conditions it names.
@@ -63,6 +64,7 @@ mod pattern;
 mod places;
 mod processor;
 mod producer;
+mod propagation;
 mod queue;
 mod record;
 mod request;
@@ -97,6 +99,7 @@ pub use geminga_proto::{
 };
 pub use half::{Decision, HalfMessage, HalfProducer, HalfProducerBuilder};
 pub use message::{Level, Message, MessageId, Receipt, Stored, namespace_name, topic_name};
+pub use opentelemetry;
 pub use pattern::{PatternBuilder, PatternConsumer};
 pub use processor::{Processed, ProcessorBuilder};
 pub use producer::{Access, Batching, Pending, Producer, ProducerBuilder};
@@ -104,4 +107,5 @@ pub use record::{Record, StoredRecord};
 pub use routing::{Custom, Routing};
 pub use schemas::Schemas;
 pub use table::{Table, TableBuilder, Update};
+pub use tokio_util::sync::CancellationToken;
 pub use transaction::{Sending, Transaction, TransactionBuilder};

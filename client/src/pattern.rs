@@ -113,8 +113,8 @@ impl PatternBuilder {
         self
     }
 
-    /// The prefetch window (credit) per segment of each topic. Default: up to 1,000 messages and 1 MiB, and less while a shared
-    /// subscription's consumer is slow.
+    /// The prefetch window (credit) per segment of each topic. Default: as for a [`Consumer`], but a window has at most 1,000
+    /// messages and 1 MiB.
     #[must_use]
     pub fn window(mut self, messages: u64, bytes: u64) -> Self {
         self.opener.window = Window::new(messages, bytes);

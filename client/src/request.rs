@@ -209,7 +209,8 @@ impl Replier {
     }
 }
 
-pub(crate) fn on_the_wire(record: Record) -> v1::Message {
+pub(crate) fn on_the_wire(mut record: Record) -> v1::Message {
+    crate::propagation::inject(&mut record);
     let Record { key, value, headers, event_time_ms, deliver_at_ms, priority, ttl_ms } = record;
     let priority = (priority > 0).then_some(priority);
     let mut message = v1::Message {

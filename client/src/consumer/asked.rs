@@ -31,6 +31,8 @@ pub(crate) enum Ask {
         counts: bool,
         reason: Option<Arc<str>>,
     },
+    /// A counted release after a handler's failure, with a backoff even if the subscription has none.
+    Fail(Arc<str>),
     Reject(Arc<str>),
     /// Measured from when the server receives it; 0: the subscription's lease.
     Extend(u64),
@@ -41,6 +43,13 @@ pub(crate) enum Ask {
 }
 
 impl Ask {
+    pub(crate) const GIVE_BACK: Self =
+        Self::Release { delay_ms: None, counts: false, reason: None };
+
+    pub(crate) fn releases(&self) -> bool {
+        matches!(self, Self::Release { .. } | Self::Fail(_))
+    }
+
     pub(crate) fn accepts(&self) -> bool {
         matches!(self, Self::Accept | Self::AcceptUpTo)
     }

@@ -23,6 +23,7 @@ use super::{
     asked::{Ask, At, Request},
     segment_stream::Inbound,
     suspects::{self, Turn},
+    work::SharedWork,
 };
 use crate::{calls::Origin, error::Error, request::Replier, signal::Signal};
 
@@ -43,6 +44,12 @@ pub(super) struct Handover {
     any_revoked: AtomicBool,
     /// This consumer gets the segment's messages.
     active: AtomicBool,
+    /// No credit is granted, because a worker is about to replace the stream.
+    withholds: AtomicBool,
+    /// Counts the revocations and the broken streams.
+    losses: AtomicU64,
+    /// The worker that takes the requests, if the segment has no task of its own.
+    pub(super) worker: Option<Arc<SharedWork>>,
     wake: Signal,
     over: Notify,
     pub(super) client_id: usize,
@@ -174,6 +181,7 @@ impl Handover {
     /// Leaves the stream. Deliveries that the application has not seen are dropped, and will be redelivered. Returns the number of
     /// messages that it has seen.
     pub(super) fn cut(&self, next_stream: u64) -> u64 {
+        self.losses.fetch_add(1, Ordering::AcqRel);
         let mut state = self.state.lock();
         let before = self.seen.swap(next_stream << COUNT_BITS, Ordering::AcqRel);
         state.queue.clear();
@@ -204,6 +212,7 @@ impl Handover {
     /// Marks these messages, as far as they were delivered, so that they are not handed out. `delivered` is the number of messages
     /// that arrived on this stream.
     pub(super) fn revoke(&self, ranges: &[(u64, u64)], key_max: u64, delivered: u64) {
+        self.losses.fetch_add(1, Ordering::AcqRel);
         let seen = self.seen();
         let mut state = self.state.lock();
         state.revoked.retain(|revoked| revoked.until > seen);
@@ -222,6 +231,26 @@ impl Handover {
         let mut state = self.state.lock();
         state.opened = opened;
         wake(state.waker.take()); // a reader's start position may release another segment
+    }
+
+    /// The server's answer to the last open.
+    pub(super) fn opened(&self) -> ConsumeOpened {
+        self.state.lock().opened.clone()
+    }
+
+    pub(super) fn withholds(&self) -> bool {
+        self.withholds.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_withholds(&self, withholds: bool) {
+        if self.withholds.swap(withholds, Ordering::AcqRel) {
+            self.wake.notify();
+        }
+    }
+
+    /// A number that changes whenever a held message may have been lost.
+    pub(super) fn losses(&self) -> u64 {
+        self.losses.load(Ordering::Acquire)
     }
 
     /// The settings of the subscription.
@@ -413,6 +442,10 @@ impl Handover {
     ) -> Settling {
         let (waiter, answer) = oneshot::channel();
         let deadline = Instant::now() + time;
+        if let Some(worker) = &self.worker {
+            worker.request(self.origin.segment, Request { offset, key, ask, deadline, waiter });
+            return Settling { answer, unawaited: Some(Arc::clone(self)) };
+        }
         let mut state = self.state.lock();
         if state.ended {
             return Settling::failed(Error::Closed);
@@ -474,8 +507,12 @@ impl Future for Settling {
         if answer.is_pending()
             && let Some(handover) = self.unawaited.take()
         {
-            handover.state.lock().awaits = true;
-            handover.wake.notify();
+            if let Some(worker) = &handover.worker {
+                worker.on_awaited();
+            } else {
+                handover.state.lock().awaits = true;
+                handover.wake.notify();
+            }
         }
         answer.map(|answer| {
             answer.unwrap_or_else(|_| Err(Error::Indeterminate("the consumer was dropped".into())))

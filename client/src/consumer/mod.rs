@@ -1,5 +1,6 @@
 //! The consumer: a stream of messages from all segments of a subscription, and the requests that settle them.
 //!
+//! `feed.rs` chooses its source: a worker's stream (`work/`), or a `Consume` stream for each segment:
 //! ```text
 //! server -> line.rs (stream, credit, heartbeat) -> segment_stream.rs (one task a segment) -> handover.rs -> source.rs: hand out
 //! accept, release, reject, extend -> handover.rs -> settles.rs: presented under the handle held now, confirmed once durable
@@ -11,12 +12,15 @@
 //! attempt, and redelivered. The consumer keeps the messages that it has seen, if the server grants its claim.
 
 mod asked;
+mod batch;
 mod crowd;
+mod feed;
 mod growth;
 mod handover;
 mod holds;
 mod line;
 mod lineage;
+mod pool;
 mod reader;
 mod received;
 mod segment_stream;
@@ -26,6 +30,7 @@ mod suspects;
 mod unseen;
 mod urgency;
 pub(crate) mod window;
+mod work;
 
 use std::{
     collections::BTreeMap,
@@ -49,7 +54,9 @@ use tokio::{
 pub(crate) use self::source::{Batch, REASON_BYTES_MAX, Trouble, ranges_of, reason_of, shortened};
 use self::{
     asked::Ask,
+    batch::Gathered,
     crowd::{Role, home_of},
+    feed::{Demand, Feed, Next},
     growth::Growth,
     handover::Handover,
     lineage::Lineage,
@@ -58,7 +65,10 @@ use self::{
     suspects::Admission,
     window::Window,
 };
-pub(crate) use self::{handover::Reached, received::as_millis};
+pub(crate) use self::{
+    handover::Reached,
+    received::{PendingJob, as_millis},
+};
 pub use self::{
     handover::Settling,
     reader::{Position, Reader, ReaderBuilder},
@@ -74,6 +84,9 @@ use crate::{
 
 /// Time that [`Consumer::close`] waits for pending settles.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The default processing time, which equals the default lease.
+const PROCESSING_TIME_DEFAULT: Duration = Duration::from_secs(300);
 
 /// The segments to consume.
 #[derive(Clone, Debug)]
@@ -115,6 +128,7 @@ pub struct ConsumerBuilder {
     queue: Option<QueueSettings>,
     segments: Wanted,
     window: Window,
+    prefetches: bool,
     processing_time_max: Duration,
 }
 
@@ -131,7 +145,8 @@ impl ConsumerBuilder {
             queue: None,
             segments: Wanted::All,
             window: Window::default(),
-            processing_time_max: Duration::from_secs(300),
+            prefetches: false,
+            processing_time_max: PROCESSING_TIME_DEFAULT,
         }
     }
 
@@ -150,8 +165,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// The subscription's type, retry policy and lease, if [`Self::start`] creates it. An existing subscription with other settings
-    /// is refused. Without this call any settings are accepted.
+    /// The subscription's type, retry policy and lease, if [`Self::start`] creates it. An existing subscription keeps its own:
+    /// another type is refused, and other differences are logged as a warning.
     #[must_use]
     pub fn settings(mut self, settings: SubscriptionSettings) -> Self {
         self.settings = Some(settings);
@@ -159,7 +174,7 @@ impl ConsumerBuilder {
     }
 
     /// The subscription's filter, priorities, TTL, length limits and idle expiry, if [`Self::start`] creates it. An existing
-    /// subscription with others is refused, and so is a broker that would ignore them. Without this call any are accepted.
+    /// subscription keeps its own, and differences are logged as a warning. A broker that would ignore them is refused.
     #[must_use]
     pub fn queue(mut self, queue: QueueSettings) -> Self {
         self.queue = Some(queue);
@@ -199,11 +214,18 @@ impl ConsumerBuilder {
     }
 
     /// The prefetch window (credit) per segment: the amount that may be delivered before the application takes it. Clamped to
-    /// between 1 and 100,000 messages, and between 64 KiB and 1 GiB. Default 20,000 messages and 8 MiB. On shared and key-shared
-    /// subscriptions the default starts at 16 messages and adapts to the application's rate.
+    /// between 1 and 100,000 messages, and between 64 KiB and 1 GiB. Implies [`Self::prefetch`].
     #[must_use]
     pub fn window(self, messages: u64, bytes: u64) -> Self {
         self.with_window(Window::new(messages, bytes))
+    }
+
+    /// Always consumes each segment at its owner, with a prefetch window of up to 20,000 messages and 8 MiB. That saves a hop, but
+    /// prefetched messages wait for this consumer, whatever their priority or TTL. By default the broker decides a worker's prefetch.
+    #[must_use]
+    pub fn prefetch(mut self) -> Self {
+        self.prefetches = true;
+        self
     }
 
     pub(crate) fn with_window(self, window: Window) -> Self {
@@ -213,7 +235,7 @@ impl ConsumerBuilder {
     /// Opens the streams of all segments.
     ///
     /// # Errors
-    /// The server refused (an invalid name, a missing topic or subscription, another consumer, different settings), or did not
+    /// The server refused (an invalid name, a missing topic or subscription, another consumer, another type), or did not
     /// answer within the client's open timeout.
     pub async fn build(self) -> Result<Consumer, Error> {
         if self.queue.is_some() && self.create_at.is_none() {
@@ -237,11 +259,18 @@ impl ConsumerBuilder {
             target,
             name,
             window: self.window,
+            may_work: !self.prefetches
+                && self.window.is_default()
+                && matches!(self.segments, Wanted::All),
             heartbeat: self.parts.heartbeat,
             open_by: Instant::now() + self.parts.open_timeout,
         };
-        let sources = Sources::open(self.parts, settings, self.create_topic, self.segments).await?;
-        Ok(Consumer(sources))
+        let sources =
+            Sources::open(self.parts, settings.clone(), self.create_topic, self.segments).await?;
+        let (topic, stored) = (settings.topic.clone(), sources.settings());
+        let processing_limit = work::processing_limit(self.processing_time_max, &stored);
+        let feed = Box::pin(Feed::choose(sources, settings)).await?;
+        Ok(Consumer { feed, topic, stored, processing_limit, gathered: Gathered::default() })
     }
 }
 
@@ -253,59 +282,69 @@ fn random_name(parts: &Parts) -> Result<ConsumerName, Error> {
 ///
 /// Dropping it without closing it does not notify the server. Unconfirmed settles then have an unknown outcome, and the server
 /// treats the consumer as crashed after waiting 5 s for it to reconnect.
-#[derive(Debug)]
-pub struct Consumer(Sources);
+pub struct Consumer {
+    feed: Feed,
+    topic: TopicName,
+    /// The subscription's settings at the first open.
+    stored: SubscriptionSettings,
+    /// The time for which a received message is held; zero: no limit.
+    processing_limit: Duration,
+    gathered: Gathered,
+}
+
+impl std::fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Consumer").field("topic", &self.topic).finish_non_exhaustive()
+    }
+}
 
 impl Consumer {
     /// Accepts everything up to this message in its segment. It must have been handed out by this consumer.
     pub fn accept_up_to(&self, id: MessageId) -> Settling {
-        let Some(source) = self.0.sources.get(&id.segment) else {
+        let Some((handover, handed_out, key)) = self.feed.position(id.segment) else {
             let words = format!("segment {} is not consumed here", id.segment);
             return Settling::failed(Error::refused(Reason::SegmentNotFound, words));
         };
-        if id.offset >= source.handed_out {
+        if id.offset >= handed_out {
             let words = format!("{id} was not handed out yet, or comes again");
             return Settling::failed(Error::refused(Reason::InvalidHandle, words));
         }
-        source.handover.ask(id.offset, source.key, Ask::AcceptUpTo)
+        handover.ask(id.offset, key, Ask::AcceptUpTo)
     }
 
     /// The topic it consumes.
     #[must_use]
     pub fn topic(&self) -> &TopicName {
-        &self.0.topic
+        &self.topic
     }
 
     /// The id of the topic that has the name now. It changes when the topic is deleted and recreated.
     pub(crate) fn topic_id(&self) -> u64 {
-        self.0.layout.with(|known| known.topic_id)
+        self.feed.sources().map_or(0, |sources| sources.layout.with(|known| known.topic_id))
     }
 
     /// Whether a message of the segment comes only after all before it were settled or delivered: see
     /// [`Handover::keeps_order`].
     pub(crate) fn keeps_order(&self, segment: u32) -> bool {
-        self.0.sources.get(&segment).is_some_and(|source| source.handover.keeps_order())
+        self.feed.position(segment).is_some_and(|(handover, ..)| handover.keeps_order())
     }
 
     /// The offset at which a segment's stream started.
     pub(crate) fn opened_at(&self, segment: u32) -> u64 {
-        self.0.sources.get(&segment).map_or(0, |source| source.handover.opened_at())
+        self.feed.position(segment).map_or(0, |(handover, ..)| handover.opened_at())
     }
 
     /// Type, retry policy and lease of the subscription, as they were when its stream was opened last.
     #[must_use]
     pub fn settings(&self) -> SubscriptionSettings {
-        let Sources { sources, home, .. } = &self.0;
-        let opened = home.and_then(|home| sources.get(&home)).or(sources.values().next());
-        opened.map(|source| source.handover.settings()).unwrap_or_default()
+        self.feed.settings().unwrap_or_else(|| self.stored.clone())
     }
 
     /// The segments whose messages this consumer gets now. On a failover subscription the server spreads them over the consumers,
     /// and reassigns them as consumers join and leave. On other types these are all segments with an open stream.
     #[must_use]
     pub fn active_segments(&self) -> Vec<u32> {
-        let active = self.0.sources.iter().filter(|(_, source)| source.handover.is_active());
-        active.map(|(segment, _)| *segment).collect()
+        self.feed.active_segments()
     }
 
     /// Stops requesting messages, waits until every settle is confirmed, and leaves the subscription. Delivered but unsettled
@@ -314,7 +353,8 @@ impl Consumer {
     /// # Errors
     /// Some settles were not confirmed within 30 s. They may or may not be durable.
     pub async fn close(self) -> Result<(), Error> {
-        self.0.close().await
+        drop(self.gathered);
+        self.feed.close().await
     }
 }
 
@@ -322,10 +362,18 @@ impl Stream for Consumer {
     type Item = Result<Received, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let sources = &mut self.get_mut().0;
-        sources
-            .poll(context)
-            .map(|item| item.map(|(handover, handed)| Ok(Received::new(handed?, handover))))
+        let this = self.get_mut();
+        if !this.gathered.messages.is_empty() {
+            this.drop_stale();
+            if let Some(received) = this.gathered.messages.pop_front() {
+                return Poll::Ready(Some(Ok(received)));
+            }
+        }
+        this.feed.poll(Demand::of(1), context).map(|next| match next {
+            Next::Message(received) => Some(Ok(received)),
+            Next::Failed(error) => Some(Err(error)),
+            Next::EndOfBatch | Next::End => None,
+        })
     }
 }
 
@@ -459,6 +507,12 @@ impl Sources {
             self.lineage.add(segment, split);
         }
         self.sources.insert(segment, Source::new(handover, admission));
+    }
+
+    fn settings(&self) -> SubscriptionSettings {
+        let Self { sources, home, .. } = self;
+        let opened = home.and_then(|home| sources.get(&home)).or(sources.values().next());
+        opened.map(|source| source.handover.settings()).unwrap_or_default()
     }
 
     /// The next message.

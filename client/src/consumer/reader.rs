@@ -122,6 +122,7 @@ impl ReaderBuilder {
                 filter: self.filter,
             },
             name: random_name(&self.parts)?,
+            may_work: false,
             window: self.window,
             heartbeat: self.parts.heartbeat,
             open_by: Instant::now() + self.parts.open_timeout,

@@ -1,16 +1,22 @@
 //! A received message, and the ways to settle it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use geminga_proto::txn::TxnId;
+use geminga_proto::{txn::TxnId, v1::SubscriptionType};
 use geminga_runtime::telemetry::{MessageSpan, SpanKind, TraceContext};
+use tokio::time::Instant;
 
 use super::{
     asked::Ask,
     handover::{Handover, Settling},
     source::{Handed, REASON_BYTES_MAX, shortened},
     suspects::InWork,
+    work::SharedWork,
 };
 use crate::{
     calls::Origin,
@@ -45,9 +51,81 @@ pub struct Received {
     /// The number of this delivery attempt, from 1. It rises with each earlier delivery that counted as failed.
     pub attempt: u32,
     record: Record,
+    pub(super) settler: Settler,
+    /// The end of its time to live, if the server has named one.
+    pub(super) expires_at: Option<Instant>,
+    /// It may be a poison message, so it shares no batch.
+    pub(super) is_alone: bool,
+}
+
+/// Messages with the same segment and key are handled one after the other.
+pub(super) type OrderKey = (u32, Option<Bytes>);
+
+/// The part of a message that settles it.
+#[derive(Clone, Debug)]
+pub(super) struct Settler {
+    offset: u64,
+    /// The key of its delivery.
     delivery: u64,
     handover: Arc<Handover>,
     work: Option<InWork>,
+    /// In a pool: the first settle.
+    verdict: Option<Arc<OnceLock<Ask>>>,
+}
+
+impl Settler {
+    pub(super) fn ask(&self, ask: Ask) -> Settling {
+        let settles = !matches!(ask, Ask::Extend(_));
+        if settles && let Some(verdict) = &self.verdict {
+            verdict.get_or_init(|| ask.clone());
+        }
+        let settling = self.handover.ask(self.offset, self.delivery, ask);
+        if settles && let Some(work) = &self.work {
+            work.end();
+        }
+        settling
+    }
+
+    /// A copy for the pool, which learns the handler's own settle. The message is in work as long as the handler runs.
+    pub(super) fn watch(&mut self) -> Self {
+        self.verdict = Some(Arc::default());
+        let work = self.work.take();
+        Self { work, ..self.clone() }
+    }
+
+    pub(super) fn verdict(&self) -> Option<&Ask> {
+        self.verdict.as_ref()?.get()
+    }
+
+    pub(super) fn id(&self) -> MessageId {
+        MessageId { segment: self.handover.origin.segment, offset: self.offset }
+    }
+
+    /// See [`Handover::losses`].
+    pub(super) fn losses(&self) -> u64 {
+        self.handover.losses()
+    }
+
+    /// False if a worker has lost the message.
+    pub(super) fn may_be_held(&self) -> bool {
+        let (segment, at) = (self.id().segment, (self.offset, self.delivery));
+        self.handover.worker.as_ref().is_none_or(|worker| worker.is_held(segment, at))
+    }
+}
+
+/// A job that a transaction has accepted. Its followers start or are returned when this is dropped.
+#[derive(Debug)]
+pub(crate) struct PendingJob {
+    worker: Arc<SharedWork>,
+    id: MessageId,
+    delivery: u64,
+    pub(crate) is_committed: bool,
+}
+
+impl Drop for PendingJob {
+    fn drop(&mut self) {
+        self.worker.on_decided(self.id.segment, (self.id.offset, self.delivery), self.is_committed);
+    }
 }
 
 impl Received {
@@ -64,9 +142,9 @@ impl Received {
             producer,
             attempt,
             record,
-            delivery,
-            handover,
-            work,
+            settler: Settler { offset: id.offset, delivery, handover, work, verdict: None },
+            expires_at: None,
+            is_alone: false,
         }
     }
 
@@ -75,6 +153,13 @@ impl Received {
     #[must_use]
     pub fn record(&self) -> &Record {
         &self.record
+    }
+
+    /// The OpenTelemetry context in which the message was sent, with its baggage. Messages that are sent while it is the current
+    /// context continue the trace.
+    #[must_use]
+    pub fn context(&self) -> opentelemetry::Context {
+        crate::propagation::extract(&self.record, None)
     }
 
     /// Starts the span for processing this message, which ends when it is dropped. Returns `None` if the trace is not sampled or
@@ -187,7 +272,7 @@ impl Received {
     /// # Errors
     /// `INVALID_REQUEST` if the message is not a request. The server refused, or did not answer within the open timeout.
     pub async fn reply(&self, reply: impl Into<Record>) -> Result<bool, Error> {
-        let replier = self.handover.replier.as_ref().ok_or(Error::Closed)?;
+        let replier = self.settler.handover.replier.as_ref().ok_or(Error::Closed)?;
         replier.reply(&self.origin().topic, &self.record, reply.into()).await
     }
 
@@ -195,19 +280,31 @@ impl Received {
         self.ask(Ask::AcceptIn(txn))
     }
 
+    /// None unless a worker has received the message.
+    pub(crate) fn pending_job(&self) -> Option<PendingJob> {
+        let (worker, delivery) = (self.settler.handover.worker.clone()?, self.settler.delivery);
+        Some(PendingJob { worker, id: self.settler.id(), delivery, is_committed: false })
+    }
+
+    /// None if the message has no order on this type of subscription.
+    pub(super) fn order_key(&self, kind: SubscriptionType) -> Option<OrderKey> {
+        match kind {
+            SubscriptionType::Shared => None,
+            SubscriptionType::KeyShared => Some((self.id.segment, Some(self.key.clone()?))),
+            _ => Some((self.id.segment, None)),
+        }
+    }
+
     pub(crate) fn origin(&self) -> &Origin {
-        &self.handover.origin
+        &self.settler.handover.origin
     }
 
     pub(crate) fn client_id(&self) -> usize {
-        self.handover.client_id
+        self.settler.handover.client_id
     }
 
     fn ask(&self, ask: Ask) -> Settling {
-        let work = self.work.as_ref().filter(|_| !matches!(ask, Ask::Extend(_)));
-        let settling = self.handover.ask(self.id.offset, self.delivery, ask);
-        work.inspect(|work| work.end());
-        settling
+        self.settler.ask(ask)
     }
 }
 

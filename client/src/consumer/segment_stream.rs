@@ -22,6 +22,7 @@ use super::{
     Window,
     asked::Request,
     crowd::{Directive, Role},
+    feed::receives_as_worker,
     handover::Handover,
     line::{self, Line, OpenLine, Opened, open_stream},
     settles::{Settles, millis},
@@ -78,6 +79,8 @@ pub(super) struct Settings {
     pub(super) target: Target,
     pub(super) name: ConsumerName,
     pub(super) window: Window,
+    /// The consumer may change to `Work`.
+    pub(super) may_work: bool,
     pub(super) heartbeat: Interval,
     pub(super) open_by: Instant,
 }
@@ -439,6 +442,9 @@ impl SegmentStream {
             from.from = Some(read_from::From::Offset(answer.mark_delete_next));
         }
         self.attached = true;
+        if self.ready.is_some() && self.settings.may_work && receives_as_worker(answer) {
+            self.handover.set_withholds(true);
+        }
         self.watch_cut(answer.mark_delete_next, now);
         self.role.on_directive(if answer.stays_home { Directive::Stay } else { Directive::Roam });
         let kind = answer.settings.as_ref().map(SubscriptionSettings::r#type);
@@ -460,6 +466,7 @@ impl SegmentStream {
     fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) {
         if let Line::Open(line) = &mut self.line
             && self.role.takes()
+            && !self.handover.withholds()
             && line.grant(taken_messages, taken_bytes, now)
         {
             self.handover.set_grant_at(line.grant_at());

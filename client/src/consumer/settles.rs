@@ -303,7 +303,7 @@ impl Settles {
     fn on_delivered_again(&mut self, (first, last): (u64, u64)) {
         for table in [&mut self.ends, &mut self.extends] {
             for (_, mut entry) in table.extract_within(first, last, |_, entry| {
-                entry.sent.is_none() || matches!(entry.ask, Ask::Release { .. })
+                entry.sent.is_none() || entry.ask.releases()
             }) {
                 let released = entry.sent.is_some() || entry.waiters.is_empty();
                 if released {
@@ -545,6 +545,11 @@ impl Settles {
         tables.iter().flat_map(|table| table.entries.values()).all(|entry| entry.waiters.is_empty())
     }
 
+    /// The number of ranges in the frame with this token.
+    pub(crate) fn ranges_in(&self, token: u64) -> usize {
+        self.tokens.get(&token).map_or(0, |(_, ranges)| ranges.len())
+    }
+
     /// Whether the frame with this token is in flight.
     pub(crate) fn is_unanswered(&self, token: u64) -> bool {
         self.tokens.contains_key(&token)
@@ -564,6 +569,17 @@ fn verb(ask: Ask, handle: Bytes, ranges: Vec<OffsetRange>) -> Verb {
                 reason,
                 backs_off: false,
                 to_back: false,
+            })
+        }
+        Ask::Fail(reason) => {
+            let (reason, usual) = (reason.to_string(), Release::default());
+            Verb::Release(Release {
+                ranges,
+                handle,
+                counts: true,
+                reason,
+                backs_off: true,
+                ..usual
             })
         }
         Ask::Reject(reason) => Verb::Reject(Reject { ranges, handle, reason: reason.to_string() }),

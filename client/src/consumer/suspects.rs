@@ -231,6 +231,12 @@ impl Admission {
         }
     }
 
+    /// Waits until a message that is no suspect may be handed out.
+    pub(super) fn poll_open(&mut self, context: &Context<'_>) -> Poll<InWork> {
+        let report = |_: bool| -> Settling { unreachable!("only a suspect is reported") };
+        self.poll(None, report, context).map(|(work, _)| work)
+    }
+
     fn advance(
         &mut self,
         length: Duration,

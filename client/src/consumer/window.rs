@@ -43,6 +43,11 @@ impl Window {
         Self { messages, bytes, grows_to: Some(messages) }
     }
 
+    /// Whether the application has left the choice to the SDK.
+    pub(super) fn is_default(self) -> bool {
+        self.grows_to.is_some()
+    }
+
     /// The window of a new stream. `shares_work`: other consumers can take what this one leaves.
     pub(super) fn at_open(self, shares_work: bool) -> Self {
         let grows_to = self.grows_to.filter(|_| shares_work);

@@ -37,6 +37,11 @@ impl Answer {
         Ticket { shared: Arc::clone(&self.0), index: index as u32, waker_at: None }
     }
 
+    /// Whether any message has a ticket for this answer.
+    pub(crate) fn has_tickets(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     /// Only the first answer counts.
     pub(crate) fn give(&self, result: Result<Receipt, Error>) {
         self.end(Outcome::Given(result));

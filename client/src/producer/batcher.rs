@@ -101,6 +101,28 @@ impl Waiters {
         self.answer.forward(tickets);
     }
 
+    /// Fails one message, which leaves the batch. The later ones move up, so each needs an answer of its own.
+    pub(crate) fn fail_one(&mut self, index: u32, error: &Error) {
+        if self.answer.has_tickets() {
+            let mut tickets = Vec::with_capacity(self.messages);
+            for at in 0..self.messages {
+                let own = Answer::default();
+                tickets.push(own.ticket(0));
+                self.early.push((at as u32, own));
+            }
+            std::mem::take(&mut self.answer).forward(tickets);
+        }
+        self.messages -= 1;
+        self.early.retain_mut(|(at, answer)| {
+            if *at == index {
+                answer.give(Err(error.clone()));
+                return false;
+            }
+            *at -= u32::from(*at > index);
+            true
+        });
+    }
+
     /// Answers every message, given the result of the first. Their bytes are released before any caller is notified.
     pub(crate) fn answer(self, mut first: Result<Receipt, Error>) {
         drop(self.permit);

@@ -247,6 +247,13 @@ impl<T> Chain<T> {
         }
     }
 
+    /// The batch in flight that ends at `hi`, unless an earlier stream may still store it.
+    pub(crate) fn in_flight_mut(&mut self, hi: u64) -> Option<&mut T> {
+        let at = self.links.partition_point(|link| link.hi < hi);
+        let link = self.links.get_mut(at)?;
+        (link.hi == hi && link.in_flight && !link.uncertain).then_some(&mut link.content)
+    }
+
     /// Whether it is certain that none of the batches is stored.
     pub(crate) fn is_unstored(&self) -> bool {
         self.in_flight == 0 && !self.links.iter().any(|link| link.uncertain)

@@ -1,6 +1,6 @@
 //! A sealed batch: its wire content, and the callers waiting for its receipt. Pure.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use geminga_proto::{
     index::NO_TTL,
     reason::Reason,
@@ -20,10 +20,12 @@ use super::{
     chain::{Chain, Link, Placed},
 };
 use crate::{
-    codec::{Compression, compress, read_record, record_len},
+    codec::{Compression, compress, put_record, read_record, record_len},
     error::Error,
     message::{Level, MessageId, Receipt},
 };
+
+const OWN: &str = "this producer encoded the batch";
 
 /// A sealed batch.
 pub(super) struct Content {
@@ -63,7 +65,6 @@ impl Content {
 
     /// Unpacks a batch that is not stored, and passes its messages to `queue` in order.
     pub(super) fn requeue(self, deadline: Instant, mut queue: impl FnMut(Queued) -> Ticket) {
-        const OWN: &str = "this producer encoded the batch";
         let Self { codec, payload, uncompressed, index, asks, mut waiters, .. } = self;
         let count = waiters.len() as u32;
         let mut records = Records::open(codec, uncompressed, count, payload).expect(OWN);
@@ -80,6 +81,34 @@ impl Content {
             tickets.push(queue(Queued { asks, record, size, hash, deadline, permit, txn }));
         }
         waiters.forward(tickets);
+    }
+
+    /// Fails one message and takes it out of the batch. Returns false if the whole batch must fail: it has no other message, its
+    /// transaction cannot commit any more, or its messages are numbered, so that none may be stored after a gap.
+    pub(super) fn remove(&mut self, at: u32, error: &Error, compression: Compression) -> bool {
+        let count = self.waiters.len() as u32;
+        let is_whole = self.asks.sequence.is_some() || self.waiters.txn_id().is_some();
+        if is_whole || count == 1 || at >= count {
+            return false;
+        }
+        let payload = std::mem::take(&mut self.payload);
+        let mut records = Records::open(self.codec, self.uncompressed, count, payload).expect(OWN);
+        let mut rest = BytesMut::with_capacity(self.uncompressed as usize);
+        for index in 0..count {
+            let encoded = records.read_bytes().ok().flatten().expect(OWN);
+            if index != at {
+                put_record(&mut rest, &read_record(encoded).expect(OWN));
+            }
+        }
+        self.uncompressed = rest.len() as u32;
+        (self.codec, self.payload) = compress(rest.freeze(), compression);
+        self.index.key_hash.remove(at as usize);
+        remove_sparse(&mut self.index.has_key, at, false);
+        remove_sparse(&mut self.index.deliver_at_ms, at, 0);
+        remove_sparse(&mut self.index.priority, at, 0);
+        remove_sparse(&mut self.index.ttl_ms, at, NO_TTL);
+        self.waiters.fail_one(at, error);
+        true
     }
 
     /// Bytes that are sent.
@@ -110,6 +139,16 @@ impl Content {
     /// Reports the error for every message.
     pub(super) fn fail(self, error: &Error) {
         fail([self.waiters], error);
+    }
+}
+
+/// Removes a message's value from an array that is empty while no message has one.
+fn remove_sparse<T: Copy + PartialEq>(array: &mut Vec<T>, at: u32, unset: T) {
+    if !array.is_empty() {
+        array.remove(at as usize);
+    }
+    if array.iter().all(|value| *value == unset) {
+        array.clear();
     }
 }
 

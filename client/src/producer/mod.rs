@@ -675,6 +675,7 @@ impl Producer {
     /// Adds the message to a trace, and begins its send span if this process exports spans.
     fn trace(&self, record: &mut Record) -> Option<MessageSpan> {
         let inner = &*self.0;
+        crate::propagation::inject(record);
         let given = record.text(TraceContext::HEADER);
         let given = given.and_then(|text| TraceContext::parse(text).ok());
         let parent = match given {

@@ -73,6 +73,8 @@ pub(super) struct SegmentStream {
     way: Way,
     /// After a retryable refusal, nothing is sent before this time.
     hold_until: Option<Instant>,
+    /// The batches in flight are behind an invalid message, so their sequence errors need no pause.
+    follows_invalid: bool,
     /// The last refusal or stream failure since the last receipt, which explains why messages time out.
     trouble: Option<String>,
 }
@@ -117,6 +119,7 @@ impl SegmentStream {
             has_opened: false,
             held_epoch: None,
             hold_until: None,
+            follows_invalid: false,
             trouble: None,
             settings,
         }
@@ -274,7 +277,7 @@ impl SegmentStream {
     }
 
     fn on_refused(&mut self, refused: BatchRefused, now: Instant) {
-        let BatchRefused { hi_sequence, reason, message, retry_safe, pushed_sequence, .. } =
+        let BatchRefused { hi_sequence, reason, message, retry_safe, pushed_sequence, record } =
             refused;
         let error = Error::in_stream(&reason, message, retry_safe);
         match error.reason() {
@@ -284,6 +287,19 @@ impl SegmentStream {
             _ => {}
         }
         let hopeless = error.retry() == Retry::Never || self.lane.lock().ended.is_some();
+        self.follows_invalid |= record.is_some();
+        let is_repaired = match (record, self.chain.in_flight_mut(hi_sequence)) {
+            (Some(at), Some(content)) if error.retry() == Retry::Never => {
+                content.remove(at, &error, self.settings.compression)
+            }
+            _ => false,
+        };
+        let is_innocent =
+            self.follows_invalid && !hopeless && error.reason() == Some(Reason::OutOfSequence);
+        if is_repaired || is_innocent {
+            self.chain.on_refused(hi_sequence, pushed_sequence, Refusal::Again);
+            return;
+        }
         let refusal = if hopeless { Refusal::Drop } else { Refusal::Again };
         tracing::debug!(topic = %self.topic, segment = self.segment, %error, "batch refused");
         if let Some(dropped) = self.chain.on_refused(hi_sequence, pushed_sequence, refusal) {
@@ -456,6 +472,7 @@ impl SegmentStream {
             if !line.has_capacity() {
                 return true;
             }
+            self.follows_invalid = false;
             let Some((prev, link)) = self.chain.send() else { return false };
             let placement = self.placement.as_ref().filter(|_| !self.unsent.numbered);
             line.send(frame(prev, link, placement.and_then(Placement::epoch)), bytes, now);

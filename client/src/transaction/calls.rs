@@ -44,23 +44,19 @@ async fn take_turn(parts: &Parts, namespace: &str, id: &str) -> Result<Option<Tu
     })
 }
 
-/// Returns the new transaction, the timeout that the server gave it, and its turn if it has a transactional id.
+/// Returns the new transaction, the timeout that the server gave it, its turn if it has a transactional id, and whether it is held.
 pub(super) async fn begin(
     parts: &Parts,
     namespace: &NamespaceName,
     transactional_id: String,
     timeout_ms: u64,
-) -> Result<(TxnId, Duration, Option<Turn>), Error> {
+    held: bool,
+) -> Result<(TxnId, Duration, Option<Turn>, bool), Error> {
     let namespace = namespace.to_string();
     let mut turn = take_turn(parts, &namespace, &transactional_id).await?;
     let held_epoch = turn.as_deref().copied().flatten();
-    let request = BeginTransactionRequest {
-        namespace,
-        timeout_ms,
-        transactional_id,
-        held_epoch,
-        held: false,
-    };
+    let request =
+        BeginTransactionRequest { namespace, timeout_ms, transactional_id, held_epoch, held };
     let mut begun = call(parts, parts.open_timeout, |mut client, limit| {
         let request = timed(request.clone(), limit);
         async move { client.begin(request).await }
@@ -83,7 +79,7 @@ pub(super) async fn begin(
         let words = "the server answered with an invalid transaction id";
         Error::refused(Reason::UnexpectedFrame, words)
     })?;
-    Ok((id, Duration::from_millis(begun.timeout_ms), turn))
+    Ok((id, Duration::from_millis(begun.timeout_ms), turn, begun.held))
 }
 
 pub(super) async fn end(

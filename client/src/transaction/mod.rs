@@ -6,6 +6,7 @@
 //! ```
 
 mod calls;
+mod hold;
 mod sends;
 
 use std::{
@@ -20,6 +21,7 @@ use futures::future::join_all;
 use geminga_proto::{reason::Reason, txn::TxnId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::Instant};
+use tokio_util::sync::DropGuard;
 
 pub(crate) use self::{
     calls::HeldEpochs,
@@ -28,7 +30,7 @@ pub(crate) use self::{
 use crate::{
     builder::Parts,
     calls::{Origin, Pulled},
-    consumer::{Received, Settling, as_millis, shortened},
+    consumer::{PendingJob, Received, Settling, as_millis, shortened},
     error::Error,
     message::{Message, Receipt, namespace_name},
     producer::{Pending, Producer},
@@ -45,12 +47,19 @@ pub struct TransactionBuilder {
     namespace: String,
     transactional_id: String,
     timeout: Duration,
+    held: bool,
 }
 
 impl TransactionBuilder {
     pub(crate) fn new(parts: Parts) -> Self {
         let namespace = calls::DEFAULT_NAMESPACE.to_owned();
-        Self { parts, namespace, transactional_id: String::new(), timeout: Duration::ZERO }
+        Self {
+            parts,
+            namespace,
+            transactional_id: String::new(),
+            timeout: Duration::ZERO,
+            held: true,
+        }
     }
 
     /// The namespace that the transaction belongs to. It may use any topic of that tenant. Default `public/default`.
@@ -75,6 +84,14 @@ impl TransactionBuilder {
         self
     }
 
+    /// Whether the server aborts the transaction 5 s after it has lost this client, instead of at the timeout. Default: yes. Turn
+    /// it off if the application blocks its runtime for seconds, or if the transaction must outlast an outage of the network.
+    #[must_use]
+    pub fn held(mut self, held: bool) -> Self {
+        self.held = held;
+        self
+    }
+
     /// Begins the transaction. With a transactional id, it first waits until this client's open transaction of that id has ended.
     ///
     /// # Errors
@@ -82,11 +99,12 @@ impl TransactionBuilder {
     /// `TXN_FENCED` if another client has taken the transactional id. Also fails if the server refused, does not support
     /// transactions, or did not answer within the client's open timeout.
     pub async fn begin(self) -> Result<Transaction, Error> {
-        let Self { parts, namespace, transactional_id, timeout } = self;
+        let Self { parts, namespace, transactional_id, timeout, held } = self;
         let namespace = namespace_name(&namespace)?;
-        let (id, timeout, turn) =
-            calls::begin(&parts, &namespace, transactional_id, as_millis(timeout)).await?;
+        let (id, timeout, turn, is_held) =
+            calls::begin(&parts, &namespace, transactional_id, as_millis(timeout), held).await?;
         Ok(Transaction {
+            _hold: is_held.then(|| hold::start(&parts, id)),
             parts,
             sends: Sends::new(id),
             begun_at: Instant::now(),
@@ -94,6 +112,7 @@ impl TransactionBuilder {
             producers: Mutex::default(),
             acks: Mutex::default(),
             accepted: Mutex::default(),
+            jobs: Mutex::default(),
             is_ended: false,
             _turn: turn,
         })
@@ -114,8 +133,10 @@ pub struct Transaction {
     producers: Mutex<Vec<Producer>>,
     acks: Mutex<Vec<Settling>>,
     accepted: Mutex<Accepted>,
+    jobs: Mutex<Vec<PendingJob>>,
     is_ended: bool,
     _turn: Option<calls::Turn>,
+    _hold: Option<DropGuard>,
 }
 
 /// The messages that a transaction has accepted, for the report of its abort.
@@ -184,6 +205,7 @@ impl Transaction {
         if self.check_client(message.client_id(), "consumer").is_ok() {
             self.accepted.lock().add(message.origin());
             self.acks.lock().push(message.accept_in(self.id()));
+            self.jobs.lock().extend(message.pending_job());
         }
     }
 
@@ -255,6 +277,9 @@ impl Transaction {
         let within = self.parts.open_timeout + left.min(COMMIT_RETRY_MAX);
         let ended = calls::end(&self.parts, self.id(), true, within).await;
         self.is_ended = true;
+        for job in self.jobs.get_mut() {
+            job.is_committed = ended.is_ok();
+        }
         ended.map_err(|error| match error.reason() {
             Some(Reason::TxnAborted | Reason::TxnFenced) => error,
             _ => Error::Indeterminate(format!("the commit of transaction {}: {error}", self.id())),

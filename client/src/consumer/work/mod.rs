@@ -1,0 +1,308 @@
+//! A consumer's source on `Workers.Work`: one stream for all segments, on which the application gets only what it can start.
+//!
+//! ```text
+//! server <-> stream.rs (task) <-> shared.rs (lock) <-> Worker: hand out; Received: settle
+//!                                 state.rs: demand, frames; jobs.rs: order; ../settles.rs: started jobs
+//! ```
+
+mod jobs;
+mod run;
+mod shared;
+mod state;
+mod stream;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use geminga_proto::{
+    reason::Reason,
+    v1::{OpenWork, SubscriptionSettings, SubscriptionType},
+};
+use tokio::{sync::oneshot, time::Instant};
+
+use self::{jobs::Job, shared::Inner, stream::WorkStream};
+pub(super) use self::{jobs::Order, shared::SharedWork};
+use super::{
+    Demand, Next, PROCESSING_TIME_DEFAULT, Received, as_millis,
+    asked::Ask,
+    handover::Handover,
+    reason_of,
+    segment_stream::{Settings, Target},
+    settles::{NEVER, millis},
+    source::Handed,
+    suspects::{Admission, InWork},
+};
+use crate::{
+    builder::Parts,
+    calls::Origin,
+    error::Error,
+    layout::{LayoutWatch, Purpose},
+    request::Replier,
+};
+
+pub(super) struct Worker {
+    parts: Parts,
+    shared: Arc<SharedWork>,
+    /// Ends with the task.
+    running: oneshot::Receiver<()>,
+    /// The topic and the subscription.
+    origin: Origin,
+    layout: Option<LayoutWatch>,
+    segments: BTreeMap<u32, SegmentJobs>,
+    admission: Admission,
+    /// A started job, with its key, that waits to be the only one in the process.
+    alone: Option<(Job, u64)>,
+}
+
+struct SegmentJobs {
+    handover: Arc<Handover>,
+    /// The offset after the last job that was handed out, and that job's key.
+    handed_out: u64,
+    key: u64,
+}
+
+/// The result of a look for a job.
+enum Found {
+    Job(Job, u64),
+    EndOfBatch,
+    End(Option<Error>),
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.parts.tasks.abort();
+    }
+}
+
+/// The time after which the server takes a started job away; zero: never. Only shared types have leases.
+pub(super) fn processing_limit(chosen: Duration, stored: &SubscriptionSettings) -> Duration {
+    if !matches!(stored.r#type(), SubscriptionType::Shared | SubscriptionType::KeyShared) {
+        return Duration::ZERO;
+    }
+    let lease = if stored.lease_ms > 0 { millis(stored.lease_ms) } else { PROCESSING_TIME_DEFAULT };
+    if chosen.is_zero() || chosen == PROCESSING_TIME_DEFAULT { chosen.max(lease) } else { chosen }
+}
+
+impl Worker {
+    /// Opens a worker on a subscription that `Consume` has just opened with these settings. None if the cluster has no workers.
+    pub(super) async fn open(
+        parts: Parts,
+        settings: &Settings,
+        stored: &SubscriptionSettings,
+        order: Order,
+    ) -> Result<Option<Box<Self>>, Error> {
+        let Target::Subscription { name, processing_time_max, .. } = &settings.target else {
+            return Ok(None);
+        };
+        let (topic, subscription) = (settings.topic.to_string(), name.to_string());
+        let open = OpenWork {
+            topic: topic.clone(),
+            subscription: subscription.clone(),
+            consumer_name: settings.name.to_string(),
+            instance: parts.random.u64().max(1),
+            processing_ms_max: as_millis(processing_limit(*processing_time_max, stored)),
+            decodes_batches: true,
+            ..OpenWork::default()
+        };
+        let shared = Arc::new(SharedWork::new(order, Instant::now()));
+        let ((ready, is_open), (runs, running)) = (oneshot::channel(), oneshot::channel());
+        let stream = WorkStream::new(&parts, Arc::clone(&shared), open, ready, runs);
+        parts.spawn_stream("worker", stream.run());
+        // From here on dropping it ends its tasks.
+        let mut worker = Box::new(Self {
+            parts: parts.clone(),
+            shared,
+            running,
+            origin: Origin { topic, subscription, segment: 0 },
+            layout: None,
+            segments: BTreeMap::new(),
+            admission: Admission::new(*processing_time_max),
+            alone: None,
+        });
+        if let Err(error) = is_open.await.map_err(|_| Error::Closed)? {
+            // `Consume` has accepted the same names and credentials, so the call itself is refused.
+            let is_older = error.to_string().contains("feature level")
+                || matches!(
+                    error.reason(),
+                    Some(Reason::InvalidRequest | Reason::PermissionDenied)
+                );
+            return if is_older { Ok(None) } else { Err(error) };
+        }
+        let layout = LayoutWatch::start(
+            &parts.connections,
+            &settings.topic,
+            false,
+            Purpose::Consume(Some(name)),
+            &parts.random,
+            &parts.tasks,
+            Instant::now() + parts.open_timeout,
+        );
+        worker.layout = Some(layout.await?);
+        Ok(Some(worker))
+    }
+
+    pub(super) fn set_order(&self, order: Order) {
+        if std::mem::replace(&mut self.shared.inner.lock().order, order) != order {
+            self.shared.wake.notify();
+        }
+    }
+
+    pub(super) fn settings(&self) -> SubscriptionSettings {
+        self.shared.inner.lock().settings.clone()
+    }
+
+    pub(super) fn active_segments(&self) -> Vec<u32> {
+        let inner = self.shared.inner.lock();
+        match self.layout.as_ref().filter(|_| inner.is_open) {
+            None => Vec::new(),
+            Some(_) if inner.settings.r#type() == SubscriptionType::Failover => {
+                inner.assigned.iter().copied().collect()
+            }
+            Some(layout) => layout.with(|known| known.table.segments().collect()),
+        }
+    }
+
+    /// A segment's handover, the offset after its last job, and that job's key.
+    pub(super) fn position(&self, segment: u32) -> Option<(&Arc<Handover>, u64, u64)> {
+        self.segments.get(&segment).map(|of| (&of.handover, of.handed_out, of.key))
+    }
+
+    /// Starts the next job.
+    pub(super) fn poll(&mut self, demand: Demand, context: &Context<'_>) -> Poll<Next> {
+        loop {
+            let (job, key, work) = if self.alone.is_some() {
+                let Some(admitted) = ready!(self.poll_alone(context)) else { continue };
+                admitted
+            } else {
+                let Poll::Ready(work) = self.admission.poll_open(context) else {
+                    // A job of this process runs alone, or waits for the others to end.
+                    self.pause();
+                    return if demand.has_any {
+                        Poll::Ready(Next::EndOfBatch)
+                    } else {
+                        Poll::Pending
+                    };
+                };
+                match ready!(self.shared.change(|inner| find(inner, demand, context))) {
+                    Found::Job(job, key) if job.run.isolation.is_some() => {
+                        self.alone = Some((job, key));
+                        continue;
+                    }
+                    Found::Job(job, key) => (job, key, work),
+                    Found::EndOfBatch => return Poll::Ready(Next::EndOfBatch),
+                    Found::End(error) => return Poll::Ready(error.map_or(Next::End, Next::Failed)),
+                }
+            };
+            if let Some(received) = self.hand_out(&job, key, work) {
+                return Poll::Ready(Next::Message(received));
+            }
+        }
+    }
+
+    /// Waits until the job is the only one in the process, and the server knows that. None if it was lost meanwhile.
+    fn poll_alone(&mut self, context: &Context<'_>) -> Poll<Option<(Job, u64, InWork)>> {
+        let Some((job, key)) = self.alone.clone() else { return Poll::Ready(None) };
+        let (segment, at) = (job.run.segment, (job.offset, key));
+        let handover = Arc::clone(&self.segment(segment).handover);
+        let has_expired = job.expires_at.is_some_and(|time| time <= Instant::now());
+        if has_expired || !self.shared.is_held(segment, at) {
+            drop(handover.ask(at.0, key, Ask::GIVE_BACK));
+            self.admission.cancel();
+            self.alone = None;
+            return Poll::Ready(None);
+        }
+        let report = |isolated| handover.ask(at.0, key, Ask::Start { isolated });
+        let (work, turn) = ready!(self.admission.poll(job.run.isolation, report, context));
+        self.alone = None;
+        let mut inner = self.shared.inner.lock();
+        if !inner.state.is_held(segment, at) {
+            return Poll::Ready(None);
+        }
+        inner.turn = turn.map(|turn| (segment, at, turn));
+        Poll::Ready(Some((job, key, work)))
+    }
+
+    fn segment(&mut self, segment: u32) -> &mut SegmentJobs {
+        let Self { segments, parts, origin, shared, .. } = self;
+        segments.entry(segment).or_insert_with(|| {
+            let origin = Origin { segment, ..origin.clone() };
+            let mut handover = Handover::new(parts.connections.id(), origin, Replier::of(parts));
+            handover.worker = Some(Arc::clone(shared));
+            SegmentJobs { handover: Arc::new(handover), handed_out: 0, key: 0 }
+        })
+    }
+
+    /// None for a message that cannot be decoded, which is rejected.
+    fn hand_out(&mut self, job: &Job, key: u64, work: InWork) -> Option<Received> {
+        let of = self.segment(job.run.segment);
+        (of.handed_out, of.key) = (job.offset + 1, key);
+        match job.run.take(job.index) {
+            Ok(stored) => {
+                let handed = Handed { stored, attempt: job.run.attempt, key, work: Some(work) };
+                let mut received = Received::new(handed, Arc::clone(&of.handover));
+                (received.expires_at, received.is_alone) =
+                    (job.expires_at, job.run.isolation.is_some());
+                Some(received)
+            }
+            Err(damage) => {
+                if damage.first == job.offset {
+                    tracing::warn!(%damage, "messages that cannot be decoded are rejected");
+                }
+                let reject = Ask::Reject(reason_of(&damage).into());
+                drop(of.handover.ask_within(NEVER, job.offset, key, reject));
+                None
+            }
+        }
+    }
+
+    /// Withdraws the demand until the next poll.
+    pub(super) fn pause(&self) {
+        self.shared.change(|inner| inner.state.set_free(0));
+    }
+
+    /// While this is set, settles are collected for one frame.
+    pub(super) fn cork(&self, is_corked: bool) {
+        self.shared.change(|inner| inner.state.is_corked = is_corked);
+    }
+
+    /// Returns the waiting jobs, and takes no more.
+    pub(super) fn stop(&mut self) {
+        self.admission.cancel();
+        self.shared.inner.lock().state.stop();
+        self.shared.wake.notify();
+    }
+
+    /// Waits until every settle is answered, and leaves.
+    pub(super) async fn close(&mut self) {
+        self.shared.inner.lock().closing = true;
+        self.stop();
+        let _dropped = (&mut self.running).await;
+    }
+}
+
+fn find(inner: &mut Inner, demand: Demand, context: &Context<'_>) -> Poll<Found> {
+    inner.waker = None;
+    if inner.ended {
+        return Poll::Ready(Found::End(inner.failure.take()));
+    }
+    let now = Instant::now();
+    inner.state.on_demand(demand, now);
+    match inner.state.jobs.peek(now).filter(|_| inner.order == inner.stream_order) {
+        Some((_, job)) if demand.has_any && job.run.isolation.is_some() => {
+            Poll::Ready(Found::EndOfBatch)
+        }
+        Some((number, job)) => {
+            let key = inner.state.start(number, &job, now);
+            Poll::Ready(Found::Job(job, key))
+        }
+        None if demand.has_any && inner.state.ends_batch => Poll::Ready(Found::EndOfBatch),
+        None => {
+            inner.waker = Some(context.waker().clone());
+            Poll::Pending
+        }
+    }
+}
