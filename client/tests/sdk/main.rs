@@ -10,6 +10,7 @@ mod consumer;
 mod counts;
 mod crowd;
 mod growth;
+mod handlers;
 mod life;
 mod pattern;
 mod processor;

@@ -8,7 +8,7 @@ use geminga_client::{
 };
 use geminga_proto::{
     reason::DOMAIN,
-    v1::{AccessMode, Batch, Route},
+    v1::{AccessMode, Batch, BatchRefused, Route, publish_reply::Reply},
 };
 use geminga_scripted::{PublishCall, Server, jump, refusal, soon};
 use tonic::Status;
@@ -698,4 +698,33 @@ async fn close_leaves_a_failure_to_a_receipt_that_is_read_or_kept() {
     call.refuse(&batch, Reason::MessageTooLarge, 0).await;
     soon(producer.close()).await.expect("the application can learn of both");
     soon(kept).await.expect_err("refused");
+}
+
+#[tokio::test]
+async fn an_invalid_value_fails_only_its_own_send_and_the_rest_keep_their_order() {
+    let server = Server::start().await;
+    let producer = server.client().await.producer("t").build().await.expect("a layout");
+    let mut pending = Vec::new();
+    for value in ["a", "X", "b", "Y", "c"] {
+        pending.push(send(&producer, value).await);
+    }
+    let mut call = server.publish_from(0).await;
+    for (count, record) in [(5, 1), (4, 2)] {
+        let batch = call.batch().await;
+        assert_eq!((bounds(&batch), batch.count), ((0, 1, 5), count));
+        let (reason, record) = (Reason::SchemaViolation.as_str().to_owned(), Some(record));
+        let refused = BatchRefused { hi_sequence: 5, reason, record, ..BatchRefused::default() };
+        call.reply(Reply::Refused(refused)).await;
+    }
+    let batch = call.batch().await;
+    let letters: Vec<u8> = batch.payload.iter().copied().filter(u8::is_ascii_alphabetic).collect();
+    assert_eq!(letters, b"abc");
+    assert_eq!(batch.index.as_ref().map(|index| index.key_hash.len()), Some(3));
+    call.receipt(&batch, 10).await;
+    let outcomes = soon(join_all(pending)).await.into_iter().map(|sent| match sent {
+        Ok(receipt) => Ok(receipt.id.expect("an id").offset),
+        Err(error) => Err(error.reason()),
+    });
+    let invalid = Err(Some(Reason::SchemaViolation));
+    assert_eq!(Vec::from_iter(outcomes), [Ok(10), invalid, Ok(11), invalid, Ok(12)]);
 }

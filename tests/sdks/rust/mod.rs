@@ -3,6 +3,7 @@
 mod half;
 mod json;
 mod ops;
+mod pool;
 mod schemas;
 
 use futures::{StreamExt, stream::FuturesUnordered};

@@ -5,14 +5,18 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 use futures::{FutureExt, StreamExt, future::LocalBoxFuture};
 use geminga_client::{
     Batching, Client, Compression, Consumer, Error, HalfProducer, Partitioner, Producer, Pulled,
-    Reader, Receipt, Received, Schemas, SubscriptionName, Transaction, namespace_name, topic_name,
+    Reader, Receipt, Received, Schemas, SubscriptionName, Transaction, namespace_name,
+    opentelemetry::trace::FutureExt as _, topic_name,
 };
 use geminga_proto::admin::v1::SplitSegmentRequest;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::json::{Fields, message};
+use super::{
+    json::{Fields, message},
+    pool::{Job, Pool, context_of, show_all},
+};
 
 type Done = Result<Value, Error>;
 
@@ -23,6 +27,9 @@ enum Object {
     /// The token ends a `receive` that waits when the source is closed.
     Source(Rc<Mutex<Option<Source>>>, CancellationToken),
     Received(Box<Received>),
+    Batch(Rc<RefCell<Vec<Option<Received>>>>),
+    Pool(Rc<Pool>),
+    Job(Rc<Job>),
     Pulled(Rc<Vec<Pulled>>),
     Schemas(Schemas),
     /// The lock is fair, so the requests of a transaction keep their order.
@@ -53,6 +60,14 @@ pub(super) fn set<B, T>(builder: B, value: Option<T>, setter: impl FnOnce(B, T) 
 impl Objects {
     /// Takes the request's place in the order of its producer or source.
     pub(super) fn begin(&self, fields: Fields) -> LocalBoxFuture<'_, Done> {
+        let context = match fields.number("job").map(|id| self.get(id)) {
+            Some(Object::Job(job)) => job.context.clone(),
+            _ => context_of(&fields.0["trace"]).unwrap_or_default(),
+        };
+        self.take_turn(fields).with_context(context).boxed_local()
+    }
+
+    fn take_turn(&self, fields: Fields) -> LocalBoxFuture<'_, Done> {
         if let Some(Object::Transaction(txn)) = fields.number("txn").map(|id| self.get(id)) {
             return async move { self.in_transaction(&txn, &fields).await }.boxed_local();
         }
@@ -100,6 +115,22 @@ impl Objects {
                 let source = Rc::new(Mutex::new(Some(source(&self.client(), fields).await?)));
                 self.keep(fields, Object::Source(source, CancellationToken::new()));
             }
+            "worker" => {
+                let Source::Consumer(consumer) = source(&self.client(), fields).await? else {
+                    panic!("no consumer")
+                };
+                self.keep(fields, Object::Pool(Rc::new(Pool::start(consumer, fields))));
+            }
+            "job" => {
+                let Object::Pool(pool) = self.get(fields.id("worker")) else { panic!("no worker") };
+                let job = Rc::new(pool.job().await?);
+                self.keep(fields, Object::Job(Rc::clone(&job)));
+                return Ok(job.shown.clone());
+            }
+            "finish" => {
+                let Object::Job(job) = self.get(fields.id("job")) else { panic!("no job") };
+                job.finish(fields.text("error"));
+            }
             "send" => {
                 let pending = self.producer(fields).send_record(fields.record()).await?;
                 drop(turn);
@@ -120,7 +151,7 @@ impl Objects {
                 self.keep(fields, Object::Schemas(self.client().schemas(&namespace)));
             }
             "flush" => self.producer(fields).flush().await?,
-            "receive" => return self.receive(fields).await,
+            "receive" | "receive_batch" => return self.receive(fields).await,
             "pull" => return self.pull(fields).await,
             "request" => {
                 let (client, within) =
@@ -143,6 +174,7 @@ impl Objects {
             "close" => match self.get(fields.id("object")) {
                 Object::Producer(producer) => producer.close().await?,
                 Object::Half(producer) => producer.close().await,
+                Object::Pool(pool) => pool.close().await?,
                 Object::Source(source, _) => {
                     if let Some(Source::Consumer(consumer)) = source.lock().await.take() {
                         consumer.close().await?;
@@ -164,7 +196,7 @@ impl Objects {
                 drop(slot);
                 return sending.await.map(show_receipt);
             }
-            "settle" => match self.get(fields.id("message")) {
+            "settle" => match self.message(fields) {
                 Object::Received(one) => txn.accept(&one),
                 Object::Pulled(all) => txn.accept_pulled(&all[fields.id("index") as usize]).await?,
                 _ => panic!("no message"),
@@ -185,6 +217,20 @@ impl Objects {
         self.by_id.borrow()[&id].clone()
     }
 
+    /// The message that a request names, which may be one of a batch.
+    fn message(&self, fields: &Fields) -> Object {
+        match self.get(fields.id("message")) {
+            Object::Batch(all) => {
+                let one = &mut all.borrow_mut()[fields.id("index") as usize];
+                // A copy that stayed would count as in work.
+                let one =
+                    if fields.text("verb") == Some("extend") { one.clone() } else { one.take() };
+                Object::Received(Box::new(one.expect("it is not settled")))
+            }
+            other => other,
+        }
+    }
+
     fn keep(&self, fields: &Fields, object: Object) {
         self.by_id.borrow_mut().insert(fields.id("id"), object);
     }
@@ -202,6 +248,15 @@ impl Objects {
         };
         let next = async {
             match source.lock().await.as_mut().ok_or(Error::Closed)? {
+                Source::Consumer(consumer) if fields.name("op") == "receive_batch" => {
+                    let wait = fields.time("wait_ms").unwrap_or_default();
+                    let all =
+                        consumer.receive_batch(fields.id("messages_max") as usize, wait).await?;
+                    let shown = json!({"messages": show_all(&all)});
+                    let all = RefCell::new(all.into_iter().map(Some).collect());
+                    self.keep(fields, Object::Batch(Rc::new(all)));
+                    Ok(shown)
+                }
                 Source::Consumer(consumer) => {
                     let one = consumer.next().await.ok_or(Error::Closed)??;
                     let shown = message(one.id, one.record(), one.publish_time_ms, one.attempt);
@@ -232,9 +287,9 @@ impl Objects {
 
     async fn settle(&self, fields: &Fields) -> Result<(), Error> {
         let (id, verb, time) = (fields.id("message"), fields.name("verb"), fields.time("ms"));
-        match self.get(id) {
+        match self.message(fields) {
             Object::Received(one) => {
-                if verb != "extend" {
+                if verb != "extend" && fields.number("index").is_none() {
                     self.by_id.borrow_mut().remove(&id);
                 }
                 match verb {

@@ -10,6 +10,8 @@ mod run;
 mod shared;
 mod state;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::BTreeMap,

@@ -32,7 +32,7 @@ const FLOW_RANGES_MAX: usize = 4_000;
 const HELD_MAX: usize = 1_000;
 const HELD_BYTES_MAX: usize = 180 * 1024;
 /// More waiting jobs than any demand and prefetch can explain.
-const WAITING_MAX: usize = 200_000;
+const WAITING_MAX: u64 = 200_000;
 /// The pause before a settle is repeated after a retryable refusal.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
 /// A stream cannot see that a receive was cancelled, so a poll counts as a waiting call for at least this long.
@@ -128,13 +128,14 @@ impl WorkState {
                 let words = "a delivery names offsets outside its batch, or none";
                 return Err(Error::Damaged(words.into()));
             };
+            let count = ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>();
+            if self.jobs.waiting() as u64 + count > WAITING_MAX {
+                let words = "the server delivered more than was granted";
+                return Err(Error::refused(Reason::CreditExceeded, words));
+            }
             let shared = Arc::new(Run::new(run.segment, delivery, ranges.clone()));
             let offsets = ranges.into_iter().flat_map(|(first, last)| first..=last);
             for (index, offset) in offsets.enumerate() {
-                if self.jobs.waiting().max(index) >= WAITING_MAX {
-                    let words = "the server delivered more than was granted";
-                    return Err(Error::refused(Reason::CreditExceeded, words));
-                }
                 let expires_ms = run.expires_at_ms.get(index).and_then(|ms| ms.checked_sub(1));
                 let expires_at =
                     expires_ms.and_then(|ms| self.origin.checked_add(Duration::from_millis(ms)));

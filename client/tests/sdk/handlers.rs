@@ -1,0 +1,101 @@
+//! Pools and batches on a server without `Work`, where the SDK keeps the order itself.
+
+use std::time::Duration;
+
+use geminga_client::{
+    CancellationToken, Consumer, Reason, Received, SubscriptionSettings, SubscriptionType,
+};
+use geminga_proto::{
+    FEATURE_LEVEL,
+    v1::{ConsumeOpened, consume_frame::Frame, settle::Verb},
+};
+use geminga_scripted::{ConsumeCall, Server, delivery, soon};
+use tokio::sync::{mpsc, oneshot};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+async fn open(
+    server: &Server,
+    kind: SubscriptionType,
+    feature_level: u32,
+) -> (Consumer, ConsumeCall) {
+    let client = server.client().await;
+    let answer = async {
+        let mut call = server.consume().await;
+        let settings = Some(SubscriptionSettings { r#type: kind.into(), ..Default::default() });
+        call.opened_as(ConsumeOpened { settings, feature_level, ..Default::default() }).await;
+        call.credit().await;
+        call
+    };
+    let (consumer, call) = tokio::join!(soon(client.consumer("t", "s").build()), answer);
+    (consumer.expect("it opened"), call)
+}
+
+async fn leaves(mut call: ConsumeCall) {
+    while !matches!(soon(call.next()).await.expect("a leave"), Frame::Leave(_)) {}
+}
+
+#[tokio::test]
+async fn a_panic_backs_off_and_no_later_message_overtakes_it_and_a_stop_waits_for_the_handler() {
+    let server = Server::start().await;
+    let (consumer, mut call) = open(&server, SubscriptionType::Exclusive, 16).await;
+    let (stop, (starts, mut started)) = (CancellationToken::new(), mpsc::channel(4));
+    let pool = consumer.run(4, stop.clone(), move |message: Received| {
+        let (finish, finished) = oneshot::channel::<()>();
+        starts.try_send((message.id.offset, finish)).expect("there is space");
+        async move {
+            assert!(finished.await.is_ok(), "a bug");
+            Ok::<(), String>(())
+        }
+    });
+    let script = async {
+        call.deliver(delivery(0, 2, "h")).await;
+        drop(started.recv().await);
+        for expected in [(0, true, true, "panic: a bug"), (1, false, false, "")] {
+            let settle = call.settle().await;
+            let Some(Verb::Release(it)) = &settle.verb else { panic!("{settle:?}") };
+            assert_eq!((it.ranges[0].first, it.counts, it.backs_off, &*it.reason), expected);
+            call.settled(&settle, 0).await;
+        }
+        call.deliver(delivery(0, 1, "again")).await;
+        let (offset, finish) = started.recv().await.expect("it starts again");
+        stop.cancel();
+        tokio::task::yield_now().await;
+        assert_eq!((offset, finish.send(())), (0, Ok(())));
+        let settle = call.settle().await;
+        assert!(matches!(settle.verb, Some(Verb::Accept(_))), "{settle:?}");
+        call.settled(&settle, 1).await;
+        leaves(call).await;
+    };
+    assert_eq!(tokio::join!(soon(pool), soon(script)).0, Ok(()));
+}
+
+#[tokio::test]
+async fn a_cancelled_batch_loses_no_message() {
+    let server = Server::start().await;
+    let (mut consumer, call) = open(&server, SubscriptionType::Shared, 16).await;
+    let refused = consumer.receive_batch(0, HOUR).await.expect_err("it is empty");
+    assert_eq!(refused.reason(), Some(Reason::InvalidRequest));
+    call.deliver(delivery(0, 5, "h")).await;
+    assert_eq!(soon(consumer.receive_batch(3, HOUR)).await.expect("it is full").len(), 3);
+    assert!(futures::poll!(Box::pin(consumer.receive_batch(3, HOUR))).is_pending());
+    let rest = soon(consumer.receive_batch(3, Duration::from_millis(1))).await.expect("a batch");
+    assert_eq!(Vec::from_iter(rest.iter().map(|message| message.id.offset)), [3, 4]);
+}
+
+#[tokio::test]
+async fn a_consumer_returns_to_consume_if_work_is_refused() {
+    let server = Server::start().await;
+    let (mut consumer, call) = open(&server, SubscriptionType::Exclusive, FEATURE_LEVEL).await;
+    let script = async {
+        leaves(call).await;
+        let mut call = server.consume_from(0).await;
+        call.credit().await;
+        call.deliver(delivery(0, 2, "h")).await;
+        call
+    };
+    let (batch, _call) = tokio::join!(soon(consumer.receive_batch(2, HOUR)), script);
+    assert_eq!(batch.expect("a batch").len(), 2);
+    // A shared subscription keeps its first stream, and grants credit on it.
+    open(&server, SubscriptionType::Shared, FEATURE_LEVEL).await;
+}
