@@ -43,7 +43,7 @@ const FEW: u64 = 40;
 const MANY: u64 = 3_000;
 
 /// The seeds from one number to another, and a smaller share for each layer that has seeds of its own.
-fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 15] {
+fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 16] {
     let share = |seeds: u64| seeds / 8;
     let of = |layer| layer + share(from)..layer + share(to);
     let leased = seeds::LEASED + share(from)..seeds::LEASED + to / 2;
@@ -64,6 +64,7 @@ fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 15] {
         seeds::SPLITS + from / 20..seeds::SPLITS + to / 20,
         seeds::HALF_MESSAGES + from / 40..seeds::HALF_MESSAGES + to / 40,
         seeds::PARTITIONS + from / 20..seeds::PARTITIONS + to / 20,
+        seeds::WORKERS + from / 20..seeds::WORKERS + to / 20,
     ]
 }
 

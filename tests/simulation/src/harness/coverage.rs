@@ -250,6 +250,18 @@ kinds! {
     SplitRerouted: "batch refused after a split, and routed again",
     SplitSought: "ordered subscription of a split topic moved back",
     SplitRestored: "metadata store restored after splits",
+    // Workers.
+    WorkMixed: "workers beside a consumer on Consume",
+    WorkBatch: "batch handler started with several jobs",
+    WorkReturned: "job returned before its start",
+    WorkResumed: "worker resumed with started jobs",
+    WorkSentAway: "worker sent away by its entry broker",
+    WorkLeft: "worker shut down gracefully",
+    WorkKilled: "worker killed",
+    WorkCrashed: "worker crashed by a job",
+    WorkAlone: "job run alone",
+    WorkDeadLetter: "job dead-lettered",
+    WorkResent: "message of a named Send sent again after a split",
     // Half messages.
     HalfCommitted: "half message committed",
     HalfCommitRefused: "commit of a half message refused after a rollback",

@@ -88,6 +88,8 @@ pub(crate) enum Layer {
     Exchanges,
     /// Clients of three protocols through partitions that last, over several whole brokers.
     Partitions,
+    /// Workers on `Work`, over several whole brokers.
+    Workers,
 }
 
 /// Runs one seed on a runtime of its own.
@@ -104,6 +106,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
             | Layer::HalfMessages
             | Layer::Exchanges
             | Layer::Partitions
+            | Layer::Workers
     ) {
         builder.enable_io(); // a broker binds a port, though nobody connects to it
     }
@@ -133,6 +136,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::HalfMessages => Box::pin(transactions::run_half_messages(&world)).await,
                 Layer::Exchanges => Box::pin(transactions::run_exchanges(&world)).await,
                 Layer::Partitions => Box::pin(transactions::run_partitions(&world)).await,
+                Layer::Workers => Box::pin(transactions::run_workers(&world)).await,
                 Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
                 Layer::Maintenance => {
                     let clients = maintenance_run::run(&world).await;

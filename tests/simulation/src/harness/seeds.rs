@@ -58,12 +58,16 @@ pub(crate) const HALF_MESSAGES: u64 = 13_000_000;
 /// A million seeds from here on exercise partitions that last, over several whole brokers.
 pub(crate) const PARTITIONS: u64 = 14_000_000;
 
+/// A million seeds from here on exercise workers over several whole brokers.
+pub(crate) const WORKERS: u64 = 15_000_000;
+
 /// The layer that a seed exercises.
 pub(crate) fn layer_of(seed: u64) -> Layer {
     match seed % 4 {
         _ if (SPLITS..SPLITS + 1_000_000).contains(&seed) => Layer::Splits,
         _ if (HALF_MESSAGES..HALF_MESSAGES + 1_000_000).contains(&seed) => Layer::HalfMessages,
         _ if (PARTITIONS..PARTITIONS + 1_000_000).contains(&seed) => Layer::Partitions,
+        _ if (WORKERS..WORKERS + 1_000_000).contains(&seed) => Layer::Workers,
         _ if seed >= EXCHANGES => Layer::Exchanges,
         _ if seed >= TRANSACTIONS && seed % 64 == 1 => Layer::Aborts,
         _ if seed >= TRANSACTIONS && seed % 64 == 2 => Layer::Races,

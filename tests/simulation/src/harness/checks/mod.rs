@@ -11,6 +11,7 @@
 //! - [`splits`]: I25 and I26, and I12 and I13 across splits
 //! - [`half`]: I27, for half messages
 //! - [`partitions`]: progress during a partition, and late requests
+//! - [`workers`]: the promises of a work queue
 //! - [`shares`]: how ledgers are spread over bookies
 //!
 //! Each checks every event as it occurs, so that a violation appears next to its cause in the trace.
@@ -29,6 +30,7 @@ pub(crate) mod splits;
 #[cfg(test)]
 mod tests;
 mod transactions;
+pub(crate) mod workers;
 
 use std::{collections::BTreeSet, fmt};
 

@@ -47,7 +47,7 @@ use super::{
 use crate::harness::{coverage::Seen, history::History, network::TimedRandom, world::World};
 
 /// The methods that are streams.
-const STREAMS: [&str; 4] = ["/Consume", "/PublishStream", "/Append", HEARTBEATS];
+const STREAMS: [&str; 5] = ["/Consume", "/Work", "/PublishStream", "/Append", HEARTBEATS];
 /// This stream has a connection of its own.
 const HEARTBEATS: &str = "/Presence";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -182,7 +182,7 @@ impl Cluster {
             config.unload_after = Duration::from_secs(6);
         }
         config.limits.coordinator_snapshot_bytes = plan.snapshot_bytes;
-        config.limits.consumer_grace = Duration::from_secs(1);
+        config.limits.consumer_grace = Duration::from_millis(plan.consumer_grace_ms);
         config.limits.transaction_outcomes_kept = Duration::from_millis(plan.outcomes_kept_ms);
         config
     }

@@ -21,6 +21,7 @@ mod partitions;
 mod processor;
 mod readers;
 mod splits;
+mod workers;
 mod writer;
 
 use std::{
@@ -87,6 +88,7 @@ struct Plan {
     /// Segments close their ledgers and are unloaded after a few idle seconds.
     idles: bool,
     outcomes_kept_ms: u64,
+    consumer_grace_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +139,7 @@ impl Plan {
             has_cache: random.chance(0.5),
             idles: random.chance(0.5),
             outcomes_kept_ms: one_of(random, &[0, 0, 2_000, 900_000]),
+            consumer_grace_ms: 1_000,
         }
     }
 
@@ -159,6 +162,12 @@ impl Plan {
             weather: Weather { delay_ms_max, cancels: true, ..Weather::default() },
             ..Self::for_races(random)
         }
+    }
+
+    /// Three brokers with the default grace period, which outlasts the silence after which a worker resumes.
+    fn for_workers(random: &Random) -> Self {
+        let bookie_delay_ms_max = one_of(random, &[1, 10]);
+        Self { consumer_grace_ms: 5_000, bookie_delay_ms_max, ..Self::for_races(random) }
     }
 
     /// One broker without faults, whose logs roll and write snapshots often.
@@ -245,6 +254,11 @@ pub(crate) async fn run_half_messages(world: &Arc<World>) {
 /// Runs clients of three protocols through partitions that last, outages and the end of all leases.
 pub(crate) async fn run_partitions(world: &Arc<World>) {
     play(world, Plan::for_partitions(&world.random.fork()), partitions::operate).await;
+}
+
+/// Runs workers through deploys, splits, poison messages and the faults of brokers.
+pub(crate) async fn run_workers(world: &Arc<World>) {
+    play(world, Plan::for_workers(&world.random.fork()), workers::operate).await;
 }
 
 async fn play(world: &Arc<World>, plan: Plan, script: impl AsyncFnOnce(&Arc<Scene>, &Tasks)) {

@@ -1,0 +1,118 @@
+//! A producer as in the thin SDKs: named `Send` calls that follow the layout.
+
+use std::collections::BTreeSet;
+
+use geminga_proto::v1::{Message, SendRequest, SubscriptionType, messages_client::MessagesClient};
+
+use super::{Client, INPUT, Round, Run, ask, full_name, judge, one_of};
+use crate::harness::{
+    checks::workers::{Effect, JOBS_MAX, JobPlan},
+    coverage::Seen,
+};
+
+const CALLS_IN_ROUND: u64 = 4;
+
+pub(super) struct Producer {
+    client: Client,
+    sequence: u64,
+    layout_epoch: u64,
+}
+
+impl Producer {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, sequence: 1, layout_epoch: 1 }
+    }
+
+    /// Returns when all jobs of the round are stored.
+    pub(super) async fn send_round(&mut self, run: &Run, round: Round) {
+        let random = self.client.random.fork();
+        let (keys, hot) = (one_of(&random, &[3, 40]), one_of(&random, &[0.0, 0.7]));
+        let (brief, failing) = (one_of(&random, &[0.0, 0.2]), one_of(&random, &[0.0, 0.03]));
+        let draw = || JobPlan {
+            key: if random.chance(hot) { 0 } else { random.below(keys) },
+            priority: u32::from(run.kind == SubscriptionType::Shared && random.chance(0.1)),
+            ttl_ms: random.chance(brief).then(|| 1 + random.below(3_000)),
+            effect: if random.chance(0.03) {
+                Effect::Slow
+            } else if round != Round::WorkerKills && random.chance(failing) {
+                Effect::FailsOnce
+            } else {
+                Effect::Usual
+            },
+        };
+        for call in 0..CALLS_IN_ROUND {
+            let count = 1 + random.below(JOBS_MAX / CALLS_IN_ROUND);
+            let mut plans: Vec<JobPlan> = (0..count).map(|_| draw()).collect();
+            if round == Round::Poison && call == 1 {
+                let effect = one_of(&random, &[Effect::Fails, Effect::Crashes, Effect::Crashes]);
+                plans[random.below(count) as usize] = JobPlan { effect, ttl_ms: None, ..draw() };
+            }
+            let now_ms = self.client.scene.now_ms();
+            let numbered =
+                plans.into_iter().map(|plan| (run.state().checks.sending(now_ms, plan), plan));
+            let mut jobs: Vec<(u64, JobPlan)> = numbered.collect();
+            while !jobs.is_empty() {
+                let stored = self.call(run, &jobs, round == Round::Splits).await;
+                jobs.retain(|(number, _)| !stored.contains(number));
+                self.client.scene.history.saw_if(!jobs.is_empty(), Seen::WorkResent);
+            }
+            self.client.pause_up_to(2_000).await;
+        }
+    }
+
+    /// Repeats one call until no outcome is open, and returns the stored messages.
+    async fn call(
+        &mut self,
+        run: &Run,
+        jobs: &[(u64, JobPlan)],
+        loses_answers: bool,
+    ) -> BTreeSet<u64> {
+        let request = SendRequest {
+            topic: full_name(INPUT),
+            messages: jobs.iter().map(message).collect(),
+            producer_name: "shop".to_owned(),
+            first_sequence: self.sequence,
+            layout_epoch: self.layout_epoch,
+            ..SendRequest::default()
+        };
+        self.sequence += jobs.len() as u64;
+        let (client, mut stored) = (&mut self.client, BTreeSet::new());
+        loop {
+            let answer = ask!(client, MessagesClient.send(request.clone())).await;
+            if let Ok(sent) = answer
+                && !(loses_answers && client.random.chance(0.4))
+            {
+                let (scene, mut is_open) = (&client.scene, false);
+                for ((number, _), receipt) in jobs.iter().zip(&sent.receipts) {
+                    if receipt.reason.is_empty() {
+                        stored.insert(*number);
+                        let at = receipt.offset.map(|offset| (receipt.segment, offset));
+                        let verdict = run.state().checks.stored(scene.now_ms(), *number, at);
+                        judge(scene, verdict);
+                    } else if !receipt.repeat && !receipt.resend {
+                        scene.history.fail("error", format!("{number} is refused: {receipt:?}"));
+                    }
+                    is_open |= receipt.repeat && !stored.contains(number);
+                }
+                if !is_open {
+                    scene
+                        .history
+                        .note(format!("stored by layout {}: {stored:?}", self.layout_epoch));
+                    self.layout_epoch = sent.layout_epoch;
+                    return stored;
+                }
+            }
+            client.pause_up_to(2_000).await;
+        }
+    }
+}
+
+fn message((number, plan): &(u64, JobPlan)) -> Message {
+    Message {
+        key: Some(format!("key-{}", plan.key).into()),
+        value: Some(number.to_be_bytes().to_vec().into()),
+        priority: Some(plan.priority),
+        ttl_ms: plan.ttl_ms,
+        ..Message::default()
+    }
+}
