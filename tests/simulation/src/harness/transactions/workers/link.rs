@@ -4,7 +4,7 @@ use futures::{
     FutureExt, StreamExt, TryFutureExt,
     channel::mpsc::{self, UnboundedSender},
     future::BoxFuture,
-    stream::{self, BoxStream},
+    stream::BoxStream,
 };
 use geminga_proto::v1::{
     OpenWork, WorkFrame, WorkReply, work_frame::Frame, work_reply::Reply,
@@ -29,8 +29,6 @@ impl Link {
     pub(super) fn open(client: &Client, open: OpenWork) -> Self {
         let (frames, outbound) = mpsc::unbounded::<WorkFrame>();
         let mut workers = WorkersClient::new(client.channel());
-        // The end of the requests would be a half-close, which means `Leave`.
-        let outbound = outbound.chain(stream::pending());
         let opening: BoxFuture<'static, Result<Streaming<WorkReply>, Status>> =
             Box::pin(async move { Ok(workers.work(outbound).await?.into_inner()) });
         let link = Self {
