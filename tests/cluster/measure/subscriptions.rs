@@ -131,7 +131,7 @@ async fn publish(client: &Client, topic: &str, messages: impl Iterator<Item = Me
 
 async fn open(client: &Client, topic: &str, name: &str, kind: SubscriptionType) -> Consumer {
     let builder = client.consumer(topic, name).start(Start::Earliest).settings(settings(kind));
-    builder.build().await.expect("opened")
+    builder.prefetch().build().await.expect("opened")
 }
 
 /// `CONSUMERS` of one shared subscription (`KEYED=1`: key-shared) on `SEGMENTS`, with segment affinity.

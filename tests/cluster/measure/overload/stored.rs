@@ -101,7 +101,7 @@ async fn subscribe(client: &Client, topic: &str, number: usize) -> Consumer {
         SubscriptionSettings { r#type: SubscriptionType::Shared.into(), ..Default::default() };
     let builder =
         client.consumer(topic, format!("s{number}")).start(Start::Earliest).settings(shared);
-    builder.build().await.expect("opened")
+    builder.prefetch().build().await.expect("opened")
 }
 
 /// Publishes a message behind all others, which is due soon.
