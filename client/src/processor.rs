@@ -25,6 +25,7 @@ use geminga_proto::{
     reason::{Reason, Retry},
     v1::{Held, HeldBy, SubscriptionSettings, SubscriptionType},
 };
+use opentelemetry::trace::FutureExt as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -307,7 +308,8 @@ impl Run<'_> {
                         if let Err(end) = self.check_order(&consumer, input.id).await {
                             break Err(end);
                         }
-                        let pending = match self.outputs(&input, transform).await {
+                        let outputs = self.outputs(&input, transform).with_context(input.context());
+                        let pending = match outputs.await {
                             Ok(pending) => pending,
                             Err(end) => break Err(end),
                         };
