@@ -246,7 +246,8 @@ func (a Admin) configure(ctx context.Context, method string, request proto.Messa
 	return subscription, nil
 }
 
-// UpdateSubscription changes the retry policy and the lease; the type and the queue settings stay.
+// UpdateSubscription replaces the retry policy and the lease; the type and the queue settings stay. To change single fields, use
+// [Admin.UpdateSubscriptionFields].
 func (a Admin) UpdateSubscription(ctx context.Context, topic, name string, settings Settings) (*adminv1.Subscription, error) {
 	return a.update(ctx, topic, name, settings, nil)
 }

@@ -25,10 +25,10 @@ const (
 // ask is what is to become of a message. Equal ones share a frame.
 type ask struct {
 	verb verb
-	// counts and hasDelay are of a release; time is its delay, or the lease of an extend.
-	counts, hasDelay bool
-	time             time.Duration
-	reason           string
+	// counts, backsOff and hasDelay are of a release; time is its delay, or the lease of an extend.
+	counts, backsOff, hasDelay bool
+	time                       time.Duration
+	reason                     string
 	// starts makes an extend the report that the application is about to get a suspect.
 	starts, isolated bool
 	// txn makes an accept pending until this transaction ends, and a release the report of its abort.
@@ -43,6 +43,11 @@ func askReleaseAfter(delay time.Duration) ask {
 
 func askReleaseWith(reason string, delay time.Duration) ask {
 	return ask{verb: verbRelease, counts: true, hasDelay: delay != 0, time: delay, reason: shortened(reason)}
+}
+
+// askFailed is the release after a handler's failure.
+func askFailed(reason string) ask {
+	return ask{verb: verbRelease, counts: true, backsOff: true, reason: shortened(reason)}
 }
 
 // shortened makes a valid reason of any text.
@@ -78,7 +83,7 @@ func (a ask) frame(token uint64, handle string, ranges []*pb.OffsetRange) *pb.Se
 	case verbAccept:
 		settle.Verb = &pb.Settle_Accept{Accept: &pb.Accept{Ranges: ranges, Handle: bytes}}
 	case verbRelease:
-		release := &pb.Release{Ranges: ranges, Handle: bytes, Counts: a.counts, Reason: a.reason}
+		release := &pb.Release{Ranges: ranges, Handle: bytes, Counts: a.counts, BacksOff: a.backsOff, Reason: a.reason}
 		if a.hasDelay {
 			release.DelayMs = &ms
 		}

@@ -13,6 +13,8 @@ type outcome struct {
 	// receipt is that of the first message.
 	receipt Receipt
 	err     *Error
+	// invalid is in the order of removal. The other fields are about the remaining messages.
+	invalid []invalidMessage
 
 	// moved has, for each message of a batch that was routed again, its place in a newer batch. unanswered counts those batches, and
 	// each of them has this outcome among its origins.

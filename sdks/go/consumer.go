@@ -42,6 +42,7 @@ type Settings struct {
 	// AttemptsMax failed attempts make a message a dead letter. Default: no limit.
 	AttemptsMax uint32
 	// Backoff is the pause before the second attempt, doubled for each further one up to BackoffMax. Defaults: none, 10 minutes.
+	// Without it, a [Handler]'s failure pauses its message for 100 ms, doubled up to 10 s.
 	Backoff, BackoffMax time.Duration
 	// DeadLetterTopic is a full name. Default TENANT/NAMESPACE/TOPIC~SUBSCRIPTION~dlq.
 	DeadLetterTopic string
@@ -67,8 +68,8 @@ type ConsumerOptions struct {
 	Name string
 	// Start creates the subscription there if it is missing. Without it a missing subscription is an error.
 	Start Start
-	// Settings are those of a subscription that Start creates; one that exists with others is refused, and so are Settings without
-	// Start. Default: any will do.
+	// Settings are those of a subscription that Start creates, and are refused without Start. An existing subscription keeps its own:
+	// another type is refused, and other differences are logged (refused below feature level 17). Default: any will do.
 	Settings Settings
 	// Queue, like Settings, belongs to a subscription that Start creates. A broker that would ignore it is refused.
 	Queue QueueSettings
@@ -133,13 +134,7 @@ func (c *Consumer) Topic() string { return c.feed.topic }
 
 // Settings returns the subscription's settings as of the last time that a stream was opened.
 func (c *Consumer) Settings() Settings {
-	var frame *pb.SubscriptionSettings
-	if sources := c.feed.sourcesNow(); len(sources) > 0 {
-		s := sources[0]
-		s.mu.Lock()
-		frame = s.opened.GetSettings()
-		s.mu.Unlock()
-	}
+	frame := c.feed.settings.Load()
 	retry := frame.GetRetry()
 	return Settings{
 		Type: frame.GetType(), Lease: fromMillis(frame.GetLeaseMs()), AttemptsMax: retry.GetAttemptsMax(),

@@ -59,6 +59,7 @@ func (s *consuming) onOpened(opened *pb.ConsumeOpened, now instant) {
 		s.end(err)
 		return
 	}
+	s.feed.onSettings(opened.Settings, opened.Warning)
 	shared := s.source
 	shared.mu.Lock()
 	sound := shared.settles.opened(opened, now)

@@ -34,6 +34,9 @@ type feed struct {
 	ready       signal
 	closed      atomic.Bool
 	unconfirmed atomic.Bool
+	hasWarned   atomic.Bool
+	// settings are the stored ones, as of the last stream that was opened.
+	settings atomic.Pointer[pb.SubscriptionSettings]
 
 	// mu is held while a message is taken and decoded, never while one is waited for.
 	mu   sync.Mutex
@@ -84,6 +87,13 @@ func (f *feed) start(ctx context.Context, c *Client, segments []uint32, createTo
 		}
 		return nil
 	})
+}
+
+func (f *feed) onSettings(stored *pb.SubscriptionSettings, warning string) {
+	f.settings.Store(stored)
+	if warning != "" && !f.hasWarned.Swap(true) {
+		f.life.client.log.Warn("the subscription keeps its stored settings", "topic", f.topic, "warning", printable(warning))
+	}
 }
 
 func (f *feed) stop() {

@@ -25,10 +25,25 @@ func (p Pending) Wait(ctx context.Context) (Receipt, error) {
 	if err := await(ctx, p.outcome.done); err != nil {
 		return Receipt{}, interrupted(ErrIndeterminate, err, "the message has no receipt yet")
 	}
-	for p.outcome.moved != nil {
-		p = p.outcome.moved[p.place]
+	return p.result()
+}
+
+func (p Pending) result() (Receipt, error) {
+	for _, invalid := range p.outcome.invalid {
+		if invalid.place == p.place {
+			return Receipt{}, invalid.err
+		}
+		if invalid.place < p.place {
+			p.place--
+		}
+	}
+	if p.outcome.moved != nil {
+		return p.outcome.moved[p.place].result()
 	}
 	receipt := p.outcome.receipt
+	if receipt.Duplicate && len(p.outcome.invalid) > 0 { // the stored copy may have more messages
+		receipt.Offset, receipt.HasOffset = 0, false
+	}
 	if receipt.HasOffset {
 		receipt.Offset += uint64(p.place)
 	}

@@ -35,6 +35,8 @@ type publishing struct {
 	serverLevel                  uint32
 	// holdUntil is the end of the pause after a refusal, owedSince when the server began to owe something.
 	holdUntil, owedSince instant
+	// followsInvalid: the batches in flight are behind one that was refused for an invalid message.
+	followsInvalid bool
 
 	// trouble is the last refusal or break since the last receipt: why messages run out of time.
 	trouble *Error

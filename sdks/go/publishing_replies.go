@@ -105,12 +105,15 @@ func (s *publishing) onRefused(refused *pb.BatchRefused, now instant) {
 	if err.Reason == ReasonLayoutChanged {
 		s.chain.stale(refused.HiSequence)
 	}
-	if b := s.chain.refuse(refused.HiSequence, refused.PushedSequence, err.Retry == RetryNever); b != nil {
+	s.followsInvalid = refused.Record != nil || (s.followsInvalid && s.chain.refused)
+	isFinal := err.Retry == RetryNever && !s.removeInvalid(refused, err)
+	if b := s.chain.refuse(refused.HiSequence, refused.PushedSequence, isFinal); b != nil {
 		defer s.fail(err, b) // once the lane knows of a fence: its caller may send again at once
 	}
 	switch {
 	case err.Reason == ReasonProducerFenced || err.Reason == ReasonProducerExpired:
 		s.onBroken(err, now)
+	case err.Reason == ReasonOutOfSequence && s.followsInvalid:
 	case err.Retry != RetryNever && s.holdUntil <= now:
 		// A batch that is out of sequence after a refused one needs no backoff of its own, and is not the cause.
 		s.holdUntil = now.add(s.backoff.pause(0))

@@ -33,6 +33,22 @@ var inboxAddress = regexp.MustCompile(`^([^/]+/[^/]+/)?[^/]*(inbox~[0-9a-f]{32}~
 // It fails with [ReasonNoReply] after the timeout, and with [ErrIndeterminate] at once if ctx, the connection or the broker ends. After
 // both, a consumer may have processed the request.
 func (c *Client) Request(ctx context.Context, topic string, m Message, timeout time.Duration) (*Message, error) {
+	return c.RequestWith(ctx, topic, m, &RequestOptions{Timeout: timeout})
+}
+
+// RequestOptions are the settings of [Client.RequestWith].
+type RequestOptions struct {
+	// Timeout is at most an hour. Default 30 s.
+	Timeout time.Duration
+	// NeedsSubscription fails the request at once with [ReasonSubscriptionNotFound] if the topic has no subscription. Leave it unset if
+	// a reader replies. Brokers before feature level 17 ignore it.
+	NeedsSubscription bool
+}
+
+// RequestWith is [Client.Request] with options.
+func (c *Client) RequestWith(ctx context.Context, topic string, m Message, options *RequestOptions) (*Message, error) {
+	o := orZero(options)
+	timeout := o.Timeout
 	topic, err := fullTopic(topic)
 	if err != nil {
 		return nil, err
@@ -41,7 +57,7 @@ func (c *Client) Request(ctx context.Context, topic string, m Message, timeout t
 		return nil, refusal(ReasonInvalidRequest, "the timeout is %v: expected 0 to %v", timeout, requestTimeoutMax)
 	}
 	timeout = cmp.Or(timeout, requestTimeout)
-	call := &pb.RequestCall{Topic: topic}
+	call := &pb.RequestCall{Topic: topic, NeedsSubscription: o.NeedsSubscription}
 	if call.Message, err = singleMessage(ctx, m); err != nil {
 		return nil, err
 	}
@@ -60,7 +76,7 @@ func (c *Client) Request(ctx context.Context, topic string, m Message, timeout t
 		case err == nil:
 		case err.isUnknownCall:
 			final = refusal(ReasonInvalidRequest, "the server does not support requests: upgrade it to feature level 14")
-		case err.Reason == ReasonNoReply:
+		case err.Reason == ReasonNoReply, err.Reason == ReasonSubscriptionNotFound:
 			final = err
 		case err.Details["not_sent"] != "":
 			return failure(ErrNotSent, "%s", err.words())

@@ -215,7 +215,7 @@ func (r *runner) handle(m *Received) {
 			reason = fmt.Sprint(err) // survives a nil pointer in the interface
 		}
 		r.logFailure(m, err)
-		r.settle(s, h, askReleaseWith(reason, 0))
+		r.settle(s, h, askFailed(reason))
 	}()
 	err = r.handler(m.Context(r.ctx), m)
 }

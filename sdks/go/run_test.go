@@ -223,7 +223,7 @@ func TestRunLogsWhyHandlersFailByDefaultAndNotEachTime(t *testing.T) {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	began := time.Now()
-	check(subscribe(ctx, client, geminga.Settings{}).Run(running, func(_ context.Context, m *geminga.Received) error {
+	check(subscribe(ctx, client, geminga.Settings{Backoff: time.Millisecond, BackoffMax: time.Millisecond}).Run(running, func(_ context.Context, m *geminga.Received) error {
 		switch m.Attempt {
 		case 1:
 			panic("on purpose")

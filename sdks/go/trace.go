@@ -4,11 +4,15 @@ import (
 	"context"
 	"slices"
 
+	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 )
 
-const headerTraceparent = "traceparent"
+const (
+	headerTraceparent = "traceparent"
+	headerBaggage     = "baggage"
+)
 
 // carrier shows headers to OpenTelemetry.
 type carrier struct{ headers []Header }
@@ -30,8 +34,13 @@ func (c *carrier) Keys() (names []string) {
 	return names
 }
 
-// putTrace gives a message that names no trace the one of ctx. It returns the traceparent if that trace is recorded.
+// putTrace gives a message the trace and the baggage of ctx, each unless it has its own. It returns the traceparent of a recorded trace.
 func putTrace(ctx context.Context, m *Message) string {
+	if _, given := m.Header(headerBaggage); !given && baggage.FromContext(ctx).Len() > 0 {
+		c := carrier{m.Headers}
+		propagation.Baggage{}.Inject(ctx, &c)
+		m.Headers = c.headers
+	}
 	if _, given := m.Header(headerTraceparent); !given {
 		if !trace.SpanContextFromContext(ctx).IsValid() {
 			return ""
@@ -47,8 +56,11 @@ func putTrace(ctx context.Context, m *Message) string {
 	return c.Get(headerTraceparent)
 }
 
-// Context returns ctx with the W3C trace context of the send as its remote span; ctx itself if the message names none.
+// Context returns ctx with the W3C trace context of the send as its remote span, and with its baggage; ctx itself if the message has neither.
 func (m *Stored) Context(ctx context.Context) context.Context {
+	if _, given := m.Header(headerBaggage); given {
+		ctx = propagation.Baggage{}.Extract(ctx, &carrier{m.Headers})
+	}
 	if _, given := m.Header(headerTraceparent); given {
 		return propagation.TraceContext{}.Extract(ctx, &carrier{m.Headers})
 	}

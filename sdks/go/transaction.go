@@ -22,6 +22,9 @@ type TransactionOptions struct {
 	// waits, and fails with [ReasonBusy] after the client's open timeout. A client's first transaction with it aborts the open one of
 	// the previous holder, whose later ones fail with [ReasonTxnFenced].
 	TransactionalID string
+	// Detached keeps it open until its timeout even if this client dies or loses its connection. By default the server aborts it a few
+	// seconds later (since feature level 17).
+	Detached bool
 }
 
 // Transaction is a set of sends and acks that take effect together on Commit, or not at all. Any goroutine may use it.
@@ -64,6 +67,9 @@ func (c *Client) Transaction(ctx context.Context, options *TransactionOptions) (
 		}
 		t.life, t.id, t.timeoutAt = l, begun.Txn, monotonic().add(fromMillis(begun.TimeoutMs))
 		l.stop, l.drain = t.stop, func() error { defer held.endTurn(); return t.drain() }
+		if begun.Held {
+			l.helpers.Go(t.keepAlive)
+		}
 		return nil
 	})
 	if err != nil {

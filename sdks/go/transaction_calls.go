@@ -17,6 +17,10 @@ const (
 	attemptTimeout = 10 * time.Second
 	// commitRetryMax bounds the repeats of a commit after the open timeout. Coordinators forget an outcome after 15 minutes.
 	commitRetryMax = 10 * time.Minute
+	// holdAfter spares short transactions the Hold call. That is repeated holdPause after it has ended, or was silent for holdSilenceMax.
+	holdAfter      = 500 * time.Millisecond
+	holdPause      = 100 * time.Millisecond
+	holdSilenceMax = 3 * time.Second
 )
 
 // transactionalID is an id in its namespace.
@@ -64,7 +68,9 @@ func (c *Client) beginTransaction(ctx context.Context, o TransactionOptions) (*p
 	if err != nil {
 		return nil, nil, err
 	}
-	request := &pb.BeginTransactionRequest{Namespace: key.namespace, TransactionalId: key.id, TimeoutMs: toMillis(o.Timeout), HeldEpoch: held.epoch}
+	request := &pb.BeginTransactionRequest{
+		Namespace: key.namespace, TransactionalId: key.id, TimeoutMs: toMillis(o.Timeout), HeldEpoch: held.epoch, Held: !o.Detached,
+	}
 	begun := new(pb.BeginTransactionResponse)
 	switch err = c.callCoordinator(ctx, c.openTimeout, pb.Transactions_Begin_FullMethodName, request, begun); {
 	case err == nil && begun.Txn != "":
@@ -79,6 +85,23 @@ func (c *Client) beginTransaction(ctx context.Context, o TransactionOptions) (*p
 	}
 	held.endTurn()
 	return nil, nil, err
+}
+
+// keepAlive keeps a Hold call open until the transaction has ended. It reports no error, since the commit does.
+func (t *Transaction) keepAlive() {
+	request := &pb.HoldTransactionRequest{Txn: t.id}
+	for pause := holdAfter; sleep(t.life.ctx, pause); pause = holdPause {
+		n := startLine[pb.HoldTransactionRequest, pb.HoldTransactionReply](t.life, target{watch: true}, pb.Transactions_Hold_FullMethodName, request, 0)
+		silent := time.AfterFunc(holdSilenceMax, func() { n.cut(errSilent) })
+		for range n.in {
+			silent.Reset(holdSilenceMax)
+		}
+		silent.Stop()
+		switch orZero(n.err).Reason {
+		case ReasonTxnNotOpen, ReasonTxnUnknown, ReasonPermissionDenied, ReasonInvalidRequest:
+			return
+		}
+	}
 }
 
 func (c *Client) commitTransaction(ctx context.Context, id string, timeoutAt instant) *Error {

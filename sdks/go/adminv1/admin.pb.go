@@ -1538,9 +1538,11 @@ func (x *DeleteTopicRequest) GetName() string {
 }
 
 type DeleteTopicResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The topic's default dead-letter topics, at most 1,000. They are kept, with their messages.
+	DeadLetterTopics []string `protobuf:"bytes,1,rep,name=dead_letter_topics,json=deadLetterTopics,proto3" json:"dead_letter_topics,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *DeleteTopicResponse) Reset() {
@@ -1571,6 +1573,13 @@ func (x *DeleteTopicResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteTopicResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTopicResponse) Descriptor() ([]byte, []int) {
 	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *DeleteTopicResponse) GetDeadLetterTopics() []string {
+	if x != nil {
+		return x.DeadLetterTopics
+	}
+	return nil
 }
 
 type Subscription struct {
@@ -2032,11 +2041,15 @@ func (x *CreateSubscriptionRequest) GetQueue() *gemingav1.QueueSettings {
 }
 
 type UpdateSubscriptionRequest struct {
-	state         protoimpl.MessageState          `protogen:"open.v1"`
-	Topic         string                          `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Name          string                          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Settings      *gemingav1.SubscriptionSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
-	Queue         *gemingav1.QueueSettings        `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
+	state    protoimpl.MessageState          `protogen:"open.v1"`
+	Topic    string                          `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Name     string                          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Settings *gemingav1.SubscriptionSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	Queue    *gemingav1.QueueSettings        `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The fields to change, as paths such as `settings.lease_ms`, `settings.retry.attempts_max` or `queue.filter`. A named field that is
+	// unset above returns to its default, and all others are kept. Brokers before feature level 17 ignore this list: if the cluster may
+	// have one, also send the stored values of the other fields.
+	Fields        []string `protobuf:"bytes,5,rep,name=fields,proto3" json:"fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2095,6 +2108,13 @@ func (x *UpdateSubscriptionRequest) GetSettings() *gemingav1.SubscriptionSetting
 func (x *UpdateSubscriptionRequest) GetQueue() *gemingav1.QueueSettings {
 	if x != nil {
 		return x.Queue
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionRequest) GetFields() []string {
+	if x != nil {
+		return x.Fields
 	}
 	return nil
 }
@@ -5744,8 +5764,9 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x14DescribeTopicRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"(\n" +
 	"\x12DeleteTopicRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
-	"\x13DeleteTopicResponse\"\xb3\x03\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
+	"\x13DeleteTopicResponse\x12,\n" +
+	"\x12dead_letter_topics\x18\x01 \x03(\tR\x10deadLetterTopics\"\xb3\x03\n" +
 	"\fSubscription\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
@@ -5790,12 +5811,13 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x123\n" +
 	"\x05start\x18\x03 \x01(\x0e2\x1d.geminga.v1.SubscriptionStartR\x05start\x12<\n" +
 	"\bsettings\x18\x04 \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\x12/\n" +
-	"\x05queue\x18\x05 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"\xb4\x01\n" +
+	"\x05queue\x18\x05 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"\xcc\x01\n" +
 	"\x19UpdateSubscriptionRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12<\n" +
 	"\bsettings\x18\x03 \x01(\v2 .geminga.v1.SubscriptionSettingsR\bsettings\x12/\n" +
-	"\x05queue\x18\x04 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"\xa4\x01\n" +
+	"\x05queue\x18\x04 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\x12\x16\n" +
+	"\x06fields\x18\x05 \x03(\tR\x06fields\"\xa4\x01\n" +
 	"\x12ListDelayedRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12\x18\n" +

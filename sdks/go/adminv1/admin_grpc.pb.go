@@ -87,7 +87,8 @@ type AdminClient interface {
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
 	DescribeSubscription(ctx context.Context, in *DescribeSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
 	DeleteSubscription(ctx context.Context, in *DeleteSubscriptionRequest, opts ...grpc.CallOption) (*DeleteSubscriptionResponse, error)
-	// Replaces `settings`, `queue` or both; one that is absent is kept, and so is the type. Takes effect within seconds.
+	// Changes the named `fields` atomically. Without any, replaces `settings`, `queue` or both; one that is absent is kept. The type
+	// cannot change. Takes effect within seconds.
 	UpdateSubscription(ctx context.Context, in *UpdateSubscriptionRequest, opts ...grpc.CallOption) (*Subscription, error)
 	// Settles every message that no consumer holds. Unlike a seek, it revokes nothing. Since feature level 14.
 	PurgeSubscription(ctx context.Context, in *PurgeSubscriptionRequest, opts ...grpc.CallOption) (*PurgeSubscriptionResponse, error)
@@ -573,7 +574,8 @@ type AdminServer interface {
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
 	DescribeSubscription(context.Context, *DescribeSubscriptionRequest) (*Subscription, error)
 	DeleteSubscription(context.Context, *DeleteSubscriptionRequest) (*DeleteSubscriptionResponse, error)
-	// Replaces `settings`, `queue` or both; one that is absent is kept, and so is the type. Takes effect within seconds.
+	// Changes the named `fields` atomically. Without any, replaces `settings`, `queue` or both; one that is absent is kept. The type
+	// cannot change. Takes effect within seconds.
 	UpdateSubscription(context.Context, *UpdateSubscriptionRequest) (*Subscription, error)
 	// Settles every message that no consumer holds. Unlike a seek, it revokes nothing. Since feature level 14.
 	PurgeSubscription(context.Context, *PurgeSubscriptionRequest) (*PurgeSubscriptionResponse, error)

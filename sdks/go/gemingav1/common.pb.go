@@ -1457,7 +1457,8 @@ type QueueSettings struct {
 	Overflow           Overflow `protobuf:"varint,7,opt,name=overflow,proto3,enum=geminga.v1.Overflow" json:"overflow,omitempty"`
 	// The subscription is deleted after this long without a consumer or a pull. 0: never.
 	ExpiresMs uint64 `protobuf:"varint,8,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// Failover and shared: only the consumer that has been connected for the longest time gets messages, on every segment.
+	// Failover and shared: only the consumer that has been connected for the longest time gets messages, on every segment. On a shared
+	// subscription, one with a lower `OpenConsume.priority` takes over.
 	KeepsActive   bool `protobuf:"varint,9,opt,name=keeps_active,json=keepsActive,proto3" json:"keeps_active,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

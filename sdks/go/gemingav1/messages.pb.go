@@ -146,7 +146,11 @@ type SendRequest struct {
 	// All messages go to this segment, whatever their keys.
 	Segment *uint32 `protobuf:"varint,5,opt,name=segment,proto3,oneof" json:"segment,omitempty"`
 	// The transaction that the messages belong to; empty: none. Not with `producer_name`. Since feature level 12.
-	Txn           string `protobuf:"bytes,6,opt,name=txn,proto3" json:"txn,omitempty"`
+	Txn string `protobuf:"bytes,6,opt,name=txn,proto3" json:"txn,omitempty"`
+	// With `producer_name`: keys choose their segments by exactly this layout, so that they follow splits and a repeated call goes the
+	// same way. It is 1 at first, and then that of the last response. Such a call gets receipts even if nothing was stored, and without
+	// messages it only asks for the epoch. 0: a name's keys ignore splits. Since feature level 17.
+	LayoutEpoch   uint64 `protobuf:"varint,7,opt,name=layout_epoch,json=layoutEpoch,proto3" json:"layout_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,9 +227,18 @@ func (x *SendRequest) GetTxn() string {
 	return ""
 }
 
+func (x *SendRequest) GetLayoutEpoch() uint64 {
+	if x != nil {
+		return x.LayoutEpoch
+	}
+	return 0
+}
+
 type SendResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Receipts      []*Sent                `protobuf:"bytes,1,rep,name=receipts,proto3" json:"receipts,omitempty"` // in the order of the messages
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Receipts []*Sent                `protobuf:"bytes,1,rep,name=receipts,proto3" json:"receipts,omitempty"` // in the order of the messages
+	// If the request had one: the epoch for the next new call.
+	LayoutEpoch   uint64 `protobuf:"varint,2,opt,name=layout_epoch,json=layoutEpoch,proto3" json:"layout_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +280,13 @@ func (x *SendResponse) GetReceipts() []*Sent {
 	return nil
 }
 
+func (x *SendResponse) GetLayoutEpoch() uint64 {
+	if x != nil {
+		return x.LayoutEpoch
+	}
+	return 0
+}
+
 type Sent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty: the message is stored. Otherwise an error reason, and a message that describes it.
@@ -281,8 +301,13 @@ type Sent struct {
 	// An earlier call had stored it.
 	Duplicate bool            `protobuf:"varint,7,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	Level     DurabilityLevel `protobuf:"varint,8,opt,name=level,proto3,enum=geminga.v1.DurabilityLevel" json:"level,omitempty"`
-	// For a refusal: machine-readable details, as in the `ErrorInfo` of a refused call.
-	Details       map[string]string `protobuf:"bytes,9,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For a refusal: machine-readable details, as in the `ErrorInfo` of a refused call. `record` is the index of an invalid message
+	// in the call.
+	Details map[string]string `protobuf:"bytes,9,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Only with `layout_epoch`, like the next. The outcome is open: repeat the whole call unchanged.
+	Repeat bool `protobuf:"varint,10,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	// The message was refused for a new layout, or for another message. Once no outcome is open, send it first in a new call.
+	Resend        bool `protobuf:"varint,11,opt,name=resend,proto3" json:"resend,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -380,6 +405,20 @@ func (x *Sent) GetDetails() map[string]string {
 	return nil
 }
 
+func (x *Sent) GetRepeat() bool {
+	if x != nil {
+		return x.Repeat
+	}
+	return false
+}
+
+func (x *Sent) GetResend() bool {
+	if x != nil {
+		return x.Resend
+	}
+	return false
+}
+
 // A refusal that is safe to retry, or has the detail `not_sent`, has stored nothing. After any other failure a consumer may get the request.
 type RequestCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -387,9 +426,12 @@ type RequestCall struct {
 	// It gets the header `correlation-id` unless it has one, and a TTL of at most the timeout.
 	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// The call fails with NO_REPLY after this time. At most an hour; 0: 30,000.
-	TimeoutMs     uint64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TimeoutMs uint64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// If the topic has no subscription, nothing is published and the call fails at once with SUBSCRIPTION_NOT_FOUND. Leave it unset if a
+	// reader replies. Brokers before feature level 17 ignore it.
+	NeedsSubscription bool `protobuf:"varint,4,opt,name=needs_subscription,json=needsSubscription,proto3" json:"needs_subscription,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *RequestCall) Reset() {
@@ -441,6 +483,13 @@ func (x *RequestCall) GetTimeoutMs() uint64 {
 		return x.TimeoutMs
 	}
 	return 0
+}
+
+func (x *RequestCall) GetNeedsSubscription() bool {
+	if x != nil {
+		return x.NeedsSubscription
+	}
+	return false
 }
 
 // A reply may have 5 MiB, which is above the default limit of gRPC clients.
@@ -498,7 +547,10 @@ type ReceiveRequest struct {
 	LeaseMs uint64 `protobuf:"varint,5,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	// Sequential calls with the same name act as one consumer, which exclusive and failover subscriptions require. Empty: each call
 	// is a separate consumer, but on a key-shared subscription all such calls share their keys.
-	ConsumerName  string `protobuf:"bytes,6,opt,name=consumer_name,json=consumerName,proto3" json:"consumer_name,omitempty"`
+	ConsumerName string `protobuf:"bytes,6,opt,name=consumer_name,json=consumerName,proto3" json:"consumer_name,omitempty"`
+	// The caller asks for a retry by letting a lease expire. That is then a failed attempt of each message, and none is isolated as a
+	// poison message. Ignored below feature level 17.
+	ExpiryCounts  bool `protobuf:"varint,7,opt,name=expiry_counts,json=expiryCounts,proto3" json:"expiry_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,6 +625,13 @@ func (x *ReceiveRequest) GetConsumerName() string {
 		return x.ConsumerName
 	}
 	return ""
+}
+
+func (x *ReceiveRequest) GetExpiryCounts() bool {
+	if x != nil {
+		return x.ExpiryCounts
+	}
+	return false
 }
 
 // Smaller than 4 MiB, the default limit of gRPC clients, unless its only message is larger.
@@ -1123,18 +1182,20 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\x0e_event_time_msB\x10\n" +
 	"\x0e_deliver_at_msB\v\n" +
 	"\t_priorityB\t\n" +
-	"\a_ttl_ms\"\xdd\x01\n" +
+	"\a_ttl_ms\"\x80\x02\n" +
 	"\vSendRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12/\n" +
 	"\bmessages\x18\x02 \x03(\v2\x13.geminga.v1.MessageR\bmessages\x12#\n" +
 	"\rproducer_name\x18\x03 \x01(\tR\fproducerName\x12%\n" +
 	"\x0efirst_sequence\x18\x04 \x01(\x04R\rfirstSequence\x12\x1d\n" +
 	"\asegment\x18\x05 \x01(\rH\x00R\asegment\x88\x01\x01\x12\x10\n" +
-	"\x03txn\x18\x06 \x01(\tR\x03txnB\n" +
+	"\x03txn\x18\x06 \x01(\tR\x03txn\x12!\n" +
+	"\flayout_epoch\x18\a \x01(\x04R\vlayoutEpochB\n" +
 	"\n" +
-	"\b_segment\"<\n" +
+	"\b_segment\"_\n" +
 	"\fSendResponse\x12,\n" +
-	"\breceipts\x18\x01 \x03(\v2\x10.geminga.v1.SentR\breceipts\"\x85\x03\n" +
+	"\breceipts\x18\x01 \x03(\v2\x10.geminga.v1.SentR\breceipts\x12!\n" +
+	"\flayout_epoch\x18\x02 \x01(\x04R\vlayoutEpoch\"\xb5\x03\n" +
 	"\x04Sent\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x1d\n" +
@@ -1145,25 +1206,30 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\x06offset\x18\x06 \x01(\x04H\x00R\x06offset\x88\x01\x01\x12\x1c\n" +
 	"\tduplicate\x18\a \x01(\bR\tduplicate\x121\n" +
 	"\x05level\x18\b \x01(\x0e2\x1b.geminga.v1.DurabilityLevelR\x05level\x127\n" +
-	"\adetails\x18\t \x03(\v2\x1d.geminga.v1.Sent.DetailsEntryR\adetails\x1a:\n" +
+	"\adetails\x18\t \x03(\v2\x1d.geminga.v1.Sent.DetailsEntryR\adetails\x12\x16\n" +
+	"\x06repeat\x18\n" +
+	" \x01(\bR\x06repeat\x12\x16\n" +
+	"\x06resend\x18\v \x01(\bR\x06resend\x1a:\n" +
 	"\fDetailsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\a_offset\"q\n" +
+	"\a_offset\"\xa0\x01\n" +
 	"\vRequestCall\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12-\n" +
 	"\amessage\x18\x02 \x01(\v2\x13.geminga.v1.MessageR\amessage\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\"=\n" +
+	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\x12-\n" +
+	"\x12needs_subscription\x18\x04 \x01(\bR\x11needsSubscription\"=\n" +
 	"\fRequestReply\x12-\n" +
-	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xc6\x01\n" +
+	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xeb\x01\n" +
 	"\x0eReceiveRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12!\n" +
 	"\fmessages_max\x18\x03 \x01(\rR\vmessagesMax\x12\x17\n" +
 	"\await_ms\x18\x04 \x01(\x04R\x06waitMs\x12\x19\n" +
 	"\blease_ms\x18\x05 \x01(\x04R\aleaseMs\x12#\n" +
-	"\rconsumer_name\x18\x06 \x01(\tR\fconsumerName\"C\n" +
+	"\rconsumer_name\x18\x06 \x01(\tR\fconsumerName\x12#\n" +
+	"\rexpiry_counts\x18\a \x01(\bR\fexpiryCounts\"C\n" +
 	"\x0fReceiveResponse\x120\n" +
 	"\bmessages\x18\x01 \x03(\v2\x14.geminga.v1.ReceivedR\bmessages\"\xd8\x01\n" +
 	"\bReceived\x12-\n" +

@@ -900,8 +900,11 @@ type BatchRefused struct {
 	Message        string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	RetrySafe      bool                   `protobuf:"varint,4,opt,name=retry_safe,json=retrySafe,proto3" json:"retry_safe,omitempty"`
 	PushedSequence uint64                 `protobuf:"varint,5,opt,name=pushed_sequence,json=pushedSequence,proto3" json:"pushed_sequence,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The index in the batch of a record that is invalid. The batch may be sent again without it, under the same sequences. Since
+	// feature level 17.
+	Record        *uint32 `protobuf:"varint,6,opt,name=record,proto3,oneof" json:"record,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BatchRefused) Reset() {
@@ -965,6 +968,13 @@ func (x *BatchRefused) GetRetrySafe() bool {
 func (x *BatchRefused) GetPushedSequence() uint64 {
 	if x != nil {
 		return x.PushedSequence
+	}
+	return 0
+}
+
+func (x *BatchRefused) GetRecord() uint32 {
+	if x != nil && x.Record != nil {
+		return *x.Record
 	}
 	return 0
 }
@@ -1255,7 +1265,7 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\n" +
 	"checkpoint\x18\f \x01(\fR\n" +
 	"checkpoint\x12#\n" +
-	"\rstream_number\x18\r \x01(\x04R\fstreamNumber\"\xa9\x01\n" +
+	"\rstream_number\x18\r \x01(\x04R\fstreamNumber\"\xd1\x01\n" +
 	"\fBatchRefused\x12\x1f\n" +
 	"\vhi_sequence\x18\x01 \x01(\x04R\n" +
 	"hiSequence\x12\x16\n" +
@@ -1263,7 +1273,9 @@ const file_geminga_v1_publisher_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1d\n" +
 	"\n" +
 	"retry_safe\x18\x04 \x01(\bR\tretrySafe\x12'\n" +
-	"\x0fpushed_sequence\x18\x05 \x01(\x04R\x0epushedSequence\"]\n" +
+	"\x0fpushed_sequence\x18\x05 \x01(\x04R\x0epushedSequence\x12\x1b\n" +
+	"\x06record\x18\x06 \x01(\rH\x00R\x06record\x88\x01\x01B\t\n" +
+	"\a_record\"]\n" +
 	"\rPublishCredit\x12'\n" +
 	"\x0fgranted_batches\x18\x01 \x01(\x04R\x0egrantedBatches\x12#\n" +
 	"\rgranted_bytes\x18\x02 \x01(\x04R\fgrantedBytes\"\xbf\x02\n" +
@@ -1363,6 +1375,7 @@ func file_geminga_v1_publisher_proto_init() {
 		(*PublishFrame_Batch)(nil),
 		(*PublishFrame_Ping)(nil),
 	}
+	file_geminga_v1_publisher_proto_msgTypes[8].OneofWrappers = []any{}
 	file_geminga_v1_publisher_proto_msgTypes[10].OneofWrappers = []any{
 		(*PublishReply_Opened)(nil),
 		(*PublishReply_Receipt)(nil),

@@ -233,8 +233,8 @@ type OpenConsume struct {
 	Route        Route                  `protobuf:"varint,6,opt,name=route,proto3,enum=geminga.v1.Route" json:"route,omitempty"`
 	// If set, a missing subscription is created at this position; otherwise the open fails with NOT_FOUND.
 	CreateAt *SubscriptionStart `protobuf:"varint,7,opt,name=create_at,json=createAt,proto3,enum=geminga.v1.SubscriptionStart,oneof" json:"create_at,omitempty"`
-	// With `create_at`: the new subscription's settings. An existing subscription with other settings is refused; absent: any
-	// settings are accepted. For a consumer that `resumes`, only the type is compared.
+	// With `create_at`: the new subscription's settings. An existing subscription keeps its own: another type is refused, and other
+	// differences are reported in `ConsumeOpened.warning`. Brokers before feature level 17 refuse these too, unless the consumer `resumes`.
 	Settings *SubscriptionSettings `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Messages that a reconnecting consumer still holds from its last stream (L4).
 	Claims []*Claim `protobuf:"bytes,9,rep,name=claims,proto3" json:"claims,omitempty"`
@@ -278,13 +278,15 @@ type OpenConsume struct {
 	Filter string `protobuf:"bytes,21,opt,name=filter,proto3" json:"filter,omitempty"`
 	// This consumer must be the segment's only one. It is refused with CONSUMER_EXISTS beside others, and so are others beside it.
 	Alone bool `protobuf:"varint,22,opt,name=alone,proto3" json:"alone,omitempty"`
-	// With `create_at`: as `settings`. Absent: any are accepted.
+	// With `create_at`: as `settings`.
 	Queue *QueueSettings `protobuf:"bytes,23,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The stream begins as after `Stop`, without the answer. Since feature level 14, like the next.
 	Stopped bool `protobuf:"varint,24,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// For clients that expect a classic queue: this consumer's credit is not limited by a prefetch window, its deliveries have
 	// `redelivered`, and from now on no new message of the segment overtakes a redelivery that is due.
-	AsQueue       bool `protobuf:"varint,25,opt,name=as_queue,json=asQueue,proto3" json:"as_queue,omitempty"`
+	AsQueue bool `protobuf:"varint,25,opt,name=as_queue,json=asQueue,proto3" json:"as_queue,omitempty"`
+	// Since feature level 17. Not with `reader`, `inbox` or `whole_batches`.
+	Feed          *Feed `protobuf:"bytes,40,opt,name=feed,proto3" json:"feed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -501,6 +503,79 @@ func (x *OpenConsume) GetAsQueue() bool {
 	return false
 }
 
+func (x *OpenConsume) GetFeed() *Feed {
+	if x != nil {
+		return x.Feed
+	}
+	return nil
+}
+
+// Makes the stream a feed: a broker consumes the segment for a worker (workers.proto). A feed ignores `Credit`, and gets messages only by
+// `Take`. It holds them as long as its stream lasts, plus the grace period. After `Stop` it gets none.
+type Feed struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Not 0. All streams with one instance and principal are one consumer, at every owner of the segment, and each accepts the handles of
+	// the others. A new stream keeps the messages in `claims`. The others are redelivered without counting as an attempt.
+	Instance uint64 `protobuf:"fixed64,1,opt,name=instance,proto3" json:"instance,omitempty"`
+	// The open is refused with CONSUMER_REPLACED if the instance has a stream with a higher number. Otherwise that stream ends with this reason.
+	StreamNumber uint64 `protobuf:"varint,2,opt,name=stream_number,json=streamNumber,proto3" json:"stream_number,omitempty"`
+	// `Take.followers` applies, and no message is delivered while the previous one of its key has a pending ack.
+	Serial        bool `protobuf:"varint,3,opt,name=serial,proto3" json:"serial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Feed) Reset() {
+	*x = Feed{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Feed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Feed) ProtoMessage() {}
+
+func (x *Feed) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Feed.ProtoReflect.Descriptor instead.
+func (*Feed) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Feed) GetInstance() uint64 {
+	if x != nil {
+		return x.Instance
+	}
+	return 0
+}
+
+func (x *Feed) GetStreamNumber() uint64 {
+	if x != nil {
+		return x.StreamNumber
+	}
+	return 0
+}
+
+func (x *Feed) GetSerial() bool {
+	if x != nil {
+		return x.Serial
+	}
+	return false
+}
+
 // Makes a consumer that reads only its home segment a floating consumer: from now on it consumes all segments.
 type Roam struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -510,7 +585,7 @@ type Roam struct {
 
 func (x *Roam) Reset() {
 	*x = Roam{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[1]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -522,7 +597,7 @@ func (x *Roam) String() string {
 func (*Roam) ProtoMessage() {}
 
 func (x *Roam) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[1]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -535,7 +610,7 @@ func (x *Roam) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roam.ProtoReflect.Descriptor instead.
 func (*Roam) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{1}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{2}
 }
 
 // Messages held under a handle of an earlier stream of this consumer.
@@ -549,7 +624,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[2]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +636,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[2]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +649,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{2}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Claim) GetHandle() []byte {
@@ -605,7 +680,7 @@ type ReadFrom struct {
 
 func (x *ReadFrom) Reset() {
 	*x = ReadFrom{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[3]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +692,7 @@ func (x *ReadFrom) String() string {
 func (*ReadFrom) ProtoMessage() {}
 
 func (x *ReadFrom) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[3]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +705,7 @@ func (x *ReadFrom) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFrom.ProtoReflect.Descriptor instead.
 func (*ReadFrom) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{3}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReadFrom) GetFrom() isReadFrom_From {
@@ -702,7 +777,7 @@ type Credit struct {
 
 func (x *Credit) Reset() {
 	*x = Credit{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[4]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -714,7 +789,7 @@ func (x *Credit) String() string {
 func (*Credit) ProtoMessage() {}
 
 func (x *Credit) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[4]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -727,7 +802,7 @@ func (x *Credit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credit.ProtoReflect.Descriptor instead.
 func (*Credit) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{4}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Credit) GetMessages() uint64 {
@@ -771,7 +846,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[5]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +858,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[5]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +871,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{5}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Settle) GetToken() uint64 {
@@ -937,7 +1012,7 @@ type Accept struct {
 
 func (x *Accept) Reset() {
 	*x = Accept{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[6]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +1024,7 @@ func (x *Accept) String() string {
 func (*Accept) ProtoMessage() {}
 
 func (x *Accept) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[6]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +1037,7 @@ func (x *Accept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accept.ProtoReflect.Descriptor instead.
 func (*Accept) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{6}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Accept) GetRanges() []*OffsetRange {
@@ -989,7 +1064,7 @@ type AcceptUpTo struct {
 
 func (x *AcceptUpTo) Reset() {
 	*x = AcceptUpTo{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[7]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1076,7 @@ func (x *AcceptUpTo) String() string {
 func (*AcceptUpTo) ProtoMessage() {}
 
 func (x *AcceptUpTo) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[7]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1089,7 @@ func (x *AcceptUpTo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptUpTo.ProtoReflect.Descriptor instead.
 func (*AcceptUpTo) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{7}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AcceptUpTo) GetOffset() uint64 {
@@ -1040,14 +1115,20 @@ type Release struct {
 	// Whether it counts as a failed attempt.
 	Counts bool `protobuf:"varint,4,opt,name=counts,proto3" json:"counts,omitempty"`
 	// The handler's error. If this was the last attempt, it is the dead letter's `geminga-reason`. Cut to 256 bytes.
-	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// For a handler's failure, with `counts` and without `delay_ms`: if the subscription has no backoff, the pause is 100 ms, and doubles
+	// with each attempt up to 10 s. Brokers before feature level 17 ignore it.
+	BacksOff bool `protobuf:"varint,6,opt,name=backs_off,json=backsOff,proto3" json:"backs_off,omitempty"`
+	// With `counts` and a `delay_ms` of 0, on a shared subscription with priorities: the messages go behind those of their priority that
+	// wait now, until the segment is next loaded. Brokers before feature level 17 ignore it.
+	ToBack        bool `protobuf:"varint,7,opt,name=to_back,json=toBack,proto3" json:"to_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[8]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1140,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[8]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1153,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{8}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Release) GetRanges() []*OffsetRange {
@@ -1110,6 +1191,20 @@ func (x *Release) GetReason() string {
 	return ""
 }
 
+func (x *Release) GetBacksOff() bool {
+	if x != nil {
+		return x.BacksOff
+	}
+	return false
+}
+
+func (x *Release) GetToBack() bool {
+	if x != nil {
+		return x.ToBack
+	}
+	return false
+}
+
 type Reject struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ranges        []*OffsetRange         `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
@@ -1121,7 +1216,7 @@ type Reject struct {
 
 func (x *Reject) Reset() {
 	*x = Reject{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[9]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1228,7 @@ func (x *Reject) String() string {
 func (*Reject) ProtoMessage() {}
 
 func (x *Reject) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[9]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1241,7 @@ func (x *Reject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reject.ProtoReflect.Descriptor instead.
 func (*Reject) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{9}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Reject) GetRanges() []*OffsetRange {
@@ -1181,7 +1276,7 @@ type Extend struct {
 
 func (x *Extend) Reset() {
 	*x = Extend{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[10]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1288,7 @@ func (x *Extend) String() string {
 func (*Extend) ProtoMessage() {}
 
 func (x *Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[10]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1301,7 @@ func (x *Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extend.ProtoReflect.Descriptor instead.
 func (*Extend) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{10}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Extend) GetRanges() []*OffsetRange {
@@ -1242,7 +1337,7 @@ type Started struct {
 
 func (x *Started) Reset() {
 	*x = Started{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1349,7 @@ func (x *Started) String() string {
 func (*Started) ProtoMessage() {}
 
 func (x *Started) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[11]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1362,7 @@ func (x *Started) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Started.ProtoReflect.Descriptor instead.
 func (*Started) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{11}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Started) GetRanges() []*OffsetRange {
@@ -1301,7 +1396,7 @@ type OffsetRange struct {
 
 func (x *OffsetRange) Reset() {
 	*x = OffsetRange{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1313,7 +1408,7 @@ func (x *OffsetRange) String() string {
 func (*OffsetRange) ProtoMessage() {}
 
 func (x *OffsetRange) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[12]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1326,7 +1421,7 @@ func (x *OffsetRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
 func (*OffsetRange) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{12}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *OffsetRange) GetFirst() uint64 {
@@ -1355,6 +1450,8 @@ type ConsumeFrame struct {
 	//	*ConsumeFrame_Flush
 	//	*ConsumeFrame_Stop
 	//	*ConsumeFrame_Take
+	//	*ConsumeFrame_Lost
+	//	*ConsumeFrame_BatchFailed
 	Frame         isConsumeFrame_Frame `protobuf_oneof:"frame"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1362,7 +1459,7 @@ type ConsumeFrame struct {
 
 func (x *ConsumeFrame) Reset() {
 	*x = ConsumeFrame{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1471,7 @@ func (x *ConsumeFrame) String() string {
 func (*ConsumeFrame) ProtoMessage() {}
 
 func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[13]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1484,7 @@ func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeFrame.ProtoReflect.Descriptor instead.
 func (*ConsumeFrame) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{13}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConsumeFrame) GetFrame() isConsumeFrame_Frame {
@@ -1469,6 +1566,24 @@ func (x *ConsumeFrame) GetTake() *Take {
 	return nil
 }
 
+func (x *ConsumeFrame) GetLost() *Lost {
+	if x != nil {
+		if x, ok := x.Frame.(*ConsumeFrame_Lost); ok {
+			return x.Lost
+		}
+	}
+	return nil
+}
+
+func (x *ConsumeFrame) GetBatchFailed() *BatchFailed {
+	if x != nil {
+		if x, ok := x.Frame.(*ConsumeFrame_BatchFailed); ok {
+			return x.BatchFailed
+		}
+	}
+	return nil
+}
+
 type isConsumeFrame_Frame interface {
 	isConsumeFrame_Frame()
 }
@@ -1505,6 +1620,14 @@ type ConsumeFrame_Take struct {
 	Take *Take `protobuf:"bytes,8,opt,name=take,proto3,oneof"`
 }
 
+type ConsumeFrame_Lost struct {
+	Lost *Lost `protobuf:"bytes,9,opt,name=lost,proto3,oneof"`
+}
+
+type ConsumeFrame_BatchFailed struct {
+	BatchFailed *BatchFailed `protobuf:"bytes,10,opt,name=batch_failed,json=batchFailed,proto3,oneof"`
+}
+
 func (*ConsumeFrame_Open) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Credit) isConsumeFrame_Frame() {}
@@ -1521,6 +1644,10 @@ func (*ConsumeFrame_Stop) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Take) isConsumeFrame_Frame() {}
 
+func (*ConsumeFrame_Lost) isConsumeFrame_Frame() {}
+
+func (*ConsumeFrame_BatchFailed) isConsumeFrame_Frame() {}
+
 // Asks the server to write the records of this stream's unawaited accepts now. It has no answer of its own. Since feature level 11.
 type Flush struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1530,7 +1657,7 @@ type Flush struct {
 
 func (x *Flush) Reset() {
 	*x = Flush{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1542,7 +1669,7 @@ func (x *Flush) String() string {
 func (*Flush) ProtoMessage() {}
 
 func (x *Flush) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[14]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1555,7 +1682,7 @@ func (x *Flush) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flush.ProtoReflect.Descriptor instead.
 func (*Flush) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{14}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{15}
 }
 
 // The consumer takes no more messages, whatever its credit. It keeps those that it holds, and can settle them. Since feature level 14.
@@ -1567,7 +1694,7 @@ type Stop struct {
 
 func (x *Stop) Reset() {
 	*x = Stop{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1579,7 +1706,7 @@ func (x *Stop) String() string {
 func (*Stop) ProtoMessage() {}
 
 func (x *Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[15]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1592,7 +1719,7 @@ func (x *Stop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stop.ProtoReflect.Descriptor instead.
 func (*Stop) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{15}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{16}
 }
 
 // The answer to `Stop`: no delivery follows.
@@ -1604,7 +1731,7 @@ type Stopped struct {
 
 func (x *Stopped) Reset() {
 	*x = Stopped{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1743,7 @@ func (x *Stopped) String() string {
 func (*Stopped) ProtoMessage() {}
 
 func (x *Stopped) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[16]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,19 +1756,30 @@ func (x *Stopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stopped.ProtoReflect.Descriptor instead.
 func (*Stopped) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{16}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{17}
 }
 
 // After `Stop`: asks for one message, without waiting for one to be published. Send the next only after the answer. Since feature level 14.
+// A feed needs no `Stop`, and may ask without a `Ready`. The fields are for feeds only.
 type Take struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The most messages to deliver. 0: the worker is busy, so other feeds are woken; such a frame has no answer.
+	Messages uint32 `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
+	// With `Feed.serial`: the most of these that may have `Delivery.follows`.
+	Followers uint32 `protobuf:"varint,2,opt,name=followers,proto3" json:"followers,omitempty"`
+	// No further delivery begins after this many payload bytes; 0: no limit.
+	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Applied first: messages that no handler has started. They are redelivered without counting as an attempt or against a rate limit, and
+	// on key-shared subscriptions their followers are revoked. Offsets that the feed does not hold are ignored. Since no other `Take` is
+	// unanswered, a return cannot be mistaken for that of a later delivery.
+	Returned      []*OffsetRange `protobuf:"bytes,4,rep,name=returned,proto3" json:"returned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Take) Reset() {
 	*x = Take{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +1791,7 @@ func (x *Take) String() string {
 func (*Take) ProtoMessage() {}
 
 func (x *Take) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[17]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,21 +1804,52 @@ func (x *Take) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Take.ProtoReflect.Descriptor instead.
 func (*Take) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{17}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Take) GetMessages() uint32 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *Take) GetFollowers() uint32 {
+	if x != nil {
+		return x.Followers
+	}
+	return 0
+}
+
+func (x *Take) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Take) GetReturned() []*OffsetRange {
+	if x != nil {
+		return x.Returned
+	}
+	return nil
 }
 
 // The answer to `Take`. It follows the delivery, if there is one.
 type Taken struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The segment's messages that no consumer holds.
-	Waiting       uint64 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting uint64 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// For a feed, whose unused credit is void now. It replaces the last `Ready`, and needs no answer. Absent: nothing is left, and the
+	// server sends `Ready` when that changes.
+	Ready         *Ready `protobuf:"bytes,2,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Taken) Reset() {
 	*x = Taken{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1861,7 @@ func (x *Taken) String() string {
 func (*Taken) ProtoMessage() {}
 
 func (x *Taken) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[18]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,12 +1874,188 @@ func (x *Taken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Taken.ProtoReflect.Descriptor instead.
 func (*Taken) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{18}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Taken) GetWaiting() uint64 {
 	if x != nil {
 		return x.Waiting
+	}
+	return 0
+}
+
+func (x *Taken) GetReady() *Ready {
+	if x != nil {
+		return x.Ready
+	}
+	return nil
+}
+
+// The segment may have messages for this feed. That holds until the next `Taken`, also after a `Take` of 0: the frame is repeated only
+// for a higher priority, or when `only_followers` ends. Answer at once with a `Take`, unless one is unanswered. After 100 ms without one,
+// other feeds are woken. A new feed has nothing to take until its first `Ready`.
+type Ready struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The priority of the next message. A `Take` ends where the priority falls.
+	Priority uint32 `protobuf:"varint,1,opt,name=priority,proto3" json:"priority,omitempty"`
+	// An estimate of the segment's deliverable messages, at least 1. A `Take` may ask for more. The server limits it to the feed's share.
+	Messages uint32 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
+	// A `Take` without `followers` would get nothing.
+	OnlyFollowers bool `protobuf:"varint,3,opt,name=only_followers,json=onlyFollowers,proto3" json:"only_followers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ready) Reset() {
+	*x = Ready{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ready) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ready) ProtoMessage() {}
+
+func (x *Ready) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ready.ProtoReflect.Descriptor instead.
+func (*Ready) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Ready) GetPriority() uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *Ready) GetMessages() uint32 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *Ready) GetOnlyFollowers() bool {
+	if x != nil {
+		return x.OnlyFollowers
+	}
+	return false
+}
+
+// On a feed, just before a `Settle` that releases messages for the error of a batch handler. It has no answer. If the batch had several
+// messages, a last attempt does not end: they come again in smaller lots, until one fails alone.
+type BatchFailed struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The batch's messages on all segments together.
+	Total         uint32 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchFailed) Reset() {
+	*x = BatchFailed{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchFailed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchFailed) ProtoMessage() {}
+
+func (x *BatchFailed) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchFailed.ProtoReflect.Descriptor instead.
+func (*BatchFailed) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *BatchFailed) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+// A feed's last frame, if the worker's stream broke. The server ends the stream once its settles are answered. The loss applies unless the
+// instance resumes within the grace period. If a feed ends without this frame, no attempt counts and no message becomes a suspect.
+type Lost struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The unsettled messages that were sent to the worker, on any of its streams. The feed's other messages are redelivered at once.
+	Sent []*OffsetRange `protobuf:"bytes,1,rep,name=sent,proto3" json:"sent,omitempty"`
+	// Their number on all segments together.
+	Total         uint32 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lost) Reset() {
+	*x = Lost{}
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lost) ProtoMessage() {}
+
+func (x *Lost) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lost.ProtoReflect.Descriptor instead.
+func (*Lost) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Lost) GetSent() []*OffsetRange {
+	if x != nil {
+		return x.Sent
+	}
+	return nil
+}
+
+func (x *Lost) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
 	}
 	return 0
 }
@@ -1725,7 +2070,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +2082,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[19]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +2095,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{19}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{23}
 }
 
 type ConsumeOpened struct {
@@ -1772,15 +2117,17 @@ type ConsumeOpened struct {
 	// With `whole_batches`: identifies this stream for `OpenConsume.replaces`.
 	Instance uint64 `protobuf:"fixed64,10,opt,name=instance,proto3" json:"instance,omitempty"`
 	// Of an inbox: its address. `Publisher.Publish` and `Messages.Send` take it as a topic, at any broker.
-	Inbox         string         `protobuf:"bytes,20,opt,name=inbox,proto3" json:"inbox,omitempty"`
-	Queue         *QueueSettings `protobuf:"bytes,11,opt,name=queue,proto3" json:"queue,omitempty"`
+	Inbox string         `protobuf:"bytes,20,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	Queue *QueueSettings `protobuf:"bytes,11,opt,name=queue,proto3" json:"queue,omitempty"`
+	// For the client's log, if not empty: the settings in `OpenConsume` that differ from the stored ones.
+	Warning       string `protobuf:"bytes,12,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumeOpened) Reset() {
 	*x = ConsumeOpened{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +2139,7 @@ func (x *ConsumeOpened) String() string {
 func (*ConsumeOpened) ProtoMessage() {}
 
 func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[20]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1805,7 +2152,7 @@ func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpened.ProtoReflect.Descriptor instead.
 func (*ConsumeOpened) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{20}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ConsumeOpened) GetMarkDeleteNext() uint64 {
@@ -1892,6 +2239,13 @@ func (x *ConsumeOpened) GetQueue() *QueueSettings {
 	return nil
 }
 
+func (x *ConsumeOpened) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 // Whether this consumer is the one that gets the segment's messages (failover). `epoch` rises with each change.
 type Assigned struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1903,7 +2257,7 @@ type Assigned struct {
 
 func (x *Assigned) Reset() {
 	*x = Assigned{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2269,7 @@ func (x *Assigned) String() string {
 func (*Assigned) ProtoMessage() {}
 
 func (x *Assigned) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[21]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2282,7 @@ func (x *Assigned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assigned.ProtoReflect.Descriptor instead.
 func (*Assigned) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{21}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Assigned) GetActive() bool {
@@ -1959,7 +2313,7 @@ type Revoked struct {
 
 func (x *Revoked) Reset() {
 	*x = Revoked{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1971,7 +2325,7 @@ func (x *Revoked) String() string {
 func (*Revoked) ProtoMessage() {}
 
 func (x *Revoked) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[22]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1984,7 +2338,7 @@ func (x *Revoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoked.ProtoReflect.Descriptor instead.
 func (*Revoked) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{22}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Revoked) GetRanges() []*OffsetRange {
@@ -2040,15 +2394,25 @@ type Delivery struct {
 	TtlMs       []int64  `protobuf:"zigzag64,19,rep,packed,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	DeliverAtMs []uint64 `protobuf:"varint,25,rep,packed,name=deliver_at_ms,json=deliverAtMs,proto3" json:"deliver_at_ms,omitempty"`
 	// Only with `OpenConsume.as_queue`: a consumer may have seen these messages, even if `attempt` is 1. That is so if their consumer
-	// was lost, or if they were stored before this broker loaded the segment.
-	Redelivered   bool `protobuf:"varint,20,opt,name=redelivered,proto3" json:"redelivered,omitempty"`
+	// was lost, or if an earlier owner of the segment may have delivered them.
+	Redelivered bool `protobuf:"varint,20,opt,name=redelivered,proto3" json:"redelivered,omitempty"`
+	// These three are for feeds only. Not 0: the messages are suspects. Their worker gets no jobs ahead, and may hold at most this many on
+	// all segments together (2^32 - 1: any number). The server limits only the one `Take` to it. A suspect that must run alone also has
+	// `suspect` and `isolation_ms`; no other needs `Started`.
+	Lot uint32 `protobuf:"varint,30,opt,name=lot,proto3" json:"lot,omitempty"`
+	// One element for each offset in `deliver`, or none if all would be 0, like the next. The distance back to the previous offset of the
+	// key (of the segment, on exclusive and failover subscriptions) that the feed holds; 0: none. The server had received no settle of that
+	// message, so the answer to one follows this frame. It may be a claimed message.
+	Follows []uint64 `protobuf:"varint,31,rep,packed,name=follows,proto3" json:"follows,omitempty"`
+	// The rest of the message's TTL, from a moment between the `Take` and this frame; 0: it does not expire.
+	ExpiresInMs   []uint64 `protobuf:"varint,32,rep,packed,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2424,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[23]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2437,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{23}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Delivery) GetBaseOffset() uint64 {
@@ -2223,6 +2587,27 @@ func (x *Delivery) GetRedelivered() bool {
 	return false
 }
 
+func (x *Delivery) GetLot() uint32 {
+	if x != nil {
+		return x.Lot
+	}
+	return 0
+}
+
+func (x *Delivery) GetFollows() []uint64 {
+	if x != nil {
+		return x.Follows
+	}
+	return nil
+}
+
+func (x *Delivery) GetExpiresInMs() []uint64 {
+	if x != nil {
+		return x.ExpiresInMs
+	}
+	return nil
+}
+
 type Settled struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Token          uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -2233,7 +2618,7 @@ type Settled struct {
 
 func (x *Settled) Reset() {
 	*x = Settled{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2630,7 @@ func (x *Settled) String() string {
 func (*Settled) ProtoMessage() {}
 
 func (x *Settled) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[24]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2643,7 @@ func (x *Settled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settled.ProtoReflect.Descriptor instead.
 func (*Settled) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{24}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Settled) GetToken() uint64 {
@@ -2287,7 +2672,7 @@ type SettleRefused struct {
 
 func (x *SettleRefused) Reset() {
 	*x = SettleRefused{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2299,7 +2684,7 @@ func (x *SettleRefused) String() string {
 func (*SettleRefused) ProtoMessage() {}
 
 func (x *SettleRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[25]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2312,7 +2697,7 @@ func (x *SettleRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRefused.ProtoReflect.Descriptor instead.
 func (*SettleRefused) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{25}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SettleRefused) GetToken() uint64 {
@@ -2354,7 +2739,7 @@ type ReaderAt struct {
 
 func (x *ReaderAt) Reset() {
 	*x = ReaderAt{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2751,7 @@ func (x *ReaderAt) String() string {
 func (*ReaderAt) ProtoMessage() {}
 
 func (x *ReaderAt) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[26]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2764,7 @@ func (x *ReaderAt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReaderAt.ProtoReflect.Descriptor instead.
 func (*ReaderAt) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{26}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReaderAt) GetNextOffset() uint64 {
@@ -2405,6 +2790,7 @@ type ConsumeReply struct {
 	//	*ConsumeReply_Roam
 	//	*ConsumeReply_Stopped
 	//	*ConsumeReply_Taken
+	//	*ConsumeReply_Ready
 	Reply         isConsumeReply_Reply `protobuf_oneof:"reply"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2412,7 +2798,7 @@ type ConsumeReply struct {
 
 func (x *ConsumeReply) Reset() {
 	*x = ConsumeReply{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2424,7 +2810,7 @@ func (x *ConsumeReply) String() string {
 func (*ConsumeReply) ProtoMessage() {}
 
 func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[27]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2437,7 +2823,7 @@ func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeReply.ProtoReflect.Descriptor instead.
 func (*ConsumeReply) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{27}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ConsumeReply) GetReply() isConsumeReply_Reply {
@@ -2555,6 +2941,15 @@ func (x *ConsumeReply) GetTaken() *Taken {
 	return nil
 }
 
+func (x *ConsumeReply) GetReady() *Ready {
+	if x != nil {
+		if x, ok := x.Reply.(*ConsumeReply_Ready); ok {
+			return x.Ready
+		}
+	}
+	return nil
+}
+
 type isConsumeReply_Reply interface {
 	isConsumeReply_Reply()
 }
@@ -2607,6 +3002,10 @@ type ConsumeReply_Taken struct {
 	Taken *Taken `protobuf:"bytes,12,opt,name=taken,proto3,oneof"`
 }
 
+type ConsumeReply_Ready struct {
+	Ready *Ready `protobuf:"bytes,13,opt,name=ready,proto3,oneof"`
+}
+
 func (*ConsumeReply_Opened) isConsumeReply_Reply() {}
 
 func (*ConsumeReply_Delivery) isConsumeReply_Reply() {}
@@ -2631,6 +3030,8 @@ func (*ConsumeReply_Stopped) isConsumeReply_Reply() {}
 
 func (*ConsumeReply_Taken) isConsumeReply_Reply() {}
 
+func (*ConsumeReply_Ready) isConsumeReply_Reply() {}
+
 type SettleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -2643,7 +3044,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2655,7 +3056,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[28]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2668,7 +3069,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{28}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SettleRequest) GetTopic() string {
@@ -2708,7 +3109,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +3121,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[29]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +3134,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{29}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SettleResponse) GetSettled() *Settled {
@@ -2754,14 +3155,16 @@ type PullRequest struct {
 	BytesMax     uint64  `protobuf:"varint,6,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`          // 0: 1 MiB; a single batch may exceed it
 	WaitMs       uint64  `protobuf:"varint,7,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`                // at most 30 s
 	// The time for which the caller holds the messages; 0: the subscription's lease.
-	LeaseMs       uint64 `protobuf:"varint,8,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	LeaseMs uint64 `protobuf:"varint,8,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	// As in `ReceiveRequest`.
+	ExpiryCounts  bool `protobuf:"varint,9,opt,name=expiry_counts,json=expiryCounts,proto3" json:"expiry_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PullRequest) Reset() {
 	*x = PullRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +3176,7 @@ func (x *PullRequest) String() string {
 func (*PullRequest) ProtoMessage() {}
 
 func (x *PullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[30]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +3189,7 @@ func (x *PullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRequest.ProtoReflect.Descriptor instead.
 func (*PullRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{30}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PullRequest) GetTopic() string {
@@ -2845,6 +3248,13 @@ func (x *PullRequest) GetLeaseMs() uint64 {
 	return 0
 }
 
+func (x *PullRequest) GetExpiryCounts() bool {
+	if x != nil {
+		return x.ExpiryCounts
+	}
+	return false
+}
+
 type PullResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Segment       uint32                 `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"`
@@ -2855,7 +3265,7 @@ type PullResponse struct {
 
 func (x *PullResponse) Reset() {
 	*x = PullResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +3277,7 @@ func (x *PullResponse) String() string {
 func (*PullResponse) ProtoMessage() {}
 
 func (x *PullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[31]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +3290,7 @@ func (x *PullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullResponse.ProtoReflect.Descriptor instead.
 func (*PullResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{31}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PullResponse) GetSegment() uint32 {
@@ -2909,7 +3319,7 @@ type SeekRequest struct {
 
 func (x *SeekRequest) Reset() {
 	*x = SeekRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2921,7 +3331,7 @@ func (x *SeekRequest) String() string {
 func (*SeekRequest) ProtoMessage() {}
 
 func (x *SeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[32]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2934,7 +3344,7 @@ func (x *SeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekRequest.ProtoReflect.Descriptor instead.
 func (*SeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{32}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SeekRequest) GetTopic() string {
@@ -2974,7 +3384,7 @@ type SeekResponse struct {
 
 func (x *SeekResponse) Reset() {
 	*x = SeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3396,7 @@ func (x *SeekResponse) String() string {
 func (*SeekResponse) ProtoMessage() {}
 
 func (x *SeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[33]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3409,7 @@ func (x *SeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekResponse.ProtoReflect.Descriptor instead.
 func (*SeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SeekResponse) GetSegments() []*SeekResponse_Place {
@@ -3025,7 +3435,7 @@ type PeekRequest struct {
 
 func (x *PeekRequest) Reset() {
 	*x = PeekRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3447,7 @@ func (x *PeekRequest) String() string {
 func (*PeekRequest) ProtoMessage() {}
 
 func (x *PeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[34]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3460,7 @@ func (x *PeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekRequest.ProtoReflect.Descriptor instead.
 func (*PeekRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{34}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PeekRequest) GetTopic() string {
@@ -3110,7 +3520,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3532,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[35]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3545,7 @@ func (x *Locate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locate.ProtoReflect.Descriptor instead.
 func (*Locate) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{35}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Locate) GetLast() bool {
@@ -3173,7 +3583,7 @@ type Located struct {
 
 func (x *Located) Reset() {
 	*x = Located{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3185,7 +3595,7 @@ func (x *Located) String() string {
 func (*Located) ProtoMessage() {}
 
 func (x *Located) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[36]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3198,7 +3608,7 @@ func (x *Located) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Located.ProtoReflect.Descriptor instead.
 func (*Located) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{36}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Located) GetOffset() uint64 {
@@ -3250,7 +3660,7 @@ type PeekResponse struct {
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3672,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[37]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3275,7 +3685,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{37}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PeekResponse) GetDeliveries() []*Delivery {
@@ -3331,7 +3741,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3753,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[38]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3766,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{38}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ExplainRequest) GetTopic() string {
@@ -3389,7 +3799,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3811,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[39]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3824,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{39}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExplainResponse) GetSegments() []*SegmentExplained {
@@ -3456,7 +3866,7 @@ type SegmentExplained struct {
 
 func (x *SegmentExplained) Reset() {
 	*x = SegmentExplained{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[40]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3878,7 @@ func (x *SegmentExplained) String() string {
 func (*SegmentExplained) ProtoMessage() {}
 
 func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[40]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3891,7 @@ func (x *SegmentExplained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentExplained.ProtoReflect.Descriptor instead.
 func (*SegmentExplained) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{40}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SegmentExplained) GetSegment() uint32 {
@@ -3609,14 +4019,18 @@ type Held struct {
 	Txn       string `protobuf:"bytes,6,opt,name=txn,proto3" json:"txn,omitempty"`
 	Principal string `protobuf:"bytes,7,opt,name=principal,proto3" json:"principal,omitempty"`
 	// With HELD_BY_WAITS_FOR_PARENT. Absent: the parent's owner did not answer in time, or nothing is left to wait for.
-	Blocker       *Blocker `protobuf:"bytes,8,opt,name=blocker,proto3" json:"blocker,omitempty"`
+	Blocker *Blocker `protobuf:"bytes,8,opt,name=blocker,proto3" json:"blocker,omitempty"`
+	// The deliveries of the first of them that count as attempts, including a current one.
+	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The error of its last failed attempt; empty: none is known to this broker.
+	LastError     string `protobuf:"bytes,10,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Held) Reset() {
 	*x = Held{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[41]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +4042,7 @@ func (x *Held) String() string {
 func (*Held) ProtoMessage() {}
 
 func (x *Held) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[41]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +4055,7 @@ func (x *Held) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Held.ProtoReflect.Descriptor instead.
 func (*Held) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{41}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Held) GetBy() HeldBy {
@@ -3700,6 +4114,20 @@ func (x *Held) GetBlocker() *Blocker {
 	return nil
 }
 
+func (x *Held) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *Held) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
 // The first unsettled message that the child of a split waits for. It is in the parent segment, or in one of its ancestors.
 type Blocker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3711,7 +4139,7 @@ type Blocker struct {
 
 func (x *Blocker) Reset() {
 	*x = Blocker{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[42]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +4151,7 @@ func (x *Blocker) String() string {
 func (*Blocker) ProtoMessage() {}
 
 func (x *Blocker) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[42]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +4164,7 @@ func (x *Blocker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Blocker.ProtoReflect.Descriptor instead.
 func (*Blocker) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{42}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Blocker) GetSegment() uint32 {
@@ -3767,7 +4195,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[43]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3779,7 +4207,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[43]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3792,7 +4220,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{43}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ConsumerState) GetName() string {
@@ -3847,7 +4275,7 @@ type SeekResponse_Place struct {
 
 func (x *SeekResponse_Place) Reset() {
 	*x = SeekResponse_Place{}
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[44]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3859,7 +4287,7 @@ func (x *SeekResponse_Place) String() string {
 func (*SeekResponse_Place) ProtoMessage() {}
 
 func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_subscriber_proto_msgTypes[44]
+	mi := &file_geminga_v1_subscriber_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3872,7 +4300,7 @@ func (x *SeekResponse_Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekResponse_Place.ProtoReflect.Descriptor instead.
 func (*SeekResponse_Place) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{33, 0}
+	return file_geminga_v1_subscriber_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *SeekResponse_Place) GetSegment() uint32 {
@@ -3894,7 +4322,7 @@ var File_geminga_v1_subscriber_proto protoreflect.FileDescriptor
 const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\x1bgeminga/v1/subscriber.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xc5\a\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xeb\a\n" +
 	"\vOpenConsume\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -3922,9 +4350,14 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x05alone\x18\x16 \x01(\bR\x05alone\x12/\n" +
 	"\x05queue\x18\x17 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\x12\x18\n" +
 	"\astopped\x18\x18 \x01(\bR\astopped\x12\x19\n" +
-	"\bas_queue\x18\x19 \x01(\bR\aasQueueB\f\n" +
+	"\bas_queue\x18\x19 \x01(\bR\aasQueue\x12$\n" +
+	"\x04feed\x18( \x01(\v2\x10.geminga.v1.FeedR\x04feedB\f\n" +
 	"\n" +
-	"_create_at\"\x06\n" +
+	"_create_at\"_\n" +
+	"\x04Feed\x12\x1a\n" +
+	"\binstance\x18\x01 \x01(\x06R\binstance\x12#\n" +
+	"\rstream_number\x18\x02 \x01(\x04R\fstreamNumber\x12\x16\n" +
+	"\x06serial\x18\x03 \x01(\bR\x06serial\"\x06\n" +
 	"\x04Roam\"P\n" +
 	"\x05Claim\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\fR\x06handle\x12/\n" +
@@ -3955,13 +4388,15 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"AcceptUpTo\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x16\n" +
-	"\x06handle\x18\x02 \x01(\fR\x06handle\"\xaf\x01\n" +
+	"\x06handle\x18\x02 \x01(\fR\x06handle\"\xe5\x01\n" +
 	"\aRelease\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
 	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x1e\n" +
 	"\bdelay_ms\x18\x03 \x01(\x04H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
 	"\x06counts\x18\x04 \x01(\bR\x06counts\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reasonB\v\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1b\n" +
+	"\tbacks_off\x18\x06 \x01(\bR\bbacksOff\x12\x17\n" +
+	"\ato_back\x18\a \x01(\bR\x06toBackB\v\n" +
 	"\t_delay_ms\"i\n" +
 	"\x06Reject\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
@@ -3977,7 +4412,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\bisolated\x18\x03 \x01(\bR\bisolated\"7\n" +
 	"\vOffsetRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x04R\x04last\"\xf0\x02\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\"\xd6\x03\n" +
 	"\fConsumeFrame\x12-\n" +
 	"\x04open\x18\x01 \x01(\v2\x17.geminga.v1.OpenConsumeH\x00R\x04open\x12,\n" +
 	"\x06credit\x18\x02 \x01(\v2\x12.geminga.v1.CreditH\x00R\x06credit\x12,\n" +
@@ -3986,15 +4421,32 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x05leave\x18\x05 \x01(\v2\x11.geminga.v1.LeaveH\x00R\x05leave\x12)\n" +
 	"\x05flush\x18\x06 \x01(\v2\x11.geminga.v1.FlushH\x00R\x05flush\x12&\n" +
 	"\x04stop\x18\a \x01(\v2\x10.geminga.v1.StopH\x00R\x04stop\x12&\n" +
-	"\x04take\x18\b \x01(\v2\x10.geminga.v1.TakeH\x00R\x04takeB\a\n" +
+	"\x04take\x18\b \x01(\v2\x10.geminga.v1.TakeH\x00R\x04take\x12&\n" +
+	"\x04lost\x18\t \x01(\v2\x10.geminga.v1.LostH\x00R\x04lost\x12<\n" +
+	"\fbatch_failed\x18\n" +
+	" \x01(\v2\x17.geminga.v1.BatchFailedH\x00R\vbatchFailedB\a\n" +
 	"\x05frame\"\a\n" +
 	"\x05Flush\"\x06\n" +
 	"\x04Stop\"\t\n" +
-	"\aStopped\"\x06\n" +
-	"\x04Take\"!\n" +
+	"\aStopped\"\x8b\x01\n" +
+	"\x04Take\x12\x1a\n" +
+	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x1c\n" +
+	"\tfollowers\x18\x02 \x01(\rR\tfollowers\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x123\n" +
+	"\breturned\x18\x04 \x03(\v2\x17.geminga.v1.OffsetRangeR\breturned\"J\n" +
 	"\x05Taken\x12\x18\n" +
-	"\awaiting\x18\x01 \x01(\x04R\awaiting\"\a\n" +
-	"\x05Leave\"\xe1\x03\n" +
+	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12'\n" +
+	"\x05ready\x18\x02 \x01(\v2\x11.geminga.v1.ReadyR\x05ready\"f\n" +
+	"\x05Ready\x12\x1a\n" +
+	"\bpriority\x18\x01 \x01(\rR\bpriority\x12\x1a\n" +
+	"\bmessages\x18\x02 \x01(\rR\bmessages\x12%\n" +
+	"\x0eonly_followers\x18\x03 \x01(\bR\ronlyFollowers\"#\n" +
+	"\vBatchFailed\x12\x14\n" +
+	"\x05total\x18\x01 \x01(\rR\x05total\"I\n" +
+	"\x04Lost\x12+\n" +
+	"\x04sent\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x04sent\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\rR\x05total\"\a\n" +
+	"\x05Leave\"\xfb\x03\n" +
 	"\rConsumeOpened\x12(\n" +
 	"\x10mark_delete_next\x18\x01 \x01(\x04R\x0emarkDeleteNext\x12!\n" +
 	"\flayout_epoch\x18\x02 \x01(\x04R\vlayoutEpoch\x12\x14\n" +
@@ -4009,14 +4461,15 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\binstance\x18\n" +
 	" \x01(\x06R\binstance\x12\x14\n" +
 	"\x05inbox\x18\x14 \x01(\tR\x05inbox\x12/\n" +
-	"\x05queue\x18\v \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\"8\n" +
+	"\x05queue\x18\v \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\x12\x18\n" +
+	"\awarning\x18\f \x01(\tR\awarning\"8\n" +
 	"\bAssigned\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\bR\x06active\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"d\n" +
 	"\aRevoked\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
 	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"\xcb\x05\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\x9b\x06\n" +
 	"\bDelivery\x12\x1f\n" +
 	"\vbase_offset\x18\x01 \x01(\x04R\n" +
 	"baseOffset\x12\x14\n" +
@@ -4042,7 +4495,10 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\bpriority\x18\x12 \x03(\rR\bpriority\x12\x15\n" +
 	"\x06ttl_ms\x18\x13 \x03(\x12R\x05ttlMs\x12\"\n" +
 	"\rdeliver_at_ms\x18\x19 \x03(\x04R\vdeliverAtMs\x12 \n" +
-	"\vredelivered\x18\x14 \x01(\bR\vredelivered\"I\n" +
+	"\vredelivered\x18\x14 \x01(\bR\vredelivered\x12\x10\n" +
+	"\x03lot\x18\x1e \x01(\rR\x03lot\x12\x18\n" +
+	"\afollows\x18\x1f \x03(\x04R\afollows\x12\"\n" +
+	"\rexpires_in_ms\x18  \x03(\x04R\vexpiresInMs\"I\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12(\n" +
 	"\x10mark_delete_next\x18\x02 \x01(\x04R\x0emarkDeleteNext\"v\n" +
@@ -4054,7 +4510,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"retry_safe\x18\x04 \x01(\bR\tretrySafe\"+\n" +
 	"\bReaderAt\x12\x1f\n" +
 	"\vnext_offset\x18\x01 \x01(\x04R\n" +
-	"nextOffset\"\xea\x04\n" +
+	"nextOffset\"\x95\x05\n" +
 	"\fConsumeReply\x123\n" +
 	"\x06opened\x18\x01 \x01(\v2\x19.geminga.v1.ConsumeOpenedH\x00R\x06opened\x122\n" +
 	"\bdelivery\x18\x02 \x01(\v2\x14.geminga.v1.DeliveryH\x00R\bdelivery\x12/\n" +
@@ -4068,7 +4524,8 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x04roam\x18\n" +
 	" \x01(\v2\x10.geminga.v1.RoamH\x00R\x04roam\x12/\n" +
 	"\astopped\x18\v \x01(\v2\x13.geminga.v1.StoppedH\x00R\astopped\x12)\n" +
-	"\x05taken\x18\f \x01(\v2\x11.geminga.v1.TakenH\x00R\x05takenB\a\n" +
+	"\x05taken\x18\f \x01(\v2\x11.geminga.v1.TakenH\x00R\x05taken\x12)\n" +
+	"\x05ready\x18\r \x01(\v2\x11.geminga.v1.ReadyH\x00R\x05readyB\a\n" +
 	"\x05reply\"\x8f\x01\n" +
 	"\rSettleRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
@@ -4076,7 +4533,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\fsubscription\x18\x03 \x01(\tR\fsubscription\x12*\n" +
 	"\x06settle\x18\x04 \x01(\v2\x12.geminga.v1.SettleR\x06settle\"?\n" +
 	"\x0eSettleResponse\x12-\n" +
-	"\asettled\x18\x01 \x01(\v2\x13.geminga.v1.SettledR\asettled\"\x8b\x02\n" +
+	"\asettled\x18\x01 \x01(\v2\x13.geminga.v1.SettledR\asettled\"\xb0\x02\n" +
 	"\vPullRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1d\n" +
 	"\asegment\x18\x02 \x01(\rH\x00R\asegment\x88\x01\x01\x12\"\n" +
@@ -4085,7 +4542,8 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\fmessages_max\x18\x05 \x01(\rR\vmessagesMax\x12\x1b\n" +
 	"\tbytes_max\x18\x06 \x01(\x04R\bbytesMax\x12\x17\n" +
 	"\await_ms\x18\a \x01(\x04R\x06waitMs\x12\x19\n" +
-	"\blease_ms\x18\b \x01(\x04R\aleaseMsB\n" +
+	"\blease_ms\x18\b \x01(\x04R\aleaseMs\x12#\n" +
+	"\rexpiry_counts\x18\t \x01(\bR\fexpiryCountsB\n" +
 	"\n" +
 	"\b_segment\"^\n" +
 	"\fPullResponse\x12\x18\n" +
@@ -4163,7 +4621,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"overflowed\x18\x0f \x01(\x04R\n" +
 	"overflowed\x12/\n" +
 	"\x05queue\x18\x10 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queueB\x10\n" +
-	"\x0e_stable_offset\"\xff\x01\n" +
+	"\x0e_stable_offset\"\xba\x02\n" +
 	"\x04Held\x12\"\n" +
 	"\x02by\x18\x01 \x01(\x0e2\x12.geminga.v1.HeldByR\x02by\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12!\n" +
@@ -4172,7 +4630,11 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\buntil_ms\x18\x05 \x01(\x04R\auntilMs\x12\x10\n" +
 	"\x03txn\x18\x06 \x01(\tR\x03txn\x12\x1c\n" +
 	"\tprincipal\x18\a \x01(\tR\tprincipal\x12-\n" +
-	"\ablocker\x18\b \x01(\v2\x13.geminga.v1.BlockerR\ablocker\";\n" +
+	"\ablocker\x18\b \x01(\v2\x13.geminga.v1.BlockerR\ablocker\x12\x1a\n" +
+	"\battempts\x18\t \x01(\rR\battempts\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\n" +
+	" \x01(\tR\tlastError\";\n" +
 	"\aBlocker\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xca\x01\n" +
@@ -4235,147 +4697,158 @@ func file_geminga_v1_subscriber_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_v1_subscriber_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_geminga_v1_subscriber_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_geminga_v1_subscriber_proto_goTypes = []any{
 	(Home)(0),                    // 0: geminga.v1.Home
 	(SubscriptionStart)(0),       // 1: geminga.v1.SubscriptionStart
 	(HeldBy)(0),                  // 2: geminga.v1.HeldBy
 	(*OpenConsume)(nil),          // 3: geminga.v1.OpenConsume
-	(*Roam)(nil),                 // 4: geminga.v1.Roam
-	(*Claim)(nil),                // 5: geminga.v1.Claim
-	(*ReadFrom)(nil),             // 6: geminga.v1.ReadFrom
-	(*Credit)(nil),               // 7: geminga.v1.Credit
-	(*Settle)(nil),               // 8: geminga.v1.Settle
-	(*Accept)(nil),               // 9: geminga.v1.Accept
-	(*AcceptUpTo)(nil),           // 10: geminga.v1.AcceptUpTo
-	(*Release)(nil),              // 11: geminga.v1.Release
-	(*Reject)(nil),               // 12: geminga.v1.Reject
-	(*Extend)(nil),               // 13: geminga.v1.Extend
-	(*Started)(nil),              // 14: geminga.v1.Started
-	(*OffsetRange)(nil),          // 15: geminga.v1.OffsetRange
-	(*ConsumeFrame)(nil),         // 16: geminga.v1.ConsumeFrame
-	(*Flush)(nil),                // 17: geminga.v1.Flush
-	(*Stop)(nil),                 // 18: geminga.v1.Stop
-	(*Stopped)(nil),              // 19: geminga.v1.Stopped
-	(*Take)(nil),                 // 20: geminga.v1.Take
-	(*Taken)(nil),                // 21: geminga.v1.Taken
-	(*Leave)(nil),                // 22: geminga.v1.Leave
-	(*ConsumeOpened)(nil),        // 23: geminga.v1.ConsumeOpened
-	(*Assigned)(nil),             // 24: geminga.v1.Assigned
-	(*Revoked)(nil),              // 25: geminga.v1.Revoked
-	(*Delivery)(nil),             // 26: geminga.v1.Delivery
-	(*Settled)(nil),              // 27: geminga.v1.Settled
-	(*SettleRefused)(nil),        // 28: geminga.v1.SettleRefused
-	(*ReaderAt)(nil),             // 29: geminga.v1.ReaderAt
-	(*ConsumeReply)(nil),         // 30: geminga.v1.ConsumeReply
-	(*SettleRequest)(nil),        // 31: geminga.v1.SettleRequest
-	(*SettleResponse)(nil),       // 32: geminga.v1.SettleResponse
-	(*PullRequest)(nil),          // 33: geminga.v1.PullRequest
-	(*PullResponse)(nil),         // 34: geminga.v1.PullResponse
-	(*SeekRequest)(nil),          // 35: geminga.v1.SeekRequest
-	(*SeekResponse)(nil),         // 36: geminga.v1.SeekResponse
-	(*PeekRequest)(nil),          // 37: geminga.v1.PeekRequest
-	(*Locate)(nil),               // 38: geminga.v1.Locate
-	(*Located)(nil),              // 39: geminga.v1.Located
-	(*PeekResponse)(nil),         // 40: geminga.v1.PeekResponse
-	(*ExplainRequest)(nil),       // 41: geminga.v1.ExplainRequest
-	(*ExplainResponse)(nil),      // 42: geminga.v1.ExplainResponse
-	(*SegmentExplained)(nil),     // 43: geminga.v1.SegmentExplained
-	(*Held)(nil),                 // 44: geminga.v1.Held
-	(*Blocker)(nil),              // 45: geminga.v1.Blocker
-	(*ConsumerState)(nil),        // 46: geminga.v1.ConsumerState
-	(*SeekResponse_Place)(nil),   // 47: geminga.v1.SeekResponse.Place
-	(Route)(0),                   // 48: geminga.v1.Route
-	(*SubscriptionSettings)(nil), // 49: geminga.v1.SubscriptionSettings
-	(PayloadFormat)(0),           // 50: geminga.v1.PayloadFormat
-	(*QueueSettings)(nil),        // 51: geminga.v1.QueueSettings
-	(*Ping)(nil),                 // 52: geminga.v1.Ping
-	(Codec)(0),                   // 53: geminga.v1.Codec
-	(*GoAway)(nil),               // 54: geminga.v1.GoAway
+	(*Feed)(nil),                 // 4: geminga.v1.Feed
+	(*Roam)(nil),                 // 5: geminga.v1.Roam
+	(*Claim)(nil),                // 6: geminga.v1.Claim
+	(*ReadFrom)(nil),             // 7: geminga.v1.ReadFrom
+	(*Credit)(nil),               // 8: geminga.v1.Credit
+	(*Settle)(nil),               // 9: geminga.v1.Settle
+	(*Accept)(nil),               // 10: geminga.v1.Accept
+	(*AcceptUpTo)(nil),           // 11: geminga.v1.AcceptUpTo
+	(*Release)(nil),              // 12: geminga.v1.Release
+	(*Reject)(nil),               // 13: geminga.v1.Reject
+	(*Extend)(nil),               // 14: geminga.v1.Extend
+	(*Started)(nil),              // 15: geminga.v1.Started
+	(*OffsetRange)(nil),          // 16: geminga.v1.OffsetRange
+	(*ConsumeFrame)(nil),         // 17: geminga.v1.ConsumeFrame
+	(*Flush)(nil),                // 18: geminga.v1.Flush
+	(*Stop)(nil),                 // 19: geminga.v1.Stop
+	(*Stopped)(nil),              // 20: geminga.v1.Stopped
+	(*Take)(nil),                 // 21: geminga.v1.Take
+	(*Taken)(nil),                // 22: geminga.v1.Taken
+	(*Ready)(nil),                // 23: geminga.v1.Ready
+	(*BatchFailed)(nil),          // 24: geminga.v1.BatchFailed
+	(*Lost)(nil),                 // 25: geminga.v1.Lost
+	(*Leave)(nil),                // 26: geminga.v1.Leave
+	(*ConsumeOpened)(nil),        // 27: geminga.v1.ConsumeOpened
+	(*Assigned)(nil),             // 28: geminga.v1.Assigned
+	(*Revoked)(nil),              // 29: geminga.v1.Revoked
+	(*Delivery)(nil),             // 30: geminga.v1.Delivery
+	(*Settled)(nil),              // 31: geminga.v1.Settled
+	(*SettleRefused)(nil),        // 32: geminga.v1.SettleRefused
+	(*ReaderAt)(nil),             // 33: geminga.v1.ReaderAt
+	(*ConsumeReply)(nil),         // 34: geminga.v1.ConsumeReply
+	(*SettleRequest)(nil),        // 35: geminga.v1.SettleRequest
+	(*SettleResponse)(nil),       // 36: geminga.v1.SettleResponse
+	(*PullRequest)(nil),          // 37: geminga.v1.PullRequest
+	(*PullResponse)(nil),         // 38: geminga.v1.PullResponse
+	(*SeekRequest)(nil),          // 39: geminga.v1.SeekRequest
+	(*SeekResponse)(nil),         // 40: geminga.v1.SeekResponse
+	(*PeekRequest)(nil),          // 41: geminga.v1.PeekRequest
+	(*Locate)(nil),               // 42: geminga.v1.Locate
+	(*Located)(nil),              // 43: geminga.v1.Located
+	(*PeekResponse)(nil),         // 44: geminga.v1.PeekResponse
+	(*ExplainRequest)(nil),       // 45: geminga.v1.ExplainRequest
+	(*ExplainResponse)(nil),      // 46: geminga.v1.ExplainResponse
+	(*SegmentExplained)(nil),     // 47: geminga.v1.SegmentExplained
+	(*Held)(nil),                 // 48: geminga.v1.Held
+	(*Blocker)(nil),              // 49: geminga.v1.Blocker
+	(*ConsumerState)(nil),        // 50: geminga.v1.ConsumerState
+	(*SeekResponse_Place)(nil),   // 51: geminga.v1.SeekResponse.Place
+	(Route)(0),                   // 52: geminga.v1.Route
+	(*SubscriptionSettings)(nil), // 53: geminga.v1.SubscriptionSettings
+	(PayloadFormat)(0),           // 54: geminga.v1.PayloadFormat
+	(*QueueSettings)(nil),        // 55: geminga.v1.QueueSettings
+	(*Ping)(nil),                 // 56: geminga.v1.Ping
+	(Codec)(0),                   // 57: geminga.v1.Codec
+	(*GoAway)(nil),               // 58: geminga.v1.GoAway
 }
 var file_geminga_v1_subscriber_proto_depIdxs = []int32{
-	48, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
+	52, // 0: geminga.v1.OpenConsume.route:type_name -> geminga.v1.Route
 	1,  // 1: geminga.v1.OpenConsume.create_at:type_name -> geminga.v1.SubscriptionStart
-	49, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
-	5,  // 3: geminga.v1.OpenConsume.claims:type_name -> geminga.v1.Claim
-	6,  // 4: geminga.v1.OpenConsume.reader:type_name -> geminga.v1.ReadFrom
+	53, // 2: geminga.v1.OpenConsume.settings:type_name -> geminga.v1.SubscriptionSettings
+	6,  // 3: geminga.v1.OpenConsume.claims:type_name -> geminga.v1.Claim
+	7,  // 4: geminga.v1.OpenConsume.reader:type_name -> geminga.v1.ReadFrom
 	0,  // 5: geminga.v1.OpenConsume.home:type_name -> geminga.v1.Home
-	50, // 6: geminga.v1.OpenConsume.whole_batches:type_name -> geminga.v1.PayloadFormat
-	51, // 7: geminga.v1.OpenConsume.queue:type_name -> geminga.v1.QueueSettings
-	15, // 8: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
-	1,  // 9: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
-	9,  // 10: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
-	10, // 11: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
-	11, // 12: geminga.v1.Settle.release:type_name -> geminga.v1.Release
-	12, // 13: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
-	13, // 14: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
-	14, // 15: geminga.v1.Settle.started:type_name -> geminga.v1.Started
-	15, // 16: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 17: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 18: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 19: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
-	15, // 20: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
-	3,  // 21: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
-	7,  // 22: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
-	8,  // 23: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
-	52, // 24: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
-	22, // 25: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
-	17, // 26: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
-	18, // 27: geminga.v1.ConsumeFrame.stop:type_name -> geminga.v1.Stop
-	20, // 28: geminga.v1.ConsumeFrame.take:type_name -> geminga.v1.Take
-	49, // 29: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
-	5,  // 30: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
-	51, // 31: geminga.v1.ConsumeOpened.queue:type_name -> geminga.v1.QueueSettings
-	15, // 32: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
-	50, // 33: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
-	53, // 34: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
-	15, // 35: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
-	23, // 36: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
-	26, // 37: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
-	27, // 38: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
-	28, // 39: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
-	54, // 40: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
-	52, // 41: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
-	24, // 42: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
-	25, // 43: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
-	29, // 44: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
-	4,  // 45: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
-	19, // 46: geminga.v1.ConsumeReply.stopped:type_name -> geminga.v1.Stopped
-	21, // 47: geminga.v1.ConsumeReply.taken:type_name -> geminga.v1.Taken
-	8,  // 48: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
-	27, // 49: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
-	26, // 50: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
-	6,  // 51: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
-	47, // 52: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
-	6,  // 53: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
-	50, // 54: geminga.v1.PeekRequest.stored_format:type_name -> geminga.v1.PayloadFormat
-	38, // 55: geminga.v1.PeekRequest.locate:type_name -> geminga.v1.Locate
-	26, // 56: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
-	39, // 57: geminga.v1.PeekResponse.located:type_name -> geminga.v1.Located
-	43, // 58: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
-	44, // 59: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
-	46, // 60: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
-	49, // 61: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
-	51, // 62: geminga.v1.SegmentExplained.queue:type_name -> geminga.v1.QueueSettings
-	2,  // 63: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
-	45, // 64: geminga.v1.Held.blocker:type_name -> geminga.v1.Blocker
-	16, // 65: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
-	31, // 66: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
-	33, // 67: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
-	35, // 68: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
-	41, // 69: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
-	37, // 70: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
-	30, // 71: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
-	32, // 72: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
-	34, // 73: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
-	36, // 74: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
-	42, // 75: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
-	40, // 76: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
-	71, // [71:77] is the sub-list for method output_type
-	65, // [65:71] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	54, // 6: geminga.v1.OpenConsume.whole_batches:type_name -> geminga.v1.PayloadFormat
+	55, // 7: geminga.v1.OpenConsume.queue:type_name -> geminga.v1.QueueSettings
+	4,  // 8: geminga.v1.OpenConsume.feed:type_name -> geminga.v1.Feed
+	16, // 9: geminga.v1.Claim.ranges:type_name -> geminga.v1.OffsetRange
+	1,  // 10: geminga.v1.ReadFrom.at:type_name -> geminga.v1.SubscriptionStart
+	10, // 11: geminga.v1.Settle.accept:type_name -> geminga.v1.Accept
+	11, // 12: geminga.v1.Settle.accept_up_to:type_name -> geminga.v1.AcceptUpTo
+	12, // 13: geminga.v1.Settle.release:type_name -> geminga.v1.Release
+	13, // 14: geminga.v1.Settle.reject:type_name -> geminga.v1.Reject
+	14, // 15: geminga.v1.Settle.extend:type_name -> geminga.v1.Extend
+	15, // 16: geminga.v1.Settle.started:type_name -> geminga.v1.Started
+	16, // 17: geminga.v1.Accept.ranges:type_name -> geminga.v1.OffsetRange
+	16, // 18: geminga.v1.Release.ranges:type_name -> geminga.v1.OffsetRange
+	16, // 19: geminga.v1.Reject.ranges:type_name -> geminga.v1.OffsetRange
+	16, // 20: geminga.v1.Extend.ranges:type_name -> geminga.v1.OffsetRange
+	16, // 21: geminga.v1.Started.ranges:type_name -> geminga.v1.OffsetRange
+	3,  // 22: geminga.v1.ConsumeFrame.open:type_name -> geminga.v1.OpenConsume
+	8,  // 23: geminga.v1.ConsumeFrame.credit:type_name -> geminga.v1.Credit
+	9,  // 24: geminga.v1.ConsumeFrame.settle:type_name -> geminga.v1.Settle
+	56, // 25: geminga.v1.ConsumeFrame.ping:type_name -> geminga.v1.Ping
+	26, // 26: geminga.v1.ConsumeFrame.leave:type_name -> geminga.v1.Leave
+	18, // 27: geminga.v1.ConsumeFrame.flush:type_name -> geminga.v1.Flush
+	19, // 28: geminga.v1.ConsumeFrame.stop:type_name -> geminga.v1.Stop
+	21, // 29: geminga.v1.ConsumeFrame.take:type_name -> geminga.v1.Take
+	25, // 30: geminga.v1.ConsumeFrame.lost:type_name -> geminga.v1.Lost
+	24, // 31: geminga.v1.ConsumeFrame.batch_failed:type_name -> geminga.v1.BatchFailed
+	16, // 32: geminga.v1.Take.returned:type_name -> geminga.v1.OffsetRange
+	23, // 33: geminga.v1.Taken.ready:type_name -> geminga.v1.Ready
+	16, // 34: geminga.v1.Lost.sent:type_name -> geminga.v1.OffsetRange
+	53, // 35: geminga.v1.ConsumeOpened.settings:type_name -> geminga.v1.SubscriptionSettings
+	6,  // 36: geminga.v1.ConsumeOpened.granted:type_name -> geminga.v1.Claim
+	55, // 37: geminga.v1.ConsumeOpened.queue:type_name -> geminga.v1.QueueSettings
+	16, // 38: geminga.v1.Revoked.ranges:type_name -> geminga.v1.OffsetRange
+	54, // 39: geminga.v1.Delivery.format:type_name -> geminga.v1.PayloadFormat
+	57, // 40: geminga.v1.Delivery.codec:type_name -> geminga.v1.Codec
+	16, // 41: geminga.v1.Delivery.deliver:type_name -> geminga.v1.OffsetRange
+	27, // 42: geminga.v1.ConsumeReply.opened:type_name -> geminga.v1.ConsumeOpened
+	30, // 43: geminga.v1.ConsumeReply.delivery:type_name -> geminga.v1.Delivery
+	31, // 44: geminga.v1.ConsumeReply.settled:type_name -> geminga.v1.Settled
+	32, // 45: geminga.v1.ConsumeReply.settle_refused:type_name -> geminga.v1.SettleRefused
+	58, // 46: geminga.v1.ConsumeReply.go_away:type_name -> geminga.v1.GoAway
+	56, // 47: geminga.v1.ConsumeReply.pong:type_name -> geminga.v1.Ping
+	28, // 48: geminga.v1.ConsumeReply.assigned:type_name -> geminga.v1.Assigned
+	29, // 49: geminga.v1.ConsumeReply.revoked:type_name -> geminga.v1.Revoked
+	33, // 50: geminga.v1.ConsumeReply.reader_at:type_name -> geminga.v1.ReaderAt
+	5,  // 51: geminga.v1.ConsumeReply.roam:type_name -> geminga.v1.Roam
+	20, // 52: geminga.v1.ConsumeReply.stopped:type_name -> geminga.v1.Stopped
+	22, // 53: geminga.v1.ConsumeReply.taken:type_name -> geminga.v1.Taken
+	23, // 54: geminga.v1.ConsumeReply.ready:type_name -> geminga.v1.Ready
+	9,  // 55: geminga.v1.SettleRequest.settle:type_name -> geminga.v1.Settle
+	31, // 56: geminga.v1.SettleResponse.settled:type_name -> geminga.v1.Settled
+	30, // 57: geminga.v1.PullResponse.deliveries:type_name -> geminga.v1.Delivery
+	7,  // 58: geminga.v1.SeekRequest.to:type_name -> geminga.v1.ReadFrom
+	51, // 59: geminga.v1.SeekResponse.segments:type_name -> geminga.v1.SeekResponse.Place
+	7,  // 60: geminga.v1.PeekRequest.from:type_name -> geminga.v1.ReadFrom
+	54, // 61: geminga.v1.PeekRequest.stored_format:type_name -> geminga.v1.PayloadFormat
+	42, // 62: geminga.v1.PeekRequest.locate:type_name -> geminga.v1.Locate
+	30, // 63: geminga.v1.PeekResponse.deliveries:type_name -> geminga.v1.Delivery
+	43, // 64: geminga.v1.PeekResponse.located:type_name -> geminga.v1.Located
+	47, // 65: geminga.v1.ExplainResponse.segments:type_name -> geminga.v1.SegmentExplained
+	48, // 66: geminga.v1.SegmentExplained.held:type_name -> geminga.v1.Held
+	50, // 67: geminga.v1.SegmentExplained.consumers:type_name -> geminga.v1.ConsumerState
+	53, // 68: geminga.v1.SegmentExplained.settings:type_name -> geminga.v1.SubscriptionSettings
+	55, // 69: geminga.v1.SegmentExplained.queue:type_name -> geminga.v1.QueueSettings
+	2,  // 70: geminga.v1.Held.by:type_name -> geminga.v1.HeldBy
+	49, // 71: geminga.v1.Held.blocker:type_name -> geminga.v1.Blocker
+	17, // 72: geminga.v1.Subscriber.Consume:input_type -> geminga.v1.ConsumeFrame
+	35, // 73: geminga.v1.Subscriber.Settle:input_type -> geminga.v1.SettleRequest
+	37, // 74: geminga.v1.Subscriber.Pull:input_type -> geminga.v1.PullRequest
+	39, // 75: geminga.v1.Subscriber.Seek:input_type -> geminga.v1.SeekRequest
+	45, // 76: geminga.v1.Subscriber.Explain:input_type -> geminga.v1.ExplainRequest
+	41, // 77: geminga.v1.Subscriber.Peek:input_type -> geminga.v1.PeekRequest
+	34, // 78: geminga.v1.Subscriber.Consume:output_type -> geminga.v1.ConsumeReply
+	36, // 79: geminga.v1.Subscriber.Settle:output_type -> geminga.v1.SettleResponse
+	38, // 80: geminga.v1.Subscriber.Pull:output_type -> geminga.v1.PullResponse
+	40, // 81: geminga.v1.Subscriber.Seek:output_type -> geminga.v1.SeekResponse
+	46, // 82: geminga.v1.Subscriber.Explain:output_type -> geminga.v1.ExplainResponse
+	44, // 83: geminga.v1.Subscriber.Peek:output_type -> geminga.v1.PeekResponse
+	78, // [78:84] is the sub-list for method output_type
+	72, // [72:78] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_subscriber_proto_init() }
@@ -4386,12 +4859,12 @@ func file_geminga_v1_subscriber_proto_init() {
 	file_geminga_v1_common_proto_init()
 	file_geminga_v1_publisher_proto_init()
 	file_geminga_v1_subscriber_proto_msgTypes[0].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[3].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[4].OneofWrappers = []any{
 		(*ReadFrom_Offset)(nil),
 		(*ReadFrom_TimeMs)(nil),
 		(*ReadFrom_At)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[5].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[6].OneofWrappers = []any{
 		(*Settle_Accept)(nil),
 		(*Settle_AcceptUpTo)(nil),
 		(*Settle_Release)(nil),
@@ -4399,8 +4872,8 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*Settle_Extend)(nil),
 		(*Settle_Started)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[8].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[13].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[9].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[14].OneofWrappers = []any{
 		(*ConsumeFrame_Open)(nil),
 		(*ConsumeFrame_Credit)(nil),
 		(*ConsumeFrame_Settle)(nil),
@@ -4409,8 +4882,10 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*ConsumeFrame_Flush)(nil),
 		(*ConsumeFrame_Stop)(nil),
 		(*ConsumeFrame_Take)(nil),
+		(*ConsumeFrame_Lost)(nil),
+		(*ConsumeFrame_BatchFailed)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[27].OneofWrappers = []any{
+	file_geminga_v1_subscriber_proto_msgTypes[31].OneofWrappers = []any{
 		(*ConsumeReply_Opened)(nil),
 		(*ConsumeReply_Delivery)(nil),
 		(*ConsumeReply_Settled)(nil),
@@ -4423,19 +4898,20 @@ func file_geminga_v1_subscriber_proto_init() {
 		(*ConsumeReply_Roam)(nil),
 		(*ConsumeReply_Stopped)(nil),
 		(*ConsumeReply_Taken)(nil),
+		(*ConsumeReply_Ready)(nil),
 	}
-	file_geminga_v1_subscriber_proto_msgTypes[30].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[32].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[37].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[38].OneofWrappers = []any{}
-	file_geminga_v1_subscriber_proto_msgTypes[40].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[34].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[36].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[41].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[42].OneofWrappers = []any{}
+	file_geminga_v1_subscriber_proto_msgTypes[44].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_subscriber_proto_rawDesc), len(file_geminga_v1_subscriber_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   45,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

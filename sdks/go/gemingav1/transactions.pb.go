@@ -87,7 +87,7 @@ type AbortReason int32
 const (
 	AbortReason_ABORT_REASON_UNSPECIFIED   AbortReason = 0
 	AbortReason_ABORT_REASON_REQUESTED     AbortReason = 1 // by the principal that began it
-	AbortReason_ABORT_REASON_TIMEOUT       AbortReason = 2
+	AbortReason_ABORT_REASON_TIMEOUT       AbortReason = 2 // also a held transaction without a `Hold` call
 	AbortReason_ABORT_REASON_FENCED        AbortReason = 3 // its transactional id got a new holder
 	AbortReason_ABORT_REASON_ADMINISTRATOR AbortReason = 4 // by another principal
 	AbortReason_ABORT_REASON_RECOVERY      AbortReason = 5 // its coordinator moved before any segment had joined, or the cluster was restored
@@ -150,7 +150,9 @@ type BeginTransactionRequest struct {
 	TransactionalId string `protobuf:"bytes,3,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
 	// From the caller's last Begin with this transactional id; refused with TXN_FENCED if the id has had another holder since. Absent: the
 	// caller becomes the holder. That fences the previous holder, and aborts its open transaction.
-	HeldEpoch     *uint64 `protobuf:"varint,4,opt,name=held_epoch,json=heldEpoch,proto3,oneof" json:"held_epoch,omitempty"`
+	HeldEpoch *uint64 `protobuf:"varint,4,opt,name=held_epoch,json=heldEpoch,proto3,oneof" json:"held_epoch,omitempty"`
+	// The transaction ends with its client: it times out once no `Hold` call has been open for 5 s.
+	Held          bool `protobuf:"varint,5,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -213,12 +215,21 @@ func (x *BeginTransactionRequest) GetHeldEpoch() uint64 {
 	return 0
 }
 
+func (x *BeginTransactionRequest) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
 type BeginTransactionResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Txn       string                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
 	TimeoutMs uint64                 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	// With a transactional id: the next `held_epoch`.
-	Epoch         uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The caller must call `Hold`. Never set below feature level 17, where only `timeout_ms` applies.
+	Held          bool `protobuf:"varint,4,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -274,6 +285,93 @@ func (x *BeginTransactionResponse) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *BeginTransactionResponse) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+type HoldTransactionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Txn           string                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldTransactionRequest) Reset() {
+	*x = HoldTransactionRequest{}
+	mi := &file_geminga_v1_transactions_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldTransactionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldTransactionRequest) ProtoMessage() {}
+
+func (x *HoldTransactionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_transactions_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldTransactionRequest.ProtoReflect.Descriptor instead.
+func (*HoldTransactionRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HoldTransactionRequest) GetTxn() string {
+	if x != nil {
+		return x.Txn
+	}
+	return ""
+}
+
+type HoldTransactionReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldTransactionReply) Reset() {
+	*x = HoldTransactionReply{}
+	mi := &file_geminga_v1_transactions_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldTransactionReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldTransactionReply) ProtoMessage() {}
+
+func (x *HoldTransactionReply) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_transactions_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldTransactionReply.ProtoReflect.Descriptor instead.
+func (*HoldTransactionReply) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{3}
+}
+
 type EndTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txn   string                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
@@ -285,7 +383,7 @@ type EndTransactionRequest struct {
 
 func (x *EndTransactionRequest) Reset() {
 	*x = EndTransactionRequest{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[2]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +395,7 @@ func (x *EndTransactionRequest) String() string {
 func (*EndTransactionRequest) ProtoMessage() {}
 
 func (x *EndTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[2]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +408,7 @@ func (x *EndTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndTransactionRequest.ProtoReflect.Descriptor instead.
 func (*EndTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{2}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EndTransactionRequest) GetTxn() string {
@@ -335,7 +433,7 @@ type EndTransactionResponse struct {
 
 func (x *EndTransactionResponse) Reset() {
 	*x = EndTransactionResponse{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[3]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -347,7 +445,7 @@ func (x *EndTransactionResponse) String() string {
 func (*EndTransactionResponse) ProtoMessage() {}
 
 func (x *EndTransactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[3]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -360,7 +458,7 @@ func (x *EndTransactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndTransactionResponse.ProtoReflect.Descriptor instead.
 func (*EndTransactionResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{3}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{5}
 }
 
 type ListTransactionsRequest struct {
@@ -375,7 +473,7 @@ type ListTransactionsRequest struct {
 
 func (x *ListTransactionsRequest) Reset() {
 	*x = ListTransactionsRequest{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[4]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -387,7 +485,7 @@ func (x *ListTransactionsRequest) String() string {
 func (*ListTransactionsRequest) ProtoMessage() {}
 
 func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[4]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -400,7 +498,7 @@ func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsRequest.ProtoReflect.Descriptor instead.
 func (*ListTransactionsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{4}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListTransactionsRequest) GetScope() string {
@@ -434,7 +532,7 @@ type ListTransactionsResponse struct {
 
 func (x *ListTransactionsResponse) Reset() {
 	*x = ListTransactionsResponse{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[5]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -446,7 +544,7 @@ func (x *ListTransactionsResponse) String() string {
 func (*ListTransactionsResponse) ProtoMessage() {}
 
 func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[5]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -459,7 +557,7 @@ func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsResponse.ProtoReflect.Descriptor instead.
 func (*ListTransactionsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{5}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListTransactionsResponse) GetTransactions() []*Transaction {
@@ -488,7 +586,7 @@ type DescribeTransactionRequest struct {
 
 func (x *DescribeTransactionRequest) Reset() {
 	*x = DescribeTransactionRequest{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[6]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +598,7 @@ func (x *DescribeTransactionRequest) String() string {
 func (*DescribeTransactionRequest) ProtoMessage() {}
 
 func (x *DescribeTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[6]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +611,7 @@ func (x *DescribeTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTransactionRequest.ProtoReflect.Descriptor instead.
 func (*DescribeTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{6}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DescribeTransactionRequest) GetTxn() string {
@@ -547,7 +645,7 @@ type RecoverTransactionsRequest struct {
 
 func (x *RecoverTransactionsRequest) Reset() {
 	*x = RecoverTransactionsRequest{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[7]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -559,7 +657,7 @@ func (x *RecoverTransactionsRequest) String() string {
 func (*RecoverTransactionsRequest) ProtoMessage() {}
 
 func (x *RecoverTransactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[7]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -572,7 +670,7 @@ func (x *RecoverTransactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverTransactionsRequest.ProtoReflect.Descriptor instead.
 func (*RecoverTransactionsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{7}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecoverTransactionsRequest) GetCoordinator() uint32 {
@@ -593,7 +691,7 @@ type RecoverTransactionsResponse struct {
 
 func (x *RecoverTransactionsResponse) Reset() {
 	*x = RecoverTransactionsResponse{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[8]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -605,7 +703,7 @@ func (x *RecoverTransactionsResponse) String() string {
 func (*RecoverTransactionsResponse) ProtoMessage() {}
 
 func (x *RecoverTransactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[8]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -618,7 +716,7 @@ func (x *RecoverTransactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverTransactionsResponse.ProtoReflect.Descriptor instead.
 func (*RecoverTransactionsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{8}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RecoverTransactionsResponse) GetEntriesLost() uint64 {
@@ -658,7 +756,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[9]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +768,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[9]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +781,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{9}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Transaction) GetTxn() string {
@@ -775,7 +873,7 @@ type Transaction_Participant struct {
 
 func (x *Transaction_Participant) Reset() {
 	*x = Transaction_Participant{}
-	mi := &file_geminga_v1_transactions_proto_msgTypes[10]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +885,7 @@ func (x *Transaction_Participant) String() string {
 func (*Transaction_Participant) ProtoMessage() {}
 
 func (x *Transaction_Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_transactions_proto_msgTypes[10]
+	mi := &file_geminga_v1_transactions_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +898,7 @@ func (x *Transaction_Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction_Participant.ProtoReflect.Descriptor instead.
 func (*Transaction_Participant) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{9, 0}
+	return file_geminga_v1_transactions_proto_rawDescGZIP(), []int{11, 0}
 }
 
 func (x *Transaction_Participant) GetTopic() string {
@@ -829,20 +927,25 @@ var File_geminga_v1_transactions_proto protoreflect.FileDescriptor
 const file_geminga_v1_transactions_proto_rawDesc = "" +
 	"\n" +
 	"\x1dgeminga/v1/transactions.proto\x12\n" +
-	"geminga.v1\"\xb4\x01\n" +
+	"geminga.v1\"\xc8\x01\n" +
 	"\x17BeginTransactionRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x02 \x01(\x04R\ttimeoutMs\x12)\n" +
 	"\x10transactional_id\x18\x03 \x01(\tR\x0ftransactionalId\x12\"\n" +
 	"\n" +
-	"held_epoch\x18\x04 \x01(\x04H\x00R\theldEpoch\x88\x01\x01B\r\n" +
-	"\v_held_epoch\"a\n" +
+	"held_epoch\x18\x04 \x01(\x04H\x00R\theldEpoch\x88\x01\x01\x12\x12\n" +
+	"\x04held\x18\x05 \x01(\bR\x04heldB\r\n" +
+	"\v_held_epoch\"u\n" +
 	"\x18BeginTransactionResponse\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\tR\x03txn\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x02 \x01(\x04R\ttimeoutMs\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"A\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x12\n" +
+	"\x04held\x18\x04 \x01(\bR\x04held\"*\n" +
+	"\x16HoldTransactionRequest\x12\x10\n" +
+	"\x03txn\x18\x01 \x01(\tR\x03txn\"\x16\n" +
+	"\x14HoldTransactionReply\"A\n" +
 	"\x15EndTransactionRequest\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\tR\x03txn\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\bR\x06commit\"\x18\n" +
@@ -896,9 +999,10 @@ const file_geminga_v1_transactions_proto_rawDesc = "" +
 	"\x14ABORT_REASON_TIMEOUT\x10\x02\x12\x17\n" +
 	"\x13ABORT_REASON_FENCED\x10\x03\x12\x1e\n" +
 	"\x1aABORT_REASON_ADMINISTRATOR\x10\x04\x12\x19\n" +
-	"\x15ABORT_REASON_RECOVERY\x10\x052\xac\x03\n" +
+	"\x15ABORT_REASON_RECOVERY\x10\x052\xfc\x03\n" +
 	"\fTransactions\x12R\n" +
-	"\x05Begin\x12#.geminga.v1.BeginTransactionRequest\x1a$.geminga.v1.BeginTransactionResponse\x12L\n" +
+	"\x05Begin\x12#.geminga.v1.BeginTransactionRequest\x1a$.geminga.v1.BeginTransactionResponse\x12N\n" +
+	"\x04Hold\x12\".geminga.v1.HoldTransactionRequest\x1a .geminga.v1.HoldTransactionReply0\x01\x12L\n" +
 	"\x03End\x12!.geminga.v1.EndTransactionRequest\x1a\".geminga.v1.EndTransactionResponse\x12Q\n" +
 	"\x04List\x12#.geminga.v1.ListTransactionsRequest\x1a$.geminga.v1.ListTransactionsResponse\x12K\n" +
 	"\bDescribe\x12&.geminga.v1.DescribeTransactionRequest\x1a\x17.geminga.v1.Transaction\x12Z\n" +
@@ -917,39 +1021,43 @@ func file_geminga_v1_transactions_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_v1_transactions_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_geminga_v1_transactions_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_geminga_v1_transactions_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_geminga_v1_transactions_proto_goTypes = []any{
 	(TransactionState)(0),               // 0: geminga.v1.TransactionState
 	(AbortReason)(0),                    // 1: geminga.v1.AbortReason
 	(*BeginTransactionRequest)(nil),     // 2: geminga.v1.BeginTransactionRequest
 	(*BeginTransactionResponse)(nil),    // 3: geminga.v1.BeginTransactionResponse
-	(*EndTransactionRequest)(nil),       // 4: geminga.v1.EndTransactionRequest
-	(*EndTransactionResponse)(nil),      // 5: geminga.v1.EndTransactionResponse
-	(*ListTransactionsRequest)(nil),     // 6: geminga.v1.ListTransactionsRequest
-	(*ListTransactionsResponse)(nil),    // 7: geminga.v1.ListTransactionsResponse
-	(*DescribeTransactionRequest)(nil),  // 8: geminga.v1.DescribeTransactionRequest
-	(*RecoverTransactionsRequest)(nil),  // 9: geminga.v1.RecoverTransactionsRequest
-	(*RecoverTransactionsResponse)(nil), // 10: geminga.v1.RecoverTransactionsResponse
-	(*Transaction)(nil),                 // 11: geminga.v1.Transaction
-	(*Transaction_Participant)(nil),     // 12: geminga.v1.Transaction.Participant
+	(*HoldTransactionRequest)(nil),      // 4: geminga.v1.HoldTransactionRequest
+	(*HoldTransactionReply)(nil),        // 5: geminga.v1.HoldTransactionReply
+	(*EndTransactionRequest)(nil),       // 6: geminga.v1.EndTransactionRequest
+	(*EndTransactionResponse)(nil),      // 7: geminga.v1.EndTransactionResponse
+	(*ListTransactionsRequest)(nil),     // 8: geminga.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil),    // 9: geminga.v1.ListTransactionsResponse
+	(*DescribeTransactionRequest)(nil),  // 10: geminga.v1.DescribeTransactionRequest
+	(*RecoverTransactionsRequest)(nil),  // 11: geminga.v1.RecoverTransactionsRequest
+	(*RecoverTransactionsResponse)(nil), // 12: geminga.v1.RecoverTransactionsResponse
+	(*Transaction)(nil),                 // 13: geminga.v1.Transaction
+	(*Transaction_Participant)(nil),     // 14: geminga.v1.Transaction.Participant
 }
 var file_geminga_v1_transactions_proto_depIdxs = []int32{
-	11, // 0: geminga.v1.ListTransactionsResponse.transactions:type_name -> geminga.v1.Transaction
+	13, // 0: geminga.v1.ListTransactionsResponse.transactions:type_name -> geminga.v1.Transaction
 	0,  // 1: geminga.v1.Transaction.state:type_name -> geminga.v1.TransactionState
 	1,  // 2: geminga.v1.Transaction.abort_reason:type_name -> geminga.v1.AbortReason
-	12, // 3: geminga.v1.Transaction.participants:type_name -> geminga.v1.Transaction.Participant
+	14, // 3: geminga.v1.Transaction.participants:type_name -> geminga.v1.Transaction.Participant
 	2,  // 4: geminga.v1.Transactions.Begin:input_type -> geminga.v1.BeginTransactionRequest
-	4,  // 5: geminga.v1.Transactions.End:input_type -> geminga.v1.EndTransactionRequest
-	6,  // 6: geminga.v1.Transactions.List:input_type -> geminga.v1.ListTransactionsRequest
-	8,  // 7: geminga.v1.Transactions.Describe:input_type -> geminga.v1.DescribeTransactionRequest
-	9,  // 8: geminga.v1.Transactions.Recover:input_type -> geminga.v1.RecoverTransactionsRequest
-	3,  // 9: geminga.v1.Transactions.Begin:output_type -> geminga.v1.BeginTransactionResponse
-	5,  // 10: geminga.v1.Transactions.End:output_type -> geminga.v1.EndTransactionResponse
-	7,  // 11: geminga.v1.Transactions.List:output_type -> geminga.v1.ListTransactionsResponse
-	11, // 12: geminga.v1.Transactions.Describe:output_type -> geminga.v1.Transaction
-	10, // 13: geminga.v1.Transactions.Recover:output_type -> geminga.v1.RecoverTransactionsResponse
-	9,  // [9:14] is the sub-list for method output_type
-	4,  // [4:9] is the sub-list for method input_type
+	4,  // 5: geminga.v1.Transactions.Hold:input_type -> geminga.v1.HoldTransactionRequest
+	6,  // 6: geminga.v1.Transactions.End:input_type -> geminga.v1.EndTransactionRequest
+	8,  // 7: geminga.v1.Transactions.List:input_type -> geminga.v1.ListTransactionsRequest
+	10, // 8: geminga.v1.Transactions.Describe:input_type -> geminga.v1.DescribeTransactionRequest
+	11, // 9: geminga.v1.Transactions.Recover:input_type -> geminga.v1.RecoverTransactionsRequest
+	3,  // 10: geminga.v1.Transactions.Begin:output_type -> geminga.v1.BeginTransactionResponse
+	5,  // 11: geminga.v1.Transactions.Hold:output_type -> geminga.v1.HoldTransactionReply
+	7,  // 12: geminga.v1.Transactions.End:output_type -> geminga.v1.EndTransactionResponse
+	9,  // 13: geminga.v1.Transactions.List:output_type -> geminga.v1.ListTransactionsResponse
+	13, // 14: geminga.v1.Transactions.Describe:output_type -> geminga.v1.Transaction
+	12, // 15: geminga.v1.Transactions.Recover:output_type -> geminga.v1.RecoverTransactionsResponse
+	10, // [10:16] is the sub-list for method output_type
+	4,  // [4:10] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
 	4,  // [4:4] is the sub-list for extension extendee
 	0,  // [0:4] is the sub-list for field type_name
@@ -967,7 +1075,7 @@ func file_geminga_v1_transactions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_transactions_proto_rawDesc), len(file_geminga_v1_transactions_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

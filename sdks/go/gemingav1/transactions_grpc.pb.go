@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Transactions_Begin_FullMethodName    = "/geminga.v1.Transactions/Begin"
+	Transactions_Hold_FullMethodName     = "/geminga.v1.Transactions/Hold"
 	Transactions_End_FullMethodName      = "/geminga.v1.Transactions/End"
 	Transactions_List_FullMethodName     = "/geminga.v1.Transactions/List"
 	Transactions_Describe_FullMethodName = "/geminga.v1.Transactions/Describe"
@@ -36,6 +37,9 @@ const (
 type TransactionsClient interface {
 	// Returns the id to put into the `txn` field of batches and acks.
 	Begin(ctx context.Context, in *BeginTransactionRequest, opts ...grpc.CallOption) (*BeginTransactionResponse, error)
+	// Keeps the caller's transaction open, at most until its timeout, and makes it `held`. Replies at once and then every second; after
+	// 3 s without a reply, call another broker. Ends with TXN_NOT_OPEN after the transaction. Since feature level 17.
+	Hold(ctx context.Context, in *HoldTransactionRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HoldTransactionReply], error)
 	// Commits or aborts, and may be repeated. Commit only with a receipt for every send and ack; after one that failed, abort. Fails with
 	// TXN_ABORTED or TXN_COMMITTED if the transaction has the other outcome, and with TXN_UNKNOWN once its outcome is forgotten.
 	End(ctx context.Context, in *EndTransactionRequest, opts ...grpc.CallOption) (*EndTransactionResponse, error)
@@ -64,6 +68,25 @@ func (c *transactionsClient) Begin(ctx context.Context, in *BeginTransactionRequ
 	}
 	return out, nil
 }
+
+func (c *transactionsClient) Hold(ctx context.Context, in *HoldTransactionRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HoldTransactionReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Transactions_ServiceDesc.Streams[0], Transactions_Hold_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[HoldTransactionRequest, HoldTransactionReply]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Transactions_HoldClient = grpc.ServerStreamingClient[HoldTransactionReply]
 
 func (c *transactionsClient) End(ctx context.Context, in *EndTransactionRequest, opts ...grpc.CallOption) (*EndTransactionResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -113,6 +136,9 @@ func (c *transactionsClient) Recover(ctx context.Context, in *RecoverTransaction
 type TransactionsServer interface {
 	// Returns the id to put into the `txn` field of batches and acks.
 	Begin(context.Context, *BeginTransactionRequest) (*BeginTransactionResponse, error)
+	// Keeps the caller's transaction open, at most until its timeout, and makes it `held`. Replies at once and then every second; after
+	// 3 s without a reply, call another broker. Ends with TXN_NOT_OPEN after the transaction. Since feature level 17.
+	Hold(*HoldTransactionRequest, grpc.ServerStreamingServer[HoldTransactionReply]) error
 	// Commits or aborts, and may be repeated. Commit only with a receipt for every send and ack; after one that failed, abort. Fails with
 	// TXN_ABORTED or TXN_COMMITTED if the transaction has the other outcome, and with TXN_UNKNOWN once its outcome is forgotten.
 	End(context.Context, *EndTransactionRequest) (*EndTransactionResponse, error)
@@ -134,6 +160,9 @@ type UnimplementedTransactionsServer struct{}
 
 func (UnimplementedTransactionsServer) Begin(context.Context, *BeginTransactionRequest) (*BeginTransactionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Begin not implemented")
+}
+func (UnimplementedTransactionsServer) Hold(*HoldTransactionRequest, grpc.ServerStreamingServer[HoldTransactionReply]) error {
+	return status.Error(codes.Unimplemented, "method Hold not implemented")
 }
 func (UnimplementedTransactionsServer) End(context.Context, *EndTransactionRequest) (*EndTransactionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method End not implemented")
@@ -185,6 +214,17 @@ func _Transactions_Begin_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _Transactions_Hold_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(HoldTransactionRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(TransactionsServer).Hold(m, &grpc.GenericServerStream[HoldTransactionRequest, HoldTransactionReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Transactions_HoldServer = grpc.ServerStreamingServer[HoldTransactionReply]
 
 func _Transactions_End_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(EndTransactionRequest)
@@ -286,6 +326,12 @@ var Transactions_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Transactions_Recover_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Hold",
+			Handler:       _Transactions_Hold_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "geminga/v1/transactions.proto",
 }
