@@ -2,6 +2,7 @@ package geminga
 
 import (
 	"bytes"
+	"cmp"
 	"math/bits"
 	"sync"
 
@@ -20,6 +21,9 @@ const (
 	fieldBatchPayload    = 9
 	fieldDelivery        = 2
 	fieldDeliveryPayload = 13
+	fieldJobs            = 2
+	fieldJobsRun         = 1
+	fieldRunDelivery     = 3
 )
 
 // codec is protobuf without copies of large payloads, and with buffers that fit batches. gRPC's own takes and clears a whole MiB for
@@ -54,16 +58,25 @@ func marshalBatch(b *pb.Batch) (mem.BufferSlice, error) {
 }
 
 func (codec) Unmarshal(data mem.BufferSlice, v any) error {
-	if reply, ok := v.(*pb.ConsumeReply); ok && data.Len() >= sharedBytesMin {
-		pieces := make([][]byte, 0, 8)
-		for _, buffer := range data {
-			pieces = append(pieces, buffer.ReadOnlyData())
+	if data.Len() >= sharedBytesMin {
+		switch reply := v.(type) {
+		case *pb.ConsumeReply:
+			return unmarshalReply(joined(data), reply)
+		case *pb.WorkReply:
+			return unmarshalJobs(joined(data), reply)
 		}
-		return unmarshalReply(bytes.Join(pieces, nil), reply) // unlike make, Join does not clear its memory first
 	}
 	whole := data.MaterializeToBuffer(&buffers)
 	defer whole.Free()
 	return proto.Unmarshal(whole.ReadOnlyData(), v.(proto.Message))
+}
+
+func joined(data mem.BufferSlice) []byte {
+	pieces := make([][]byte, 0, 32)
+	for _, buffer := range data {
+		pieces = append(pieces, buffer.ReadOnlyData())
+	}
+	return bytes.Join(pieces, nil) // unlike make, Join does not clear its memory first
 }
 
 // unmarshalReply leaves the payload of a delivery where it is.
@@ -74,21 +87,49 @@ func unmarshalReply(frame []byte, reply *pb.ConsumeReply) error {
 	}
 	d := new(pb.Delivery)
 	reply.Reply = &pb.ConsumeReply_Delivery{Delivery: d}
-	for rest := outer.bytes; len(rest) > 0; {
+	return unmarshalDelivery(outer.bytes, d)
+}
+
+// unmarshalJobs leaves the payloads of jobs where they are.
+func unmarshalJobs(frame []byte, reply *pb.WorkReply) error {
+	outer, rest, err := nextField(frame)
+	if err != nil || len(rest) > 0 || outer.number != fieldJobs || outer.kind != protowire.BytesType {
+		return proto.Unmarshal(frame, reply)
+	}
+	jobs := new(pb.Jobs)
+	reply.Reply = &pb.WorkReply_Jobs{Jobs: jobs}
+	return unmarshalExcept(outer.bytes, jobs, fieldJobsRun, func(encoded []byte) error {
+		run := new(pb.JobRun)
+		jobs.Runs = append(jobs.Runs, run)
+		return unmarshalExcept(encoded, run, fieldRunDelivery, func(encoded []byte) error {
+			run.Delivery = cmp.Or(run.Delivery, new(pb.Delivery))
+			return unmarshalDelivery(encoded, run.Delivery)
+		})
+	})
+}
+
+func unmarshalDelivery(encoded []byte, d *pb.Delivery) error {
+	return unmarshalExcept(encoded, d, fieldDeliveryPayload, func(payload []byte) error {
+		d.Payload = payload
+		return nil
+	})
+}
+
+// unmarshalExcept merges all fields into the message, but passes those with this number to visit.
+func unmarshalExcept(encoded []byte, into proto.Message, number protowire.Number, visit func([]byte) error) error {
+	merging := proto.UnmarshalOptions{Merge: true}
+	for rest := encoded; len(rest) > 0; {
 		f, after, err := nextField(rest)
+		if err == nil && f.number == number && f.kind == protowire.BytesType {
+			err = cmp.Or(merging.Unmarshal(encoded[:len(encoded)-len(rest)], into), visit(f.bytes))
+			encoded = after
+		}
 		if err != nil {
 			return err
 		}
-		if f.number == fieldDeliveryPayload && f.kind == protowire.BytesType {
-			if err := proto.Unmarshal(outer.bytes[:len(outer.bytes)-len(rest)], d); err != nil {
-				return err
-			}
-			d.Payload = f.bytes
-			return proto.UnmarshalOptions{Merge: true}.Unmarshal(after, d)
-		}
 		rest = after
 	}
-	return proto.Unmarshal(outer.bytes, d)
+	return merging.Unmarshal(encoded, into)
 }
 
 // recycle takes a buffer that nothing refers to any more.

@@ -30,16 +30,19 @@ func TestABatchIsEncodedAsProtobufDoesWithoutACopyOfALargePayload(t *testing.T) 
 
 func TestADeliveryIsDecodedAsProtobufDoesAlsoIfItIsDamaged(t *testing.T) {
 	seeds(t, func(r *rand.Rand) error {
-		frame, _ := proto.Marshal(&pb.ConsumeReply{Reply: &pb.ConsumeReply_Delivery{Delivery: &pb.Delivery{
-			Count: 1, Deliver: []*pb.OffsetRange{{Last: 4}}, Handle: []byte("h"), Payload: make([]byte, sharedBytesMin), LeaseMs: 9,
-		}}})
+		d := &pb.Delivery{Count: 1, Deliver: []*pb.OffsetRange{{Last: 4}}, Handle: []byte("h"), Payload: make([]byte, sharedBytesMin), LeaseMs: 9}
+		sent := []proto.Message{
+			&pb.ConsumeReply{Reply: &pb.ConsumeReply_Delivery{Delivery: d}},
+			&pb.WorkReply{Reply: &pb.WorkReply_Jobs{Jobs: &pb.Jobs{WaitMs: 3, Runs: []*pb.JobRun{{Segment: 1, Delivery: d}, {Delivery: d, After: []uint64{1}}}}}},
+		}[r.IntN(2)]
+		frame, _ := proto.Marshal(sent)
 		for range r.IntN(3) {
 			frame[(len(frame)-6+r.IntN(24))%len(frame)] = byte(r.UintN(256)) // before or after the payload
 		}
 		cut := r.IntN(len(frame))
-		var got, wanted pb.ConsumeReply
-		err := codec{}.Unmarshal(mem.BufferSlice{mem.SliceBuffer(frame[:cut]), mem.SliceBuffer(frame[cut:])}, &got)
-		if other := proto.Unmarshal(frame, &wanted); (err == nil) != (other == nil) || (err == nil && !proto.Equal(&got, &wanted)) {
+		got, wanted := sent.ProtoReflect().New().Interface(), sent.ProtoReflect().New().Interface()
+		err := codec{}.Unmarshal(mem.BufferSlice{mem.SliceBuffer(frame[:cut]), mem.SliceBuffer(frame[cut:])}, got)
+		if other := proto.Unmarshal(frame, wanted); (err == nil) != (other == nil) || (err == nil && !proto.Equal(got, wanted)) {
 			return fmt.Errorf("the frames differ; the errors are %v and %v", err, other)
 		}
 		return nil

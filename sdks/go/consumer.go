@@ -3,6 +3,7 @@ package geminga
 import (
 	"context"
 	"iter"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -75,24 +76,25 @@ type ConsumerOptions struct {
 	Queue QueueSettings
 	// CreateTopic creates a missing topic where its namespace allows that.
 	CreateTopic bool
-	// Segments are those to consume. Default: all, also those that the topic gains later.
+	// Segments are those to consume, with prefetch. Default: all, also those that the topic gains later.
 	Segments []uint32
-	// WindowMessages and WindowBytes may be delivered and not handed out, for each segment. Defaults 20,000 (at most 100,000) and
-	// 8 MiB (64 KiB to 1 GiB). On the shared types the default begins with 16 messages, and follows the rate at which they are taken.
+	// WindowMessages (at most 100,000) or WindowBytes (64 KiB to 1 GiB) makes the consumer prefetch that much of each segment; the other
+	// is then up to 20,000 or 8 MiB. Prefetched messages do not expire, yield to urgent ones, or go to idle consumers. By default the
+	// broker sends messages as the application is ready for them.
 	WindowMessages, WindowBytes int
-	// ProcessingTimeMax is how long the lease of a message is extended after it was handed out. Default 5 minutes; with [None] it has
-	// the subscription's lease and no more.
+	// ProcessingTimeMax is the time to settle a message after it was handed out; then its attempt fails. With prefetch, its lease is
+	// extended for that long. Default: on the shared types 5 minutes or the subscription's lease if that is longer, and otherwise no
+	// limit. With [None] a message has the lease and no more.
 	ProcessingTimeMax time.Duration
 }
 
 // Consumer consumes a subscription.
 type Consumer struct {
-	feed              *feed
-	processingTimeMax time.Duration
-	running           atomic.Bool
+	feed    *feed
+	running atomic.Bool
 }
 
-// Consumer opens a consumer and the streams of its segments. ctx limits only the opening.
+// Consumer opens a consumer and its streams. ctx limits only the opening.
 func (c *Client) Consumer(ctx context.Context, topic, subscription string, options *ConsumerOptions) (*Consumer, error) {
 	o := orZero(options)
 	topic, err := subscriptionOf(topic, subscription)
@@ -111,17 +113,17 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 	} else if open.Settings != nil || open.Queue != nil {
 		return nil, refusal(ReasonInvalidRequest, "Settings count only with a Start: give StartEarliest or StartLatest, which moves no subscription that exists")
 	}
-	f := &feed{topic: topic, window: newWindow(o.WindowMessages, o.WindowBytes), open: open, hasLongJobs: o.ProcessingTimeMax > isolationMax}
+	f := &feed{topic: topic, window: newWindow(o.WindowMessages, o.WindowBytes), open: open, processingTimeMax: o.ProcessingTimeMax}
 	if err := f.start(ctx, c, o.Segments, o.CreateTopic); err != nil {
 		return nil, err
 	}
-	return &Consumer{feed: f, processingTimeMax: durationOr(o.ProcessingTimeMax, 5*time.Minute)}, nil
+	return &Consumer{feed: f}, nil
 }
 
 // Receive waits for the next message. If ctx ends first it returns ctx.Err(), and no message is lost. A permanent error is
-// returned once per segment, after that segment's messages; after the last segment, and after Close, the error is [ErrClosed].
+// returned once, or with prefetch once per segment after its messages. After that, and after Close, the error is [ErrClosed].
 func (c *Consumer) Receive(ctx context.Context) (*Received, error) {
-	return c.feed.await(ctx, func() (*Received, *Error) { return c.feed.take(c.processingTimeMax, nil) })
+	return c.feed.receive(ctx, c.feed.choose(true), false)
 }
 
 // Messages yields what Receive returns. It ends after the error of ctx, and without an error when the consumer has ended.
@@ -144,6 +146,10 @@ func (c *Consumer) Settings() Settings {
 
 // ActiveSegments returns the segments that deliver to this consumer now. On a failover subscription they change as consumers come and go.
 func (c *Consumer) ActiveSegments() (segments []uint32) {
+	if w := c.feed.worker.Load(); w != nil {
+		all := slices.Sorted(slices.Values(c.feed.watch.get().segments))
+		return slices.DeleteFunc(all, func(segment uint32) bool { return !w.isActive(segment) })
+	}
 	for _, s := range c.feed.sourcesNow() {
 		s.mu.Lock()
 		if s.active {

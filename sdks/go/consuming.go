@@ -40,7 +40,7 @@ type consuming struct {
 	claimsBytes int
 	// claimed: the present open frame has claims.
 	claimed bool
-	// rewinding: the stream was dropped to have its messages in order again, and the next one is not open yet.
+	// rewinding: the stream was dropped to have its messages in order again, or was a Work stream, and the next one is not open yet.
 	rewinding bool
 	over      bool
 	// warned is the last error that was logged as a warning, since the last delivery.

@@ -80,7 +80,7 @@ func (s *consuming) onOpened(opened *pb.ConsumeOpened, now instant) {
 	}
 	s.opened(opened.FeatureLevel, now)
 	s.granted, s.used, s.assigned, s.holdUntil, s.rewinding = credit{}, credit{}, 0, 0, false
-	s.window = s.feed.window.atOpen(opened.Settings.GetType() == Shared || opened.Settings.GetType() == KeyShared)
+	s.window = s.feed.window.atOpen(sharesWork(opened.Settings.GetType()))
 	s.sayReady(nil)
 }
 
@@ -135,8 +135,7 @@ func (s *consuming) onBroken(err *Error, now instant) {
 	refusedClaims := !s.isOpen && s.claimed
 	s.broken(err, now)
 	s.trouble, s.rewinding = err, false
-	// Retried like any broken stream, but only an operator can fix it.
-	if (err.Reason == ReasonReadDamaged || err.Reason == ReasonNewerVersion) && s.warned != err.words() {
+	if err.needsOperator() && s.warned != err.words() {
 		s.warned = err.words()
 		s.log.Warn("the segment cannot be read; retrying", "error", err)
 	}

@@ -252,3 +252,8 @@ func printable(text string) string {
 func (e *Error) cannotWork() bool {
 	return e.Kind == ErrUnavailable || e.Reason == ReasonShuttingDown || e.Reason == ReasonMetadataUnavailable
 }
+
+// needsOperator reports whether retries fail until an operator has fixed the cause.
+func (e *Error) needsOperator() bool {
+	return e.Reason == ReasonReadDamaged || e.Reason == ReasonNewerVersion
+}

@@ -25,10 +25,15 @@ type feed struct {
 
 	// followsLayout: it has all segments, also those that the topic gains.
 	followsLayout bool
-	// hasLongJobs: its processing time is longer than isolationMax.
-	hasLongJobs bool
+	// processingTimeMax is as in the options.
+	processingTimeMax time.Duration
+	// prefersWork: it tries a Work stream first. worker is set while it has one instead of sources.
+	prefersWork bool
+	worker      atomic.Pointer[worker]
+	chosen      sync.Once
 
 	life    *life
+	watch   *layoutWatch
 	streams sync.WaitGroup
 	// ready wakes one receiver, which wakes the next.
 	ready       signal
@@ -66,13 +71,19 @@ func (f *feed) start(ctx context.Context, c *Client, segments []uint32, createTo
 		if follows {
 			segments, f.followsLayout = all, true
 		}
+		f.life, f.watch, l.stop, l.drain = l, watch, f.stop, f.drain
+		if f.prefersWork {
+			// An older cluster refuses the call as invalid. Any other cause of that refuses Consume too.
+			if err := f.startWorker(ctx); err == nil || err.Reason != ReasonInvalidRequest {
+				return err.plain()
+			}
+		}
 		for _, segment := range slices.Compact(slices.Sorted(slices.Values(segments))) {
 			if !slices.Contains(all, segment) {
 				return refusal(ReasonSegmentNotFound, "%s has no segment %d", f.topic, segment)
 			}
 			f.addSource(first, segment)
 		}
-		f.life, l.stop, l.drain = l, f.stop, f.drain
 		opened := make(chan *Error, len(f.sources))
 		for _, s := range f.sources {
 			f.streams.Go(newConsuming(ctx, s, watch, opened).run)
@@ -96,6 +107,10 @@ func (f *feed) onSettings(stored *pb.SubscriptionSettings, warning string) {
 	}
 }
 
+func (f *feed) logRejected(damage Damage) {
+	f.life.client.log.Warn("messages that cannot be decoded are rejected", "topic", f.topic, "error", damage.asError())
+}
+
 func (f *feed) stop() {
 	f.closed.Store(true)
 	for _, s := range f.sourcesNow() {
@@ -103,6 +118,9 @@ func (f *feed) stop() {
 		s.closing = true
 		s.mu.Unlock()
 		s.wake.notify()
+	}
+	if w := f.worker.Load(); w != nil {
+		w.returnWaiting()
 	}
 	f.ready.notify()
 }
@@ -161,7 +179,9 @@ func (f *feed) await(ctx context.Context, take func() (*Received, *Error)) (*Rec
 	}
 	for {
 		if m, err := take(); m != nil || err != nil {
-			f.ready.notify() // there may be more, for another receiver
+			if f.worker.Load() == nil { // a worker knows whether there is more for another receiver
+				f.ready.notify()
+			}
 			return m, err.plain()
 		}
 		select {

@@ -51,11 +51,20 @@ type hold struct {
 	end *request
 	// suspect is nil for most messages.
 	suspect *suspect
+	// job is nil on a Consume stream.
+	job *job
 	// requests is shared by the holds of a delivery.
 	requests *slab[request]
 }
 
 func (h *hold) isHeld() bool { return h.state < holdAccepted }
+
+func (h *hold) expiresAt() instant {
+	if h.job == nil {
+		return never
+	}
+	return h.job.expiresAt
+}
 
 // holds is what a consumer holds of one segment: delivered or granted, and not settled.
 type holds struct {
@@ -66,6 +75,8 @@ type holds struct {
 	era uint32
 	// shortestLease is of all since nothing was held; 0: none has a lease.
 	shortestLease time.Duration
+	// onDrop is set for a worker.
+	onDrop func(*hold)
 }
 
 // put replaces what was held at the offset, and returns that.
@@ -90,6 +101,9 @@ func (s *holds) drop(h *hold, state holdState) {
 		h.state = state
 		h.endIsolation()
 		s.byOffset.remove(h.offset)
+		if s.onDrop != nil {
+			s.onDrop(h)
+		}
 	}
 }
 

@@ -30,6 +30,8 @@ type line[Out, In any] struct {
 	// in is closed at the end; err says why, and is nil if the server ended the stream in good order.
 	in  chan *In
 	err *Error
+	// conn has carried the stream, or is nil. Like err, it is read only after the end.
+	conn *conn
 	// cut resets the stream. A server takes that for a break, and a good end for a consumer that leaves.
 	cut context.CancelCauseFunc
 }
@@ -59,6 +61,7 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 		return false, failed
 	}
 	defer p.release(c)
+	n.conn = c
 	var writer sync.WaitGroup
 	defer writer.Wait()
 	attempt, cancel := context.WithCancel(authorized)

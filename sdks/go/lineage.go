@@ -1,6 +1,9 @@
 package geminga
 
-import "time"
+import (
+	"sync"
+	"time"
+)
 
 // A reader hands out the child of a split only after its parent, up to the cut. The child's stream is open meanwhile, so its start
 // position is fixed and its window bounds what waits.
@@ -11,7 +14,7 @@ const askPositionEvery = 100 * time.Millisecond
 
 // addSource adds a segment's source, after that of its parent if the feed has both.
 func (f *feed) addSource(l *layout, segment uint32) *source {
-	s := &source{segment: segment, feed: f, wake: newSignal()}
+	s := &source{segment: segment, feed: f, wake: newSignal(), mu: new(sync.Mutex)}
 	if split := l.splits[segment]; split != nil && f.isReader {
 		for _, parent := range f.sources {
 			if parent.segment == split.Parent {

@@ -216,6 +216,15 @@ func (p *pool) retire(c *conn) {
 	}
 }
 
+// avoid is retire for a connection that was released.
+func (p *pool) avoid(c *conn) {
+	p.mu.Lock()
+	c.streams++
+	p.mu.Unlock()
+	p.retire(c)
+	p.release(c)
+}
+
 // shun makes new connections try other servers than that of c first.
 func (p *pool) shun(c *conn) {
 	if w := c.wire.Load(); w != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 )
@@ -19,8 +20,19 @@ const (
 )
 
 // Handler processes a message. If it has not settled the message itself, nil accepts it, and an error or a panic releases it, is
-// logged, and is the reason in its dead letter. ctx has the trace context of the send, and ends with that of [Consumer.Run].
+// logged, and is the reason in its dead letter. ctx has the trace context and the baggage of the send, and ends
+// with that of [Consumer.Run].
 type Handler func(ctx context.Context, m *Received) error
+
+// BatchHandler is a [Handler] for several messages. Its result settles all that it has not settled itself. ctx has a trace context
+// only for a batch of one: use [Stored.Context].
+type BatchHandler func(ctx context.Context, batch []*Received) error
+
+// BatchOptions are the settings of [Consumer.RunBatches].
+type BatchOptions struct {
+	// StopTimeout is as in [RunOptions].
+	StopTimeout time.Duration
+}
 
 // RunOptions are the settings of [Consumer.Run].
 type RunOptions struct {
@@ -41,26 +53,58 @@ func (c *Consumer) Run(ctx context.Context, handler Handler, options *RunOptions
 	if handler == nil {
 		return refusal(ReasonInvalidRequest, "Run needs a handler")
 	}
-	if !c.running.CompareAndSwap(false, true) {
-		return refusal(ReasonInvalidRequest, "the consumer is running already")
-	}
 	o := orZero(options)
 	workers, kind := positiveOr(o.Concurrency, 16), c.Settings().Type
-	if kind != KeyShared && kind != Shared && !c.feed.followsLayout {
+	if !sharesWork(kind) && !c.feed.followsLayout {
 		workers = max(min(workers, len(c.feed.sourcesNow())), 1)
 	}
 	r := &runner{
 		consumer: c, handler: handler, workers: workers, parkedMax: workers * parkedPerWorker,
-		byKey: kind == KeyShared, bySegment: kind != KeyShared && kind != Shared,
-		busy: map[turn][]*Received{}, done: make(chan struct{}),
+		byKey: kind == KeyShared, bySegment: !sharesWork(kind), busy: map[turn][]*Received{},
 	}
+	if c.feed.choose(false) != nil {
+		return r.run(ctx, o.StopTimeout, r.nextJob)
+	}
+	return r.run(ctx, o.StopTimeout, r.nextTurn)
+}
+
+// RunBatches is Run with one handler, which gets batches as from [Consumer.ReceiveBatch]. An error uses an attempt of each message.
+// Before their last attempt fails they come in smaller batches, so that only a message that fails alone becomes a dead letter. That does
+// not hold with prefetch, or below feature level 17.
+func (c *Consumer) RunBatches(ctx context.Context, messagesMax int, wait time.Duration, handler BatchHandler, options *BatchOptions) error {
+	if handler == nil {
+		return refusal(ReasonInvalidRequest, "RunBatches needs a handler")
+	}
+	if err := checkBatchSize(messagesMax); err != nil {
+		return err
+	}
+	r := &runner{consumer: c, workers: 1}
+	return r.run(ctx, orZero(options).StopTimeout, func() error {
+		batch, err := c.feed.gather(r.ctx, messagesMax, wait, true)
+		if err == nil {
+			r.call(func(ctx context.Context) error { return handler(ctx, slices.Clone(batch)) }, batch...)
+		}
+		return err
+	})
+}
+
+// run repeats next in each goroutine, until one of them fails.
+func (r *runner) run(ctx context.Context, stopTimeout time.Duration, next func() error) error {
+	c := r.consumer
+	if !c.running.CompareAndSwap(false, true) {
+		return refusal(ReasonInvalidRequest, "the consumer is running already")
+	}
+	r.worker, r.done = c.feed.choose(false), make(chan struct{})
 	r.ctx, r.stop = context.WithCancel(ctx)
 	defer context.AfterFunc(c.feed.life.ctx, r.stop)()
-	for range workers {
-		go r.work()
+	for range r.workers {
+		go r.work(next)
 	}
 	<-r.ctx.Done()
-	limit, cancel := context.WithTimeout(context.Background(), positiveOr(o.StopTimeout, 30*time.Second))
+	if r.worker != nil {
+		r.worker.returnWaiting()
+	}
+	limit, cancel := context.WithTimeout(context.Background(), positiveOr(stopTimeout, 30*time.Second))
 	defer cancel()
 	late := await(limit, r.done)
 	r.mu.Lock()
@@ -78,7 +122,9 @@ type turn struct {
 }
 
 type runner struct {
-	consumer         *Consumer
+	consumer *Consumer
+	// worker is nil on Consume streams. Only then does the runner keep the order itself.
+	worker           *worker
 	handler          Handler
 	bySegment, byKey bool
 	parkedMax        int
@@ -98,25 +144,41 @@ type runner struct {
 	lines, leftOut int
 }
 
-func (r *runner) work() {
+func (r *runner) work(next func() error) {
 	err := errors.New("geminga: a handler has ended its goroutine")
 	defer func() { r.quit(err) }()
-	for {
-		m, failed := r.consumer.feed.await(r.ctx, r.take)
-		if failed != nil {
-			if err = failed; failed == r.ctx.Err() || errors.Is(failed, ErrClosed) {
-				err = nil
-			}
-			return
-		}
-		t, ordered := r.turnOf(m) // before the handler can change the key
-		for m != nil {
-			r.handle(m)
-			if m = nil; ordered {
-				m = r.follower(t)
-			}
+	var failed error
+	for failed == nil {
+		failed = next()
+	}
+	if err = failed; failed == r.ctx.Err() || errors.Is(failed, ErrClosed) {
+		err = nil
+	}
+}
+
+// nextJob handles one message of a Work stream.
+func (r *runner) nextJob() error {
+	m, err := r.consumer.feed.receive(r.ctx, r.worker, true)
+	if err == nil {
+		r.call(func(ctx context.Context) error { return r.handler(ctx, m) }, m)
+	}
+	return err
+}
+
+// nextTurn handles a message of a Consume stream, and those that are parked behind it.
+func (r *runner) nextTurn() error {
+	m, err := r.consumer.feed.await(r.ctx, r.take)
+	if err != nil {
+		return err
+	}
+	t, ordered := r.turnOf(m) // before the handler can change the key
+	for m != nil {
+		r.handle(m)
+		if m = nil; ordered {
+			m = r.follower(t)
 		}
 	}
+	return nil
 }
 
 func (r *runner) quit(err error) {
@@ -186,15 +248,19 @@ func (r *runner) follower(t turn) *Received {
 
 func (r *runner) handle(m *Received) {
 	s, h := m.source, m.hold
-	held, admitted := s.begin(h, r.consumer.processingTimeMax)
+	held, admitted := s.begin(h, r.consumer.feed.keepTime())
 	for held && !admitted && sleep(r.ctx, admitEvery) {
-		held, admitted = s.begin(h, r.consumer.processingTimeMax)
+		held, admitted = s.begin(h, r.consumer.feed.keepTime())
 	}
-	if !held {
-		return // taken back while it waited: it comes again
+	if held { // else it was revoked while it waited, and comes again
+		r.call(func(ctx context.Context) error { return r.handler(ctx, m) }, m)
 	}
+}
+
+// call runs a handler, and settles its messages by its result.
+func (r *runner) call(handler func(context.Context) error, messages ...*Received) {
 	if r.ctx.Err() != nil {
-		r.settle(s, h, askGiveBack(0))
+		r.finish(askGiveBack(0), messages)
 		return
 	}
 	isolation.inWork.Add(1) // the handler can crash the process even after its message is settled or revoked
@@ -206,18 +272,32 @@ func (r *runner) handle(m *Received) {
 			reason = fmt.Sprintf("panic: %v", panicked)
 			err = fmt.Errorf("%s\n%s", reason, debug.Stack())
 		} else if err == nil {
-			r.settle(s, h, ask{verb: verbAccept})
+			r.finish(ask{verb: verbAccept}, messages)
 			return
 		} else if r.ctx.Err() != nil {
-			r.settle(s, h, askGiveBack(0))
+			r.finish(askGiveBack(0), messages)
 			return
 		} else {
 			reason = fmt.Sprint(err) // survives a nil pointer in the interface
 		}
-		r.logFailure(m, err)
-		r.settle(s, h, askFailed(reason))
+		r.logFailure(messages[0], err)
+		r.finish(askFailed(reason), messages)
 	}()
-	err = r.handler(m.Context(r.ctx), m)
+	ctx := r.ctx
+	if len(messages) == 1 {
+		ctx = messages[0].Context(ctx)
+	}
+	err = handler(ctx)
+}
+
+func (r *runner) finish(a ask, messages []*Received) {
+	if r.worker != nil {
+		r.worker.finish(a, messages...)
+		return
+	}
+	for _, m := range messages {
+		r.settle(m.source, m.hold, a)
+	}
 }
 
 func (r *runner) logFailure(m *Received, err error) {

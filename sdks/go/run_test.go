@@ -60,13 +60,14 @@ func TestAMessageThatCrashesRunTakesNoneOfItsOtherJobsAlong(t *testing.T) {
 }
 
 func TestRunKeepsTheOrderOfEachKeyThoughHandlersFailAndPanic(t *testing.T) {
-	for _, kind := range []geminga.SubscriptionType{geminga.Exclusive, geminga.Failover, geminga.KeyShared} {
-		t.Run(kind.String(), func(t *testing.T) {
+	for i, kind := range slices.Repeat([]geminga.SubscriptionType{geminga.Exclusive, geminga.Failover, geminga.KeyShared}, 2) {
+		options := &geminga.ConsumerOptions{Start: geminga.StartEarliest, Settings: geminga.Settings{Type: kind}, WindowMessages: i / 3 * 1000}
+		t.Run(kind.String()+"/window="+strconv.Itoa(options.WindowMessages), func(t *testing.T) {
 			const count, keys = 600, 10
 			ctx, client := served(t)
 			must(client.Admin().CreateTopic(ctx, "t", 3))
 			publish(ctx, client, count, keys)
-			consumer := subscribe(ctx, client, geminga.Settings{Type: kind})
+			consumer := must(client.Consumer(ctx, "t", "s", options))
 			running, stop := context.WithCancel(ctx)
 			defer stop()
 			var mu sync.Mutex
@@ -151,7 +152,9 @@ func TestAHandlerThatHangsLosesItsMessageAndDoesNotKeepRunFromReturning(t *testi
 func TestAMessageInWorkStaysHeldWhenTheSubscriptionGetsAShorterLease(t *testing.T) {
 	ctx, client := served(t)
 	publish(ctx, client, 1, 1)
-	m := must(subscribe(ctx, client, geminga.Settings{Type: geminga.Shared, Lease: 8 * time.Second}).Receive(ctx))
+	m := must(must(client.Consumer(ctx, "t", "s", &geminga.ConsumerOptions{
+		Start: geminga.StartEarliest, Settings: geminga.Settings{Type: geminga.Shared, Lease: 8 * time.Second}, WindowMessages: 1,
+	})).Receive(ctx))
 	must(client.Admin().UpdateSubscription(ctx, "t", "s", geminga.Settings{Type: geminga.Shared, Lease: time.Second}))
 	time.Sleep(6 * time.Second) // the work itself
 	wantError(t, m.Accept(ctx), nil)

@@ -129,10 +129,15 @@ func (s *settles) hasUnflushed() bool { return s.flights[s.unflushed] != nil }
 
 // settled: the frame with this token is durable.
 func (s *settles) settled(token, mark uint64, now instant) {
-	f := s.flights[token]
-	if f == nil {
-		return
+	if s.flights[token] != nil {
+		s.confirm(token, now)
+		s.marked(mark)
 	}
+}
+
+// confirm answers the requests of a frame in flight.
+func (s *settles) confirm(token uint64, now instant) {
+	f := s.flights[token]
 	delete(s.flights, token)
 	for _, h := range f.covered {
 		s.drop(h, holdAccepted)
@@ -150,7 +155,7 @@ func (s *settles) settled(token, mark uint64, now instant) {
 		case verbRelease:
 			s.drop(h, holdLost)
 		case verbAccept, verbReject:
-			if !h.isHeld() { // the server tells deliveries apart by nothing but their handles
+			if !h.isHeld() && h.job == nil { // the server tells deliveries apart by nothing but their handles
 				if again := s.byOffset.get(h.offset); again != nil && again.handle == f.handle {
 					h = again
 				}
@@ -163,7 +168,6 @@ func (s *settles) settled(token, mark uint64, now instant) {
 		}
 		s.answer(r, nil)
 	}
-	s.marked(mark)
 }
 
 // refused: the frame with this token had no effect. It returns the messages that are still held although the application has left them

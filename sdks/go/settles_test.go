@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -222,7 +223,7 @@ func TestASettleWhoseCallerHasWaitedInVainGoesOnAndIsNotOverruled(t *testing.T) 
 
 func TestRunKeepsATurnUntilTheServerKnowsOfTheReleaseHoweverLongThatTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, free := &source{feed: new(feed)}, newSignal()
+		s, free := &source{feed: new(feed), mu: new(sync.Mutex)}, newSignal()
 		h := seen(&s.settles, 0, 0)[0]
 		go func() {
 			(&runner{byKey: true}).settle(s, h, askRelease())

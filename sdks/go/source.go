@@ -22,6 +22,8 @@ type delivery struct {
 type source struct {
 	segment uint32
 	feed    *feed
+	// worker is nil on a Consume stream.
+	worker *worker
 	// wake is the goroutine's.
 	wake signal
 
@@ -34,7 +36,7 @@ type source struct {
 	parent    *source
 	parentCut uint64
 
-	mu      sync.Mutex
+	mu      *sync.Mutex
 	settles settles
 	order   order
 	queue   []*delivery
@@ -64,12 +66,8 @@ func (s *source) deliver(frame *pb.Delivery, count uint64, now instant) {
 		}
 	}
 	if frame.Suspect {
-		isolation := fromMillis(uint64(frame.IsolationMs))
-		if isolation > isolationMax && !s.feed.hasLongJobs {
-			isolation = 0
-		}
 		for i := range d.holds {
-			d.holds[i].suspect = &suspect{isolation: isolation}
+			d.holds[i].suspect = &suspect{isolation: s.feed.isolationOf(frame)}
 		}
 	}
 	s.mu.Lock()
@@ -141,7 +139,7 @@ func (s *source) next(keep time.Duration, begins bool) (*Received, *Error) {
 		if s.feed.isReader {
 			return nil, damage.asError()
 		}
-		s.feed.life.client.log.Warn("messages that cannot be decoded are rejected", "topic", s.feed.topic, "error", damage.asError())
+		s.feed.logRejected(damage)
 	}
 }
 
@@ -215,6 +213,11 @@ func (s *source) ask(h *hold, a ask) Settling {
 	now := monotonic()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.request(h, a, now)
+}
+
+// request is ask under the lock.
+func (s *source) request(h *hold, a ask, now instant) Settling {
 	returns := s.order.promised && a.verb == verbRelease
 	if a.verb != verbExtend {
 		h.endWork()
@@ -226,12 +229,17 @@ func (s *source) ask(h *hold, a ask) Settling {
 		}
 		return settlingFailed(closedError("consumer"))
 	}
-	if len(s.settles.waiting) == 0 || !a.accepts() { // otherwise it was notified already, and has its timer
+	if s.worker != nil && a.accepts() {
+		s.worker.changed()
+	} else if len(s.settles.waiting) == 0 || !a.accepts() { // otherwise it was notified already, and has its timer
 		s.wake.notify()
 	}
 	r := s.settles.ask(h, a, now)
 	if returns && !r.answered {
 		s.order.released(h)
+	}
+	if s.worker != nil && a.verb == verbRelease && !r.answered {
+		s.worker.jobs.fail(h.job)
 	}
 	return Settling{s, r}
 }
@@ -243,14 +251,20 @@ func (s *source) end(failure *Error) {
 	if s.ended {
 		return
 	}
-	s.ended, s.active, s.failure = true, false, failure
+	s.active, s.failure = false, failure
 	if failure == nil {
 		failure, s.queue = closedError("consumer"), nil
 	}
 	if len(s.order.returning) > 0 { // nothing can bring them in order any more
 		s.queue = nil
 	}
+	s.failSettles(failure)
+	s.feed.ready.notify()
+}
+
+// failSettles fails the unanswered settles and all later ones.
+func (s *source) failSettles(failure *Error) {
+	s.ended = true
 	s.settles.fail(failure)
 	s.settles.each(0, math.MaxUint64, (*hold).endIsolation)
-	s.feed.ready.notify()
 }

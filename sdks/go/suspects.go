@@ -53,6 +53,15 @@ func (g *processIsolation) holderAt(now instant) *suspect {
 	return g.holder.Load()
 }
 
+func (g *processIsolation) isTaken(now instant) bool {
+	if g.holder.Load() == nil {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.holderAt(now) != nil
+}
+
 // admit reports whether the application may get the message now, and then counts it as in work. If not, call it again after admitEvery.
 // The caller has the source's lock.
 func (s *source) admit(h *hold) bool {

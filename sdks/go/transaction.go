@@ -226,6 +226,7 @@ func (t *Transaction) Commit(ctx context.Context) error {
 		return failed
 	case !isRepeat:
 		t.result = t.life.client.commitTransaction(ctx, t.id, t.timeoutAt)
+		t.notifyWorkers(t.result == nil)
 		close(t.decided)
 	}
 	if err := await(ctx, t.decided); err != nil {
@@ -252,6 +253,18 @@ func (t *Transaction) AbortWith(ctx context.Context, reason string) error {
 	t.reason = reason
 	t.mu.Unlock()
 	return t.Abort(ctx)
+}
+
+// notifyWorkers decides whether the jobs that follow the accepted ones may start.
+func (t *Transaction) notifyWorkers(isCommitted bool) {
+	t.mu.Lock()
+	acks := t.acks
+	t.mu.Unlock()
+	for _, ack := range acks {
+		if h := ack.request.hold; h != nil && h.job != nil {
+			ack.source.worker.onTransactionEnd(h.job, isCommitted)
+		}
+	}
 }
 
 // reportAbort tells the subscriptions the reason, and whether the transaction accepted only one message. Best effort.
@@ -287,6 +300,7 @@ func (t *Transaction) drain() error {
 			return nil
 		}
 	}
+	t.notifyWorkers(false)
 	t.reportAbort()
 	c := t.life.client
 	err := c.callCoordinator(t.life.ctx, c.openTimeout, pb.Transactions_End_FullMethodName, &pb.EndTransactionRequest{Txn: t.id}, new(pb.EndTransactionResponse))

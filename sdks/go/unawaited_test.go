@@ -2,6 +2,7 @@ package geminga
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 
 	pb "geminga.io/sdks/go/gemingav1"
@@ -16,7 +17,7 @@ type accepting struct {
 }
 
 func newAccepting(t *testing.T, serverLevel uint32) *accepting {
-	s := &consuming{source: &source{feed: new(feed), wake: newSignal()}, settleAt: never}
+	s := &consuming{source: &source{feed: new(feed), mu: new(sync.Mutex), wake: newSignal()}, settleAt: never}
 	s.line, s.leaveBy = &line[pb.ConsumeFrame, pb.ConsumeReply]{out: make(chan *pb.ConsumeFrame, consumeFramesMax)}, never
 	s.source.settles.opened(&pb.ConsumeOpened{FeatureLevel: serverLevel}, 0)
 	a := &accepting{consuming: s, t: t, held: seen(&s.source.settles, 0, 0, 1, 2)}

@@ -49,8 +49,12 @@ func (d *driver) begin(r *request) func() (object, error) {
 			Logger: logger(),
 		})
 		return func() (object, error) { return nil, err }
+	case "finish":
+		d.objects[*r.Job].(*job).finish(r.Error)
+		delete(d.objects, *r.Job)
+		return func() (object, error) { return nil, nil }
 	case "reply":
-		m := d.objects[r.Message].(*geminga.Received)
+		m := d.received(r)
 		return func() (object, error) {
 			taken, err := m.Reply(ctx, r.message())
 			return object{"taken": taken}, err
@@ -59,7 +63,7 @@ func (d *driver) begin(r *request) func() (object, error) {
 		wait := d.settle(r)
 		return func() (object, error) { return nil, wait(ctx) }
 	}
-	client, of := d.client, cmp.Or(r.Producer, r.Source, r.Object)
+	client, of := d.client, cmp.Or(r.Producer, r.Source, r.Worker, r.Object)
 	if of == nil {
 		return func() (object, error) { return d.call(client, r) }
 	}
@@ -68,13 +72,14 @@ func (d *driver) begin(r *request) func() (object, error) {
 		before = nil // it ends a receive that waits
 	}
 	d.turns[*of] = turn
+	ctx := d.contextOf(r)
 	return func() (object, error) {
 		if before != nil {
 			<-before
 		}
 		pass := sync.OnceFunc(func() { close(turn) })
 		defer pass()
-		return d.use(target, r, pass)
+		return d.use(ctx, target, r, pass)
 	}
 }
 
@@ -96,7 +101,7 @@ func (d *driver) keep(r *request, made any, err error) (object, error) {
 }
 
 // use is a request to a producer or a source; pass ends its turn.
-func (d *driver) use(target any, r *request, pass func()) (object, error) {
+func (d *driver) use(ctx context.Context, target any, r *request, pass func()) (object, error) {
 	switch r.Op {
 	case "send":
 		pending, err := target.(*geminga.Producer).SendAsync(ctx, r.message())
@@ -105,6 +110,16 @@ func (d *driver) use(target any, r *request, pass func()) (object, error) {
 		}
 		pass()
 		return showReceipt(pending)
+	case "job":
+		started, err := target.(*pool).nextJob()
+		if _, err := d.keep(r, started, err); err != nil {
+			return nil, err
+		}
+		return started.show(), nil
+	case "receive_batch":
+		batch, err := target.(*geminga.Consumer).ReceiveBatch(ctx, r.MessagesMax, r.WaitMs.duration())
+		_, err = d.keep(r, batch, err)
+		return object{"messages": showAll(batch)}, err
 	case "flush":
 		return nil, target.(*geminga.Producer).Flush(ctx)
 	case "close":
@@ -137,7 +152,7 @@ func showReceipt(pending geminga.Pending) (object, error) {
 func (d *driver) inTransaction(txn *geminga.Transaction, r *request) func() (object, error) {
 	switch r.Op {
 	case "send":
-		pending, err := txn.Send(ctx, d.objects[*r.Producer].(*geminga.Producer), r.message())
+		pending, err := txn.Send(d.contextOf(r), d.objects[*r.Producer].(*geminga.Producer), r.message())
 		if err != nil {
 			return func() (object, error) { return nil, err }
 		}
@@ -146,19 +161,26 @@ func (d *driver) inTransaction(txn *geminga.Transaction, r *request) func() (obj
 		if pulled, isPull := d.objects[r.Message].([]*geminga.Pulled); isPull {
 			return func() (object, error) { return nil, txn.AcceptPulled(ctx, pulled[r.Index]) }
 		}
-		err := txn.Accept(d.objects[r.Message].(*geminga.Received))
+		err := txn.Accept(d.received(r))
 		return func() (object, error) { return nil, err }
 	}
 	call := map[string]func(context.Context) error{"flush": txn.Flush, "commit": txn.Commit, "abort": txn.Abort}[r.Op]
 	return func() (object, error) { return nil, call(ctx) }
 }
 
+func (d *driver) received(r *request) *geminga.Received {
+	if batch, isBatch := d.objects[r.Message].([]*geminga.Received); isBatch {
+		return batch[r.Index]
+	}
+	return d.objects[r.Message].(*geminga.Received)
+}
+
 func (d *driver) settle(r *request) (wait func(context.Context) error) {
 	if pulled, isPull := d.objects[r.Message].([]*geminga.Pulled); isPull {
 		return func(ctx context.Context) error { return settlePulled(ctx, pulled[r.Index], r) }
 	}
-	m := d.objects[r.Message].(*geminga.Received)
-	if r.Verb != "extend" {
+	m := d.received(r)
+	if r.Verb != "extend" && d.objects[r.Message] == any(m) {
 		delete(d.objects, r.Message)
 	}
 	switch {
@@ -222,11 +244,14 @@ func (d *driver) call(client *geminga.Client, r *request) (object, error) {
 			ChecksMax: r.ChecksMax, CheckTimeout: r.CheckTimeoutMs.duration(),
 		})
 		return d.keep(r, producer, err)
-	case "consumer":
+	case "consumer", "worker":
 		consumer, err := client.Consumer(ctx, r.Topic, r.Subscription, &geminga.ConsumerOptions{
 			Name: r.Name, Start: r.start(), Settings: r.settings(), Queue: r.Queue.settings(),
 			WindowMessages: r.WindowMessages, WindowBytes: r.WindowBytes, ProcessingTimeMax: r.ProcessingTimeMaxMs.option(),
 		})
+		if err == nil && r.Op == "worker" {
+			return d.keep(r, startPool(consumer, r), nil)
+		}
 		return d.keep(r, consumer, err)
 	case "transaction":
 		txn, err := client.Transaction(ctx, &geminga.TransactionOptions{

@@ -19,6 +19,10 @@ type request struct {
 	References                             [][3]any
 	Registry                               *uint64
 	Producer, Source, Object, Txn, Half    *uint64
+	Worker, Job                            *uint64
+	Handlers                               int
+	Error                                  *string
+	Trace                                  map[string]string
 	Message                                uint64
 	Index                                  int
 	Segments, Segment                      uint32
@@ -52,6 +56,8 @@ type request struct {
 	TransactionalID     string  `json:"transactional_id"`
 	WaitMs              *millis `json:"wait_ms"`
 	TTLMs               *millis `json:"ttl_ms"`
+	BatchMax            int     `json:"batch_max"`
+	BatchWaitMs         *millis `json:"batch_wait_ms"`
 	HalfID              string  `json:"half_id"`
 	CheckAfterMs        *millis `json:"check_after_ms"`
 	CheckIntervalMs     *millis `json:"check_interval_ms"`
@@ -171,4 +177,11 @@ func show(m *geminga.Stored, attempt int) object {
 		shown["event_time_ms"] = m.EventTime.UnixMilli()
 	}
 	return shown
+}
+
+func showAll(batch []*geminga.Received) (messages []object) {
+	for _, m := range batch {
+		messages = append(messages, show(&m.Stored, m.Attempt))
+	}
+	return messages
 }
