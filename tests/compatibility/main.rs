@@ -103,6 +103,12 @@ async fn data_of_a_standalone_with_an_index_of_due_times_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_delivered_messages_opens_whole() {
+    let directory = samples::DELIVERED.unpacked();
+    compare(&samples::DELIVERED, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

@@ -96,6 +96,8 @@ pub(crate) const ACLS: Sample = sample!("bb12fab", "acls");
 pub(crate) const TOTALS: Sample = sample!("6ac9ca9", "totals");
 /// The index of due times, in a snapshot and after it.
 pub(crate) const TIMERS: Sample = sample!("78efb3b", "timers");
+/// The messages that a queue has delivered, and a lease whose expiry counts.
+pub(crate) const DELIVERED: Sample = sample!("d47ba01", "delivered");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];

@@ -1,4 +1,4 @@
-"""rocketmq_client.py HOST:PORT send|join: the parts of the shape `delayed` that a RocketMQ client writes."""
+"""rocketmq_client.py HOST:PORT send|join|receive: the parts of the shapes `delayed` and `delivered` that a RocketMQ client writes."""
 
 import sys
 
@@ -25,6 +25,12 @@ if sys.argv[-1] == "send":
         send(f"now {number}")
         handle = send(f"later {number}", YEAR_2090 + number)
     producer.recall_message("reminders", handle)
+elif sys.argv[-1] == "receive":
+    send("leased")
+    consumer = SimpleConsumer(settings, "simple", {"reminders": FilterExpression()})
+    consumer.startup()
+    assert consumer.receive(1, 10)
+    consumer.shutdown()
 else:
     producer.recall_message("reminders", send("recalled after the snapshot", YEAR_2090))
     # A push consumer would receive, and so settle the messages from before its start.
