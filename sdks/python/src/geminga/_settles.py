@@ -270,8 +270,7 @@ class Settles:
     def on_revoked(self, revoked: wire.Revoked | HeldJobs) -> list[Hold]:
         holds = self._holds.revoke(revoked.ranges, revoked.handle)
         for hold in holds:
-            # After a break, a worker's message is also revoked because its ack had arrived.
-            if hold.request is not None and hold.request.ask.txn and not hold.request.uncertain:
+            if hold.request is not None and hold.request.ask.txn:
                 hold.request.is_revoked = True
         self.drop_lost()
         return holds
@@ -289,7 +288,7 @@ class Settles:
     def drop_lost(self, keep_accepts: bool = False) -> None:
         """Answers what waits in vain. What is on its way is answered by the server."""
         for request in self.waiting:
-            if request.hold.lost and not ((keep_accepts or request.uncertain) and _is_repeated(request.ask)):
+            if request.hold.lost and not (keep_accepts and _is_repeated(request.ask)):
                 self._not_held(request)
 
     def on_broken(self) -> None:

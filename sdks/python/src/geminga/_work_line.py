@@ -159,8 +159,8 @@ class WorkLine(Line[wire.WorkReply]):
             if self._alone is not None:
                 message = self._take_alone(*self._alone)
             elif (job := jobs.next(now)) is None:
-                if waiter is not None and (jobs.returned or self._starves(now)):
-                    self.on_change(is_urgent=True)
+                if waiter is not None:
+                    self.on_change(is_urgent=bool(jobs.returned) or self._starves(now))
                 return None
             else:
                 message = self._start(job, kind, now)
@@ -243,6 +243,17 @@ class WorkLine(Line[wire.WorkReply]):
                 space -= frame.open.held.add(segment=number, handle=claim.handle, ranges=claim.ranges).ByteSize()
             segment.unsettled.regrant(claims, segment.unsettled.mark, 0)
         return frame
+
+    def _open(self, now: float) -> None:
+        """Settles follow at once: without them, a job whose accept has taken effect would seem lost."""
+        super()._open(now)
+        self._gather((0, self.demand.is_batch, self.stopping), may_settle=True)
+        while self._flows:
+            self._send_flow(now)
+
+    def _send_flow(self, now: float) -> None:
+        self._flows[0].clock_ms = int(now * 1000) + 1
+        self.send(wire.WorkFrame(flow=self._flows.popleft()), now)
 
     def on_opened(self, reply: wire.WorkReply, now: float) -> None:
         self._stored = stored = reply.opened.settings
@@ -410,8 +421,7 @@ class WorkLine(Line[wire.WorkReply]):
             self._said, self._flowed_at = state, now
         self._is_urgent = False
         while self._flows and self.has_capacity:
-            self._flows[0].clock_ms = int(now * 1000) + 1
-            self.send(wire.WorkFrame(flow=self._flows.popleft()), now)
+            self._send_flow(now)
         if now < self._flowed_at + SETTLE_LINGER:
             return self._flowed_at + SETTLE_LINGER
         return min(now + CHECK_TURN if isolation.turn else inf, self._hold_until if now < self._hold_until else inf)
