@@ -141,8 +141,8 @@ class WorkLine(Line[wire.WorkReply]):
         limit = opening.processing_ms_max
         if not self._settings.has_own_limit:
             limit = 0 if self._by_segment else max(limit, self._stored.lease_ms or 300_000)
-        if (opening.serial, opening.processing_ms_max) != (self.jobs.is_serial, limit):
-            opening.serial, opening.processing_ms_max, self._reopens = self.jobs.is_serial, limit, True
+        if (opening.serial, opening.processing_ms_max) != (is_pool, limit):
+            opening.serial, opening.processing_ms_max, self._reopens = is_pool, limit, True
             self.wake()
 
     def on_change(self, is_urgent: bool = False) -> None:

@@ -111,20 +111,22 @@ class RequestReply(_message.Message):
     def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ...) -> None: ...
 
 class ReceiveRequest(_message.Message):
-    __slots__ = ("topic", "subscription", "messages_max", "wait_ms", "lease_ms", "consumer_name")
+    __slots__ = ("topic", "subscription", "messages_max", "wait_ms", "lease_ms", "consumer_name", "expiry_counts")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_NAME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRY_COUNTS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     subscription: str
     messages_max: int
     wait_ms: int
     lease_ms: int
     consumer_name: str
-    def __init__(self, topic: _Optional[str] = ..., subscription: _Optional[str] = ..., messages_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., consumer_name: _Optional[str] = ...) -> None: ...
+    expiry_counts: bool
+    def __init__(self, topic: _Optional[str] = ..., subscription: _Optional[str] = ..., messages_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., consumer_name: _Optional[str] = ..., expiry_counts: bool = ...) -> None: ...
 
 class ReceiveResponse(_message.Message):
     __slots__ = ("messages",)

@@ -206,20 +206,22 @@ class AcceptUpTo(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., handle: _Optional[bytes] = ...) -> None: ...
 
 class Release(_message.Message):
-    __slots__ = ("ranges", "handle", "delay_ms", "counts", "reason", "backs_off")
+    __slots__ = ("ranges", "handle", "delay_ms", "counts", "reason", "backs_off", "to_back")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     BACKS_OFF_FIELD_NUMBER: _ClassVar[int]
+    TO_BACK_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
     handle: bytes
     delay_ms: int
     counts: bool
     reason: str
     backs_off: bool
-    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., delay_ms: _Optional[int] = ..., counts: bool = ..., reason: _Optional[str] = ..., backs_off: bool = ...) -> None: ...
+    to_back: bool
+    def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., delay_ms: _Optional[int] = ..., counts: bool = ..., reason: _Optional[str] = ..., backs_off: bool = ..., to_back: bool = ...) -> None: ...
 
 class Reject(_message.Message):
     __slots__ = ("ranges", "handle", "reason")
@@ -518,7 +520,7 @@ class SettleResponse(_message.Message):
     def __init__(self, settled: _Optional[_Union[Settled, _Mapping]] = ...) -> None: ...
 
 class PullRequest(_message.Message):
-    __slots__ = ("topic", "segment", "subscription", "consumer_name", "messages_max", "bytes_max", "wait_ms", "lease_ms")
+    __slots__ = ("topic", "segment", "subscription", "consumer_name", "messages_max", "bytes_max", "wait_ms", "lease_ms", "expiry_counts")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
@@ -527,6 +529,7 @@ class PullRequest(_message.Message):
     BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRY_COUNTS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     subscription: str
@@ -535,7 +538,8 @@ class PullRequest(_message.Message):
     bytes_max: int
     wait_ms: int
     lease_ms: int
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., messages_max: _Optional[int] = ..., bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+    expiry_counts: bool
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., messages_max: _Optional[int] = ..., bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., expiry_counts: bool = ...) -> None: ...
 
 class PullResponse(_message.Message):
     __slots__ = ("segment", "deliveries")
