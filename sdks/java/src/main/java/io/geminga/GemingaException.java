@@ -1,0 +1,92 @@
+package io.geminga;
+
+import java.time.Duration;
+import java.util.Map;
+
+/** A failed call. The subclass gives its outcome. */
+@SuppressWarnings("serial")
+public abstract sealed class GemingaException extends RuntimeException {
+    private final Retry retry;
+
+    private GemingaException(String message, Retry retry, Throwable cause) {
+        super(message, cause);
+        this.retry = retry;
+    }
+
+    /** Returns whether the call may be repeated. */
+    public Retry retry() {
+        return retry;
+    }
+
+    /** Returns whether this is a refusal for that reason. */
+    public boolean is(Reason reason) {
+        return this instanceof Refused refused && refused.reason == reason;
+    }
+
+    /** The server refused the call, or the SDK did in its place. */
+    public static final class Refused extends GemingaException {
+        private final Reason reason;
+        private final Map<String, String> details;
+        private final Duration retryAfter;
+
+        Refused(Reason reason, String message) {
+            this(reason, message, reason.retry, Map.of(), Duration.ZERO);
+        }
+
+        Refused(Reason reason, String message, Retry retry, Map<String, String> details, Duration retryAfter) {
+            super(reason + ": " + message, retry, null);
+            this.reason = reason;
+            this.details = Map.copyOf(details);
+            this.retryAfter = retryAfter;
+        }
+
+        public Reason reason() {
+            return reason;
+        }
+
+        /** Returns the facts that came with the refusal, such as a limit. */
+        public Map<String, String> details() {
+            return details;
+        }
+
+        /** Returns the pause that the server suggests, or zero. */
+        public Duration retryAfter() {
+            return retryAfter;
+        }
+    }
+
+    /** No server could be reached, and nothing happened. */
+    public static final class Unavailable extends GemingaException {
+        Unavailable(String message, Throwable cause) {
+            super(message, Retry.SAFE, cause);
+        }
+    }
+
+    /** The message is not stored, and will not be. The cause, if any, is the last attempt's error. */
+    public static final class NotSent extends GemingaException {
+        NotSent(String message, Throwable cause) {
+            super(message, Retry.SAFE, cause);
+        }
+    }
+
+    /** No answer came, so the call may or may not have taken effect. */
+    public static final class Indeterminate extends GemingaException {
+        Indeterminate(String message, Throwable cause) {
+            super(message, Retry.SAME_SEQUENCE, cause);
+        }
+    }
+
+    /** The consumer no longer holds the message. It is redelivered unless it was settled. */
+    public static final class NotHeld extends GemingaException {
+        NotHeld() {
+            super("the message was settled or revoked; an unsettled one is redelivered", Retry.NEVER, null);
+        }
+    }
+
+    /** The client, producer, consumer or transaction has ended. */
+    public static final class Closed extends GemingaException {
+        Closed(String what) {
+            super("the " + what + " has ended", Retry.NEVER, null);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+package io.geminga;
+
+/**
+ * The application's work. Returning accepts the input. Throwing counts a failed attempt, after which it is redelivered with a backoff.
+ *
+ * @param <T> a message, or a batch
+ */
+@FunctionalInterface
+public interface Handler<T> {
+    void handle(T input) throws Exception;
+}

@@ -1,0 +1,252 @@
+package io.geminga;
+
+import geminga.v1.Flow;
+import geminga.v1.HeldJobs;
+import geminga.v1.SettleOutcomes;
+import geminga.v1.SubscriberOuterClass.OffsetRange;
+import geminga.v1.SubscriberOuterClass.Settle;
+import io.geminga.GemingaException.NotHeld;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.function.Predicate;
+import java.util.stream.Collectors;
+
+/** A worker's started jobs and their settles, which outlive its streams. It has no I/O, clock or lock. */
+final class HeldWork {
+    private static final int SETTLE_JOBS_MAX = 1_000;
+    private static final int FRAME_SETTLES_MAX = 500;
+    /** For each of a frame's three lists. */
+    private static final int FRAME_RANGES_MAX = 1_000;
+    private static final int HELD_RANGES_MAX = 20_000;
+    private static final long RETRY_MS = 100;
+
+    /** The caller's result is null if nobody waits. */
+    private record Part(Job job, CompletableFuture<Void> result) {}
+
+    private record Pending(long token, Settle verb, List<Part> parts) {}
+
+    private record Delayed(Pending pending, long until) {}
+
+    JobQueue queue = new JobQueue(0);
+    private final boolean isSerial;
+    /** Completes the callers' results. */
+    private final Executor answers;
+    /** Started, not revoked, and without the answer to a settle. */
+    private final Set<Job> held = new LinkedHashSet<>();
+    private final Map<Long, Pending> unanswered = new LinkedHashMap<>();
+    private final Deque<Pending> unsent = new ArrayDeque<>();
+    private final Deque<Delayed> delayed = new ArrayDeque<>();
+    /** The newest unsent settles, which all have one verb. A job that joins one overtakes no other verb. */
+    private final Map<Job.Source, Pending> growing = new HashMap<>();
+    private long token;
+
+    HeldWork(boolean isSerial, Executor answers) {
+        this.isSerial = isSerial;
+        this.answers = answers;
+    }
+
+    /** Starts jobs into a batch, and returns whether that must end. A serial worker gathers one batch at a time. */
+    boolean gather(List<Job> batch, int max, long now) {
+        while (batch.size() < max) {
+            Job job = queue.peek(now);
+            if (job == null) return queue.endsBatch && !batch.isEmpty();
+            if (job.runsAlone() && !batch.isEmpty()) break;
+            queue.start(job);
+            held.add(job);
+            batch.add(job);
+            if (job.runsAlone()) break;
+            if (!isSerial || max > 1) queue.freeFollowers(job);
+        }
+        return true;
+    }
+
+    /** Removes the jobs that the application must no longer get from a gathered batch. */
+    void handOver(List<Job> batch, long now) {
+        var dropped = new HashSet<Long>();
+        long firstDroppedStream = Long.MAX_VALUE;
+        for (Job job : batch) {
+            // A job cannot name one of an earlier stream that it follows.
+            if (job.isRevoked || job.expiresAt <= now || dropped.contains(job.after) || job.stream > firstDroppedStream) {
+                dropped.add(job.number);
+                if (!job.isRevoked) firstDroppedStream = Math.min(firstDroppedStream, job.stream);
+                settle(job, Verbs.GIVE_BACK, null);
+            } else if (job.state == Job.State.RESERVED) {
+                job.state = Job.State.STARTED;
+                if (!isSerial) queue.freeFollowers(job);
+            }
+        }
+        batch.removeIf(job -> job.state == Job.State.FINISHED);
+    }
+
+    /** A job's first settle wins. The result may be null. */
+    void settle(Job job, Settle verb, CompletableFuture<Void> result) {
+        boolean isHeld = job.state != Job.State.FINISHED && held.contains(job);
+        if (!verb.hasStarted()) job.state = Job.State.FINISHED;
+        if (!isHeld) {
+            if (result != null) result.completeExceptionally(new NotHeld());
+            return;
+        }
+        if (verb.hasRelease() || (isSerial && (verb.hasReject() || !verb.getTxn().isEmpty()))) queue.fail(job);
+        else if (verb.hasAccept()) queue.freeFollowers(job);
+        if (!unsent.isEmpty() && !unsent.getLast().verb.equals(verb)) growing.clear();
+        Pending pending = growing.get(job.source);
+        if (pending == null || pending.parts.size() == SETTLE_JOBS_MAX) {
+            pending = new Pending(++token, verb, new ArrayList<>());
+            growing.put(job.source, pending);
+            unanswered.put(token, pending);
+            unsent.add(pending);
+        }
+        pending.parts.add(new Part(job, result));
+    }
+
+    /** The transaction that accepted these jobs has not committed. */
+    void onAborted(List<Job> jobs) {
+        jobs.forEach(queue::fail);
+        // A job whose accept is answered no longer knows its followers.
+        queue.returnIf(job -> job.after != 0);
+    }
+
+    void onOutcomes(SettleOutcomes outcomes, long now) {
+        for (var settled : outcomes.getSettledList()) {
+            Pending pending = unanswered.remove(settled.getToken());
+            if (pending != null) answer(pending.verb, pending.parts, null);
+        }
+        for (var refused : outcomes.getRefusedList()) {
+            Pending pending = refused.getRetrySafe() ? unanswered.get(refused.getToken()) : unanswered.remove(refused.getToken());
+            if (pending == null) continue;
+            if (refused.getRetrySafe()) delayed.add(new Delayed(pending, now + RETRY_MS));
+            else answer(pending.verb, pending.parts, Errors.refusal(refused.getReason(), refused.getMessage(), Retry.NEVER, Map.of(), 0));
+        }
+    }
+
+    private void answer(Settle verb, List<Part> parts, GemingaException error) {
+        var results = new ArrayList<Runnable>();
+        for (Part part : parts) {
+            // After a revocation the answer may be about a later delivery, whose output must not be committed too.
+            var outcome = error == null && part.job.isRevoked && !verb.getTxn().isEmpty() ? new NotHeld() : error;
+            if (outcome != null) queue.fail(part.job);
+            if (outcome != null || !verb.hasStarted()) forget(part.job);
+            if (part.result != null) results.add(outcome == null ? () -> part.result.complete(null) : () -> part.result.completeExceptionally(outcome));
+        }
+        if (!results.isEmpty()) answers.execute(() -> results.forEach(Runnable::run));
+    }
+
+    void onRevoked(HeldJobs revoked) {
+        var source = new Job.Source(revoked.getSegment(), revoked.getHandle());
+        var ranges = new TreeMap<Long, Long>(Map.of(-1L, -1L));
+        revoked.getRangesList().forEach(range -> ranges.put(range.getFirst(), range.getLast()));
+        Predicate<Job> isNamed = job -> job.source.equals(source) && job.offset <= ranges.floorEntry(job.offset).getValue();
+        held.stream().filter(isNamed).toList().forEach(this::revoke);
+        queue.returnIf(isNamed);
+        queue.returned.removeIf(isNamed);
+    }
+
+    private void revoke(Job job) {
+        job.isRevoked = true;
+        queue.fail(job);
+        forget(job);
+    }
+
+    private void forget(Job job) {
+        held.remove(job);
+        queue.forget(job);
+        if (job.runsAlone()) answers.execute(() -> job.gone.complete(null));
+    }
+
+    /** Drops the waiting jobs, and prepares the next stream. */
+    void onBroken() {
+        queue = new JobQueue(queue.stream + 1);
+        growing.clear();
+        delayed.clear();
+        unsent.clear();
+        unsent.addAll(unanswered.values());
+    }
+
+    /** Returns the jobs to keep on a new stream. Those that its first frame cannot name are revoked. */
+    List<HeldJobs> claims() {
+        var claims = new ArrayList<HeldJobs>();
+        int count = 0;
+        for (var jobs : held.stream().collect(Collectors.groupingBy(job -> job.source)).values()) {
+            var ranges = Job.ranges(jobs, job -> job.offset);
+            var source = jobs.get(0).source;
+            count += ranges.size();
+            if (count > HELD_RANGES_MAX) jobs.forEach(this::revoke);
+            else claims.add(HeldJobs.newBuilder().setSegment(source.segment()).setHandle(source.handle()).addAllRanges(ranges).build());
+        }
+        return claims;
+    }
+
+    /** Applies the timers, and returns whether there is something to report. */
+    boolean tick(long now) {
+        queue.returnIf(job -> job.returnAt <= now);
+        while (!delayed.isEmpty() && delayed.peek().until <= now) {
+            growing.clear();
+            unsent.add(delayed.remove().pending);
+        }
+        return hasNews();
+    }
+
+    boolean hasNews() {
+        return !queue.started.isEmpty() || !queue.returned.isEmpty() || !unsent.isEmpty();
+    }
+
+    /** Returns at least one frame with this status, and all changes. */
+    List<Flow> flows(Flow status) {
+        var frames = new ArrayList<Flow>();
+        growing.clear();
+        do {
+            var flow = status.toBuilder().addAllStarted(takeNumbers(queue.started)).addAllReturned(takeNumbers(queue.returned));
+            int jobs = 0;
+            while (queue.started.isEmpty() && !unsent.isEmpty() && jobs < FRAME_RANGES_MAX && flow.getSettlesCount() < FRAME_SETTLES_MAX) {
+                jobs += write(unsent.remove(), flow);
+            }
+            frames.add(flow.build());
+        } while (hasNews());
+        queue.onFlowsSent(frames.size());
+        return frames;
+    }
+
+    /** Leaves out revoked jobs, since their messages may have come again with the same handle. */
+    private int write(Pending pending, Flow.Builder flow) {
+        var revoked = pending.parts.stream().filter(part -> part.job.isRevoked).toList();
+        if (pending.parts.removeIf(part -> part.job.isRevoked)) answer(pending.verb, revoked, new NotHeld());
+        var jobs = pending.parts.stream().map(Part::job).toList();
+        if (jobs.isEmpty()) unanswered.remove(pending.token);
+        else flow.addSettlesBuilder().setSegment(jobs.get(0).source.segment()).setSettle(Verbs.applied(pending.verb, pending.token, jobs));
+        return jobs.size();
+    }
+
+    private static List<OffsetRange> takeNumbers(List<Job> jobs) {
+        var taken = jobs.subList(0, Math.min(jobs.size(), FRAME_RANGES_MAX));
+        var ranges = Job.ranges(taken, job -> job.number);
+        taken.clear();
+        return ranges;
+    }
+
+    boolean hasUnansweredSettles() {
+        return !unanswered.isEmpty();
+    }
+
+    boolean hasJobsInWork() {
+        return held.stream().anyMatch(job -> job.state != Job.State.RESERVED);
+    }
+
+    /** Fails the unanswered settles, and gives up all jobs. */
+    void end(GemingaException error) {
+        unanswered.values().forEach(pending -> answer(pending.verb, pending.parts, error));
+        unanswered.clear();
+        List.copyOf(held).forEach(this::revoke);
+        onBroken();
+    }
+}

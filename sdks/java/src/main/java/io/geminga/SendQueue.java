@@ -1,0 +1,169 @@
+package io.geminga;
+
+import geminga.v1.SendRequest;
+import geminga.v1.SendResponse;
+import geminga.v1.Sent;
+import io.geminga.GemingaException.Indeterminate;
+import io.geminga.GemingaException.NotSent;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.List;
+import java.util.OptionalLong;
+import java.util.concurrent.CompletableFuture;
+
+/** Decides a producer's calls, one at a time, as docs/clients/messages.md describes. It has no I/O, clock or lock. */
+final class SendQueue {
+    private static final int CALL_MESSAGES_MAX = 1_000;
+    private static final int CALL_BYTES_MAX = 2 << 20;
+
+    /** A message on its way. It is decided once it has a receipt or an error. */
+    static final class Send {
+        final geminga.v1.Message message;
+        final long deadline;
+        final CompletableFuture<Receipt> result = new CompletableFuture<>();
+        /** Follows the result, which the application may cancel or time out. */
+        final CompletableFuture<Void> reported = new CompletableFuture<>();
+        Receipt receipt;
+        GemingaException error;
+
+        Send(geminga.v1.Message message, long deadline) {
+            this.message = message;
+            this.deadline = deadline;
+        }
+
+        boolean isOpen() {
+            return receipt == null && error == null;
+        }
+    }
+
+    /** It has a producer name and an epoch, or else a transaction. */
+    private final SendRequest template;
+    private final boolean isNamed;
+    private final Deque<Send> queued = new ArrayDeque<>();
+    private final List<Send> call = new ArrayList<>();
+    private List<Send> decided = new ArrayList<>();
+    private SendRequest request;
+    private long sequence = 1;
+    private long epoch;
+    /** An attempt of the call may have stored messages that have no receipt. */
+    private boolean isInDoubt;
+    /** The error that asks for a pause before the next attempt, or null. */
+    GemingaException obstacle;
+
+    SendQueue(SendRequest template) {
+        this.template = template;
+        isNamed = template.getTxn().isEmpty();
+        epoch = template.getLayoutEpoch();
+    }
+
+    void add(Send send) {
+        queued.add(send);
+    }
+
+    /** Returns the next attempt, or null. The last one must have ended. */
+    SendRequest next(long now) {
+        if (isInDoubt) {
+            for (Send send : call) {
+                if (send.deadline <= now) fail(send, new Indeterminate("the send timed out, and may be stored: " + obstacle.getMessage(), obstacle));
+            }
+            if (call.stream().noneMatch(Send::isOpen)) endCall();
+        } else if (deadline() <= now) {
+            endCall();
+        }
+        while (!queued.isEmpty() && queued.peek().deadline <= now) {
+            fail(queued.remove(), new NotSent("the send timed out" + (obstacle == null ? "" : ": " + obstacle.getMessage()), obstacle));
+        }
+        if (request != null || queued.isEmpty()) return request;
+        var next = template.toBuilder();
+        int bytes = 0;
+        while (!queued.isEmpty() && call.size() < CALL_MESSAGES_MAX) {
+            bytes += queued.peek().message.getSerializedSize();
+            if (bytes > CALL_BYTES_MAX && !call.isEmpty()) break;
+            next.addMessages(queued.peek().message);
+            call.add(queued.remove());
+        }
+        if (isNamed) next.setFirstSequence(sequence).setLayoutEpoch(epoch);
+        sequence += call.size();
+        request = next.build();
+        return request;
+    }
+
+    /** Returns the time at which the next message of the call times out. */
+    long deadline() {
+        return call.stream().filter(Send::isOpen).mapToLong(send -> send.deadline).findFirst().orElse(Long.MAX_VALUE);
+    }
+
+    void onResponse(SendResponse response) {
+        if (response.getReceiptsCount() != call.size()) {
+            onError(new Indeterminate("the response has the wrong number of receipts", null));
+            return;
+        }
+        obstacle = null;
+        for (int i = 0; i < call.size(); i++) {
+            Sent sent = response.getReceipts(i);
+            Send send = call.get(i);
+            if (send.isOpen() && sent.getReason().isEmpty()) {
+                send.receipt = new Receipt(sent.getSegment(), sent.hasOffset() ? OptionalLong.of(sent.getOffset()) : OptionalLong.empty(), sent.getDuplicate());
+                decided.add(send);
+            } else if (send.isOpen() && sent.getRepeat()) {
+                if (obstacle == null) obstacle = refusal(sent);
+                isInDoubt |= !sent.getRetrySafe();
+            }
+        }
+        if (obstacle != null) return;
+        for (int i = 0; i < call.size(); i++) {
+            Sent sent = response.getReceipts(i);
+            if (!call.get(i).isOpen() || sent.getResend()) continue;
+            if (!isNamed && sent.getRetrySafe()) obstacle = refusal(sent);
+            else fail(call.get(i), refusal(sent));
+        }
+        // The same call again, to a broker that has not seen the new layout yet, needs a pause.
+        if (epoch == response.getLayoutEpoch() && call.stream().allMatch(Send::isOpen)) obstacle = refusal(response.getReceipts(0));
+        epoch = response.getLayoutEpoch();
+        endCall();
+    }
+
+    void onError(GemingaException error) {
+        if (error.retry() == Retry.SAFE || (error.retry() == Retry.SAME_SEQUENCE && isNamed)) {
+            obstacle = error;
+            isInDoubt |= error.retry() != Retry.SAFE;
+            return;
+        }
+        obstacle = null;
+        String index = Errors.detail(error, "record");
+        if (index.matches("\\d{1,3}") && Integer.parseInt(index) < call.size()) {
+            fail(call.get(Integer.parseInt(index)), error);
+        } else {
+            var outcome = isInDoubt ? new Indeterminate("the message may be stored, and its repeat failed: " + error.getMessage(), error) : error;
+            call.forEach(send -> fail(send, outcome));
+        }
+        endCall();
+    }
+
+    List<Send> takeDecided() {
+        List<Send> taken = decided;
+        decided = new ArrayList<>();
+        return taken;
+    }
+
+    /** The call's open messages lead the next one, with new numbers. */
+    private void endCall() {
+        for (int i = call.size() - 1; i >= 0; i--) {
+            if (call.get(i).isOpen()) queued.addFirst(call.get(i));
+        }
+        call.clear();
+        request = null;
+        isInDoubt = false;
+    }
+
+    private void fail(Send send, GemingaException error) {
+        if (!send.isOpen()) return;
+        send.error = error;
+        decided.add(send);
+    }
+
+    static GemingaException refusal(Sent sent) {
+        return Errors.refusal(sent.getReason(), sent.getMessage(), sent.getRetrySafe() ? Retry.SAFE : Retry.NEVER, sent.getDetailsMap(), sent.getRetryAfterMs());
+    }
+}

@@ -1,0 +1,146 @@
+package io.geminga;
+
+import geminga.v1.Common.SubscriptionType;
+import geminga.v1.OpenWork;
+import geminga.v1.SubscriberOuterClass.SubscriptionStart;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.UUID;
+
+/**
+ * Builds a {@link Worker} or a {@link Consumer}.
+ *
+ * <p>With {@link #create} a missing subscription is created, with the settings from {@link #attemptsMax} to {@link #ttl}. An existing one keeps its own:
+ * another type is refused, and other differences are logged.
+ */
+public final class Subscription {
+    /** The way in which consumers share messages. */
+    public enum Type {
+        /** One consumer, in order. */
+        EXCLUSIVE,
+        /** One active consumer for each segment, in order. */
+        FAILOVER,
+        /** Any consumer, in any order. */
+        SHARED,
+        /** Any consumer, and each key in order. */
+        KEY_SHARED
+    }
+
+    /** The position of a new subscription. */
+    public enum Start { EARLIEST, LATEST }
+
+    private final Client client;
+    private final OpenWork.Builder open = OpenWork.newBuilder().setProcessingMsMax(300_000);
+    private long stopTimeoutMs = 30_000;
+
+    Subscription(Client client, String topic, String name) {
+        this.client = client;
+        open.setTopic(topic).setSubscription(name);
+    }
+
+    /** Creates the subscription if it is missing, and the topic if its namespace allows that. */
+    public Subscription create(Type type, Start start) {
+        open.getSettingsBuilder().setType(SubscriptionType.valueOf("SUBSCRIPTION_TYPE_" + type.name()));
+        open.setCreateAt(SubscriptionStart.valueOf("SUBSCRIPTION_START_" + start.name())).setCreateTopic(true);
+        return this;
+    }
+
+    /** Sets the deliveries after which a message becomes a dead letter. The default, 0, is no limit. */
+    public Subscription attemptsMax(int attempts) {
+        open.getSettingsBuilder().getRetryBuilder().setAttemptsMax(Arguments.within("attemptsMax", attempts, 0, Integer.MAX_VALUE));
+        return this;
+    }
+
+    /** Sets the delay after a failed attempt, which doubles up to the maximum. */
+    public Subscription backoff(Duration first, Duration max) {
+        open.getSettingsBuilder().getRetryBuilder().setBackoffMs(Arguments.millis("first", first)).setBackoffMsMax(Arguments.positiveMillis("max", max));
+        return this;
+    }
+
+    /** Replaces the default, {@code TOPIC~SUBSCRIPTION~dlq}. */
+    public Subscription deadLetterTopic(String topic) {
+        open.getSettingsBuilder().getRetryBuilder().setDeadLetterTopic(Arguments.topic(topic));
+        return this;
+    }
+
+    /** Sets the ack timeout for clients that pull. This SDK has {@link #processingTimeMax} instead. */
+    public Subscription lease(Duration lease) {
+        open.getSettingsBuilder().setLeaseMs(Arguments.positiveMillis("lease", lease));
+        return this;
+    }
+
+    /** Delivers only the messages that match, such as {@code subject MATCHES 'order.*'}. */
+    public Subscription filter(String condition) {
+        open.getQueueBuilder().setFilter(condition);
+        return this;
+    }
+
+    /** Lets a shared subscription deliver by priority, up to this one. */
+    public Subscription priorityMax(int priority) {
+        open.getQueueBuilder().setPriorityMax(Arguments.within("priorityMax", priority, 0, 31));
+        return this;
+    }
+
+    /** Drops the messages that have waited this long. */
+    public Subscription ttl(Duration ttl) {
+        open.getQueueBuilder().setTtlMs(Arguments.millis("ttl", ttl));
+        return this;
+    }
+
+    /** Replaces the random name. A new consumer ends the one that has its name. */
+    public Subscription consumerName(String name) {
+        open.setConsumerName(name);
+        return this;
+    }
+
+    /** Sets the time after which an unsettled message has failed an attempt: by default five minutes; zero is no limit. Its handler is not interrupted. */
+    public Subscription processingTimeMax(Duration time) {
+        open.setProcessingMsMax(Arguments.millis("processingTimeMax", time));
+        return this;
+    }
+
+    /** Sets the time for which a stopping worker waits for its handlers before it interrupts them: by default 30 seconds. */
+    public Subscription stopTimeout(Duration timeout) {
+        stopTimeoutMs = Arguments.millis("stopTimeout", timeout);
+        return this;
+    }
+
+    /** Starts so many threads, which call the handler in parallel as far as the subscription's order allows. */
+    @SuppressWarnings("try")
+    public Worker worker(int handlers, Handler<Received> handler) throws InterruptedException {
+        Objects.requireNonNull(handler, "handler");
+        Arguments.within("handlers", handlers, 1, 10_000);
+        return client.adopt(new Worker(connect(true, false, 0), stopTimeoutMs, handlers, 1, 0, batch -> {
+            try (var scope = batch.get(0).context().makeCurrent()) {
+                handler.handle(batch.get(0));
+            }
+        }).start(), Worker::close);
+    }
+
+    /** Starts one thread, which calls the handler with batches like those of {@link Consumer#receiveBatch(int, Duration)}. */
+    public Worker batchWorker(int max, Duration wait, Handler<List<Received>> handler) throws InterruptedException {
+        Objects.requireNonNull(handler, "handler");
+        Arguments.within("max", max, 1, Consumer.BATCH_MAX);
+        long waitMs = Arguments.millis("wait", wait);
+        return client.adopt(new Worker(connect(true, true, waitMs), stopTimeoutMs, 1, max, waitMs, handler).start(), Worker::close);
+    }
+
+    public Consumer consumer() throws InterruptedException {
+        return client.adopt(new Consumer(connect(false, false, 0)), Consumer::close);
+    }
+
+    private WorkStream connect(boolean isSerial, boolean hasBatchHandler, long batchWaitMs) throws InterruptedException {
+        if (!open.hasCreateAt() && (open.hasSettings() || open.hasQueue())) {
+            throw new IllegalStateException("settings apply only to a new subscription: call create(type, start), or use geminga sub update");
+        }
+        var id = UUID.randomUUID();
+        var frame = open.clone().setSerial(isSerial).setInstance(id.getLeastSignificantBits());
+        if (frame.getConsumerName().isEmpty()) frame.setConsumerName("java-" + id);
+        // For the server a job starts when it joins a batch.
+        if (frame.getProcessingMsMax() != 0) frame.setProcessingMsMax(frame.getProcessingMsMax() + batchWaitMs);
+        var stream = new WorkStream(client, frame.build(), hasBatchHandler);
+        stream.start();
+        return stream;
+    }
+}

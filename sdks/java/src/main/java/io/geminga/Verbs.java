@@ -1,0 +1,49 @@
+package io.geminga;
+
+import geminga.v1.SubscriberOuterClass.Accept;
+import geminga.v1.SubscriberOuterClass.Reject;
+import geminga.v1.SubscriberOuterClass.Release;
+import geminga.v1.SubscriberOuterClass.Settle;
+import geminga.v1.SubscriberOuterClass.Started;
+import java.util.List;
+
+/** Settles without a token, a handle and offsets. */
+final class Verbs {
+    static final Settle ACCEPT = Settle.newBuilder().setAccept(Accept.getDefaultInstance()).build();
+    static final Settle ACCEPT_UNAWAITED = ACCEPT.toBuilder().setUnawaited(true).build();
+    static final Settle GIVE_BACK = of(Release.newBuilder());
+    private static final int REASON_BYTES_MAX = 256;
+
+    private Verbs() {}
+
+    static Settle of(Release.Builder release) {
+        return Settle.newBuilder().setRelease(release).build();
+    }
+
+    static Release.Builder failure(String reason) {
+        return Release.newBuilder().setCounts(true).setReason(Errors.shortened(reason, REASON_BYTES_MAX));
+    }
+
+    static Settle reject(String reason) {
+        return Settle.newBuilder().setReject(Reject.newBuilder().setReason(Errors.shortened(reason, REASON_BYTES_MAX))).build();
+    }
+
+    static Settle started(boolean isIsolated) {
+        return Settle.newBuilder().setStarted(Started.newBuilder().setIsolated(isIsolated)).build();
+    }
+
+    /** The jobs have one source. */
+    static Settle applied(Settle verb, long token, List<Job> jobs) {
+        var settle = verb.toBuilder().setToken(token);
+        var handle = jobs.get(0).source.handle();
+        var ranges = Job.ranges(jobs, job -> job.offset);
+        switch (verb.getVerbCase()) {
+            case ACCEPT -> settle.getAcceptBuilder().setHandle(handle).addAllRanges(ranges);
+            case RELEASE -> settle.getReleaseBuilder().setHandle(handle).addAllRanges(ranges);
+            case REJECT -> settle.getRejectBuilder().setHandle(handle).addAllRanges(ranges);
+            case STARTED -> settle.getStartedBuilder().setHandle(handle).addAllRanges(ranges);
+            default -> throw new AssertionError(verb);
+        }
+        return settle.build();
+    }
+}

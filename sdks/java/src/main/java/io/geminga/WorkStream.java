@@ -1,0 +1,311 @@
+package io.geminga;
+
+import static java.lang.System.Logger.Level.WARNING;
+
+import geminga.v1.Flow;
+import geminga.v1.OpenWork;
+import geminga.v1.SubscriberOuterClass.Leave;
+import geminga.v1.SubscriberOuterClass.Settle;
+import geminga.v1.WorkFrame;
+import geminga.v1.WorkReply;
+import geminga.v1.WorkersGrpc;
+import io.geminga.GemingaException.Closed;
+import io.geminga.GemingaException.Indeterminate;
+import io.geminga.GemingaException.Unavailable;
+import io.grpc.CallOptions;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+
+/** Carries out {@link HeldWork} on a {@code Work} stream, which it reopens until it has left or is refused for good. Threads wait on its monitor for jobs. */
+final class WorkStream {
+    private static final long TICK_MS = 100;
+    private static final int SILENT_TICKS = 30;
+    private static final long POLL_MS = 5_000;
+
+    final Client client;
+    final OpenWork open;
+    final CompletableFuture<Void> opened = new CompletableFuture<>();
+    final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private final boolean hasBatchHandler;
+    private final HeldWork work;
+
+    /** Null between attempts. */
+    private Connection.Call<WorkFrame, WorkReply> call;
+    private GemingaException lastError = new Unavailable("the server does not answer", null);
+    private int failures;
+    /** Ticks instead of time, so that a pause of this process is no silence. */
+    private int silentTicks;
+    private int silentTicksMax = SILENT_TICKS;
+    /** For the first open, and for leaving. */
+    private long deadline;
+    private long writtenAt;
+    private boolean isWriteDue;
+    private boolean hasSentLeave;
+    private boolean isLeaving;
+    private boolean isEnded;
+    /** Null while jobs may start. */
+    private GemingaException stop;
+    private int free;
+    private int awaitedBatches;
+    private long pollsUntil;
+
+    WorkStream(Client client, OpenWork open, boolean hasBatchHandler) {
+        this.client = client;
+        this.open = open;
+        this.hasBatchHandler = hasBatchHandler;
+        work = new HeldWork(open.getSerial(), Tasks.POOL);
+    }
+
+    void start() throws InterruptedException {
+        synchronized (this) {
+            deadline = Tasks.now() + client.openTimeoutMs;
+            work.onBroken();
+            connect();
+            Isolation.STREAMS.add(this);
+            tick();
+        }
+        try {
+            Tasks.await(opened);
+        } catch (InterruptedException interrupt) {
+            leave();
+            throw interrupt;
+        }
+    }
+
+    /** Returns up to {@code max} started jobs: none if the first has not come within the timeout. Further ones are awaited for {@code waitMs}. */
+    List<Received> take(int max, long waitMs, long timeoutMs) throws InterruptedException {
+        long until = Tasks.now() + timeoutMs;
+        var batch = new ArrayList<Job>();
+        try {
+            do {
+                gather(batch, max, waitMs, until);
+                if (!batch.isEmpty() && batch.get(0).runsAlone()) isolate(batch);
+            } while (batch.isEmpty() && Tasks.now() < until);
+        } catch (InterruptedException | GemingaException error) {
+            settleAll(batch, Verbs.GIVE_BACK);
+            throw error;
+        }
+        var messages = new ArrayList<Received>(batch.size());
+        batch.forEach(job -> messages.add(new Received(this, job)));
+        return messages;
+    }
+
+    private synchronized void gather(List<Job> batch, int max, long waitMs, long firstUntil) throws InterruptedException {
+        long until = firstUntil;
+        long now = Tasks.now();
+        try {
+            for (; ; now = Tasks.now()) {
+                if (stop != null) throw stop;
+                boolean wasEmpty = batch.isEmpty();
+                if (Isolation.isPausing ? !wasEmpty : work.gather(batch, max, now)) break;
+                if (wasEmpty && !batch.isEmpty()) until = now + waitMs;
+                if (now >= until) break;
+                int places = max - batch.size();
+                free += places;
+                awaitedBatches += max > 1 ? 1 : 0;
+                requestWrite(0);
+                try {
+                    wait(until - now);
+                } finally {
+                    free -= places;
+                    awaitedBatches -= max > 1 ? 1 : 0;
+                }
+            }
+            if (!batch.isEmpty() && !batch.get(0).runsAlone()) work.handOver(batch, now);
+        } finally {
+            pollsUntil = batch.isEmpty() && !open.getSerial() ? now + POLL_MS : 0;
+            onChange();
+        }
+    }
+
+    private void isolate(List<Job> batch) throws InterruptedException {
+        try {
+            Isolation.begin(this, batch.get(0));
+        } catch (GemingaException refused) {
+            batch.clear();
+        }
+        synchronized (this) {
+            if (stop != null) throw stop;
+            work.handOver(batch, Tasks.now());
+            onChange();
+        }
+    }
+
+    synchronized CompletableFuture<Void> settle(Job job, Settle verb) {
+        if (isLeaving || isEnded) return CompletableFuture.failedFuture(stop);
+        var result = new CompletableFuture<Void>();
+        work.settle(job, verb, result);
+        requestWrite(0);
+        onChange();
+        return result;
+    }
+
+    /** Settles those that the application has not settled, without awaiting the answer. */
+    synchronized void settleAll(List<Job> jobs, Settle verb) {
+        if (isLeaving) return;
+        jobs.forEach(job -> work.settle(job, verb, null));
+        onChange();
+    }
+
+    synchronized void onAborted(List<Job> jobs) {
+        work.onAborted(jobs);
+        onChange();
+    }
+
+    synchronized boolean hasJobsInWork() {
+        return work.hasJobsInWork();
+    }
+
+    synchronized boolean isStopping() {
+        return stop != null;
+    }
+
+    synchronized void wakeAll() {
+        notifyAll();
+        requestWrite(0);
+    }
+
+    /** Starts no more jobs. */
+    synchronized void stop() {
+        if (stop == null) stop = new Closed(open.getSerial() ? "worker" : "consumer");
+        work.queue.returnIf(job -> true);
+        wakeAll();
+    }
+
+    /** Takes no more settles, and ends once the earlier ones are answered. */
+    synchronized void leave() {
+        if (isLeaving) return;
+        isLeaving = true;
+        deadline = Tasks.now() + client.openTimeoutMs;
+        stop();
+    }
+
+    /** Each woken thread wakes the next. While jobs are ready, fast handlers share a frame for a millisecond. */
+    private void onChange() {
+        boolean hasJobs = work.queue.peek(Tasks.now()) != null;
+        if (hasJobs) notify();
+        requestWrite(hasJobs ? 1 : 0);
+    }
+
+    private void requestWrite(long delayMs) {
+        if (!isWriteDue) Tasks.after(delayMs, this::write);
+        isWriteDue = true;
+    }
+
+    private synchronized void write() {
+        isWriteDue = false;
+        if (call == null || hasSentLeave) return;
+        writtenAt = Tasks.now();
+        boolean isPaused = stop != null || Isolation.isPausing;
+        var status = Flow.newBuilder().setClockMs(writtenAt).setStopping(stop != null).setFlush(isPaused).setBatch(hasBatchHandler || awaitedBatches > 0)
+                .setFree(isPaused ? 0 : Math.max(free, writtenAt < pollsUntil ? 1 : 0));
+        for (Flow flow : work.flows(status.build())) call.send(WorkFrame.newBuilder().setFlow(flow).build());
+        hasSentLeave = isLeaving && !work.hasUnansweredSettles();
+        if (hasSentLeave) call.send(WorkFrame.newBuilder().setLeave(Leave.getDefaultInstance()).build());
+    }
+
+    private synchronized void connect() {
+        if (isEnded) return;
+        var frame = open.toBuilder().setStreamNumber(work.queue.stream).addAllHeld(work.claims());
+        if (opened.isDone()) frame.clearCreateAt().clearCreateTopic();
+        var next = client.connection.new Call<>(WorkersGrpc.getWorkMethod(), CallOptions.DEFAULT, WorkFrame.newBuilder().setOpen(frame).build(), this::onReply);
+        call = next;
+        silentTicks = 0;
+        hasSentLeave = false;
+        write();
+        next.ended.whenCompleteAsync((ok, error) -> onEnd(next, error), Tasks.POOL);
+    }
+
+    private synchronized void onReply(Connection.Call<WorkFrame, WorkReply> from, WorkReply reply) {
+        if (from != call) return;
+        silentTicks = 0;
+        switch (reply.getReplyCase()) {
+            case OPENED -> {
+                if (!opened.isDone() && !reply.getOpened().getWarning().isEmpty()) warn(Errors.printable(reply.getOpened().getWarning()));
+                if (!isLeaving) deadline = Long.MAX_VALUE;
+                opened.complete(null);
+            }
+            case JOBS -> {
+                failures = 0;
+                silentTicksMax = SILENT_TICKS;
+                work.queue.onJobs(reply.getJobs(), Tasks.now());
+                if (stop != null) work.queue.returnIf(job -> true);
+                if (reply.getJobs().getEndsBatch()) notifyAll();
+                else notify();
+            }
+            case OUTCOMES -> {
+                work.onOutcomes(reply.getOutcomes(), Tasks.now());
+                reply.getOutcomes().getRefusedList().stream().filter(refused -> !refused.getRetrySafe()).findFirst()
+                        .ifPresent(refused -> warn("a settle was refused, so its messages may come again: " + Errors.printable(refused.getMessage())));
+            }
+            case REVOKED -> work.onRevoked(reply.getRevoked());
+            case GO_AWAY -> reconnectElsewhere("the server has asked for a new stream");
+            case PING -> failures = 0;
+            default -> { }
+        }
+        if (isLeaving || work.hasNews()) requestWrite(0);
+    }
+
+    private synchronized void onEnd(Connection.Call<WorkFrame, WorkReply> from, Throwable error) {
+        if (from != call) return;
+        if (error == null && hasSentLeave) end(null);
+        else reconnect(error == null ? new Unavailable("the server has ended the stream", null) : Tasks.cause(error));
+    }
+
+    private synchronized void tick() {
+        if (Tasks.now() >= deadline) end(isLeaving && !work.hasUnansweredSettles() ? null : lastError);
+        if (isEnded) return;
+        Tasks.after(TICK_MS, this::tick);
+        if (call != null && ++silentTicks >= silentTicksMax) {
+            // On a slow link one large frame may take longer.
+            silentTicksMax = Math.min(2 * silentTicksMax, 8 * SILENT_TICKS);
+            reconnectElsewhere("the server does not answer");
+        }
+        if (work.tick(Tasks.now()) || Tasks.now() - writtenAt >= 1_000 - 2 * TICK_MS) write();
+    }
+
+    private void reconnectElsewhere(String why) {
+        call.leaveServer();
+        reconnect(new Unavailable(why, null));
+    }
+
+    private void reconnect(GemingaException error) {
+        call.cancel();
+        call = null;
+        lastError = error;
+        work.onBroken();
+        if (isLeaving && failures >= 3 && !work.hasUnansweredSettles() && !work.hasJobsInWork()) {
+            end(null);
+        } else if (opened.isDone() ? error.retry() != Retry.NEVER || Errors.isTooOld(error) : Errors.isTransient(error)) {
+            if (failures == 5) warn("reconnecting: " + error.getMessage());
+            Tasks.after(failures++ == 0 ? 0 : Math.min(1_000, Errors.pauseMs(failures, error)), this::connect);
+        } else {
+            end(error);
+        }
+    }
+
+    /** The error is null after leaving. */
+    private void end(GemingaException error) {
+        if (isEnded) return;
+        isEnded = true;
+        if (stop == null) stop = error;
+        if (call != null) call.cancel();
+        call = null;
+        if (error != null && opened.isDone()) warn("ended, and unsettled messages are redelivered: " + error.getMessage());
+        work.end(new Indeterminate("the consumer ended before the settle was answered", error));
+        Isolation.STREAMS.remove(this);
+        notifyAll();
+        opened.completeExceptionally(stop);
+        Tasks.POOL.execute(error == null ? () -> ended.complete(null) : () -> ended.completeExceptionally(error));
+    }
+
+    void warn(String text) {
+        Tasks.LOG.log(WARNING, this + ": " + text);
+    }
+
+    @Override
+    public String toString() {
+        return "subscription " + open.getSubscription() + " of " + open.getTopic();
+    }
+}

@@ -1,0 +1,325 @@
+package driver;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.common.util.concurrent.MoreExecutors;
+import com.google.gson.Gson;
+import com.google.gson.GsonBuilder;
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import io.geminga.Client;
+import io.geminga.Consumer;
+import io.geminga.GemingaException;
+import io.geminga.GemingaException.Refused;
+import io.geminga.Handler;
+import io.geminga.Message;
+import io.geminga.Producer;
+import io.geminga.Received;
+import io.geminga.Subscription;
+import io.geminga.Transaction;
+import io.geminga.Worker;
+import io.opentelemetry.api.baggage.propagation.W3CBaggagePropagator;
+import io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator;
+import io.opentelemetry.context.Context;
+import io.opentelemetry.context.propagation.TextMapGetter;
+import io.opentelemetry.context.propagation.TextMapPropagator;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Base64;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Executors;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.Stream;
+
+/** The driver of the shared suite: tests/sdks/README.md. */
+public final class Driver {
+    private static final Gson JSON = new GsonBuilder().serializeNulls().disableHtmlEscaping().create();
+    private static final TextMapPropagator W3C = TextMapPropagator.composite(W3CTraceContextPropagator.getInstance(), W3CBaggagePropagator.getInstance());
+
+    private record Request(JsonObject fields) {
+        Optional<JsonElement> get(String name) {
+            return Optional.ofNullable(fields.get(name)).filter(value -> !value.isJsonNull());
+        }
+
+        Optional<String> text(String name) {
+            return get(name).map(JsonElement::getAsString);
+        }
+
+        Optional<Integer> number(String name) {
+            return get(name).map(JsonElement::getAsInt);
+        }
+
+        Optional<Duration> time(String name) {
+            return get(name).map(value -> Duration.ofMillis(value.getAsLong()));
+        }
+
+        String required(String name) {
+            return text(name).orElseThrow();
+        }
+    }
+
+    /** A handler call, or without messages the end of its pool. */
+    private record Call(List<Received> messages, Context context, CompletableFuture<Optional<String>> error) {}
+
+    private record Pool(Worker worker, BlockingQueue<Call> calls) implements AutoCloseable {
+        @Override
+        public void close() {
+            worker.close();
+        }
+    }
+
+    private final Map<String, Object> objects = new ConcurrentHashMap<>();
+    private final Map<String, Executor> lanes = new HashMap<>();
+    private final Executor threads = Executors.newCachedThreadPool();
+    private volatile Client client;
+
+    private Driver() {}
+
+    public static void main(String[] args) throws IOException {
+        var driver = new Driver();
+        var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        for (String line = input.readLine(); line != null; line = input.readLine()) driver.begin(new Request(JsonParser.parseString(line).getAsJsonObject()));
+        Runtime.getRuntime().halt(0);
+    }
+
+    private void begin(Request request) {
+        Runnable task = () -> {
+            try {
+                Object result = run(request);
+                if (result instanceof CompletableFuture<?> later) later.whenComplete((ok, error) -> answer(request, ok, error));
+                else answer(request, result, null);
+            } catch (Exception error) {
+                answer(request, null, error);
+            }
+        };
+        var lane = Stream.of("txn", "producer", "source", "worker").flatMap(name -> request.text(name).stream()).findFirst()
+                .or(() -> request.text("object").filter(id -> objects.get(id) instanceof Producer));
+        if (request.text("object").map(objects::get).orElse(null) instanceof Pool pool) pool.worker.stop();
+        if (request.required("op").matches("settle|finish|request")) task.run();
+        else lane.map(id -> lanes.computeIfAbsent(id, key -> MoreExecutors.newSequentialExecutor(threads))).orElse(threads).execute(task);
+    }
+
+    private static void answer(Request request, Object ok, Throwable failure) {
+        Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
+        Object body = Objects.requireNonNullElse(ok, Map.of());
+        if (cause instanceof GemingaException error) {
+            body = map("kind", error.getClass().getSimpleName().replace("Not", "Not_").toLowerCase(Locale.ROOT), "text", error.getMessage(),
+                    "reason", error instanceof Refused refused ? refused.reason() : null, "retry", error.retry().name().toLowerCase(Locale.ROOT));
+        } else if (cause != null) {
+            body = map("kind", cause instanceof CancellationException ? "closed" : "driver", "retry", "never", "text", cause.toString());
+        }
+        System.out.writeBytes((JSON.toJson(map("id", request.fields.get("id"), cause == null ? "ok" : "error", body)) + "\n").getBytes(UTF_8));
+        System.out.flush();
+    }
+
+    private Object run(Request request) throws Exception {
+        String id = request.required("id");
+        Transaction txn = (Transaction) object(request, "txn");
+        Producer producer = (Producer) object(request, "producer");
+        Consumer source = (Consumer) object(request, "source");
+        switch (request.required("op")) {
+            case "connect" -> client = connect(request);
+            case "disconnect" -> client.close();
+            case "close" -> ((AutoCloseable) object(request, "object")).close();
+            case "producer" -> objects.put(id, client.producer(request.required("topic"), new Producer.Options(
+                    request.time("message_timeout_ms").orElse(Producer.Options.DEFAULT.sendTimeout()),
+                    request.number("memory_bytes").orElse(Producer.Options.DEFAULT.memoryBytes()))));
+            case "consumer" -> objects.put(id, subscription(request).consumer());
+            case "worker" -> objects.put(id, pool(request));
+            case "finish" -> ((Call) objects.remove(request.required("job"))).error.complete(request.text("error"));
+            case "transaction" -> {
+                var builder = client.transaction();
+                request.text("namespace").ifPresent(builder::namespace);
+                request.time("timeout_ms").ifPresent(builder::timeout);
+                request.text("transactional_id").ifPresent(builder::transactionalId);
+                objects.put(id, builder.begin());
+            }
+            case "commit" -> txn.commit();
+            case "abort" -> txn.close();
+            case "flush" -> {
+                if (txn == null) producer.flush();
+                else txn.flush();
+            }
+            default -> {
+                return query(request, txn, producer, source);
+            }
+        }
+        return null;
+    }
+
+    private Object query(Request request, Transaction txn, Producer producer, Consumer source) throws Exception {
+        return switch (request.required("op")) {
+            case "send" -> context(request).wrap(() -> txn == null ? producer.sendAsync(message(request)) : txn.send(producer, message(request))).call()
+                    .thenApply(sent -> map("segment", sent.segment(), "duplicate", sent.duplicate(),
+                            "offset", sent.offset().isPresent() ? sent.offset().getAsLong() : null));
+            case "receive" -> keep(request, List.of(source.receive())).get(0);
+            case "receive_batch" ->
+                map("messages", keep(request, source.receiveBatch(request.number("messages_max").orElseThrow(), request.time("wait_ms").orElseThrow())));
+            case "settle" -> settle(request, txn);
+            case "job" -> job(request);
+            case "request" -> client.requestAsync(request.required("topic"), message(request), request.time("timeout_ms").orElseThrow()).thenApply(Driver::json);
+            case "reply" -> map("taken", ((Received) objects.get(request.required("message") + "/0")).reply(message(request)));
+            case "usage" -> map("tasks", 0);
+            default -> throw new IllegalArgumentException(request.required("op"));
+        };
+    }
+
+    private Object object(Request request, String field) {
+        return request.text(field).map(objects::get).orElse(null);
+    }
+
+    private static Client connect(Request request) {
+        var builder = Client.builder(request.required("servers"));
+        request.text("token").ifPresent(builder::token);
+        request.text("token_file").map(Path::of).ifPresent(builder::tokenFile);
+        request.text("ca_file").map(Path::of).ifPresent(builder::caFile);
+        request.text("cert_file").ifPresent(file -> builder.clientCertificate(Path.of(file), Path.of(request.required("key_file"))));
+        request.time("open_timeout_ms").ifPresent(builder::openTimeout);
+        return builder.build();
+    }
+
+    private Subscription subscription(Request request) {
+        var builder = client.subscription(request.required("topic"), request.required("subscription")).stopTimeout(Duration.ofDays(1));
+        request.text("name").ifPresent(builder::consumerName);
+        request.time("processing_time_max_ms").ifPresent(builder::processingTimeMax);
+        if (request.get("start").isEmpty()) return builder;
+        builder.create(Subscription.Type.valueOf(request.text("type").orElse("exclusive").toUpperCase(Locale.ROOT)),
+                Subscription.Start.valueOf(request.required("start").toUpperCase(Locale.ROOT)));
+        request.time("lease_ms").ifPresent(builder::lease);
+        request.number("attempts_max").ifPresent(builder::attemptsMax);
+        var queue = new Request(request.get("queue").orElseGet(JsonObject::new).getAsJsonObject());
+        queue.text("filter").ifPresent(builder::filter);
+        queue.number("priority_max").ifPresent(builder::priorityMax);
+        queue.time("ttl_ms").ifPresent(builder::ttl);
+        return builder;
+    }
+
+    private Pool pool(Request request) throws InterruptedException {
+        var calls = new LinkedBlockingQueue<Call>();
+        Handler<List<Received>> handler = messages -> {
+            var call = new Call(messages, Context.current(), new CompletableFuture<>());
+            calls.add(call);
+            Optional<String> error = call.error.get();
+            if (error.isPresent()) throw new Exception(error.get());
+        };
+        Worker worker = request.get("batch_max").isPresent()
+                ? subscription(request).batchWorker(request.number("batch_max").orElseThrow(), request.time("batch_wait_ms").orElseThrow(), handler)
+                : subscription(request).worker(request.number("handlers").orElse(1), message -> handler.handle(List.of(message)));
+        threads.execute(() -> {
+            var end = new CompletableFuture<Optional<String>>();
+            try {
+                worker.await();
+                end.cancel(false);
+            } catch (GemingaException | InterruptedException error) {
+                end.completeExceptionally(error);
+            }
+            calls.add(new Call(List.of(), Context.root(), end));
+        });
+        return new Pool(worker, calls);
+    }
+
+    private Object job(Request request) throws InterruptedException {
+        var calls = ((Pool) object(request, "worker")).calls;
+        Call call = calls.take();
+        if (call.messages.isEmpty()) {
+            calls.add(call);
+            return call.error;
+        }
+        objects.put(request.required("id"), call);
+        var trace = new HashMap<String, String>();
+        W3C.inject(call.context, trace, Map::put);
+        return map("messages", call.messages.stream().map(Driver::json).toList(), "trace", trace.isEmpty() ? null : trace);
+    }
+
+    private Context context(Request request) {
+        if (object(request, "job") instanceof Call call) return call.context;
+        return W3C.extract(Context.root(), new Request(request.get("trace").orElseGet(JsonObject::new).getAsJsonObject()), new TextMapGetter<>() {
+            @Override
+            public Iterable<String> keys(Request trace) {
+                return trace.fields.keySet();
+            }
+
+            @Override
+            public String get(Request trace, String name) {
+                return trace.text(name).orElse(null);
+            }
+        });
+    }
+
+    private Object settle(Request request, Transaction txn) {
+        var message = (Received) objects.remove(request.required("message") + "/" + request.number("index").orElse(0));
+        if (txn != null) {
+            txn.accept(message);
+            return null;
+        }
+        String reason = request.text("reason").orElse("");
+        return switch (request.required("verb")) {
+            case "accept" -> message.accept();
+            case "release" -> request.time("ms").map(delay -> message.release(reason, delay)).orElseGet(() -> message.release(reason));
+            case "give_back" -> message.giveBack(request.time("ms").orElse(Duration.ZERO));
+            case "reject" -> message.reject(reason);
+            default -> throw new IllegalArgumentException(request.required("verb"));
+        };
+    }
+
+    private List<Object> keep(Request request, List<Received> messages) {
+        for (int i = 0; i < messages.size(); i++) objects.put(request.required("id") + "/" + i, messages.get(i));
+        return messages.stream().map(Driver::json).toList();
+    }
+
+    private static Message message(Request request) {
+        var builder = Message.builder();
+        var base64 = Base64.getDecoder();
+        request.text("key").map(base64::decode).ifPresent(builder::key);
+        request.text("value").map(base64::decode).ifPresent(builder::value);
+        for (var header : request.get("headers").orElseGet(JsonArray::new).getAsJsonArray()) {
+            builder.header(header.getAsJsonArray().get(0).getAsString(), base64.decode(header.getAsJsonArray().get(1).getAsString()));
+        }
+        request.time("event_time_ms").map(Instant.EPOCH::plus).ifPresent(builder::eventTime);
+        request.time("deliver_at_ms").map(Instant.EPOCH::plus).ifPresent(builder::deliverAt);
+        request.text("subject").ifPresent(builder::subject);
+        request.number("priority").ifPresent(builder::priority);
+        request.time("ttl_ms").ifPresent(builder::ttl);
+        return builder.build();
+    }
+
+    private static Object json(Message message) {
+        var fields = map("key", base64(message.key()), "value", base64(message.value()), "priority", message.priority(),
+                "headers", message.headers().stream().map(header -> List.of(header.getKey(), base64(header.getValue()))).toList(),
+                "event_time_ms", message.eventTime().map(Instant::toEpochMilli).orElse(null),
+                "deliver_at_ms", message.deliverAt().map(Instant::toEpochMilli).orElse(null),
+                "ttl_ms", message.ttl().map(Duration::toMillis).orElse(null));
+        if (message instanceof Received got) {
+            fields.putAll(map("segment", got.segment(), "offset", got.offset(), "attempt", got.attempt(), "publish_time_ms", got.publishTime().toEpochMilli()));
+        }
+        return fields;
+    }
+
+    private static String base64(byte[] bytes) {
+        return bytes == null ? null : Base64.getEncoder().encodeToString(bytes);
+    }
+
+    /** Unlike {@code Map.of}, it takes null. */
+    private static Map<Object, Object> map(Object... namesAndValues) {
+        var map = new HashMap<>();
+        for (int i = 0; i < namesAndValues.length; i += 2) map.put(namesAndValues[i], namesAndValues[i + 1]);
+        return map;
+    }
+}

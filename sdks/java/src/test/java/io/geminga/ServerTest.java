@@ -1,0 +1,174 @@
+package io.geminga;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.geminga.GemingaException.Closed;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
+import org.junit.jupiter.api.io.TempDir;
+
+/** The behaviour that is particular to Java, and the manual's examples. {@code scripts/sdks/java test} runs it. */
+@Tag("server")
+@EnabledIfEnvironmentVariable(named = "GEMINGA_PACKAGE", matches = ".+")
+class ServerTest {
+    @TempDir static Path directory;
+    private static Process server;
+    private static String address;
+
+    private final Client client = Client.builder(address).build();
+    private final String topic = UUID.randomUUID().toString();
+    private final Subscription queue = client.subscription(topic, "s").create(Subscription.Type.SHARED, Subscription.Start.EARLIEST);
+
+    @BeforeAll
+    static void start() throws IOException {
+        var command = new ProcessBuilder(System.getenv("GEMINGA_EXECUTABLE"), "standalone", "--data-dir", directory.resolve("data").toString(),
+                "--listen", "127.0.0.1:0", "--health-listen", "127.0.0.1:0", "--kafka-listen", "off", "--pulsar-listen", "off", "--amqp-listen", "off");
+        command.environment().keySet().removeIf(name -> name.startsWith("GEMINGA_"));
+        server = command.redirectError(directory.resolve("log").toFile()).start();
+        var ready = Pattern.compile("127\\.0\\.0\\.1:\\d+").matcher(String.valueOf(server.inputReader().readLine()));
+        assertTrue(ready.find(), Files.readString(directory.resolve("log")));
+        address = ready.group();
+    }
+
+    @AfterAll
+    static void stop() throws InterruptedException {
+        server.destroyForcibly().waitFor();
+    }
+
+    @AfterEach
+    void close() {
+        client.close();
+    }
+
+    private static List<String> all(String pattern, String text) {
+        return Pattern.compile(pattern).matcher(text).results().map(found -> found.group(1)).toList();
+    }
+
+    private static List<String> examples() throws IOException {
+        String page = Files.readString(Path.of(System.getProperty("checkout"), "docs/clients/java.md"));
+        return all("(?s)```java\n(.*?)```", page.replace("127.0.0.1:8650", address));
+    }
+
+    private static Process run(String source) throws IOException {
+        Path file = Files.writeString(Files.createTempFile(directory, "Example", ".java"), source);
+        return new ProcessBuilder("java", "-XX:TieredStopAtLevel=1", "-cp", System.getenv("GEMINGA_PACKAGE") + "/*", file.toString())
+                .directory(directory.toFile()).redirectError(ProcessBuilder.Redirect.INHERIT).start();
+    }
+
+    /** The fragments continue the first program. */
+    @Test
+    void thePagesExamplesPrintWhatTheySay() throws Exception {
+        String fragments = examples().stream().filter(block -> !block.contains("void main")).collect(Collectors.joining("}{\n", "{\n", "}"));
+        String imports = "(?m)^(import .*)";
+        String source = String.join("\n", all(imports, fragments)) + examples().get(0).replaceFirst("(\\s*}){3}\\s*$", "\n") + fragments.replaceAll(imports, "") + "}}}";
+        Process program = run(source);
+        try {
+            assertEquals(0, program.waitFor());
+            assertEquals(all("// prints: (.*)", source), program.inputReader().lines().toList());
+        } finally {
+            program.destroyForcibly();
+        }
+    }
+
+    @Test
+    void thePagesServiceFinishesItsJobOnSigterm() throws Exception {
+        var producer = client.producer("invoices");
+        producer.send(Message.of("first"));
+        Process program = run(examples().stream().filter(block -> block.contains("addShutdownHook")).findFirst().orElseThrow());
+        try {
+            assertEquals("working on first", program.inputReader().readLine());
+            program.toHandle().destroy();
+            program.waitFor();
+        } finally {
+            program.destroyForcibly();
+        }
+        producer.send(Message.of("marker"));
+        assertEquals("marker", client.subscription("invoices", "mailer").consumer().receive().text());
+    }
+
+    @Test
+    void aHandlerBeyondTheStopTimeoutIsInterruptedWithoutCountingAnAttempt() throws Exception {
+        client.producer(topic).send(Message.of("slow"));
+        var events = new Semaphore(0);
+        var worker = queue.stopTimeout(Duration.ZERO).worker(1, message -> {
+            events.release();
+            try {
+                new Semaphore(0).acquire();
+            } finally {
+                events.release();
+            }
+        });
+        events.acquire();
+        worker.close();
+        events.acquire();
+        assertEquals(1, queue.consumer().receive().attempt());
+    }
+
+    @Test
+    void aWorkerSurvivesErrorsAndInterruptsAndItsHandlerMayCloseIt() throws Exception {
+        var worker = new CompletableFuture<Worker>();
+        worker.complete(queue.worker(1, message -> {
+            Thread.currentThread().interrupt();
+            if (message.attempt() == 1) throw new StackOverflowError("expected by the test");
+            worker.join().close();
+        }));
+        client.producer(topic).send(Message.of("a"));
+        worker.get().await();
+    }
+
+    @Test
+    void pollingWorksAndAnInterruptedReceiveLosesNothing() throws Exception {
+        var consumer = queue.consumer();
+        client.producer(topic).send(Message.of("a"));
+        Thread.currentThread().interrupt();
+        assertThrows(InterruptedException.class, () -> consumer.receiveBatch(2, Duration.ofDays(1)));
+        Optional<Received> message = Optional.empty();
+        while (message.isEmpty()) message = consumer.receive(Duration.ZERO);
+        assertEquals(1, message.get().attempt());
+    }
+
+    @Test
+    void closingTheClientFlushesAlsoWithLittleMemory() throws Exception {
+        var producer = client.producer(topic, new Producer.Options(Duration.ofMinutes(2), 2_000));
+        var results = Stream.generate(() -> producer.sendAsync(Message.of("a"))).limit(50).toList();
+        client.close();
+        assertEquals(OptionalLong.of(49), results.get(49).getNow(null).offset());
+        assertThrows(Closed.class, () -> producer.send(Message.of("late")));
+        assertThrows(Closed.class, queue::consumer);
+    }
+
+    @Test
+    void aFailedSendPreventsTheCommitAndTheDeadLetterSaysWhy() throws Exception {
+        var producer = client.producer(topic);
+        producer.send(Message.of("a"));
+        var letters = client.subscription(topic + "-dead", "s").create(Subscription.Type.SHARED, Subscription.Start.EARLIEST).consumer();
+        queue.attemptsMax(1).deadLetterTopic(topic + "-dead").worker(1, input -> {
+            try (var txn = client.transaction().begin()) {
+                txn.accept(input);
+                txn.send(producer, Message.of(new byte[6 << 20]));
+                txn.commit();
+            }
+        });
+        String reason = letters.receive().header("geminga-reason").orElseThrow();
+        assertTrue(reason.contains("MESSAGE_TOO_LARGE"), reason);
+    }
+}
