@@ -9,7 +9,9 @@ import (
 	"log"
 	"net/url"
 	"os"
+	"os/signal"
 	"strconv"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
@@ -48,8 +50,12 @@ func send(ctx context.Context, stub pb.MessagesClient) error {
 }
 
 func worker(ctx context.Context, stub pb.MessagesClient) error {
-	request := &pb.ReceiveRequest{Topic: topic, Subscription: subscription, MessagesMax: 10, WaitMs: 20_000}
-	for {
+	// One message a call: after a release, the later messages of its key must not be processed.
+	// A stop waits for this call, since a cancelled one may leave its message leased.
+	request := &pb.ReceiveRequest{Topic: topic, Subscription: subscription, MessagesMax: 1, WaitMs: 2_000}
+	running, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+	for running.Err() == nil {
 		answer, err := stub.Receive(ctx, request)
 		if err != nil {
 			return err
@@ -60,7 +66,7 @@ func worker(ctx context.Context, stub pb.MessagesClient) error {
 				done.Accept = []string{received.Id}
 			} else {
 				log.Printf("attempt %d failed: %v", received.Attempt, err)
-				done.Release = []*pb.DoneRequest_Release{{Id: received.Id}}
+				done.Release = []*pb.DoneRequest_Release{{Id: received.Id, Reason: err.Error()}}
 			}
 			settled, err := stub.Done(ctx, done)
 			if err != nil {
@@ -73,6 +79,7 @@ func worker(ctx context.Context, stub pb.MessagesClient) error {
 			}
 		}
 	}
+	return nil
 }
 
 // handle is your work. It may see a message twice.

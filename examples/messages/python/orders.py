@@ -1,7 +1,9 @@
 """Sends orders to Geminga, or works on them, with nothing but generated stubs."""
 
 import os
+import signal
 import sys
+import threading
 import time
 import uuid
 from typing import TypeVar
@@ -32,8 +34,12 @@ def send(stub: MessagesStub) -> None:
 
 
 def worker(stub: MessagesStub) -> None:
-    request = ReceiveRequest(topic=TOPIC, subscription=SUBSCRIPTION, messages_max=10, wait_ms=20_000)
-    while True:
+    # One message a call: after a release, the later messages of its key must not be processed.
+    # A stop waits for this call, since a cancelled one may leave its message leased.
+    request = ReceiveRequest(topic=TOPIC, subscription=SUBSCRIPTION, messages_max=1, wait_ms=2_000)
+    stopping = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    while not stopping.is_set():
         for received in call(stub.Receive, request).messages:
             done = DoneRequest(topic=TOPIC, subscription=SUBSCRIPTION)
             try:
@@ -41,7 +47,7 @@ def worker(stub: MessagesStub) -> None:
                 done.accept.append(received.id)
             except Exception as error:
                 print(f"attempt {received.attempt} failed: {error}", file=sys.stderr)
-                done.release.add(id=received.id)
+                done.release.add(id=received.id, reason=str(error))
             for outcome in call(stub.Done, done).outcomes:
                 if outcome.reason:
                     print(f"may come again: {outcome.reason}: {outcome.message}", file=sys.stderr)

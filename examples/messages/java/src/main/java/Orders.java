@@ -17,6 +17,7 @@ import java.net.URI;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 
 /** Sends orders to Geminga, or works on them, with nothing but generated stubs. */
@@ -42,8 +43,20 @@ public final class Orders {
     }
 
     static void worker(MessagesBlockingStub stub) throws InterruptedException {
-        var request = ReceiveRequest.newBuilder().setTopic(TOPIC).setSubscription(SUBSCRIPTION).setMessagesMax(10).setWaitMs(20_000);
-        while (true) {
+        // One message a call: after a release, the later messages of its key must not be processed.
+        // A stop waits for this call, since a cancelled one may leave its message leased.
+        var request = ReceiveRequest.newBuilder().setTopic(TOPIC).setSubscription(SUBSCRIPTION).setMessagesMax(1).setWaitMs(2_000);
+        var working = Thread.currentThread();
+        var isStopping = new AtomicBoolean();
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+            isStopping.set(true);
+            try {
+                working.join(30_000);
+            } catch (InterruptedException interrupt) {
+                Thread.currentThread().interrupt();
+            }
+        }));
+        while (!isStopping.get()) {
             for (var received : call(stub, s -> s.receive(request.build())).getMessagesList()) {
                 var done = DoneRequest.newBuilder().setTopic(TOPIC).setSubscription(SUBSCRIPTION);
                 try {
@@ -51,7 +64,7 @@ public final class Orders {
                     done.addAccept(received.getId());
                 } catch (RuntimeException error) {
                     System.err.println("attempt " + received.getAttempt() + " failed: " + error);
-                    done.addReleaseBuilder().setId(received.getId());
+                    done.addReleaseBuilder().setId(received.getId()).setReason(error.toString());
                 }
                 for (var outcome : call(stub, s -> s.done(done.build())).getOutcomesList()) {
                     if (!outcome.getReason().isEmpty()) {
