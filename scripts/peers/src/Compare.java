@@ -1,6 +1,7 @@
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 
@@ -211,14 +212,18 @@ final class Compare {
     private void clients(String language) throws Exception {
         try (Server forKafka = new Server(); Server forNats = new Server()) {
             Kafka kafka = new Kafka(forKafka);
-            Nats nats = new Nats(forNats, false);
             Clients clients = new Clients(language, options.messages());
             long begun = System.nanoTime();
             do clients.run("kafka", kafka.address); while (Machine.secondsSince(begun) < options.warmup());
-            rounds.run(options.messages() + " messages of 1 KiB by clients in " + language,
-                new Rounds.Entrant(kafka.name + ", not synced", () -> clients.run("kafka", kafka.address)),
-                new Rounds.Entrant(nats.name + ", JetStream, not synced", () -> clients.run("nats", "127.0.0.1:" + nats.port)),
-                new Rounds.Entrant(geminga.name(), () -> geminga.serve(clients)));
+            List<Rounds.Entrant> entrants = new ArrayList<>();
+            entrants.add(new Rounds.Entrant(kafka.name + ", not synced", () -> clients.run("kafka", kafka.address)));
+            if (List.of("python", "go").contains(language)) {
+                Nats nats = new Nats(forNats, false);
+                entrants.add(new Rounds.Entrant(nats.name + ", JetStream, not synced", () -> clients.run("nats", "127.0.0.1:" + nats.port)));
+                entrants.add(new Rounds.Entrant(geminga.name(), () -> geminga.serve(clients, "geminga")));
+            }
+            entrants.add(new Rounds.Entrant(geminga.name() + ", handler pool", () -> geminga.serve(clients, "worker")));
+            rounds.run(options.messages() + " messages of 1 KiB by clients in " + language, entrants.toArray(Rounds.Entrant[]::new));
         }
     }
 

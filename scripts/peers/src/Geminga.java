@@ -33,9 +33,9 @@ record Geminga(Path executable, int bookies) {
         }
     }
 
-    Map<Figure, Double> serve(Clients clients) throws Exception {
+    Map<Figure, Double> serve(Clients clients, String system) throws Exception {
         try (Server server = new Server()) {
-            return clients.run("geminga", "http://" + start(server, Machine.freePort(), Map.of()));
+            return clients.run(system, "http://" + start(server, Machine.freePort(), Map.of()));
         }
     }
 

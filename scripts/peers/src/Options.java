@@ -16,13 +16,13 @@ record Options(Path executable, List<String> rows, Path output, int rounds, int 
     /** The rows of the table of ratios, in its order. */
     static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(),
         Stream.of("catch-up", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "cpu", "transactions")).toList();
-    private static final List<String> OTHER_ROWS = List.of("python", "go", "kafka", "pulsar", "rabbitmq", "rocketmq");
+    private static final List<String> OTHER_ROWS = List.of("python", "go", "java", "typescript", "kafka", "pulsar", "rabbitmq", "rocketmq");
     static final String USAGE = """
         usage: scripts/peers/compare EXECUTABLE [ROW]... [OPTION VALUE]...
           EXECUTABLE          a release build of geminga
           ROW                 catch-up, publish, publish-tmpfs, latency, latency-tmpfs, topics, cpu, transactions: the default;
                               keyed, fanout, commits, backlog, sparse, cluster-pulsar, large-batches, small-syncs, instructions, or cluster
-                              for these nine; python, go, kafka, pulsar, rabbitmq, rocketmq, which are not in the table of ratios
+                              for these nine; python, go, java, typescript, kafka, pulsar, rabbitmq, rocketmq, which are not in the table of ratios
           --output target/peers  the directory for ratios.md and ratios.svg
           --rounds 5          runs of each system
           --seconds 4         the counted time of a run; half of it in the row transactions
@@ -33,7 +33,7 @@ record Options(Path executable, List<String> rows, Path output, int rounds, int 
           --cpu-topics 200    the same in the row cpu
           --backlog-mib 2048  the backlog in the row catch-up
           --tmpfs-mib 1024    the size of a run in the row publish-tmpfs
-          --messages 200000   messages of a run in the rows python, go and rabbitmq
+          --messages 200000   messages of a run in the rows of the SDKs and rabbitmq
           --kafka-mib 1024    the size of a run in the row kafka
           --pulsar-mib 2048   the size of a run in the row pulsar
           --keyed-rate 5000   messages a second in the rows keyed and cluster-pulsar

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	geminga "geminga.io/sdks/go"
 )
@@ -17,12 +18,16 @@ type gemingaSystem struct {
 }
 
 func openGeminga(ctx context.Context, address, topic string) (system, error) {
+	return subscribe(ctx, address, topic, geminga.Settings{})
+}
+
+func subscribe(ctx context.Context, address, topic string, settings geminga.Settings) (gemingaSystem, error) {
 	client, err := geminga.NewClient(address, nil)
 	if err == nil {
 		_, err = client.Admin().CreateTopic(ctx, topic, 1)
 	}
 	if err == nil {
-		_, err = client.Admin().CreateSubscription(ctx, topic, "bench", geminga.StartEarliest, geminga.Settings{})
+		_, err = client.Admin().CreateSubscription(ctx, topic, "bench", geminga.StartEarliest, settings)
 	}
 	return gemingaSystem{client, topic}, err
 }
@@ -70,4 +75,29 @@ func (s gemingaSystem) consume(ctx context.Context, count int) error {
 
 func (s gemingaSystem) close(ctx context.Context) error {
 	return errors.Join(s.client.Admin().DeleteTopic(ctx, s.topic), s.client.Close(ctx))
+}
+
+// workerSystem consumes a shared subscription with the handler pool.
+type workerSystem struct{ gemingaSystem }
+
+func openWorker(ctx context.Context, address, topic string) (system, error) {
+	s, err := subscribe(ctx, address, topic, geminga.Settings{Type: geminga.Shared})
+	return workerSystem{s}, err
+}
+
+func (s workerSystem) consume(ctx context.Context, count int) error {
+	consumer, err := s.client.Consumer(ctx, s.topic, "bench", nil)
+	if err != nil {
+		return err
+	}
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	var handled atomic.Int64
+	err = consumer.Run(running, func(context.Context, *geminga.Received) error {
+		if handled.Add(1) == int64(count) {
+			stop()
+		}
+		return nil
+	}, &geminga.RunOptions{Concurrency: 16})
+	return errors.Join(err, ctx.Err(), consumer.Close(ctx))
 }

@@ -1,6 +1,6 @@
 // Command bench publishes and then consumes with the Go client of one system, and prints a JSON line for each phase:
 //
-//	bench geminga|kafka|nats ADDRESS --count N --size BYTES
+//	bench geminga|worker|kafka|nats ADDRESS --count N --size BYTES
 //
 // With a step in the place of the system it does that alone, and leaves the topic: see steps.go. The rows on clusters use
 // load.go and store.go.
@@ -31,7 +31,7 @@ type system interface {
 }
 
 var systems = map[string]func(ctx context.Context, address, topic string) (system, error){
-	"geminga": openGeminga, "kafka": openKafka, "nats": openNATS,
+	"geminga": openGeminga, "worker": openWorker, "kafka": openKafka, "nats": openNATS,
 }
 
 var commands = map[string]func(args []string) error{"load": runLoad, "slow-store": serveSlowStore, "get": getObjects}
@@ -56,7 +56,7 @@ func run() error {
 	timeout := flags.Duration("timeout", 10*time.Minute, "time for everything")
 	profile := flags.String("cpuprofile", "", "file for a CPU profile")
 	if len(os.Args) < 3 || systems[os.Args[1]] == nil || flags.Parse(os.Args[3:]) != nil || *count < 1 || *size < 0 {
-		return fmt.Errorf("usage: bench geminga|kafka|nats ADDRESS --count N --size BYTES")
+		return fmt.Errorf("usage: bench geminga|worker|kafka|nats ADDRESS --count N --size BYTES")
 	}
 	if *profile != "" {
 		file, err := os.Create(*profile)

@@ -44,12 +44,33 @@ async def with_geminga(run: Run) -> None:
 
     async with geminga.Client(run.address) as client:
         await client.admin.create_topic(run.topic)
-        await client.admin.create_subscription(run.topic, "bench", start="earliest")
+        settings = geminga.Settings(type="shared") if run.system == "worker" else None
+        await client.admin.create_subscription(run.topic, "bench", start="earliest", settings=settings)
         answers: deque[geminga.Pending[object]] = deque()
 
         def look() -> None:
             while answers and answers[0].done():
                 answers.popleft().result()
+
+        async def in_loop(consumer: geminga.Consumer) -> None:
+            for number in range(run.count):
+                message = await consumer.receive(TIMEOUT)
+                run.check(message.value)
+                answers.append(message.accept())
+                if number % 256 == 0:
+                    look()
+
+        async def in_pool(consumer: geminga.Consumer) -> None:
+            left = run.count
+
+            async def handle(message: geminga.Received) -> None:
+                nonlocal left
+                run.check(message.value)
+                left -= 1
+                if not left:
+                    consumer.stop()
+
+            await consumer.run(handle, concurrency=16)
 
         async with client.producer(run.topic) as producer:
             with run.phase("publish"):
@@ -61,12 +82,7 @@ async def with_geminga(run: Run) -> None:
                 look()
         with run.phase("consume"):
             async with client.consumer(run.topic, "bench") as consumer:
-                for number in range(run.count):
-                    message = await consumer.receive(TIMEOUT)
-                    run.check(message.value)
-                    answers.append(message.accept())
-                    if number % 256 == 0:
-                        look()
+                await (in_pool if run.system == "worker" else in_loop)(consumer)
             look()
         if answers or await client.admin.backlog(run.topic, "bench"):
             raise SystemExit("not everything was accepted")
@@ -155,7 +171,7 @@ async def with_nats(run: Run) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("system", choices=["geminga", "kafka", "nats"])
+    parser.add_argument("system", choices=["geminga", "worker", "kafka", "nats"])
     parser.add_argument("address")
     parser.add_argument("--count", type=int, default=200_000)
     parser.add_argument("--size", type=int, default=1024)
@@ -166,7 +182,7 @@ def main() -> None:
     if run.system == "kafka":
         with_kafka(run)
     else:
-        asyncio.run(with_geminga(run) if run.system == "geminga" else with_nats(run))
+        asyncio.run(with_nats(run) if run.system == "nats" else with_geminga(run))
 
 
 if __name__ == "__main__":
