@@ -28,11 +28,14 @@ jobs:
       - uses: azure/setup-helm@v4
         with:
           version: v4.2.0
-      - name: Install the cross-compiler
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - name: Install the cross-compiler, a JDK and Maven
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update
-          apt-get install --yes --no-install-recommends crossbuild-essential-arm64 python3-pip
+          apt-get install --yes --no-install-recommends crossbuild-essential-arm64 maven openjdk-17-jdk-headless python3-pip
           rustup target add aarch64-unknown-linux-gnu
       - name: Make the release
         run: |

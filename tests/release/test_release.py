@@ -117,6 +117,7 @@ class Files(unittest.TestCase):
         names = {line.removesuffix(": OK") for line in verified.splitlines()}
         self.assertEqual(names | {"SHA256SUMS"}, {path.name for path in release().iterdir()})
         suffixes = ["-linux-amd64.tar.gz", "-linux-arm64.tar.gz", "-py3-none-any.whl", "-image.tar", ".cdx.json"]
+        suffixes += [".jar", "-sources.jar", ".pom", ".tgz"]
         charts = {f"geminga-{chart}-{VERSION}.tgz" for chart in ("cluster", "operator")}
         self.assertLessEqual({f"geminga-{VERSION}{suffix}" for suffix in suffixes} | charts, names)
 
@@ -167,6 +168,18 @@ class Files(unittest.TestCase):
         pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "install", "--no-index", "--no-deps"]
         run(*pip, "--no-compile", "--target", site, "--find-links", release(), f"geminga=={VERSION}")
         run("diff", "--recursive", "--exclude=__pycache__", source, site / "geminga")
+
+    def test_the_jar_has_the_sdk_and_the_stubs(self) -> None:
+        names = set(run("jar", "--list", "--file", release() / f"geminga-{VERSION}.jar").splitlines())
+        self.assertLessEqual({"io/geminga/Client.class", "geminga/admin/v1/AdminGrpc.class", "META-INF/LICENSE"}, names)
+
+    def test_the_npm_package_has_the_files_that_it_exports(self) -> None:
+        run("tar", "-xf", release() / f"geminga-{VERSION}.tgz", "-C", WORK)
+        manifest = json.loads((WORK / "package/package.json").read_text())
+        exported = re.findall(r': "\./([^"]+)"', json.dumps(manifest["exports"]))
+        self.assertTrue(exported)
+        for pattern in exported:
+            self.assertTrue(list((WORK / "package").rglob(pattern.replace("*", "**/*"))), pattern)
 
     def test_the_sbom_lists_the_shipped_packages_and_no_others(self) -> None:
         packages = {(kind, name) for kind, name, _ in scan("convert", release() / SBOM)}
@@ -223,6 +236,8 @@ class Refusals(unittest.TestCase):
             ("charts/geminga-cluster/Chart.yaml", "appVersion: "),
             ("charts/geminga-operator/Chart.yaml", "\nversion: "),
             ("sdks/python/pyproject.toml", '\nversion = "'),
+            ("sdks/java/pom.xml", "\n  <version>"),
+            ("sdks/typescript/package.json", '\n  "version": "'),
             ("CHANGELOG.md", "\n## "),
             ("Containerfile", "FROM rust:"),
             (".github/workflows/release.yaml", "container: rust:"),
