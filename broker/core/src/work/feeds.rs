@@ -9,7 +9,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use geminga_proto::{
     reason::Reason,
-    v1::{ConsumeFrame, ConsumeOpened, Home, OpenConsume, consume_reply::Reply},
+    v1::{ConsumeFrame, ConsumeOpened, Home, OpenConsume, SubscriptionType, consume_reply::Reply},
 };
 use geminga_runtime::{
     backoff::Backoff,
@@ -210,6 +210,8 @@ impl Feeds {
         let (stream, opened) = opening?;
         let feed = &mut self.all[segment];
         (feed.link, feed.is_old, feed.has_opened) = (Link::Open(stream), false, true);
+        worker.is_by_key =
+            opened.settings.as_ref().is_some_and(|it| it.r#type() == SubscriptionType::KeyShared);
         worker.on_opened(segment, &opened.granted);
         if segment == self.home && !opened.stays_home {
             self.float(worker);

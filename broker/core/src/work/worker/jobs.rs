@@ -80,6 +80,12 @@ impl Worker {
             (Vec::new(), RangeSet::default(), RangeSet::default());
         let mut decoder =
             (!self.decodes_batches && allowed > 0).then(|| Delivered::of(0, delivery));
+        // By the turn of a follower, a job that is further back than the worker has handlers has usually ended.
+        let blocks_within = match () {
+            () if !self.is_serial || self.is_batch => 0,
+            () if self.is_by_key => self.free + self.table.started,
+            () => u64::MAX,
+        };
         // The latest jobs, which enter the table together.
         let mut last: Option<Run<Job>> = None;
         let offsets = delivery.deliver.iter().flat_map(|range| range.first..range.last + 1);
@@ -115,7 +121,7 @@ impl Worker {
                 });
             }
             let stage =
-                Stage::Waiting { is_blocked: after > 0 && self.is_serial && !self.is_batch, bytes };
+                Stage::Waiting { is_blocked: after > 0 && number - after <= blocks_within, bytes };
             if let Some(last) = last.as_mut().filter(|it| it.1 == offset && it.2.stage == stage) {
                 last.1 += 1;
                 continue;

@@ -87,6 +87,8 @@ pub(super) struct Worker {
     /// Segments whose feeds must be opened for their jobs or settles, even if the worker stays on its home segment.
     pub needed: BTreeSet<usize>,
     pub counts: JobCounts,
+    /// The subscription is key-shared.
+    pub is_by_key: bool,
     phase: Phase,
 
     is_serial: bool,

@@ -132,9 +132,23 @@ impl Worker {
         if !self.is_serial || self.is_batch {
             return u64::MAX;
         }
-        let starts = self.feeds[segment].starts.sum(self.now_ms, self.prefetch.period_ms());
+        let starts = self.starts_of(segment);
         let wanted = if jobs.blocked <= starts / 2 { starts - jobs.blocked } else { 0 };
         wanted.min(self.ahead().saturating_sub(self.table.blocked))
+    }
+
+    /// To fill a take with other messages than followers, a key-shared owner scans far ahead. Only idle handlers are worth that.
+    fn take_max(&self, segment: usize, followers: u64) -> u64 {
+        let ahead = match followers {
+            _ if !self.is_by_key => u64::MAX,
+            0 => self.starts_of(segment).max(1),
+            _ => followers,
+        };
+        ahead.max(self.idle())
+    }
+
+    fn starts_of(&self, segment: usize) -> u64 {
+        self.feeds[segment].starts.sum(self.now_ms, self.prefetch.period_ms())
     }
 
     /// The number of the delivery's `count` messages that the worker may get.
@@ -234,7 +248,11 @@ impl Worker {
             }
             let share =
                 credit.div_ceil((self.turns.len() - place) as u64).max(ready.messages.into());
-            let messages = credit.min(if ready.only_followers { followers } else { share });
+            let messages = credit.min(if ready.only_followers {
+                followers
+            } else {
+                share.min(self.take_max(segment, followers))
+            });
             if messages > 0 && self.may_ask(segment) {
                 self.send_take(segment, messages, followers);
                 credit -= messages;

@@ -137,6 +137,21 @@ fn credit_goes_by_priority_and_past_a_silent_owner_whose_surplus_is_returned() {
 }
 
 #[test]
+fn a_pool_asks_past_the_followers_of_a_hot_key_but_not_past_those_of_many_keys() {
+    for (keys, is_hot) in [(1, true), (50, false)] {
+        let mut worker = opened(1, true);
+        worker.is_by_key = true;
+        worker.flow(free(100));
+        worker.answer(0, delivery(0, 100));
+        worker.flow(Flow { started: ranges(1, 101), settles: accept(0, 0, 100), ..free(4) });
+        assert_eq!(worker.takes(), [(0, 100, vec![])]);
+        let follows = (0..100).map(|place| if place < keys { 0 } else { keys }).collect();
+        worker.answer(0, Delivery { follows, ..delivery(100, 200) });
+        assert_eq!(worker.takes(), Vec::from_iter(is_hot.then_some((0, 3, vec![]))));
+    }
+}
+
+#[test]
 fn a_job_expires_on_the_clients_clock_counted_from_the_take() {
     let mut worker = opened(1, false);
     worker.flow(Flow { clock_ms: 5_000, ..free(2) });
@@ -398,6 +413,7 @@ proptest! {
         steps in prop::collection::vec((0..24_u8, 0..2_usize), 0..1_500),
     ) {
         let (mut worker, mut pool) = (opened(2, true), Pool::default());
+        worker.is_by_key = keys > 1;
         let mut owners = [0, 1].map(|segment| {
             worker.on_ready(segment, ready(0));
             Owner { keys, ..Owner::default() }
