@@ -1,10 +1,10 @@
 //! Chooses the next delivery on key-shared subscriptions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use geminga_proto::offset_set::merge_runs;
 
-use super::{Action, Batch, Core, Delivery, State, deliver::RUNS_MAX};
+use super::{Action, Batch, Core, Delivery, State, deliver::RUNS_MAX, jobs::Place};
 
 /// The runs that each consumer is to get.
 type RunsOf = BTreeMap<u64, Vec<(u64, u64)>>;
@@ -124,14 +124,16 @@ impl<B: Batch> Core<B> {
     /// Also returns the messages that were held before their key was known, because they were claimed with a handle of an earlier
     /// owner.
     fn sort_by_key(&mut self, batch: &B, mut left: u64) -> (RunsOf, Vec<u64>) {
-        let mut rooms: BTreeMap<u64, u64> = BTreeMap::new();
+        // The messages and followers that each consumer may still get, and the keys given to those with a limit on followers.
+        let mut rooms: BTreeMap<u64, (u64, Option<u64>)> = BTreeMap::new();
+        let mut begun: BTreeSet<u32> = BTreeSet::new();
         let mut given = RunsOf::new();
         let mut claimed: Vec<u64> = Vec::new();
         let mut next = self.offsets.frontier().max(batch.base());
         // A message's chunks stay together even if its key has moved since the first one.
         let holder =
             self.chunk_holder(batch).and_then(|(holder, is_open)| is_open.then_some(holder));
-        rooms.extend(holder.map(|holder| (holder, 1)));
+        rooms.extend(holder.map(|holder| (holder, (1, None))));
         let is_gap = batch.absent() == [(batch.base(), batch.end())];
         loop {
             let offset = self.offsets.next_unsettled(next);
@@ -160,12 +162,17 @@ impl<B: Batch> Core<B> {
                 continue;
             }
             let taker = holder.or_else(|| self.keys.taker(hash)).filter(|_| left > 0);
-            // Followers are counted only among ready messages.
-            let taker = taker.filter(|taker| self.followers_left(*taker).is_none());
             let capacity = taker.and_then(|taker| {
-                let capacity = self.members.get(taker).map_or(0, |known| self.capacity(known));
-                Some((taker, rooms.entry(taker).or_insert(capacity)))
-                    .filter(|(_, capacity)| **capacity > 0)
+                let (capacity, followers) = rooms.entry(taker).or_insert_with(|| {
+                    let capacity = self.members.get(taker).map_or(0, |known| self.capacity(known));
+                    (capacity, self.followers_left(taker))
+                });
+                let fits = match followers {
+                    _ if *capacity == 0 => false,
+                    Some(left) if !begun.insert(hash) => Place::Follower.fits(left),
+                    _ => self.fits(taker, offset, followers),
+                };
+                fits.then_some((taker, capacity))
             });
             let Some((taker, capacity)) = capacity else {
                 self.put(offset, next, Some(State::Ready { attempt: 1 }));

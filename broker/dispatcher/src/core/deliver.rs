@@ -282,7 +282,13 @@ impl<B: Batch> Core<B> {
         }
         let mut messages = 0;
         for (start, end) in &runs {
-            self.put(*start, *end, Some(State::Held { by: consumer, attempt, until }));
+            let held = State::Held { by: consumer, attempt, until };
+            // Ready messages are chosen by key only while the earlier ones are held.
+            let is_held = self.terms.by_key()
+                && self.offsets.at(*start).is_some_and(|run| run.1 >= *end && run.2 == held);
+            if !is_held {
+                self.put(*start, *end, Some(held));
+            }
             messages += end - start;
         }
         self.burst.count(consumer, messages);

@@ -11,6 +11,14 @@ pub(super) enum Place {
     Blocked,
 }
 
+impl Place {
+    pub(super) fn fits(self, followers: &mut u64) -> bool {
+        let follows = self == Self::Follower && *followers > 0;
+        *followers -= u64::from(follows);
+        follows || self == Self::First
+    }
+}
+
 impl<B: Batch> Core<B> {
     fn previous_held(&self, consumer: u64, offset: u64) -> Option<u64> {
         if self.terms.by_key() {
@@ -72,15 +80,7 @@ impl<B: Batch> Core<B> {
 
     /// Whether a consumer may get this message. A follower is deducted from `followers`.
     pub(super) fn fits(&self, consumer: u64, offset: u64, followers: &mut Option<u64>) -> bool {
-        let Some(left) = followers else { return true };
-        match self.place_of(consumer, offset) {
-            Place::First => true,
-            Place::Follower if *left > 0 => {
-                *left -= 1;
-                true
-            }
-            Place::Follower | Place::Blocked => false,
-        }
+        followers.as_mut().is_none_or(|left| self.place_of(consumer, offset).fits(left))
     }
 
     /// With ordered delivery, the most messages that a consumer's limit on followers allows.

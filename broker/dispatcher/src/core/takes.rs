@@ -186,11 +186,20 @@ impl<B: Batch> Core<B> {
         }
         let place = match self.terms.kind() {
             Kind::Shared => Place::First,
+            Kind::KeyShared if self.may_defer_scan(consumer) => Place::First,
             Kind::KeyShared => self.best_place(consumer),
             Kind::Failover if self.assignment.taker() != Some(consumer) => Place::Blocked,
             Kind::Exclusive | Kind::Failover => self.place_of_next(consumer),
         };
         (place != Place::Blocked).then(|| self.offer(place == Place::Follower))
+    }
+
+    /// Whether a feed's take is full while fresh messages are left. Its next take then scans them: a scan without credit costs more,
+    /// because every message becomes ready first.
+    fn may_defer_scan(&self, consumer: u64) -> bool {
+        self.feed(consumer).is_some_and(|feed| feed.phase == Phase::Taking && feed.taken > 0)
+            && !self.has_credit(consumer)
+            && self.offsets.frontier() < self.readable_end()
     }
 
     fn offer(&mut self, only_followers: bool) -> Offer {
