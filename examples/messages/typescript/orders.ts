@@ -20,19 +20,33 @@ async function send(stub: MessagesClient): Promise<void> {
 }
 
 async function worker(stub: MessagesClient): Promise<void> {
-  const request = ReceiveRequest.create({ topic, subscription, messagesMax: 10, waitMs: 20_000n });
-  for (;;) {
+  // A stop waits for this call, since a cancelled one may leave messages leased.
+  const request = ReceiveRequest.create({ topic, subscription, messagesMax: 10, waitMs: 2_000n });
+  let isStopping = false;
+  for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => (isStopping = true));
+  while (!isStopping) {
+    const failedKeys = new Set<string>();
     for (const received of (await call<ReceiveResponse>((...how) => stub.receive(request, ...how))).messages) {
       const done = DoneRequest.create({ topic, subscription });
+      const key = received.message!.key?.toString("hex");
+      // An order must not overtake a failed one of its key. Giving it back ends its lease, and costs no attempt.
+      const isSkipped = isStopping || (key !== undefined && failedKeys.has(key));
       try {
-        await handle(received.message!);
-        done.accept.push(received.id);
+        if (isSkipped) {
+          done.release.push({ id: received.id, giveBack: true, reason: "" });
+        } else {
+          await handle(received.message!);
+          done.accept.push(received.id);
+        }
       } catch (error) {
         console.error(`attempt ${received.attempt} failed: ${error}`);
         done.release.push({ id: received.id, giveBack: false, reason: String(error) });
+        if (key !== undefined) failedKeys.add(key);
       }
       for (const outcome of (await call<DoneResponse>((...how) => stub.done(done, ...how))).outcomes) {
-        if (outcome.reason) console.error(`may come again: ${outcome.reason}: ${outcome.message}`);
+        if (!outcome.reason || isSkipped) continue;
+        console.error(`may come again: ${outcome.reason}: ${outcome.message}`);
+        if (key !== undefined) failedKeys.add(key);
       }
     }
   }
