@@ -1,0 +1,119 @@
+// The behaviour that is particular to Node. The shared suite has the rest.
+import { deepEqual, equal, match, ok, rejects } from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import { Server, ServerCredentials } from "@grpc/grpc-js";
+import { AdminService } from "../src/gen/geminga/admin/v1/admin.js";
+import { Client, type NewSubscription, type Producer, type Received } from "../src/index.js";
+import { Deferred } from "../src/time.js";
+import { useServer } from "./server.js";
+
+const server = useServer();
+const create: NewSubscription = { start: "earliest", type: "shared" };
+let topics = 0;
+
+function withTopic(
+  name: string,
+  body: (it: { client: Client; producer: Producer; topic: string; log: string[] }) => Promise<void>,
+): void {
+  test(name, { timeout: 120_000 }, async (t) => {
+    const log: string[] = [];
+    const client = new Client(server.url, { logger: { warn: (line) => log.push(line) } });
+    t.after(() => client.close());
+    const producer = await client.producer(`t${topics++}`, { memoryBytes: 100_000 });
+    await body({ client, producer, topic: producer.topic, log });
+  });
+}
+
+withTopic("polling with short timeouts gets every message once", async ({ client, producer, topic }) => {
+  const [consumer, offsets] = [await client.consumer(topic, "s", { create: { start: "earliest" } }), [] as number[]];
+  for (let n = 0; n < 50; n++) void producer.send({ value: "" });
+  while (offsets.length < 50) {
+    const batch = await consumer
+      .receiveBatch(7, 60_000, { signal: AbortSignal.timeout(1) })
+      .catch((error) => equal(error.name, "TimeoutError"));
+    for (const message of batch ?? []) offsets.push(await message.accept().then(() => message.offset));
+  }
+  deepEqual(offsets, [...offsets.keys()]);
+});
+
+withTopic("a full buffer refuses a send, and ready waits for space", async ({ producer }) => {
+  void producer.send({ value: Buffer.alloc(100_000) });
+  await rejects(producer.send({ value: "" }), { name: "NotSentError" });
+  await producer.ready();
+  equal((await producer.send({ value: "" })).offset, 1);
+});
+
+withTopic("a blocked event loop keeps its message and its transaction", async ({ client, producer, topic }) => {
+  await producer.send({ value: "" });
+  const message = await (await client.consumer(topic, "s", { create })).receive();
+  await client.transaction((transaction) => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 8000);
+    transaction.accept(message);
+  });
+});
+
+withTopic("a handler that outlasts the shutdown is signalled, and costs no attempt", async ({ client, producer, topic }) => {
+  const started = new Deferred<Received>();
+  const hang = (message: Received): Promise<unknown> => {
+    started.resolve(message);
+    return once(message.signal, "abort");
+  };
+  const worker = await client.worker(topic, "s", hang, { create, stopTimeoutMs: 10 });
+  await producer.send({ value: "" });
+  const { signal } = await started.promise;
+  await rejects(worker.close(), /stopTimeoutMs/);
+  ok(signal.aborted);
+  equal((await (await client.consumer(topic, "s")).receive()).attempt, 1);
+});
+
+withTopic("a handler can publish while its client closes", async ({ client, producer, topic, log }) => {
+  const handle = async (): Promise<void> => {
+    void client.close();
+    await client.transaction((transaction) => transaction.send(producer, { value: "" }));
+    await producer.send({ value: "" });
+  };
+  await producer.send({ value: "" });
+  await (await client.worker(topic, "s", handle, { create })).closed;
+  deepEqual(log, []);
+});
+
+withTopic("a worker ends with the error of its subscription", async ({ client, topic }) => {
+  const ended = rejects((await client.worker(topic, "s", () => {}, { create })).closed, /_NOT_FOUND/);
+  await client.call(AdminService.deleteTopic, { name: topic });
+  await ended;
+});
+
+withTopic("a send that nobody awaits fails its commit, and is the dead letter's reason", async ({ client, producer, topic }) => {
+  const handle = (message: Received): Promise<void> =>
+    client.transaction((transaction) => {
+      transaction.accept(message);
+      void transaction.send(producer, { value: "", priority: 99 });
+    });
+  const deadLetterTopic = `${topic}-dead`;
+  const letters = await client.consumer(deadLetterTopic, "s", { create });
+  await client.worker(topic, "s", handle, { create: { ...create, attemptsMax: 2, deadLetterTopic } });
+  await producer.send({ value: "" });
+  match((await letters.receive()).headers["geminga-reason"] ?? "", /priority is 99/);
+});
+
+withTopic("a batch has no message that expired while it was gathered", async ({ client, producer, topic }) => {
+  const consumer = await client.consumer(topic, "s", { create });
+  const batch = consumer.receiveBatch(9, 2000);
+  await Promise.all([producer.send({ value: "brief", ttlMs: 1000 }), producer.send({ value: "kept" })]);
+  equal(`${(await batch).map((message) => message.text())}`, "kept");
+});
+
+withTopic("a request to a topic without subscriptions fails at once", async ({ client, topic }) => {
+  await rejects(client.request(topic, { value: "" }), { reason: "SUBSCRIPTION_NOT_FOUND" });
+});
+
+test("an older server is refused with the version that the SDK needs", async (t) => {
+  const old = new Server();
+  t.after(() => old.forceShutdown());
+  await using client = new Client(
+    `127.0.0.1:${await promisify(old.bindAsync.bind(old))("127.0.0.1:0", ServerCredentials.createInsecure())}`,
+  );
+  await rejects(client.consumer("t", "s"), /needs Geminga 0\.4\.0/);
+});

@@ -1,0 +1,49 @@
+import { deepEqual, equal, ok } from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import { useServer } from "./server.js";
+
+const server = useServer();
+const checkout = process.env.GEMINGA_CHECKOUT ?? "";
+const tools = join(__dirname, "../../node_modules");
+
+/** A program that prints `started` gets SIGTERM. Each must end by itself, with the status 0. */
+async function run(program: string, ...words: string[]): Promise<string> {
+  const running = promisify(execFile)(program, words, { cwd: server.directory, timeout: 300_000, killSignal: "SIGKILL" });
+  running.child.stdout?.once("data", (text: string) => text.startsWith("started") && running.child.kill());
+  return (await running).stdout.trim();
+}
+
+test("the packed package runs the examples of its page, from ES modules and CommonJS", async () => {
+  const write = (name: string, text: string): string => {
+    writeFileSync(join(server.directory, name), text.replaceAll("http://127.0.0.1:8650", server.url));
+    return name;
+  };
+  write("package.json", "{}");
+  const archive = await run(join(checkout, "scripts/sdks/typescript"), "pack", ".");
+  await run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", archive, "@types/node@20");
+
+  const page = readFileSync(join(checkout, "docs/clients/typescript.md"), "utf8");
+  const [first = "", ...others] = [...page.matchAll(/```ts\n(.*?)```/gs)].map((match) => match[1] ?? "");
+  const opening = first.slice(0, first.indexOf("\n", first.indexOf("new Client")));
+  const examples = [first, ...others.map((code) => `${opening}\n${code}\nawait client.close();`)];
+  ok(others.length > 0);
+  const common = `${opening}
+    import { AdminService } from "geminga/admin/v1/admin";
+    client.call(AdminService.deleteTopic, { name: "public/default/none" }).catch(async (error) => {
+      console.log(error instanceof (await import("geminga")).RefusedError);
+    });`;
+  const files = [write("common.cts", common), ...examples.map((code, n) => write(`${n}.mts`, code))];
+  await run(join(tools, ".bin/tsc"), "--strict", "--module", "nodenext", "--target", "es2022", "--types", "node", ...files);
+
+  equal(await run("node", "common.cjs"), "true");
+  for (const [n, code] of examples.entries()) {
+    const lines = (await run("node", `${n}.mjs`)).split("\n");
+    const after = (word: string): string[] => lines.flatMap((line) => line.split(word).slice(1)).sort();
+    if (code.includes("SIGTERM")) deepEqual(after("finished"), after("started"));
+    else deepEqual(lines, code.match(/(?<=\/\/ prints ).*/g), code);
+  }
+});

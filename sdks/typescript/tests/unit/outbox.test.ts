@@ -1,0 +1,99 @@
+import { deepEqual, equal, ok } from "node:assert/strict";
+import { test } from "node:test";
+import { IndeterminateError, RefusedError, UnavailableError } from "../../src/errors.js";
+import { Message, SendResponse, type Sent } from "../../src/gen/geminga/v1/messages.js";
+import { Outbox } from "../../src/outbox.js";
+import { randomBelow } from "./random.js";
+
+/** Message `n` has the value `n`, and the deadline `n + 1`. */
+function filled(count: number, { txn = "", bytes = 1, key = "k" } = {}): [Outbox, string[]] {
+  const [outbox, outcomes] = [new Outbox({ topic: "t", producerName: "p", layoutEpoch: 1n, txn }), Array(count).fill("")];
+  for (let n = 0; n < count; n++) {
+    const message = Message.create({ key: key ? Buffer.from(key) : undefined, value: Buffer.from(`${n}`) });
+    const note = (outcome: string): void => {
+      outcomes[n] += outcome;
+    };
+    outbox.add({
+      message,
+      bytes,
+      deadline: n + 1,
+      resolve: () => note("stored"),
+      reject: (error) => note(error.reason ?? error.name),
+    });
+  }
+  return [outbox, outcomes];
+}
+
+const response = (...receipts: Partial<Sent>[]): SendResponse => SendResponse.create({ receipts, layoutEpoch: 2n });
+const valuesOf = (outbox: Outbox, now = 0): string => `${outbox.next(now)?.messages.map(({ value }) => value) ?? ""}`;
+
+test("through lost answers, refusals and new layouts, each valid message is stored once and in order", () => {
+  for (let seed = 1; seed <= 200; seed++) {
+    const [below, [outbox, outcomes]] = [randomBelow(seed), filled(40, { bytes: 300_000 })];
+    const [log, batches, isInvalid] = [[] as number[], new Set<string>(), (n: number) => n % 13 === 5];
+    let layoutEpoch = 1n;
+    for (let call = outbox.next(0); call; call = outbox.next(0)) {
+      const [values, receipts] = [call.messages.map(({ value }) => Number(value)), new Map<number, Partial<Sent>>()];
+      for (const segment of [0, 1]) {
+        if (below(8) === 0) layoutEpoch++;
+        const [own, id] = [values.filter((n) => n % 2 === segment), `${segment}/${call.firstSequence}/${call.layoutEpoch}`];
+        const [bad, isBusy, isStale] = [own.find(isInvalid), below(4) === 0, call.layoutEpoch < layoutEpoch];
+        if (!isBusy && !isStale && bad === undefined && !batches.has(id) && batches.add(id)) log.push(...own);
+        for (const n of own) {
+          const refusal = { reason: isStale ? "LAYOUT_CHANGED" : "SCHEMA_VIOLATION", resend: isStale || n !== bad };
+          receipts.set(n, isBusy ? { reason: "BUSY", repeat: true, retrySafe: true } : batches.has(id) ? {} : refusal);
+        }
+      }
+      if (below(3) === 0) outbox.onError(new IndeterminateError("lost"));
+      else outbox.onResponse(SendResponse.create({ receipts: values.map((n) => receipts.get(n) ?? {}), layoutEpoch }));
+    }
+    const bySegment = (numbers: number[]): number[] => numbers.toSorted((a, b) => (a % 2) - (b % 2));
+    deepEqual(bySegment(log), bySegment([...outcomes.keys()].filter((n) => !isInvalid(n))), `seed ${seed}`);
+    ok(
+      outcomes.every((outcome, n) => outcome === (isInvalid(n) ? "SCHEMA_VIOLATION" : "stored")),
+      `seed ${seed}`,
+    );
+    equal(outbox.bytes, 0);
+  }
+});
+
+test("a message that is reported as not sent is in no later call", () => {
+  const [outbox, outcomes] = filled(2);
+  outbox.next(0);
+  outbox.onError(new UnavailableError("down"));
+  deepEqual([valuesOf(outbox, 1), outcomes, outbox.next(1)?.firstSequence], ["1", ["NotSentError", ""], 3n]);
+});
+
+test("after a lost answer the call stays whole, and its failures are indeterminate", () => {
+  const [outbox, outcomes] = filled(2);
+  const call = outbox.next(0);
+  outbox.onError(new IndeterminateError("lost"));
+  equal(outbox.next(1), call);
+  outbox.onError(new RefusedError("PERMISSION_DENIED", ""));
+  deepEqual(outcomes, ["IndeterminateError", "IndeterminateError"]);
+});
+
+test("a message that is too large fails alone", () => {
+  const [outbox, outcomes] = filled(3);
+  outbox.next(0);
+  outbox.onError(new RefusedError("MESSAGE_TOO_LARGE", "", { details: { record: "1" } }));
+  deepEqual([valuesOf(outbox), outcomes[1]], ["0,2", "MESSAGE_TOO_LARGE"]);
+});
+
+test("a transaction repeats only what was certainly not stored", () => {
+  const [outbox, outcomes] = filled(2, { txn: "x" });
+  equal(outbox.next(0)?.producerName, "");
+  outbox.onResponse(response({}, { reason: "BUSY", retrySafe: true }));
+  equal(valuesOf(outbox), "1");
+  outbox.onError(new IndeterminateError("lost"));
+  deepEqual([valuesOf(outbox), outcomes], ["", ["stored", "IndeterminateError"]]);
+});
+
+test("only calls without keys change their name", () => {
+  for (const key of ["", "k"]) {
+    const [outbox] = filled(2, { key, bytes: 3 << 20 });
+    const first = outbox.next(0)?.producerName;
+    outbox.onResponse(response({}));
+    equal(outbox.next(0)?.producerName === first, key !== "");
+  }
+});
