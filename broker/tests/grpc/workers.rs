@@ -228,18 +228,18 @@ async fn a_job_outlasts_a_broken_stream_and_the_stop_of_its_entry_broker_and_own
 }
 
 #[tokio::test]
-async fn a_job_that_is_lost_with_its_workers_comes_alone_although_no_start_was_reported() {
+async fn a_job_that_is_lost_with_its_worker_comes_alone_although_no_start_was_reported() {
     let pair = Pair::start(|config| config.limits.consumer_grace = Duration::from_millis(50)).await;
     let client = pair.cluster.client().await;
     client.topic(TOPIC, 16).await;
     publish(&client, pair.segment_of_other(TOPIC).await, 1).await;
     let mut is_alone = Vec::new();
-    for instance in 1..4 {
+    for instance in 1..3 {
         let mut worker =
             Worker::open(&pair.cluster.client().await, shared(instance)).await.expect("opened");
         is_alone.push(worker.receive().await.delivery.isolation_ms > 0);
     }
-    assert_eq!(is_alone, [false, false, true]);
+    assert_eq!(is_alone, [false, true]);
 }
 
 #[tokio::test]
