@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use geminga_proto::v1::{ConsumeOpened, SubscriptionSettings};
+use geminga_proto::v1::{ConsumeOpened, SubscriptionSettings, SubscriptionType};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -29,8 +29,12 @@ use crate::error::Error;
 const WORKERS_SINCE: u32 = 17;
 
 /// Whether even plain receives use `Work` on the subscription that has answered so.
-pub(super) fn receives_as_worker(_opened: &ConsumeOpened) -> bool {
-    false
+pub(super) fn receives_as_worker(opened: &ConsumeOpened) -> bool {
+    let Some(stored) = &opened.settings else { return false };
+    let is_shared =
+        matches!(stored.r#type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
+    let counts_attempts = stored.retry.as_ref().is_some_and(|retry| retry.attempts_max > 0);
+    opened.feature_level >= WORKERS_SINCE && (is_shared || counts_attempts)
 }
 
 /// The messages that the application could start now.
