@@ -105,6 +105,7 @@ fn an_expiry_that_counts_also_counts_at_the_next_owner() {
         let policy = Policy { kind: Kind::Shared, attempts_max: 5, ..with_one(0).1 };
         let mut core: Core<Stored> = Core::new(policy, LIMITS, OWNER, restored, (2, 1));
         core.on_time(3_200);
+        assert!(matches!(core.step(), Some(Action::Revoke { .. })));
         let Some(Action::Record { change: Change::Redeliver(items), .. }) = core.step() else {
             panic!("the leases end")
         };
