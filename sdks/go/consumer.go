@@ -114,6 +114,7 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 		return nil, refusal(ReasonInvalidRequest, "Settings count only with a Start: give StartEarliest or StartLatest, which moves no subscription that exists")
 	}
 	f := &feed{topic: topic, window: newWindow(o.WindowMessages, o.WindowBytes), open: open, processingTimeMax: o.ProcessingTimeMax}
+	f.prefersWork = len(o.Segments) == 0 && o.WindowMessages <= 0 && o.WindowBytes <= 0
 	if err := f.start(ctx, c, o.Segments, o.CreateTopic); err != nil {
 		return nil, err
 	}
