@@ -257,3 +257,8 @@ func (e *Error) cannotWork() bool {
 func (e *Error) needsOperator() bool {
 	return e.Reason == ReasonReadDamaged || e.Reason == ReasonNewerVersion
 }
+
+// isTooOld reports whether the server lacks the call, or its cluster the feature level for it.
+func (e *Error) isTooOld() bool {
+	return e.isUnknownCall || (e.Reason == ReasonInvalidRequest && e.Details["feature_level"] != "")
+}

@@ -73,8 +73,7 @@ func (f *feed) start(ctx context.Context, c *Client, segments []uint32, createTo
 		}
 		f.life, f.watch, l.stop, l.drain = l, watch, f.stop, f.drain
 		if f.prefersWork {
-			// An older cluster refuses the call as invalid. Any other cause of that refuses Consume too.
-			if err := f.startWorker(ctx); err == nil || err.Reason != ReasonInvalidRequest {
+			if err := f.startWorker(ctx); err == nil || !err.isTooOld() {
 				return err.plain()
 			}
 		}

@@ -84,7 +84,7 @@ func (s *holds) put(h *hold, now instant) (before *hold) {
 	if s.byOffset.count == 0 {
 		s.lowest, s.shortestLease = h.offset, 0
 	}
-	if before = s.byOffset.put(h); before != nil {
+	if before = s.byOffset.put(h.offset, h); before != nil {
 		before.state = holdLost
 		before.endIsolation()
 	}

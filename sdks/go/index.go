@@ -3,7 +3,7 @@ package geminga
 // pageOffsets neighbouring offsets share a page.
 const pageOffsets = 32
 
-// index finds holds by their offsets. Most come and go in order, so the map is asked once for each page, not for each message.
+// index finds holds by their offsets, or by their job numbers. Most come and go in order, so the map is asked once for each page, not for each message.
 type index struct {
 	pages map[uint64]*page
 	// last is the page that was used last, and spare an empty one.
@@ -33,8 +33,8 @@ func (x *index) get(offset uint64) *hold {
 }
 
 // put returns the hold that it replaces, if any.
-func (x *index) put(h *hold) (before *hold) {
-	p := x.page(h.offset / pageOffsets)
+func (x *index) put(offset uint64, h *hold) (before *hold) {
+	p := x.page(offset / pageOffsets)
 	if p == nil {
 		if p, x.spare = x.spare, nil; p == nil {
 			p = new(page)
@@ -42,10 +42,10 @@ func (x *index) put(h *hold) (before *hold) {
 		if x.pages == nil {
 			x.pages = map[uint64]*page{}
 		}
-		p.number = h.offset / pageOffsets
+		p.number = offset / pageOffsets
 		x.pages[p.number] = p
 	}
-	if before, p.holds[h.offset%pageOffsets] = p.holds[h.offset%pageOffsets], h; before == nil {
+	if before, p.holds[offset%pageOffsets] = p.holds[offset%pageOffsets], h; before == nil {
 		p.count++
 		x.count++
 	}
@@ -69,7 +69,7 @@ func (x *index) remove(offset uint64) {
 func (x *index) each(first, last uint64, visit func(*hold)) {
 	within := func(p *page) {
 		for i := 0; p != nil && p.count > 0 && i < pageOffsets; i++ {
-			if h := p.holds[i]; h != nil && first <= h.offset && h.offset <= last {
+			if h, offset := p.holds[i], p.number*pageOffsets+uint64(i); h != nil && first <= offset && offset <= last {
 				visit(h)
 			}
 		}

@@ -26,7 +26,7 @@ type jobs struct {
 	arrived, freed   []*job
 	waiting, blocked int
 	// known are the jobs that a new one may have to wait for, or be returned for.
-	known map[uint64]*job
+	known index
 	// busy are the turns that are in a handler, with their blocked jobs.
 	busy map[uint64][]*job
 	// failures are known until the server has applied their report. Those in unreported have none yet.
@@ -77,7 +77,7 @@ type reportedFailures struct {
 	jobs []*job
 }
 
-func newJobs() jobs { return jobs{known: map[uint64]*job{}, busy: map[uint64][]*job{}} }
+func newJobs() jobs { return jobs{busy: map[uint64][]*job{}} }
 
 // add numbers the jobs of a run. after is as in its frame.
 func (q *jobs) add(run *jobRun, after []uint64) {
@@ -87,10 +87,10 @@ func (q *jobs) add(run *jobRun, after []uint64) {
 		q.last++
 		j.run, j.number = run, q.last
 		if len(after) > 0 && after[i] > 0 {
-			q.follow(q.known[q.base+after[i]], j)
+			q.follow(q.find(q.base+after[i]), j)
 		}
 		if q.isOrdered {
-			q.known[j.number] = j
+			q.known.put(j.number, &j.hold)
 		}
 		if j.stage == jobReady {
 			q.arrived = append(q.arrived, j)
@@ -118,7 +118,14 @@ func (q *jobs) followerOf(j *job) *job {
 	if j.follower == 0 {
 		return nil
 	}
-	return q.known[j.follower]
+	return q.find(j.follower)
+}
+
+func (q *jobs) find(number uint64) *job {
+	if h := q.known.get(number); h != nil {
+		return h.job
+	}
+	return nil
 }
 
 // next returns the first job that may start, or nil.
@@ -131,7 +138,9 @@ func (q *jobs) next(now instant) *job {
 		if len(*queue) == 0 {
 			return nil
 		}
-		if j := (*queue)[0]; j.stage != jobReady {
+		if j := (*queue)[0]; j.stage != jobReady && len(*queue) == 1 {
+			(*queue)[0], *queue = nil, (*queue)[:0] // keeps its memory for the next follower
+		} else if j.stage != jobReady {
 			popFront(queue)
 		} else if now >= min(j.run.returnAt, j.expiresAt) {
 			q.fail(j)
@@ -201,7 +210,7 @@ func (q *jobs) free(j *job) {
 // forget is for a job that is settled.
 func (q *jobs) forget(j *job) {
 	if j.stage == jobOver && !j.hasFailed {
-		delete(q.known, j.number)
+		q.known.remove(j.number)
 	}
 }
 
@@ -209,7 +218,8 @@ func (q *jobs) forget(j *job) {
 func (q *jobs) fail(j *job) {
 	for ; j != nil && !j.hasFailed; j = q.followerOf(j) {
 		if q.isOrdered && j.number > q.base {
-			j.hasFailed, q.known[j.number], q.unreported = true, j, append(q.unreported, j)
+			q.known.put(j.number, &j.hold)
+			j.hasFailed, q.unreported = true, append(q.unreported, j)
 		}
 		if j.waits() {
 			q.endWait(j, jobOver, &q.returned)
@@ -283,5 +293,5 @@ func (q *jobs) onApplied(flows uint64) {
 func (q *jobs) broken() {
 	q.returnLate(never)
 	q.base, q.started, q.returned, q.failures, q.unreported = q.last, nil, nil, nil, nil
-	clear(q.known)
+	q.known = index{}
 }

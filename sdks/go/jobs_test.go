@@ -108,7 +108,7 @@ func TestEachJobStartsAfterItsPredecessorAndInTimeOrIsReturned(t *testing.T) {
 		}
 		q := &o.jobs
 		q.onApplied(o.flows)
-		if q.returnLate(o.now) != never || q.waiting != 0 || q.blocked != 0 || len(q.known)+len(q.busy)+len(q.failures) > 0 {
+		if q.returnLate(o.now) != never || q.waiting != 0 || q.blocked != 0 || q.known.count+len(q.busy)+len(q.failures) > 0 {
 			return fmt.Errorf("something is left: %+v", q)
 		}
 		return nil

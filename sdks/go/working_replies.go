@@ -153,7 +153,7 @@ func (s *working) onRevoked(revoked *pb.HeldJobs) {
 // onBroken is for a stream that broke, or was not opened.
 func (s *working) onBroken(err *Error, now instant) {
 	resumes := !s.isOpen && s.ready == nil
-	if resumes && err.Reason == ReasonInvalidRequest { // another broker has accepted the same frame
+	if resumes && err.isTooOld() { // another broker has served this worker
 		s.life.client.pool.avoid(s.line.conn)
 		err = failure(ErrUnavailable, "this broker serves no workers: %s", err.words())
 	}
