@@ -87,7 +87,8 @@ def test_a_handler_that_blocks_the_loop_keeps_its_lease_and_its_stream(client: C
 
 def test_leases_of_waiting_messages_are_kept_while_others_are_being_accepted(client: Client, topic: str) -> None:
     publish(client, topic, 5000)
-    with client.consumer(topic, "work", start="earliest", settings=Settings("shared", lease=2)) as consumer:
+    settings = Settings("shared", lease=2)
+    with client.consumer(topic, "work", start="earliest", settings=settings, segments=[0]) as consumer:
         for number in range(5000):
             with consumer.receive(TIMEOUT) as message:
                 assert (message.offset, message.attempt) == (number, 1)
@@ -100,7 +101,7 @@ def test_a_message_in_work_stays_held_when_the_subscription_gets_a_shorter_lease
 ) -> None:
     publish(client, topic, 1)
     client.admin.create_subscription(topic, "work", start="earliest", settings=Settings("shared", lease=6))
-    with client.consumer(topic, "work") as consumer:
+    with client.consumer(topic, "work", segments=[0]) as consumer:
         message = consumer.receive(TIMEOUT)
         client.admin.update_subscription(topic, "work", Settings("shared", lease=2))
         if breaks:

@@ -31,7 +31,7 @@ from ._runtime import runtime
 from ._settler import SegmentSettler
 from ._settles import ACCEPT, SETTLE_TIMEOUT, Ask
 from ._suspects import isolation
-from ._work_line import WorkLine
+from ._work_line import WorkLine, is_too_old
 from .reasons import InvalidRequest, SegmentNotFound, SubscriptionNotFound
 from .v1.subscriber_pb2 import SUBSCRIPTION_START_EARLIEST
 
@@ -121,7 +121,9 @@ class Inbox:
             self.worker = WorkLine(self._connections, self._layout, self._lock, self._settings, self, deadline)
             try:
                 return await self._open_streams(deadline)
-            except InvalidRequest:  # the cluster is too old; any other cause refuses the next open too
+            except InvalidRequest as error:
+                if not is_too_old(error):
+                    raise
                 self.worker = None
         with self._lock:
             self._check_opening()

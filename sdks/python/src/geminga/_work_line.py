@@ -38,8 +38,13 @@ M = TypeVar("M", bound=Message)
 
 _NO_SEGMENT = -1  # it has no owner, so any broker gets the stream
 _HEARTBEAT = 1.0
-_HELD_MAX, _HELD_BYTES_MAX = 1_000, 160 * 1024
+_HELD_MAX, _HELD_BYTES_MAX = 1_000, 120_000
 _SETTLES_BYTES_MAX = 16 * 1024  # in a frame, before its last settle
+
+
+def is_too_old(error: GemingaError) -> bool:
+    """Whether the broker, or its cluster, does not have `Work` yet."""
+    return isinstance(error, UnknownCall) or (isinstance(error, InvalidRequest) and "feature_level" in error.details)
 
 
 class WorkSegment(SegmentSettler):
@@ -338,8 +343,7 @@ class WorkLine(Line[wire.WorkReply]):
             self.unsent[segment] = None
 
     def fail(self, error: GemingaError, now: float) -> None:
-        is_old = isinstance(error, UnknownCall) or (isinstance(error, InvalidRequest) and not self.is_open)
-        if is_old and self.ready.finished:  # another broker has accepted the same open
+        if is_too_old(error) and self.ready.finished:  # another broker has accepted the same open
             error = Unavailable(f"this broker serves no workers: {error}")
         super().fail(error, now)
 
