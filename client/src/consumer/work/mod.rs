@@ -127,11 +127,8 @@ impl Worker {
         });
         if let Err(error) = is_open.await.map_err(|_| Error::Closed)? {
             // `Consume` has accepted the same names and credentials, so the call itself is refused.
-            let is_older = error.to_string().contains("feature level")
-                || matches!(
-                    error.reason(),
-                    Some(Reason::InvalidRequest | Reason::PermissionDenied)
-                );
+            let is_older =
+                matches!(error.reason(), Some(Reason::InvalidRequest | Reason::PermissionDenied));
             return if is_older { Ok(None) } else { Err(error) };
         }
         let layout = LayoutWatch::start(

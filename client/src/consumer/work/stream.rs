@@ -13,6 +13,7 @@ use tokio::{
     time::Instant,
 };
 use tonic::{Code, Status};
+use tonic_types::StatusExt;
 
 use super::{
     jobs::Order,
@@ -298,8 +299,9 @@ impl WorkStream {
     }
 
     fn on_broken(&mut self, inner: &mut Inner, status: Status, now: Instant) {
-        let is_older =
-            status.code() == Code::Unimplemented || status.message().contains("feature level");
+        let details = status.get_details_error_info();
+        let is_older = status.code() == Code::Unimplemented
+            || details.is_some_and(|info| info.metadata.contains_key("feature_level"));
         let error = self.connections.error(status);
         tracing::debug!(topic = self.open.topic, %error, "work stream ended");
         // The handles belong to a subscription that was deleted and recreated.
