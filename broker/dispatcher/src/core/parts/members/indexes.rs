@@ -11,7 +11,7 @@ pub(super) struct Indexes {
     pub(super) free: BTreeSet<(u32, u64)>,
     /// The messages and bytes that they would take together.
     pub(super) wanted: (u128, u128),
-    /// The number of free consumers that hold nothing.
+    /// The number of free consumers and waiting feeds that hold nothing.
     pub(super) idle: usize,
     /// Those that hold far more than they settle (L8).
     pub(super) hoarders: BTreeSet<u64>,
@@ -31,7 +31,9 @@ impl Indexes {
         known.follow_window(terms.now());
         let capacity = known.capacity(terms.limits().unacked_per_consumer_max);
         self.set_wants(id, known, (capacity, if capacity > 0 { known.credit_bytes() } else { 0 }));
-        self.set_idle(known, capacity > 0 && known.held().is_empty());
+        // A feed has no credit while it waits for messages.
+        let waits = known.awaits_offer() && known.would_take(u64::MAX);
+        self.set_idle(known, (capacity > 0 || waits) && known.held().is_empty());
         self.set_hoards(id, known.hoards(terms.kind()));
         self.set_due(id, known, known.next_due(terms.now(), terms.limits().grace_ms));
         self.set_candidate(known, known.is_candidate(terms.kind(), terms.now()));
