@@ -13,6 +13,8 @@ pub(crate) const JOBS_MAX: u64 = 256;
 const TRIES_MAX: u32 = 2 + JOBS_MAX.ilog(4) + ATTEMPTS_MAX - 1;
 /// The time that a job may wait beside an idle handler, or behind less urgent jobs.
 const WAIT_MS_MAX: u64 = 1_000;
+/// A ready worker gets a message this long after it appears, whatever its TTL.
+const NEW_MS: u64 = 200;
 /// The handler calls that may overtake an urgent job.
 const OVERTAKERS_MAX: usize = 4;
 
@@ -136,6 +138,8 @@ impl WorkerChecks {
             self.check_start(now_ms, *one, &batch[..index])?;
             let job = &mut self.jobs[one.message as usize];
             let expiry = job.stored_ms.zip(job.plan.ttl_ms);
+            let expiry =
+                expiry.filter(|(stored_ms, ttl_ms)| job.sent_ms + ttl_ms > stored_ms + NEW_MS);
             let is_live = expiry.is_none_or(|(stored_ms, ttl_ms)| now_ms <= stored_ms + ttl_ms);
             must!("expiry", is_live, "{one:?} starts at {now_ms}: {job:?}");
             job.is_taken = true;
@@ -277,14 +281,14 @@ mod tests {
 
     #[test]
     fn a_start_that_is_early_late_or_repeated_is_found() {
-        let brief = JobPlan { ttl_ms: Some(100), ..JobPlan::default() };
+        let brief = JobPlan { ttl_ms: Some(300), ..JobPlan::default() };
         let mut checks = queue(SubscriptionType::KeyShared, brief);
         assert_eq!(broken(checks.started(1, &[job(1)])), "key order");
-        assert_eq!(broken(checks.started(101, &[job(0)])), "expiry");
-        assert_eq!(broken(checks.started(101, &[Delivered { attempt: 2, ..job(1) }])), "innocent");
-        assert_eq!(broken(checks.started(101, &[Delivered { at: (1, 0), ..job(1) }])), "I13");
-        assert_eq!(checks.started(101, &[job(1), job(2)]), Ok(()));
-        assert_eq!(broken(checks.consumed(101, job(1))), "twice");
+        assert_eq!(broken(checks.started(301, &[job(0)])), "expiry");
+        assert_eq!(broken(checks.started(301, &[Delivered { attempt: 2, ..job(1) }])), "innocent");
+        assert_eq!(broken(checks.started(301, &[Delivered { at: (1, 0), ..job(1) }])), "I13");
+        assert_eq!(checks.started(301, &[job(1), job(2)]), Ok(()));
+        assert_eq!(broken(checks.consumed(301, job(1))), "twice");
     }
 
     #[test]
