@@ -430,7 +430,13 @@ async fn a_change_of_strict_publish_reaches_an_open_stream() {
     until("it is stored", async || on_stream(&mut stream, 0, &keyless).await.ok()).await;
     assert_refused(&cluster, Via::Kafka, 0, &keyless[0], "with a key").await;
     set_strict(&cluster, true).await;
-    until("it is refused", async || on_stream(&mut stream, 0, &keyless).await.err()).await;
+    // A repeat would get its receipt, so each batch has a new sequence.
+    let mut prev = 0;
+    until("it is refused", async || {
+        prev += 1;
+        on_stream(&mut stream, prev, &keyless).await.err()
+    })
+    .await;
 }
 
 #[tokio::test]

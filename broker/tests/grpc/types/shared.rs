@@ -22,14 +22,17 @@ async fn shared_consumers_share_and_every_one_settles_its_own() {
     two.credit(50, 1 << 20).await;
     publish(&client, 10, 10).await;
     let (mut of_one, mut of_two, mut last) = (BTreeSet::new(), BTreeSet::new(), None);
-    for _ in 0..5 {
-        let (a, b) = (delivery(&mut one).await, delivery(&mut two).await);
-        assert_eq!((a.attempt, b.attempt), (1, 1));
-        assert!(a.lease_ms > 0);
+    while of_one.len() < 50 {
+        let a = delivery(&mut one).await;
+        assert!(a.attempt == 1 && a.lease_ms > 0);
         of_one.extend(offsets(&a));
-        of_two.extend(offsets(&b));
         settle(&mut one, accept(&a)).await.expect("settled");
         assert_eq!(settle(&mut two, accept(&a)).await, Err("INVALID_HANDLE".into()), "of another");
+    }
+    while of_two.len() < 50 {
+        let b = delivery(&mut two).await;
+        assert_eq!(b.attempt, 1);
+        of_two.extend(offsets(&b));
         settle(&mut two, accept(&b)).await.expect("settled");
         last = Some(b);
     }
