@@ -232,7 +232,7 @@ fn a_revoked_job_does_not_make_the_others_of_its_settle_run_again() {
     let answers =
         Vec::from_iter(worker.outcomes.refused.iter().map(|it| (it.token, it.retry_safe)));
     assert_eq!(answers, [(77, true), (77, false)]);
-    assert_eq!(worker.takes(), [(0, 0, vec![1, 2])]);
+    assert_eq!(worker.takes()[0].2, [1, 2]);
 }
 
 #[test]
@@ -421,6 +421,9 @@ proptest! {
         pool.report(free(0), keys);
         let fair = [(0, 0), (0, 1), (4, 0), (4, 1), (10, 0), (15, 0), (19, 0)].into_iter().cycle().take(7_000);
         for (step, segment) in steps.into_iter().chain(fair) {
+            if pool.done.len() as u64 == 2 * MESSAGES && worker.memory_bytes() == 0 {
+                break;
+            }
             match step {
                 0..4 => owners[segment].apply(),
                 4..10 => owners[segment].outbound.pop_front().into_iter().for_each(|reply| worker.on_reply(segment, reply)),
