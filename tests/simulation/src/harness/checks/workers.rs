@@ -97,6 +97,8 @@ pub(crate) struct WorkerChecks {
     first: usize,
     /// For each worker, the time since which it has had a free handler and started nothing.
     idle_ms: BTreeMap<u64, Option<u64>>,
+    /// For each worker that was lost in this round, the unsettled jobs that it had at least.
+    losses: Vec<usize>,
 }
 
 impl WorkerChecks {
@@ -106,6 +108,7 @@ impl WorkerChecks {
 
     pub(crate) fn begin_round(&mut self, promises: Promises) {
         (self.promises, self.first) = (promises, self.jobs.len());
+        self.losses.clear();
     }
 
     /// Returns the number of the new message.
@@ -202,6 +205,17 @@ impl WorkerChecks {
         let job = &mut self.jobs[message as usize];
         job.failures += 1;
         job.is_taken = false;
+    }
+
+    pub(crate) fn worker_lost(&mut self, jobs: usize) {
+        self.losses.push(jobs);
+    }
+
+    /// The first loss of several jobs only makes suspects.
+    pub(crate) fn runs_alone(&self, one: Delivered) -> Verdict {
+        let has_reason = one.attempt > 1 || !matches!(self.losses[..], [jobs] if jobs > 1);
+        must!("lots", has_reason, "{one:?} runs alone after one loss of {:?} jobs", self.losses);
+        Ok(())
     }
 
     pub(crate) fn set_idle(&mut self, now_ms: u64, worker: u64, is_idle: bool) {
@@ -307,6 +321,10 @@ mod tests {
     fn only_a_bad_job_is_a_dead_letter_and_soon() {
         let bad = JobPlan { effect: Effect::Crashes, ..JobPlan::default() };
         let mut checks = queue(SubscriptionType::Shared, bad);
+        checks.worker_lost(2);
+        assert_eq!(broken(checks.runs_alone(job(1))), "lots");
+        checks.worker_lost(2);
+        assert_eq!(checks.runs_alone(job(1)), Ok(()));
         (0..TRIES_MAX).for_each(|_| checks.failed(0));
         assert_eq!(broken(checks.started(1, &[job(0)])), "poison");
         assert_eq!(broken(checks.drained(1, &[0])), "lost");

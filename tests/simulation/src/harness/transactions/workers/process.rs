@@ -89,6 +89,10 @@ pub(super) async fn run(mut client: Client, run: Arc<Run>, style: Style) {
                 break exit;
             }
         };
+        if exit != Seen::WorkLeft {
+            let table = &process.state.table;
+            run.state().checks.worker_lost(table.jobs.len() - table.at(Stage::Settling).len());
+        }
         process.saw(exit);
         process.set_idle(false);
         drop(process);
@@ -233,6 +237,12 @@ impl Process<'_> {
                 for settled in outcomes.settled {
                     if let Some(alone) = self.state.table.settled(settled.token) {
                         self.saw(Seen::WorkAlone);
+                        let verdict = self
+                            .run
+                            .state()
+                            .checks
+                            .runs_alone(self.state.table.jobs[&alone].delivered);
+                        judge(&self.client.scene, verdict);
                         self.call(vec![alone]);
                     }
                 }

@@ -43,6 +43,10 @@ impl Producer {
         for call in 0..CALLS_IN_ROUND {
             let count = 1 + random.below(JOBS_MAX / CALLS_IN_ROUND);
             let mut plans: Vec<JobPlan> = (0..count).map(|_| draw()).collect();
+            // A burst of urgent jobs on one segment, which would wait if the segments were served only in turn.
+            if round == Round::Calm && call == 2 && run.kind == SubscriptionType::Shared {
+                plans.iter_mut().for_each(|plan| (plan.key, plan.priority) = (1, 2));
+            }
             if round == Round::Poison && call == 1 {
                 let effect = one_of(&random, &[Effect::Fails, Effect::Crashes, Effect::Crashes]);
                 plans[random.below(count) as usize] = JobPlan { effect, ttl_ms: None, ..draw() };
