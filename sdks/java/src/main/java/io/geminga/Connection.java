@@ -52,6 +52,8 @@ final class Connection extends Channel {
         this.tls = tls;
         this.token = token;
         next = ThreadLocalRandom.current().nextInt(servers.size());
+        // It does not connect yet. Loading the transport's classes must not count against the first call's timeout.
+        channel();
     }
 
     private synchronized ManagedChannel channel() {
