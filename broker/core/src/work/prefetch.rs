@@ -34,6 +34,26 @@ impl Periods {
     }
 }
 
+/// The clock for a worker's speed. It stops while the worker has no job and waits for an owner. Otherwise a slow owner would make the
+/// worker seem slow, and get smaller and smaller takes.
+#[derive(Default)]
+pub(super) struct SpeedClock {
+    stopped_at_ms: Option<u64>,
+    behind_ms: u64,
+}
+
+impl SpeedClock {
+    pub(super) fn read(&self, now_ms: u64) -> u64 {
+        self.stopped_at_ms.unwrap_or(now_ms) - self.behind_ms
+    }
+
+    pub(super) fn set_stopped(&mut self, is_stopped: bool, now_ms: u64) {
+        self.behind_ms = now_ms - self.read(now_ms);
+        self.stopped_at_ms = is_stopped.then_some(now_ms);
+    }
+}
+
+/// Its times are those of a [`SpeedClock`].
 #[derive(Default)]
 pub(super) struct Prefetch {
     starts: Periods,

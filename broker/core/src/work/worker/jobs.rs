@@ -42,7 +42,7 @@ impl Worker {
         if has_idle_handler
             && (!self.is_serial || run.after.first().is_none_or(|after| *after == 0))
         {
-            self.prefetch.probe = Some((run.first_number, self.now_ms));
+            self.prefetch.probe = Some((run.first_number, self.speed_clock.read(self.now_ms)));
         }
         self.lots.due_ms = None;
         (delivery.lot, delivery.follows, delivery.expires_in_ms) = Default::default();

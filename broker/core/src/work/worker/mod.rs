@@ -27,7 +27,7 @@ use self::{
     takes::{Ask, Lots},
 };
 use super::{
-    prefetch::{Periods, Prefetch},
+    prefetch::{Periods, Prefetch, SpeedClock},
     table::{InlineHandle, Job, JobTable, Stage},
 };
 use crate::{
@@ -106,6 +106,7 @@ pub(super) struct Worker {
     table: JobTable,
     feeds: Vec<FeedState>,
     prefetch: Prefetch,
+    speed_clock: SpeedClock,
     lots: Lots,
     /// The segments that may have messages and are not being asked: by priority, then in turn.
     turns: Vec<usize>,
@@ -175,6 +176,10 @@ impl Worker {
     pub(super) fn step(&mut self, has_capacity: bool) {
         self.fail_overdue();
         self.ask(has_capacity && self.phase == Phase::Working);
+        let awaits_owner = self.free > 0
+            && self.table.unsettled() == 0
+            && self.feeds.iter().any(|feed| feed.asked_ms.is_some());
+        self.speed_clock.set_stopped(awaits_owner, self.now_ms);
         self.flush_jobs();
         if !(self.outcomes.settled.is_empty() && self.outcomes.refused.is_empty()) {
             let bytes = prost::Message::encoded_len(&self.outcomes);
@@ -237,10 +242,10 @@ impl Worker {
         while let Some((first, segment, (start, end, job))) =
             self.table.next_waiting(numbers.first, numbers.last + 1)
         {
-            let count = end - start;
+            let (count, at_ms) = (end - start, self.speed_clock.read(self.now_ms));
             self.table.put(segment, start, end, Some(Job { stage, ..job }));
-            self.prefetch.on_started((first, first + count), self.free, self.now_ms);
-            self.feeds[segment].starts.add(count, self.now_ms, self.prefetch.period_ms());
+            self.prefetch.on_started((first, first + count), self.free, at_ms);
+            self.feeds[segment].starts.add(count, at_ms, self.prefetch.period_ms());
             self.counts.started += count;
         }
     }

@@ -112,7 +112,7 @@ impl Worker {
         if self.lot().is_some() || self.table.waiting_bytes >= AHEAD_BYTES_MAX {
             return 0;
         }
-        self.prefetch.ahead(self.table.started, self.now_ms)
+        self.prefetch.ahead(self.table.started, self.speed_clock.read(self.now_ms))
     }
 
     /// The messages to ask for. The jobs ahead are refilled once half of them are gone, so that a `Take` is worth its cost.
@@ -148,7 +148,9 @@ impl Worker {
     }
 
     fn starts_of(&self, segment: usize) -> u64 {
-        self.feeds[segment].starts.sum(self.now_ms, self.prefetch.period_ms())
+        self.feeds[segment]
+            .starts
+            .sum(self.speed_clock.read(self.now_ms), self.prefetch.period_ms())
     }
 
     /// The number of the delivery's `count` messages that the worker may get.

@@ -100,14 +100,17 @@ fn with_three_jobs(serial: bool) -> Worker {
 }
 
 #[test]
-fn a_fast_handler_gets_twice_as_much_with_each_round_trip_until_it_slows_down() {
+fn a_fast_handler_gets_twice_as_much_with_each_round_trip_however_slow_the_owner_is() {
     let (mut worker, mut next) = (opened(1, false), 0);
     worker.flow(free(1));
     worker.on_ready(0, ready(0));
     for count in (0..12).map(|round| 1_u32 << round) {
         assert_eq!(worker.takes(), [(0, count, vec![])]);
         let end = next + u64::from(count);
+        worker.now_ms += 500;
+        worker.step(true);
         worker.answer(0, delivery(next, end));
+        worker.step(true);
         worker.flow(Flow {
             started: ranges(next + 1, end + 1),
             settles: accept(0, next, end),
@@ -115,7 +118,7 @@ fn a_fast_handler_gets_twice_as_much_with_each_round_trip_until_it_slows_down() 
         });
         next = end;
     }
-    worker.now_ms = 200;
+    worker.now_ms += 200;
     assert_eq!(worker.takes(), [(0, 1, vec![])]);
 }
 
