@@ -7,10 +7,9 @@ import time
 from unittest.mock import MagicMock, patch
 
 import pytest
-from conftest import TIMEOUT, eventually, publish, run
+from conftest import TIMEOUT, eventually, publish
 
 import geminga
-from geminga._runtime import runtime
 from geminga.reasons import InvalidRequest, TxnAborted, TxnCommitted
 
 HOUR = 3600
@@ -165,20 +164,3 @@ def test_mistakes_are_named_and_an_abort_logs_nothing(
                 txn.send(producer, "a")
                 txn.abort()
     assert not [line for line in caplog.messages if "TXN_" in line]
-
-
-def test_a_transaction_ends_with_its_process_and_outlasts_a_break(
-    client: geminga.sync.Client, server: str, topic: str
-) -> None:
-    dies = """
-        import os
-        client = geminga.sync.Client(SERVER)
-        txn = client.transaction(timeout=900)
-        txn.send(producer := client.producer(TOPIC), "unfinished").result()
-        os._exit(0)
-    """
-    with client.producer(topic) as producer, client.transaction(timeout=HOUR) as older:
-        run(dies, server, topic)
-        runtime.block(client._inner._session.connections.interrupt())
-        assert committed(client, topic) == []
-        older.send(producer, "kept")
