@@ -63,7 +63,7 @@ impl<B: Batch> Core<B> {
         ended
     }
 
-    /// Notes that a feed's next release is for the error of a batch with `total` messages on all segments.
+    /// Notes that a feed is about to release messages for the error of a batch with `total` messages on all segments.
     pub fn on_batch_failed(&mut self, consumer: u64, total: u32) {
         self.change_feed(consumer, |feed| feed.failed_with = total);
     }

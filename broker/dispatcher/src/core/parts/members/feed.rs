@@ -52,7 +52,7 @@ pub(crate) struct Feed {
     pub(crate) followers: u64,
     /// Its worker is lost, and had this many messages on all segments.
     pub(crate) lost_with: Option<u32>,
-    /// The size of the batch whose error the next release reports.
+    /// The size of the failed batch whose messages it is about to release.
     pub(crate) failed_with: u32,
 }
 
