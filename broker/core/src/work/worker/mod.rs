@@ -64,6 +64,8 @@ struct FeedState {
     /// The offsets that the next `Take` returns.
     returned: RangeSet,
     settles: BTreeMap<u64, PendingSettle>,
+    /// The last settle before the stream's last `Flush`.
+    flushed_token: u64,
     starts: Periods,
 }
 
@@ -290,8 +292,12 @@ impl Worker {
         }
     }
 
+    /// Flushes each settle once, so that their limit also bounds the frames that wait for a slow owner.
     fn flush_settles(&mut self, segment: usize) {
-        if self.has_settles(segment) {
+        let feed = &mut self.feeds[segment];
+        let last_token = feed.settles.keys().next_back().copied().unwrap_or(0);
+        if feed.is_open && last_token > feed.flushed_token {
+            feed.flushed_token = last_token;
             self.send(segment, Frame::Flush(Flush {}));
         }
     }

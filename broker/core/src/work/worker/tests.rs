@@ -217,6 +217,22 @@ fn a_new_feed_repeats_settles_and_revokes_only_unsettled_jobs_that_it_has_lost()
 }
 
 #[test]
+fn a_settle_is_flushed_once_on_each_stream_of_its_feed() {
+    let flushes =
+        |worker: &Worker| worker.frames.iter().filter(|it| matches!(it.1, Frame::Flush(_))).count();
+    let mut worker = with_three_jobs(true);
+    for offset in 0..2 {
+        worker.flow(Flow { flush: true, settles: accept(0, offset, offset + 1), ..free(0) });
+        worker.flow(Flow { flush: true, ..free(0) });
+    }
+    assert_eq!(flushes(&worker), 2);
+    worker.on_closed(0);
+    worker.flow(Flow { flush: true, ..free(0) });
+    worker.on_opened(0, &[]);
+    assert_eq!(flushes(&worker), 1);
+}
+
+#[test]
 fn a_revoked_job_does_not_make_the_others_of_its_settle_run_again() {
     let mut worker = with_three_jobs(true);
     let refused = |token, reason: &str| SettleRefused {
