@@ -37,6 +37,9 @@ impl Worker {
         let (allowed, has_idle_handler) = (self.admit(segment, &delivery, count), self.idle() > 0);
         let mut run = self.number(segment, &mut delivery, allowed);
         if delivery.deliver.is_empty() {
+            if allowed > 0 {
+                self.pause(segment);
+            }
             return self.reserve(segment, first_offset, delivery.lot.into());
         }
         if has_idle_handler

@@ -114,6 +114,8 @@ pub(super) struct Worker {
     turns: Vec<usize>,
     /// The unanswered takes that still use credit, oldest first.
     asks: Vec<Ask>,
+    /// The segments that are not asked for messages, each with the end of its pause, oldest first.
+    pauses: Vec<(usize, u64)>,
     /// The segments that are owed a `Take`, if only one for no messages.
     owed: BTreeSet<usize>,
     /// No job times out before this.
@@ -171,7 +173,8 @@ impl Worker {
     /// The latest time for the next [`Self::step`].
     pub(super) fn next_ms(&self) -> Option<u64> {
         let late_ms = self.asks.first().map(|ask| ask.late_ms);
-        [self.deadline_ms, late_ms, self.lots.due_ms].into_iter().flatten().min()
+        let resume_ms = self.pauses.first().map(|pause| pause.1);
+        [self.deadline_ms, late_ms, resume_ms, self.lots.due_ms].into_iter().flatten().min()
     }
 
     /// Completes the output after any number of events. Without `has_capacity` it asks for no messages.

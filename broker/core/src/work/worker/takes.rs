@@ -12,6 +12,7 @@ const AHEAD_BYTES_MAX: u64 = 16 << 20;
 /// It fits into a relay's outbox. More would stall the connection that all relayed streams share.
 const TAKE_BYTES_MAX: u64 = 768 << 10;
 const TAKE_MESSAGES_MAX: u64 = 10_000;
+const PAUSE_MS: u64 = 10;
 const ASKS_MAX: usize = 16;
 const WAIVER_MS_MIN: u32 = 3_000;
 
@@ -211,6 +212,7 @@ impl Worker {
 
     pub(super) fn ask(&mut self, has_capacity: bool) {
         self.asks.retain(|ask| ask.late_ms > self.now_ms);
+        self.pauses.retain(|pause| pause.1 > self.now_ms);
         self.end_waits_for_lots();
         match self.lots.reserved {
             _ if !has_capacity => {}
@@ -223,6 +225,18 @@ impl Worker {
                 self.send_take(segment, 0, 0);
             }
         }
+    }
+
+    /// For a segment whose delivery had no usable job. While its owner holds a job that has failed here, as after a refused release,
+    /// every `Take` gets the same followers of that job.
+    pub(super) fn pause(&mut self, segment: usize) {
+        if !self.is_paused(segment) {
+            self.pauses.push((segment, self.now_ms + PAUSE_MS));
+        }
+    }
+
+    fn is_paused(&self, segment: usize) -> bool {
+        self.pauses.iter().any(|pause| pause.0 == segment)
     }
 
     fn may_ask(&self, segment: usize) -> bool {
@@ -255,7 +269,7 @@ impl Worker {
             } else {
                 share.min(self.take_max(segment, followers))
             });
-            if messages > 0 && self.may_ask(segment) {
+            if messages > 0 && self.may_ask(segment) && !self.is_paused(segment) {
                 self.send_take(segment, messages, followers);
                 credit -= messages;
             } else {

@@ -155,6 +155,20 @@ fn a_pool_asks_past_the_followers_of_a_hot_key_but_not_past_those_of_many_keys()
 }
 
 #[test]
+fn a_segment_that_delivers_only_followers_of_a_failed_job_is_asked_again_after_a_pause() {
+    let mut worker = with_three_jobs(true);
+    worker.now_ms = 1_000;
+    worker.prefetch.reset();
+    worker.flow(Flow { settles: fail(0, 2), batch: true, ..free(1) });
+    assert_eq!(worker.takes(), [(0, 1, vec![])]);
+    assert_eq!(worker.answer(0, Delivery { follows: vec![1], ..delivery(3, 4) }).runs, []);
+    assert_eq!(worker.takes(), [(0, 0, vec![3])]);
+    assert_eq!(worker.next_ms(), Some(1_010));
+    worker.now_ms = 1_010;
+    assert_eq!(worker.takes(), [(0, 1, vec![])]);
+}
+
+#[test]
 fn a_job_expires_on_the_clients_clock_counted_from_the_take() {
     let mut worker = opened(1, false);
     worker.flow(Flow { clock_ms: 5_000, ..free(2) });
@@ -438,7 +452,7 @@ proptest! {
             Owner { keys, ..Owner::default() }
         });
         pool.report(free(0), keys);
-        let fair = [(0, 0), (0, 1), (4, 0), (4, 1), (10, 0), (15, 0), (19, 0)].into_iter().cycle().take(7_000);
+        let fair = [(0, 0), (0, 1), (4, 0), (4, 1), (10, 0), (15, 0), (19, 0), (24, 0)].into_iter().cycle().take(8_000);
         for (step, segment) in steps.into_iter().chain(fair) {
             if pool.done.len() as u64 == 2 * MESSAGES && worker.memory_bytes() == 0 {
                 break;
@@ -451,6 +465,7 @@ proptest! {
                 19..22 => pool.finish(step < 21, keys),
                 22 => pool.return_oldest(keys),
                 23 => worker.now_ms += 40 * segment as u64,
+                24 => worker.now_ms += u64::from(!worker.pauses.is_empty()) * 10,
                 _ => {}
             }
             worker.step(true);
