@@ -109,8 +109,10 @@ pub(super) async fn operate(scene: &Arc<Scene>, clients: &Tasks) {
     use Round::{Breaks, BrokerKill, Calm, Deploys, Drain, Freeze, Poison, Splits, WorkerKills};
     let mut operator = new_operator(scene);
     let run = Arc::new(create_queue(&mut operator).await);
+    // The idle handlers beside a hot key are judged only if every worker has some.
+    let has_only_pools = run.kind == SubscriptionType::KeyShared && run.state().segments == 1;
     for slot in 1..=run.workers {
-        let style = Style::draw(&operator.random, run.kind);
+        let style = Style::draw(&operator.random, run.kind, has_only_pools);
         scene.history.note(format!("worker {slot}: {style:?}"));
         clients.spawn("worker", process::run(Client::new(scene, slot), Arc::clone(&run), style));
     }

@@ -49,10 +49,11 @@ pub(super) struct Style {
 }
 
 impl Style {
-    pub(super) fn draw(random: &Random, kind: SubscriptionType) -> Self {
+    pub(super) fn draw(random: &Random, kind: SubscriptionType, is_pool: bool) -> Self {
         let shapes =
             [(1, 1, false), (1, 1, true), (4, 1, true), (4, 1, true), (1, 30, true), (1, 8, false)];
-        let (handlers, batch_max, is_serial) = one_of(random, &shapes);
+        let (handlers, batch_max, is_serial) =
+            if is_pool { (4, 1, true) } else { one_of(random, &shapes) };
         Self {
             handlers,
             batch_max,
