@@ -266,6 +266,7 @@ async fn invalid_frames_get_typed_errors() {
     for (open, expected) in [
         (OpenWork { create_topic: false, ..shared(1) }, Reason::TopicNotFound),
         (shared(0), Reason::InvalidRequest),
+        (OpenWork { stream_number: u64::MAX, ..shared(1) }, Reason::InvalidRequest),
         (OpenWork { held: held(0), ..shared(1) }, Reason::InvalidRequest),
         (OpenWork { held: held(u64::MAX - 1), ..shared(1) }, Reason::InvalidRequest),
         (OpenWork { consumer_name: "x".repeat(600_000), ..shared(1) }, Reason::MessageTooLarge),
@@ -301,6 +302,16 @@ async fn an_exclusive_worker_keeps_others_out_until_it_loses_its_grant() {
     cluster.revoke("user:a consume public").await;
     assert_eq!(refused(worker.reply().await), Reason::AccessEnded);
     eventually("its feeds have ended", async || cluster.broker().held().streams == 0).await;
+}
+
+#[tokio::test]
+async fn one_of_two_exclusive_workers_that_start_together_opens() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 4).await;
+    let open = |instance| Worker::open(&client, open_as(SubscriptionType::Exclusive, instance));
+    let (first, second) = tokio::join!(open(1), open(2));
+    assert!(first.is_ok() || second.is_ok());
 }
 
 #[tokio::test]

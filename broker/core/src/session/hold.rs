@@ -40,12 +40,15 @@ impl Session {
             shared.feature_level.check(HELD_TRANSACTIONS_SINCE, message, shared.catalog.store()).await?;
             shared.serve_stream("hold", connection, move |shared, connection, outbox| {
                 let serving = async move {
-                    let ended = tokio::select! {
-                        biased;
-                        () = shared.draining.started() => Err(shutting_down()),
-                        () = until_gone(&outbox) => Ok(()),
-                        refusal = renew(&shared, principal_of(&connection), txn, &outbox) => Err(refusal),
+                    let holding = async {
+                        tokio::select! {
+                            biased;
+                            () = shared.draining.started() => Err(shutting_down()),
+                            () = until_gone(&outbox) => Ok(()),
+                            refusal = renew(&shared, principal_of(&connection), txn, &outbox) => Err(refusal),
+                        }
                     };
+                    let ended = shared.until_over(&connection, holding.boxed()).await;
                     outbox.finish(ended.clone());
                     ended
                 };

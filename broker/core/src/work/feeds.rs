@@ -25,6 +25,8 @@ use crate::{
 
 /// A stream that has lasted this long is replaced without a pause.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A new exclusive worker waits this long for the segments of a rival that the first segment has refused.
+const RIVAL_WAIT_MS: u64 = 500;
 
 type FeedStream = LocalConsume<()>;
 type Opening = Result<(FeedStream, ConsumeOpened), Refusal>;
@@ -42,6 +44,8 @@ struct Feed {
     /// The stream is replaced as soon as its settles are answered.
     is_old: bool,
     has_opened: bool,
+    /// The attempts to open it.
+    opens: u32,
     /// The reason of the last failure, so that it is logged once.
     failed_for: Option<Reason>,
 }
@@ -84,6 +88,7 @@ impl Feeds {
                 backoff: Backoff::new(Duration::from_millis(50), PAUSE_MAX),
                 is_old: false,
                 has_opened: false,
+                opens: 0,
                 failed_for: None,
             });
             if self.is_floating || segment == self.home {
@@ -151,6 +156,10 @@ impl Feeds {
         };
         open.claims.truncate(self.session.config().limits.claims_max);
         open.resumes |= feed.has_opened;
+        feed.opens = feed.opens.saturating_add(1);
+        if let Some(fields) = &mut open.feed {
+            fields.stream_number = feed_stream_number(fields.stream_number, feed.opens);
+        }
         if segment == self.home {
             open.set_home(if feed.has_opened && !self.is_floating {
                 Home::Stayed
@@ -238,7 +247,12 @@ impl Feeds {
         refusal: Refusal,
         worker: &mut Worker,
     ) -> Result<(), Refusal> {
+        let settings = self.opened.as_ref().and_then(|opened| opened.settings.as_ref());
+        let awaits_rival = segment > 0
+            && worker.now_ms < RIVAL_WAIT_MS
+            && settings.is_some_and(|it| it.r#type() == SubscriptionType::Exclusive);
         match refusal.reason {
+            Reason::ConsumerExists if awaits_rival => {}
             _ if !is_wanted(segment, worker) => {}
             // A segment that cannot be read must not stop the others.
             reason @ (Reason::ReadDamaged | Reason::NewerVersion) => {
@@ -270,10 +284,26 @@ impl Feeds {
     }
 }
 
+/// Rises with each attempt to open a feed, so that a delayed one cannot replace a later one.
+fn feed_stream_number(of_worker: u64, opens: u32) -> u64 {
+    (of_worker << u32::BITS) | u64::from(opens)
+}
+
 fn is_wanted(segment: usize, worker: &Worker) -> bool {
     match worker.phase() {
         Phase::Working | Phase::Stopping => true,
         Phase::Leaving => worker.has_settles(segment),
         Phase::Lost | Phase::Moving => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::feed_stream_number;
+
+    #[test]
+    fn a_feeds_streams_are_ordered_by_the_workers_stream_and_then_by_attempt() {
+        assert!(feed_stream_number(1, 1) < feed_stream_number(1, 2));
+        assert!(feed_stream_number(1, u32::MAX) < feed_stream_number(2, 1));
     }
 }

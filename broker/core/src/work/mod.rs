@@ -21,8 +21,8 @@ use geminga_proto::{
     FEATURE_LEVEL,
     reason::Reason,
     v1::{
-        Feed, OpenConsume, OpenWork, Ping, Route, WatchRequest, WorkFrame, WorkReply,
-        work_frame::Frame, work_reply::Reply,
+        Feed, OpenConsume, OpenWork, Ping, Route, SubscriptionType, WatchRequest, WorkFrame,
+        WorkReply, work_frame::Frame, work_reply::Reply,
     },
 };
 use tokio::time::timeout;
@@ -94,9 +94,8 @@ async fn open_stream<'a>(
     let template = feed_frame(&open);
     caller.shared.admit(&caller.connection, &template)?;
     caller.shared.require(Feature::Workers).await?;
-    if open.instance == 0 || open.stream_number == 0 {
-        let message =
-            "instance or stream_number is 0: draw a random instance, and count its streams from 1";
+    if open.instance == 0 || !(1..=u64::from(u32::MAX)).contains(&open.stream_number) {
+        let message = "instance is 0 or stream_number is out of range: draw a random instance, and count its streams from 1";
         return Err(Refusal::request(message));
     }
     let session =
@@ -123,7 +122,10 @@ async fn open_stream<'a>(
     {
         frames = futures::stream::iter([next]).chain(frames).boxed();
     }
-    let home = open.instance % segments.max(1) as u64;
+    // The first segment decides between exclusive workers.
+    let is_exclusive =
+        open.settings.as_ref().is_some_and(|it| it.r#type() == SubscriptionType::Exclusive);
+    let home = if is_exclusive { 0 } else { open.instance % segments.max(1) as u64 };
     let mut feeds = Feeds::new(session.clone(), template, home as usize);
     feeds.grow(segments, &mut worker);
     Ok(WorkStream::new(session, (frames, outbox), layouts, worker, feeds))

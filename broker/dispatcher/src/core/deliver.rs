@@ -295,10 +295,7 @@ impl<B: Batch> Core<B> {
         let jobs = self.note_jobs(consumer, &batch, &runs, attempt);
         let batch = batch.cut(&runs);
         // The caller cuts a compressed batch for a feed.
-        let bytes = match jobs {
-            Some(_) if !batch.can_be_cut() => batch.bytes() * messages / u64::from(batch.count()),
-            _ => batch.bytes(),
-        };
+        let bytes = if jobs.is_some() { batch.feed_bytes(&runs) } else { batch.bytes() };
         self.change_consumer(consumer, |known| known.use_credit(messages, bytes));
         self.size_window(consumer);
         self.members.was_served(consumer);

@@ -72,6 +72,10 @@ pub trait Batch: Clone {
         let _all_of_it = runs;
         self.clone()
     }
+    /// The bytes that a feed is sent for these runs of a batch that [`Self::cut`] has returned.
+    fn feed_bytes(&self, _runs: &[(u64, u64)]) -> u64 {
+        self.bytes()
+    }
     /// False if [`Self::cut`] returns all of a large batch.
     fn can_be_cut(&self) -> bool {
         true

@@ -170,6 +170,17 @@ impl Batch for Queued {
         Some(Chunk { message: chunk.message, is_first: chunk.index == 0, is_last: chunk.is_last() })
     }
 
+    fn feed_bytes(&self, runs: &[(u64, u64)]) -> u64 {
+        let Some(slot) = self.plain.as_ref().filter(|_| is_minor_part(&self.stored, runs)) else {
+            return self.bytes();
+        };
+        let messages: u64 = runs.iter().map(|run| run.1 - run.0).sum();
+        let share =
+            u64::from(self.stored.header.uncompressed_size) * messages / u64::from(self.count());
+        // Without the budget to inflate it, the batch goes whole.
+        if slot.get().is_some() { share } else { share.max(self.bytes()) }
+    }
+
     fn can_be_cut(&self) -> bool {
         self.plain.is_none()
     }
@@ -421,6 +432,9 @@ mod tests {
         for n in [3, 90] {
             let offset = 1_000 + u64::from(n);
             let job = read.cut_inflated(&[(offset, offset + 1)], &own, &shared).expect("a part");
+            let share = read.stored.header.uncompressed_size / read.count();
+            assert_eq!(read.feed_bytes(&[(offset, offset + 1)]), u64::from(share));
+            assert_eq!(read.feed_bytes(&[(read.base(), read.end())]), read.bytes());
             assert_eq!(
                 job.stored.payload,
                 RecordBatch { records: vec![record(n)] }.encode_to_vec()

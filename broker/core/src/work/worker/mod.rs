@@ -124,6 +124,8 @@ pub(super) struct Worker {
     last_number: u64,
     last_token: u64,
     settle_bytes: usize,
+    /// The runs that the settles of the last `Flow` have named without ending them.
+    kept_runs: usize,
     /// The parts of the next replies.
     runs: Vec<JobRun>,
     runs_bytes: usize,
@@ -213,6 +215,7 @@ impl Worker {
         if self.batch_size.map_or(flow.batch, |_| !flow.started.is_empty()) {
             self.batch_size = Some(self.table.started);
         }
+        self.kept_runs = 0;
         for one in flow.settles {
             self.on_settle(one.segment as usize, one.settle.unwrap_or_default());
         }

@@ -9,7 +9,7 @@ use geminga_proto::{
     },
 };
 
-use super::{Job, Phase, RANGES_MAX, Stage, Worker, by_handle, saturated};
+use super::{InlineHandle, Job, Phase, RANGES_MAX, Stage, Worker, by_handle, saturated};
 use crate::{
     dispatchers::{SettleWanted, offset_ranges},
     errors::Refusal,
@@ -17,6 +17,8 @@ use crate::{
 
 /// Deadlines are rounded up to this, so that jobs share runs and checks.
 const DEADLINE_STEP_MS: u64 = 100;
+/// A job ends once, but any number of settles may name it without ending it. This bounds that work for one `Flow`.
+const KEPT_RUNS_PER_FLOW_MAX: usize = 50_000;
 
 /// A settle without an answer. Its token is the entry broker's own.
 pub(super) struct PendingSettle {
@@ -68,7 +70,11 @@ impl Worker {
 
     pub(super) fn on_settle(&mut self, segment: usize, settle: Settle) {
         let token = settle.token;
-        if let Err(refusal) = self.forward(segment, settle, Some(token)) {
+        if self.kept_runs >= KEPT_RUNS_PER_FLOW_MAX {
+            let message = "the Flow extends too many jobs: send this settle in a later one";
+            let refused = Refusal::request(message).settle_refused(token);
+            self.outcomes.refused.push(SettleRefused { retry_safe: true, ..refused });
+        } else if let Err(refusal) = self.forward(segment, settle, Some(token)) {
             self.outcomes.refused.push(refusal.settle_refused(token));
         }
     }
@@ -87,7 +93,7 @@ impl Worker {
             let message = format!("the topic has no segment {segment}: use that of the job's run");
             return Err(Refusal::new(Reason::SegmentNotFound, message));
         }
-        let verb = SettleWanted::parse(settle.clone(), RANGES_MAX)?.verb;
+        let SettleWanted { verb, handle, .. } = SettleWanted::parse(settle.clone(), RANGES_MAX)?;
         self.last_token += 1;
         let (token, is_in_txn) = (self.last_token, !settle.txn.is_empty());
         let is_handler_error = !is_in_txn
@@ -96,7 +102,8 @@ impl Worker {
             .batch_size
             .filter(|_| is_handler_error)
             .map(|size| BatchFailed { total: saturated(size) });
-        let (runs, is_stale) = self.apply(segment, verb, token, is_in_txn);
+        let (runs, is_stale) =
+            self.apply(segment, (verb, InlineHandle::new(&handle)), token, is_in_txn);
         // An encoded range has at least two bytes, and a decoded one 16.
         let bytes = size_of::<PendingSettle>()
             + size_of_val(&runs[..])
@@ -122,11 +129,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Changes the started jobs that the verb names. Returns those that it ends, and whether it names a waiting one.
+    /// Changes the started jobs that the verb names. Returns those that it ends, and whether it names a waiting one or
+    /// one with another handle.
     fn apply(
         &mut self,
         segment: usize,
-        verb: Verb,
+        (verb, handle): (Verb, InlineHandle),
         token: u64,
         is_in_txn: bool,
     ) -> (Vec<(u64, u64)>, bool) {
@@ -143,11 +151,18 @@ impl Worker {
         };
         // A revoked message may have come again with the same handle, so the owner would apply the settle to the new job.
         let waiting = &self.table.segments[segment].waiting;
-        let is_stale = named.iter().any(|run| waiting.within(run.0, run.1).next().is_some());
+        let mut is_stale = named.iter().any(|run| waiting.within(run.0, run.1).next().is_some());
         let mut ended = Vec::new();
         for (first, until) in named {
-            let first = if is_cumulative { 0 } else { first };
-            for (start, end, job) in self.table.started_within(segment, first, until) {
+            let from = if is_cumulative { 0 } else { first };
+            for (start, end, job) in self.table.started_within(segment, from, until) {
+                // A cumulative accept presents only the handle of its last job.
+                let is_other = end > first && job.handle != handle;
+                self.kept_runs += usize::from(is_other || stage != settling);
+                is_stale |= is_other;
+                if is_other {
+                    continue;
+                }
                 let has_failed = job.has_failed || fails;
                 self.table.put(segment, start, end, Some(Job { stage, has_failed, ..job }));
                 ended.extend((stage == settling).then_some((start, end)));

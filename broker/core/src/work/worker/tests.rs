@@ -292,6 +292,29 @@ fn each_release_of_a_failed_batch_names_the_size_of_the_whole_batch() {
     }
 }
 
+#[test]
+fn a_late_accept_leaves_the_next_attempt_of_its_job_started() {
+    let mut worker = opened(1, true);
+    worker.flow(free(1));
+    worker.answer(0, Delivery { handle: "second".into(), ..delivery(0, 1) });
+    worker.flow(Flow { started: ranges(1, 2), settles: accept(0, 0, 1), ..free(0) });
+    assert_eq!((worker.table.started, worker.counts.returned, worker.frames.len()), (1, 0, 0));
+    assert_eq!(worker.outcomes.refused[0].reason, "INVALID_HANDLE");
+}
+
+#[test]
+fn a_flow_that_extends_its_jobs_over_and_over_must_repeat_the_rest_later() {
+    let apart = offset_ranges((0..1_000_u64).map(|run| (2 * run, 2 * run + 1)));
+    let held = vec![HeldJobs { segment: 0, handle: HANDLE, ranges: apart }];
+    let mut worker = Worker::new(&OpenWork { held, ..OpenWork::default() }, 1).expect("valid");
+    let extend = Verb::Extend(Extend { ranges: ranges(0, 2_000), handle: HANDLE, lease_ms: 0 });
+    let extend = settle(0, extend).remove(0);
+    for count in [60, 1] {
+        worker.flow(Flow { settles: vec![extend.clone(); count], ..free(0) });
+        assert_eq!(worker.outcomes.refused.iter().filter(|it| it.retry_safe).count(), 10);
+    }
+}
+
 const MESSAGES: u64 = 30;
 
 /// The owner of a segment, with the frames on their way to it and from it. A message's key is its offset modulo `keys`.
