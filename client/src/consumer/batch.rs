@@ -23,6 +23,8 @@ pub(super) struct Gathered {
     pub(super) messages: VecDeque<Received>,
     /// The arrival of the first message.
     since: Option<Instant>,
+    /// The first time at which a message has waited for half of its remaining TTL.
+    due: Option<Instant>,
 }
 
 pub(super) fn check_count(what: &str, count: usize) -> Result<(), Error> {
@@ -35,7 +37,7 @@ pub(super) fn check_count(what: &str, count: usize) -> Result<(), Error> {
 
 impl Consumer {
     /// Waits for a message, and then for at most `wait` for more. Returns 1 to `max` messages, which the caller settles. The batch
-    /// ends early if no message can follow before these are settled, and after half of their processing time.
+    /// ends early if no message can follow before these are settled, and after half of their processing time or remaining TTL.
     ///
     /// Cancel-safe: the next call gets the messages that were gathered so far.
     ///
@@ -81,22 +83,25 @@ impl Consumer {
         alarm: &mut Alarm,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), Error>> {
-        let Gathered { messages, since } = &mut self.gathered;
+        let Gathered { messages, since, due } = &mut self.gathered;
         while messages.len() < max && messages.back().is_none_or(|last| !last.is_alone) {
             let has_any = !messages.is_empty();
             let demand = Demand { batch: true, has_any, ..Demand::of(max - messages.len()) };
             match self.feed.poll(demand, context) {
                 Poll::Ready(Next::Message(received)) => {
                     if !has_any {
-                        *since = Some(Instant::now());
+                        (*since, *due) = (Some(Instant::now()), None);
                     }
+                    let halfway = received.expires_at.map(|at| at - (at - Instant::now()) / 2);
+                    *due = [*due, halfway].into_iter().flatten().min();
                     messages.push_back(received);
                 }
                 Poll::Ready(Next::EndOfBatch) => break,
                 Poll::Ready(Next::Failed(error)) => return Poll::Ready(Err(error)),
                 Poll::Ready(Next::End) => return Poll::Ready(Err(Error::Closed)),
                 Poll::Pending => {
-                    let until = since.filter(|_| has_any).map(|since| since + wait);
+                    let ends = [since.map(|since| since + wait), *due];
+                    let until = ends.into_iter().flatten().min().filter(|_| has_any);
                     if until.is_none_or(|until| Instant::now() < until) {
                         ready!(alarm.poll_until(context, until));
                     }

@@ -94,3 +94,10 @@ pub(super) async fn a_batch_ends_at_the_barrier_of_a_split(language: Language) {
     }
     queue.has_backlog(0).await;
 }
+
+pub(super) async fn a_batch_does_not_wait_until_its_message_expires(language: Language) {
+    let (_server, queue) = Queue::start(language, 1, json!({"type": "shared"})).await;
+    let pool = queue.pool(json!({"batch_max": 10, "batch_wait_ms": 600_000})).await;
+    queue.send(7, json!({"ttl_ms": 20_000})).ok().await;
+    assert_eq!(pool.work(1).await, [7]);
+}

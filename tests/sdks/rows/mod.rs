@@ -250,6 +250,7 @@ rows! {
         batches_are_full_again_soon_after_two_kills + thin,
         a_message_that_kills_or_fails_its_batches_is_the_only_dead_letter + thin,
         a_batch_ends_at_the_barrier_of_a_split + thin,
+        a_batch_does_not_wait_until_its_message_expires + thin,
     }
     Cluster handlers {
         a_pool_keeps_the_order_of_keys_through_kills_and_splits + thin,

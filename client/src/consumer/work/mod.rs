@@ -86,7 +86,7 @@ pub(super) fn processing_limit(chosen: Duration, stored: &SubscriptionSettings) 
         return Duration::ZERO;
     }
     let lease = if stored.lease_ms > 0 { millis(stored.lease_ms) } else { PROCESSING_TIME_DEFAULT };
-    if chosen.is_zero() || chosen == PROCESSING_TIME_DEFAULT { chosen.max(lease) } else { chosen }
+    chosen.saturating_add(lease) // on `Consume` the last extension outlasts the processing time too
 }
 
 impl Worker {
