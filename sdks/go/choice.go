@@ -45,16 +45,14 @@ func (f *feed) replaceWorker(w *worker) {
 	f.life.helpers.Go(func() { f.followGrowth(f.watch, l) })
 }
 
-// jobTimeMax is the time that a worker has for a job; 0: no limit.
+// jobTimeMax is the time that a worker has for a job; 0: no limit. It is no less than with prefetch, where the last extension of a
+// lease outlasts the processing time.
 func (f *feed) jobTimeMax() time.Duration {
 	stored := cmp.Or(f.settings.Load(), f.open.Settings)
-	switch {
-	case f.processingTimeMax > 0:
-		return f.processingTimeMax
-	case stored != nil && !sharesWork(stored.Type):
+	if stored != nil && !sharesWork(stored.Type) {
 		return 0
 	}
-	return max(f.keepTime(), cmp.Or(fromMillis(stored.GetLeaseMs()), leaseDefault))
+	return f.keepTime() + cmp.Or(fromMillis(stored.GetLeaseMs()), leaseDefault)
 }
 
 // keepTime is the time for which a Consume stream extends the lease of a started message.

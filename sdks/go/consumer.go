@@ -82,9 +82,8 @@ type ConsumerOptions struct {
 	// is then up to 20,000 or 8 MiB. Prefetched messages do not expire, yield to urgent ones, or go to idle consumers. By default the
 	// broker sends messages as the application is ready for them.
 	WindowMessages, WindowBytes int
-	// ProcessingTimeMax is the time to settle a message after it was handed out; then its attempt fails. With prefetch, its lease is
-	// extended for that long. Default: on the shared types 5 minutes or the subscription's lease if that is longer, and otherwise no
-	// limit. With [None] a message has the lease and no more.
+	// ProcessingTimeMax is the time for which a message's lease is extended after it was handed out. Its attempt fails when that lease
+	// has run out. Default 5 minutes; with [None] it has the lease and no more. Exclusive and failover subscriptions have no limit.
 	ProcessingTimeMax time.Duration
 }
 

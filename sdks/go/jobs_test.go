@@ -147,3 +147,14 @@ func TestALargeReportIsCutIntoFramesThatTheServerAccepts(t *testing.T) {
 		t.Errorf("there are %d tokens", len(o.flying))
 	}
 }
+
+func TestAJobHasItsProcessingTimeAndOneLeaseOnSharedTypesOnly(t *testing.T) {
+	for chosen, shared := range map[time.Duration]time.Duration{0: 6 * time.Minute, time.Second: 61 * time.Second, None: time.Minute} {
+		for kind, wanted := range map[SubscriptionType]time.Duration{Shared: shared, KeyShared: shared, Exclusive: 0, Failover: 0} {
+			f := &feed{processingTimeMax: chosen, open: &pb.OpenConsume{Settings: &pb.SubscriptionSettings{Type: kind, LeaseMs: 60_000}}}
+			if got := f.jobTimeMax(); got != wanted {
+				t.Errorf("%v with %v: got %v, want %v", kind, chosen, got, wanted)
+			}
+		}
+	}
+}

@@ -89,6 +89,21 @@ def test_polling_without_a_wait_gets_jobs_which_stay_held_over_a_break(client: C
             message.accept()
 
 
+@both_sources
+@pytest.mark.parametrize("settings", [Settings("shared"), Settings("exclusive")])
+def test_a_job_keeps_its_lease_after_its_processing_time(
+    client: Client, topic: str, settings: Settings, window: int | None
+) -> None:
+    publish(client, topic, 1)
+    with client.consumer(
+        topic, "work", start="earliest", settings=settings, window_messages=window, processing_time_max=0.001
+    ) as consumer:
+        [message] = consumer.receive_batch(1, 0)
+        with pytest.raises(TimeoutError):
+            consumer.receive(0.5)
+        message.accept()
+
+
 def test_a_handler_that_accepts_early_keeps_its_key_until_it_returns(client: Client, topic: str) -> None:
     steps: list[bytes] = []
     other_key = threading.Event()

@@ -202,7 +202,7 @@ class Client:
         segments: Iterable[int] | None = None,
         window_messages: int | None = None,
         window_bytes: int | None = None,
-        processing_time_max: float | None = None,
+        processing_time_max: float = _PROCESSING_TIME,
         create_topic: bool = False,
     ) -> Consumer:
         """Opens a consumer. `start` creates a missing subscription, with `settings` and `queue`.
@@ -212,8 +212,8 @@ class Client:
         The broker sends jobs as the application is free for them. With a window or `segments` the consumer prefetches
         instead, by default up to 20,000 messages and 8 MiB per segment.
 
-        A message fails `processing_time_max` after it was handed out. By default that is 5 minutes or the longer lease
-        on shared types, and there is no limit on the others.
+        On shared types, a message's lease is extended for `processing_time_max` after it was handed out, and then runs
+        out. The other types have no limit.
         """
         if (settings is not None or queue is not None) and start is None:
             raise InvalidRequest(
@@ -229,13 +229,11 @@ class Client:
             queue=queue_on_the_wire(queue),
             reports_starts=True,
         )
-        time = _PROCESSING_TIME if processing_time_max is None else processing_time_max
         consuming = Consuming(
             opening,
             Window.of(window_messages, _WINDOW_BYTES if window_bytes is None else window_bytes),
             self._session.heartbeat,
-            check.seconds("processing_time_max", time),
-            has_own_limit=bool(processing_time_max),
+            check.seconds("processing_time_max", processing_time_max),
             is_worker=segments is None and window_messages is None and window_bytes is None,
         )
         inbox = self._inbox(consuming, segments, create_topic)

@@ -56,8 +56,6 @@ class Consuming:
     window: Window
     heartbeat: float
     processing_time_max: float = 0
-    has_own_limit: bool = False
-    """The application has chosen the processing time, so a longer lease does not overrule it."""
     is_worker: bool = False
     """It has chosen neither a window nor segments."""
 

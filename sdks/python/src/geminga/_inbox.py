@@ -93,6 +93,8 @@ class Inbox:
 
     @property
     def processing_time_max(self) -> float:
+        if (worker := self.worker) is not None:
+            return worker.opening.processing_ms_max / 1000 or inf
         return self._settings.processing_time_max or inf
 
     @property

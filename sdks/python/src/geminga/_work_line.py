@@ -38,6 +38,7 @@ M = TypeVar("M", bound=Message)
 
 _NO_SEGMENT = -1  # it has no owner, so any broker gets the stream
 _HEARTBEAT = 1.0
+_LEASE_MS = 300_000
 _HELD_MAX, _HELD_BYTES_MAX = 1_000, 120_000
 _SETTLES_BYTES_MAX = 16 * 1024  # in a frame, before its last settle
 
@@ -109,7 +110,7 @@ class WorkLine(Line[wire.WorkReply]):
             subscription=asked.subscription,
             consumer_name=asked.consumer_name,
             instance=secrets.randbits(64) | 1,
-            processing_ms_max=millis("processing_time_max", settings.processing_time_max),
+            processing_ms_max=self._job_ms_max(asked.settings),
             decodes_batches=True,
             **{name: getattr(asked, name) for name in ("create_at", "settings", "queue") if asked.HasField(name)},
         )
@@ -139,13 +140,15 @@ class WorkLine(Line[wire.WorkReply]):
         is_failover = self._stored.type == common.SUBSCRIPTION_TYPE_FAILOVER
         return not self.ended.finished and self._active.get(segment, not is_failover)
 
+    def _job_ms_max(self, shared: common.SubscriptionSettings) -> int:
+        """No less than with prefetch, where the last extension of a lease outlasts the processing time."""
+        return millis("processing_time_max", self._settings.processing_time_max) + (shared.lease_ms or _LEASE_MS)
+
     def prepare(self, is_pool: bool) -> None:
         """The use of the consumer is known now. If that changes the open frame, a new stream follows."""
         opening = self.opening
         self.jobs.is_serial = is_pool and (self._by_key or self._by_segment)
-        limit = opening.processing_ms_max
-        if not self._settings.has_own_limit:
-            limit = 0 if self._by_segment else max(limit, self._stored.lease_ms or 300_000)
+        limit = 0 if self._by_segment else self._job_ms_max(self._stored)
         if (opening.serial, opening.processing_ms_max) != (is_pool, limit):
             opening.serial, opening.processing_ms_max, self._reopens = is_pool, limit, True
             self.wake()
