@@ -16,6 +16,11 @@ import java.util.concurrent.CompletableFuture;
 final class SendQueue {
     private static final int CALL_MESSAGES_MAX = 1_000;
     private static final int CALL_BYTES_MAX = 2 << 20;
+    /** A name's messages without a key go to one segment, so calls without keys rotate over several names. */
+    private static final int KEYLESS_NAMES = 16;
+    private static final int BYTES_PER_NAME = 1 << 20;
+    /** Counted for each message, so that small ones rotate too. */
+    private static final int OVERHEAD_BYTES = 256;
 
     /** A message on its way. It is decided once it has a receipt or an error. */
     static final class Send {
@@ -45,6 +50,7 @@ final class SendQueue {
     private List<Send> decided = new ArrayList<>();
     private SendRequest request;
     private long sequence = 1;
+    private long keylessBytes;
     private long epoch;
     /** An attempt of the call may have stored messages that have no receipt. */
     private boolean isInDoubt;
@@ -83,10 +89,17 @@ final class SendQueue {
             next.addMessages(queued.peek().message);
             call.add(queued.remove());
         }
-        if (isNamed) next.setFirstSequence(sequence).setLayoutEpoch(epoch);
+        if (isNamed) next.setProducerName(template.getProducerName() + "-" + nextTurn(bytes)).setFirstSequence(sequence).setLayoutEpoch(epoch);
         sequence += call.size();
         request = next.build();
         return request;
+    }
+
+    private long nextTurn(int bytes) {
+        if (call.stream().anyMatch(send -> send.message.hasKey())) return 0;
+        long turn = keylessBytes / BYTES_PER_NAME % KEYLESS_NAMES;
+        keylessBytes += Math.min(bytes + call.size() * OVERHEAD_BYTES, BYTES_PER_NAME);
+        return turn;
     }
 
     /** Returns the time at which the next message of the call times out. */

@@ -51,6 +51,17 @@ class SendQueueTest {
     }
 
     @Test
+    void onlyCallsWithoutKeysRotateOverNames() {
+        var names = new ArrayList<String>();
+        for (String key : new String[] {null, null, "k", null, "k"}) {
+            queue.add(new Send(Message.builder().key(key).value(new byte[1 << 20]).build().wire, 9));
+            names.add(queue.next(0).getProducerName());
+            respond(1, STORED);
+        }
+        assertEquals(List.of("p-0", "p-1", "p-0", "p-2", "p-0"), names);
+    }
+
+    @Test
     void aCallIsRepeatedUnchangedAndThenItsRestLeadsTheNext() {
         var sends = Stream.of("a", "b", "c", "d").map(value -> add(value, 9)).toList();
         var first = queue.next(0);
