@@ -23,7 +23,7 @@ export interface WorkerOptions extends ConsumerOptions {
 export interface BatchWorkerOptions extends Omit<WorkerOptions, "concurrency"> {
   /** The most messages of a batch. */
   max: number;
-  /** The wait for a batch to fill, from its first message. */
+  /** The wait for a batch to fill, from its first message. At most half of `processingMsMax` or of a remaining TTL is used. */
   waitMs: number;
 }
 
@@ -112,6 +112,7 @@ export class Worker {
     // The broker waits for the settle of a suspect.
     let verb: Verb = jobs.some(({ delivery }) => delivery.lot || delivery.isolationMs) ? ACCEPT : ACCEPT_UNAWAITED;
     session.handlers++;
+    for (const job of jobs) session.jobs.onHandlerStart(job);
     try {
       await this.#handler(jobs.map((job) => new Received(session, job)));
     } catch (error) {
@@ -121,6 +122,7 @@ export class Worker {
       verb = { name: "release", fields: { counts: true, backsOff: true, reason: shortened(describe(error)) } };
     }
     session.handlers--;
+    for (const job of jobs) session.jobs.onHandlerEnd(job);
     if (verb.name === "accept" && jobs.some((job) => job.stage === "revoked"))
       session.warn("a handler's message was revoked, as after processingMsMax or an abort, and may come again");
     for (const job of jobs) if (job.stage === "started") session.settle(job, verb, session.logFailure);

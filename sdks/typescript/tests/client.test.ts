@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 import { Server, ServerCredentials } from "@grpc/grpc-js";
 import { AdminService } from "../src/gen/geminga/admin/v1/admin.js";
-import { Client, type NewSubscription, type Producer, type Received } from "../src/index.js";
+import { Client, type ConsumerOptions, type NewSubscription, type Producer, type Received } from "../src/index.js";
 import { Deferred } from "../src/time.js";
 import { useServer } from "./server.js";
 
@@ -98,11 +98,31 @@ withTopic("a send that nobody awaits fails its commit, and is the dead letter's 
   match((await letters.receive()).headers["geminga-reason"] ?? "", /priority is 99/);
 });
 
-withTopic("a batch has no message that expired while it was gathered", async ({ client, producer, topic }) => {
-  const consumer = await client.consumer(topic, "s", { create });
-  const batch = consumer.receiveBatch(9, 2000);
-  await Promise.all([producer.send({ value: "brief", ttlMs: 1000 }), producer.send({ value: "kept" })]);
-  equal(`${(await batch).map((message) => message.text())}`, "kept");
+withTopic("a batch ends before its messages expire or time out", async ({ client, producer, topic }) => {
+  const gather = async (name: string, options: ConsumerOptions): Promise<void> => {
+    const [message] = await (await client.consumer(topic, name, options)).receiveBatch(9, 3_600_000);
+    equal(message?.attempt, 1);
+  };
+  await producer.send({ value: "" });
+  await Promise.all([gather("a", { create: { ...create, ttlMs: 10_000 } }), gather("b", { create, processingMsMax: 10_000 })]);
+});
+
+withTopic("a handler that accepts early keeps its key until it returns", async ({ client, producer, topic }) => {
+  const [steps, otherKey, done] = [[] as string[], new Deferred(), new Deferred()];
+  const handle = async (message: Received): Promise<void> => {
+    if (message.text() === "first") {
+      await message.accept();
+      await producer.send({ key: "a", value: "second" });
+      await producer.send({ key: "b", value: "other" });
+      await otherKey.promise;
+    }
+    otherKey.resolve();
+    if (steps.push(message.text()) === 3) done.resolve();
+  };
+  await producer.send({ key: "a", value: "first" });
+  await client.worker(topic, "s", handle, { concurrency: 2, create: { ...create, type: "key_shared" } });
+  await done.promise;
+  deepEqual(steps, ["other", "first", "second"]);
 });
 
 withTopic("a request to a topic without subscriptions fails at once", async ({ client, topic }) => {

@@ -1,5 +1,6 @@
 // Decides which job starts next, without I/O. docs/clients/workers.md has the rules.
 import { NotHeldError } from "../errors.js";
+import { SubscriptionType } from "../gen/geminga/v1/common.js";
 import type { Message } from "../gen/geminga/v1/messages.js";
 import type { Delivery, OffsetRange } from "../gen/geminga/v1/subscriber.js";
 import type { HeldJobs, Jobs } from "../gen/geminga/v1/workers.js";
@@ -12,6 +13,8 @@ export interface Job {
   readonly delivery: Delivery;
   /** The segment and the handle, as a key. */
   readonly holder: string;
+  /** Equal for jobs whose handlers must not overlap; empty: none. */
+  readonly lane: string;
   readonly message: Message;
   readonly expiresAt: number;
   readonly returnAt: number;
@@ -31,6 +34,11 @@ export class JobTable {
   started: number[] = [];
   returned: number[] = [];
   endsBatch = false;
+  type = SubscriptionType.SHARED;
+  /** The waiting jobs whose lane has a handler that goes on after its own job was settled or revoked. */
+  readonly blocked = new Set<Job>();
+  /** The lanes with a running handler, each with its blocked jobs. */
+  readonly #busy = new Map<string, Job[]>();
   /** The waiting jobs that may start, by number. Some may have ended since. */
   #ready: Job[] = [];
   readonly #waiting = new Set<Job>();
@@ -62,6 +70,7 @@ export class JobTable {
           offset,
           delivery,
           holder,
+          lane: this.#laneOf(segment, message),
           message,
           expiresAt,
           returnAt,
@@ -78,8 +87,13 @@ export class JobTable {
   /** The job to start next. */
   peek(now: number): Job | undefined {
     for (let job = this.#ready[0]; job; job = this.#ready[0]) {
-      if (job.stage === "waiting" && now < job.returnAt) return job;
-      if (job.stage === "waiting") this.fail(job);
+      if (job.stage === "waiting" && now >= job.returnAt) this.fail(job);
+      if (job.stage === "waiting") {
+        const others = this.#busy.get(job.lane);
+        if (!others) return job;
+        this.#busy.set(job.lane, [...others.filter((other) => this.blocked.has(other)), job]);
+        this.blocked.add(job);
+      }
       this.#ready.shift();
     }
     return undefined;
@@ -92,14 +106,20 @@ export class JobTable {
     if (!this.waitsForAccept) this.succeed(job);
   }
 
+  onHandlerStart({ lane }: Job): void {
+    if (lane) this.#busy.set(lane, []);
+  }
+
+  onHandlerEnd({ lane }: Job): void {
+    for (const job of this.#busy.get(lane) ?? []) if (this.blocked.delete(job)) this.#makeReady(job);
+    this.#busy.delete(lane);
+  }
+
   /** Lets the job's followers start. */
   succeed(job: Job): void {
     if (job.order !== "open") return;
     job.order = "done";
-    for (const follower of this.#followersOf(job)) {
-      const place = this.#ready.findIndex((other) => other.number > follower.number);
-      this.#ready.splice(place < 0 ? this.#ready.length : place, 0, follower);
-    }
+    for (const follower of this.#followersOf(job)) this.#makeReady(follower);
   }
 
   /** Returns the job if it waits, and all that wait behind it. */
@@ -120,6 +140,7 @@ export class JobTable {
   end(job: Job): void {
     if (job.stage === "waiting") this.#waiting.delete(job);
     if (job.stage !== "revoked") job.stage = "ended";
+    this.blocked.delete(job);
     this.held.delete(job.number);
   }
 
@@ -175,6 +196,17 @@ export class JobTable {
     earlier?.followers.push(job.number);
     if (this.#failed.has(after) || earlier?.order === "failed") this.fail(job);
     else if (earlier?.order !== "open") this.#ready.push(job);
+  }
+
+  #laneOf(segment: number, { key }: Message): string {
+    if (!this.waitsForAccept || this.type === SubscriptionType.SHARED) return "";
+    if (this.type !== SubscriptionType.KEY_SHARED) return `${segment}`;
+    return key ? `/${key.toString("latin1")}` : "";
+  }
+
+  #makeReady(job: Job): void {
+    const place = this.#ready.findIndex((other) => other.number > job.number);
+    this.#ready.splice(place < 0 ? this.#ready.length : place, 0, job);
   }
 
   #followersOf(job: Job): Job[] {

@@ -37,6 +37,7 @@ export class Session {
   /** The jobs for the first taker. */
   #batch: Job[] = [];
   #batchTimer: NodeJS.Timeout | undefined;
+  #batchEndsAt = Infinity;
   #tick: NodeJS.Timeout | undefined;
   #pollUntil = 0;
   /** Finite while a report is scheduled. */
@@ -104,7 +105,8 @@ export class Session {
     const places = this.#takers.reduce((sum, taker) => sum + taker.max, -this.#batch.length);
     const isHalted = this.stopped !== undefined || isolation.isPaused;
     return {
-      free: isHalted ? 0 : places || Number(now() < this.#pollUntil),
+      // The broker believes that blocked jobs fill handlers.
+      free: isHalted ? 0 : (places && places + this.jobs.blocked.size) || Number(now() < this.#pollUntil),
       batch: this.mode === "batches" || this.#takers[0]?.waitMs !== undefined,
       stopping: this.stopped !== undefined,
       flush: isHalted,
@@ -126,8 +128,10 @@ export class Session {
   dispatch(): void {
     if (this.#isDispatching) return;
     this.#isDispatching = true;
+    const blocked = this.jobs.blocked.size;
     while (this.#takers[0] && !isolation.isPaused && this.#serve(this.#takers[0], now()));
     this.#isDispatching = false;
+    if (this.jobs.blocked.size > blocked) this.reportSoon();
     if (this.#tick || !(this.jobs.hasWaiting || this.#hasNews)) return;
     this.#tick = setTimeout(() => {
       this.#tick = undefined;
@@ -165,14 +169,22 @@ export class Session {
     this.reportSoon();
     if (job.delivery.isolationMs > 0) this.#isolate(taker, job);
     else if (this.#batch.push(job) === taker.max) this.#deliverBatch();
-    else this.#batchTimer ??= setTimeout(() => this.#deliverBatch(), taker.waitMs);
+    else this.#limitWait(taker, job, time);
     return true;
+  }
+
+  /** A batch's wait uses at most half of the time that a job has left, to be processed or to live. */
+  #limitWait({ waitMs = 0 }: Taker, job: Job, time: number): void {
+    const ms = Math.min(waitMs, (Number(this.frame.processingMsMax) || Infinity) / 2, (job.expiresAt - time) / 2);
+    if (time + ms >= this.#batchEndsAt) return;
+    clearTimeout(this.#batchTimer);
+    [this.#batchTimer, this.#batchEndsAt] = [setTimeout(() => this.#deliverBatch(), ms), time + ms];
   }
 
   #deliverBatch(): void {
     clearTimeout(this.#batchTimer);
     const jobs = this.#stillValid(this.#batch);
-    [this.#batch, this.#batchTimer] = [[], undefined];
+    [this.#batch, this.#batchEndsAt] = [[], Infinity];
     this.reportSoon();
     if (jobs.length > 0) this.#takers.shift()?.deliver(jobs);
   }

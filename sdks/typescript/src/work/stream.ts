@@ -109,6 +109,7 @@ export class WorkStream {
     if (opened) {
       if (opened.warning && !this.#hasOpened) this.owner.warn(opened.warning);
       [this.#hasOpened, this.frame.createAt, this.frame.createTopic] = [true, undefined, false];
+      if (opened.settings) this.owner.jobs.type = opened.settings.type;
       this.#opened.resolve();
       this.#openedAt = now();
     }

@@ -1,5 +1,6 @@
 package io.geminga;
 
+import geminga.v1.Common.SubscriptionType;
 import geminga.v1.Flow;
 import geminga.v1.HeldJobs;
 import geminga.v1.SettleOutcomes;
@@ -39,7 +40,10 @@ final class HeldWork {
     private record Delayed(Pending pending, long until) {}
 
     JobQueue queue = new JobQueue(0);
+    SubscriptionType type = SubscriptionType.SUBSCRIPTION_TYPE_SHARED;
     private final boolean isSerial;
+    /** The lanes with a running handler. */
+    private final Set<Object> busy = new HashSet<>();
     /** Completes the callers' results. */
     private final Executor answers;
     /** Started, not revoked, and without the answer to a settle. */
@@ -61,6 +65,10 @@ final class HeldWork {
         while (batch.size() < max) {
             Job job = queue.peek(now);
             if (job == null) return queue.endsBatch && !batch.isEmpty();
+            if (busy.contains(laneOf(job))) {
+                queue.block(laneOf(job));
+                continue;
+            }
             if (job.runsAlone() && !batch.isEmpty()) break;
             queue.start(job);
             held.add(job);
@@ -87,6 +95,20 @@ final class HeldWork {
             }
         }
         batch.removeIf(job -> job.state == Job.State.FINISHED);
+        for (Job job : batch) {
+            if (laneOf(job) != null) busy.add(laneOf(job));
+        }
+    }
+
+    void onHandlerEnd(Job job) {
+        if (busy.remove(laneOf(job))) queue.unblock(laneOf(job));
+    }
+
+    /** Equal for jobs whose handlers must not overlap; null: none. */
+    private Object laneOf(Job job) {
+        if (!isSerial || type == SubscriptionType.SUBSCRIPTION_TYPE_SHARED) return null;
+        if (type != SubscriptionType.SUBSCRIPTION_TYPE_KEY_SHARED) return job.source.segment();
+        return job.message.hasKey() ? job.message.getKey() : null;
     }
 
     /** A job's first settle wins. The result may be null. */

@@ -53,6 +53,11 @@ final class Job {
         gone = delivery.getIsolationMs() == 0 ? null : new CompletableFuture<>();
     }
 
+    /** A batch's wait uses at most half of the time that the job has left at its start, to be processed or to live. */
+    long batchEnd(long now, long processingMsMax) {
+        return now + Math.min(expiresAt - now, processingMsMax == 0 ? Long.MAX_VALUE : processingMsMax) / 2;
+    }
+
     boolean runsAlone() {
         return gone != null;
     }

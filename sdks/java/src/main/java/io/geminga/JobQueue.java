@@ -30,6 +30,8 @@ final class JobQueue {
     private final Queue<Job> ready = new PriorityQueue<>(Comparator.comparingLong(job -> job.number));
     /** The numbers of failed jobs, each with the count of Flow frames after which the server knows. */
     private final Map<Long, Long> failed = new HashMap<>();
+    /** By lane: the jobs that wait for a handler which goes on after its own job was settled or revoked. */
+    private final Map<Object, List<Job>> blocked = new HashMap<>();
     private long flows;
 
     JobQueue(long stream) {
@@ -63,6 +65,22 @@ final class JobQueue {
             else return job;
         }
         return null;
+    }
+
+    /** Passes over the job that {@link #peek} has returned. */
+    void block(Object lane) {
+        var jobs = blocked.computeIfAbsent(lane, absent -> new ArrayList<>());
+        jobs.removeIf(job -> job.state != Job.State.WAITING);
+        jobs.add(ready.remove());
+    }
+
+    void unblock(Object lane) {
+        var jobs = blocked.remove(lane);
+        if (jobs != null) ready.addAll(jobs);
+    }
+
+    int blockedCount() {
+        return (int) blocked.values().stream().flatMap(List::stream).filter(job -> job.state == Job.State.WAITING).count();
     }
 
     void start(Job job) {

@@ -111,7 +111,7 @@ public final class Subscription {
     public Worker worker(int handlers, Handler<Received> handler) throws InterruptedException {
         Objects.requireNonNull(handler, "handler");
         Arguments.within("handlers", handlers, 1, 10_000);
-        return client.adopt(new Worker(connect(true, false, 0), stopTimeoutMs, handlers, 1, 0, batch -> {
+        return client.adopt(new Worker(connect(true, false), stopTimeoutMs, handlers, 1, 0, batch -> {
             try (var scope = batch.get(0).context().makeCurrent()) {
                 handler.handle(batch.get(0));
             }
@@ -123,22 +123,20 @@ public final class Subscription {
         Objects.requireNonNull(handler, "handler");
         Arguments.within("max", max, 1, Consumer.BATCH_MAX);
         long waitMs = Arguments.millis("wait", wait);
-        return client.adopt(new Worker(connect(true, true, waitMs), stopTimeoutMs, 1, max, waitMs, handler).start(), Worker::close);
+        return client.adopt(new Worker(connect(true, true), stopTimeoutMs, 1, max, waitMs, handler).start(), Worker::close);
     }
 
     public Consumer consumer() throws InterruptedException {
-        return client.adopt(new Consumer(connect(false, false, 0)), Consumer::close);
+        return client.adopt(new Consumer(connect(false, false)), Consumer::close);
     }
 
-    private WorkStream connect(boolean isSerial, boolean hasBatchHandler, long batchWaitMs) throws InterruptedException {
+    private WorkStream connect(boolean isSerial, boolean hasBatchHandler) throws InterruptedException {
         if (!open.hasCreateAt() && (open.hasSettings() || open.hasQueue())) {
             throw new IllegalStateException("settings apply only to a new subscription: call create(type, start), or use geminga sub update");
         }
         var id = UUID.randomUUID();
         var frame = open.clone().setSerial(isSerial).setInstance(id.getLeastSignificantBits());
         if (frame.getConsumerName().isEmpty()) frame.setConsumerName("java-" + id);
-        // For the server a job starts when it joins a batch.
-        if (frame.getProcessingMsMax() != 0) frame.setProcessingMsMax(frame.getProcessingMsMax() + batchWaitMs);
         var stream = new WorkStream(client, frame.build(), hasBatchHandler);
         stream.start();
         return stream;

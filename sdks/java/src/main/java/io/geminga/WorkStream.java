@@ -97,9 +97,10 @@ final class WorkStream {
         try {
             for (; ; now = Tasks.now()) {
                 if (stop != null) throw stop;
-                boolean wasEmpty = batch.isEmpty();
-                if (Isolation.isPausing ? !wasEmpty : work.gather(batch, max, now)) break;
-                if (wasEmpty && !batch.isEmpty()) until = now + waitMs;
+                int before = batch.size();
+                if (Isolation.isPausing ? before > 0 : work.gather(batch, max, now)) break;
+                if (before == 0 && !batch.isEmpty()) until = now + waitMs;
+                for (Job job : batch.subList(before, batch.size())) until = Math.min(until, job.batchEnd(now, open.getProcessingMsMax()));
                 if (now >= until) break;
                 int places = max - batch.size();
                 free += places;
@@ -139,6 +140,16 @@ final class WorkStream {
         requestWrite(0);
         onChange();
         return result;
+    }
+
+    synchronized void onHandlerEnd(List<Job> jobs, Settle verb) {
+        boolean isLate = false;
+        for (Job job : jobs) {
+            work.onHandlerEnd(job);
+            isLate |= job.isRevoked && job.state != Job.State.FINISHED;
+        }
+        settleAll(jobs, verb);
+        if (isLate && !isEnded) warn("a handler's message was revoked, as after processingTimeMax, and may come again");
     }
 
     /** Settles those that the application has not settled, without awaiting the answer. */
@@ -198,8 +209,10 @@ final class WorkStream {
         if (call == null || hasSentLeave) return;
         writtenAt = Tasks.now();
         boolean isPaused = stop != null || Isolation.isPausing;
+        // The broker believes that blocked jobs fill handlers.
+        int places = free == 0 ? 0 : free + work.queue.blockedCount();
         var status = Flow.newBuilder().setClockMs(writtenAt).setStopping(stop != null).setFlush(isPaused).setBatch(hasBatchHandler || awaitedBatches > 0)
-                .setFree(isPaused ? 0 : Math.max(free, writtenAt < pollsUntil ? 1 : 0));
+                .setFree(isPaused ? 0 : Math.max(places, writtenAt < pollsUntil ? 1 : 0));
         for (Flow flow : work.flows(status.build())) call.send(WorkFrame.newBuilder().setFlow(flow).build());
         hasSentLeave = isLeaving && !work.hasUnansweredSettles();
         if (hasSentLeave) call.send(WorkFrame.newBuilder().setLeave(Leave.getDefaultInstance()).build());
@@ -224,6 +237,7 @@ final class WorkStream {
             case OPENED -> {
                 if (!opened.isDone() && !reply.getOpened().getWarning().isEmpty()) warn(Errors.printable(reply.getOpened().getWarning()));
                 if (!isLeaving) deadline = Long.MAX_VALUE;
+                work.type = reply.getOpened().getSettings().getType();
                 opened.complete(null);
             }
             case JOBS -> {

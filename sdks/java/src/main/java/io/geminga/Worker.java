@@ -69,9 +69,9 @@ public final class Worker implements AutoCloseable {
         Received first = batch.get(0);
         try {
             handler.handle(batch);
-            stream.settleAll(jobs, Verbs.ACCEPT_UNAWAITED);
+            stream.onHandlerEnd(jobs, Verbs.ACCEPT_UNAWAITED);
         } catch (Throwable error) {
-            stream.settleAll(jobs, Verbs.of(Verbs.failure(error.toString()).setBacksOff(true)));
+            stream.onHandlerEnd(jobs, Verbs.of(Verbs.failure(error.toString()).setBacksOff(true)));
             Tasks.LOG.log(WARNING, stream + ": the handler failed on " + (jobs.size() > 1 ? "the batch from " : "") + first, error);
         }
         return true;

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import geminga.v1.Common.SubscriptionType;
 import geminga.v1.Flow;
 import geminga.v1.HeldJobs;
 import geminga.v1.JobRun;
@@ -67,6 +68,30 @@ class HeldWorkTest {
         assertEquals(List.of(), take(1));
         work.settle(first, Verbs.ACCEPT_UNAWAITED, null);
         assertEquals(List.of(2L), numbers(take(1)));
+    }
+
+    @Test
+    void aHandlerKeepsItsKeyAfterItsAcceptAndOverABreak() {
+        work.type = SubscriptionType.SUBSCRIPTION_TYPE_KEY_SHARED;
+        var keyed = Message.builder().key("a").build().wire;
+        arrive(JobRun.newBuilder().addMessages(keyed));
+        var first = take(1);
+        work.handOver(first, 1);
+        work.settle(first.get(0), Verbs.ACCEPT, null);
+        work.onBroken();
+        arrive(JobRun.newBuilder().addMessages(keyed));
+        arriveAfter(0);
+        assertEquals(List.of(3L), numbers(take(1)));
+        assertEquals(1, work.queue.blockedCount());
+        work.onHandlerEnd(first.get(0));
+        assertEquals(List.of(2L), numbers(take(1)));
+    }
+
+    @Test
+    void aBatchEndsBeforeItsJobsExpireOrTimeOut() {
+        arrive(JobRun.newBuilder().addExpiresAtMs(110));
+        Job job = take(9).get(0);
+        assertEquals(List.of(60L, 60L, 30L), Stream.of(0, 900, 40).map(limit -> job.batchEnd(10, limit)).toList());
     }
 
     @Test
