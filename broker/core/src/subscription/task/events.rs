@@ -23,6 +23,7 @@ use crate::{
     limits::SegmentLimits,
 };
 
+#[expect(clippy::large_enum_variant, reason = "one at a time, on the stack")]
 pub(super) enum Event {
     /// Time has passed, or the log has grown.
     Woken,
