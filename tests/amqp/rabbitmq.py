@@ -17,6 +17,10 @@ class RabbitMQ:
     def ctl(self, *words: str | int | Path) -> list[str]:
         return run([*self.script, "ctl", *words]).lines()
 
+    def restart(self) -> None:
+        """As `stop_app` and `start_app`, which keep the Erlang runtime."""
+        run([*self.script, "ctl", "eval", "ok = rabbit:stop(), ok = rabbit:start()."], limit=4 * TIMEOUT).lines()
+
 
 @contextmanager
 def rabbitmq(directory: Path, port: str = "") -> Iterator[RabbitMQ]:

@@ -1,11 +1,13 @@
 """Random sequences of steps. The next step depends only on the seed and on the reference's answers."""
 
+import os
 from collections.abc import Callable
 from random import Random
 from typing import Any
 
 from subject import Table
 
+SEEDS = [int(os.environ["SEED"])] if "SEED" in os.environ else range(int(os.environ.get("SEEDS", "12")))
 KINDS = ("direct", "fanout", "topic", "headers")
 KEYS = ("", "a", "b", "a.b", "a.b.c", "b.a", "a..c", ".")
 PATTERNS = (*KEYS, "*", "#", "a.*", "a.#", "#.c", "*.*", "a.*.c", "#.b.#", "#.#", "*.#")

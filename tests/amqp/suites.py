@@ -10,7 +10,7 @@ from standalone import standalone
 
 SUITES: dict[str, Suite] = {
     "applications": ours("spring etcd", "test_applications.py"),
-    "python": ours("rabbitmq", "test_pika.py", "test_aio_pika.py", "test_differential.py", "test_import.py"),
+    "python": ours("rabbitmq", "test_pika.py", "test_aio_pika.py", "test_differential.py", "test_workers.py", "test_import.py"),
     "amqp091-go": partial(upstream.amqp091_go, standalone),
     "kombu": partial(upstream.kombu, standalone),
     "amqp091-go-channels": partial(upstream.amqp091_go_channels, standalone),

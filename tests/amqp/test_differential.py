@@ -3,18 +3,16 @@
 SEED=7 runs one sequence, and SEEDS=500 the first 500.
 """
 
-import os
 from typing import Any
 
 import pytest
 
 from connections import connect
 from rabbitmq import RabbitMQ
-from sequences import Sequence
+from sequences import SEEDS, Sequence
 from standalone import Standalone
 from subject import Subject
 
-SEEDS = [int(os.environ["SEED"])] if "SEED" in os.environ else range(int(os.environ.get("SEEDS", "12")))
 MOVES = 150
 
 
