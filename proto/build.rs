@@ -42,7 +42,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".geminga.storage.v1.Broker")
         .btree_map(".geminga.storage.v1.KafkaTopic")
         .btree_map(".geminga.v1.PulsarSchema")
-        .skip_debug([".geminga.admin.v1.CreateTokenResponse"])
+        .skip_debug([".geminga.admin.v1.CreateTokenResponse", ".geminga.admin.v1.NewCredential"])
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -527,6 +527,36 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "",
         "File with the token of local:admin, created if it is missing; a broker of a cluster accepts that token from loopback only",
     ),
+    setting(
+        "auth.default_user",
+        Broker,
+        "",
+        "Name of a first user, which is created as a cluster admin if the cluster has never had a principal or a grant",
+    ),
+    setting(
+        "auth.default_password_file",
+        Broker,
+        "",
+        "File with the password of auth.default_user; without it, the variable GEMINGA_DEFAULT_PASSWORD",
+    ),
+    setting(
+        "auth.encryption_key_file",
+        Broker,
+        "",
+        "File with the keys that encrypt users' RocketMQ secret keys, one per line, the same on all brokers; the first encrypts. A standalone creates its own",
+    ),
+    setting(
+        "auth.pulsar_secret_key_files",
+        Broker,
+        "",
+        "Files with Pulsar's tokenSecretKey, separated by commas: a JWT that one of them signed logs in as the user that its sub names",
+    ),
+    setting(
+        "auth.pulsar_public_key_files",
+        Broker,
+        "",
+        "The same for Pulsar's tokenPublicKey (RSA or ECDSA)",
+    ),
     setting("auth.audience", Broker, "geminga", "Audience that OIDC and JWT tokens must have"),
     setting(
         "auth.issuers",

@@ -1,5 +1,6 @@
 //! The permission model: a grant gives a principal a role on a scope, and a role is a set of actions. Pure.
 
+mod credential;
 mod principal;
 mod scope;
 mod token;

@@ -114,7 +114,7 @@ impl Principal {
         self.as_str() == LOCAL_ADMIN
     }
 
-    /// Whether it is proven by static tokens.
+    /// Whether it is proven by static tokens, passwords and secret keys.
     #[must_use]
     pub fn is_user(&self) -> bool {
         self.0.starts_with("user:")

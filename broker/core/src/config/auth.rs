@@ -3,6 +3,7 @@
 use std::{fmt, path::PathBuf, str::FromStr};
 
 use geminga_proto::access::Principal;
+use geminga_runtime::secret::Secret;
 use reqwest::Url;
 use serde::Serialize;
 
@@ -62,6 +63,13 @@ pub struct AuthConfig {
     /// Whether that token is valid from addresses other than loopback.
     pub admin_token_from_afar: bool,
     pub issuers: Vec<IssuerConfig>,
+    /// The keys of JWTs from `pulsar tokens create`, whose subjects are login names.
+    pub pulsar_secret_key_files: Vec<PathBuf>,
+    pub pulsar_public_key_files: Vec<PathBuf>,
+    /// The keys that encrypt users' secret keys in the store.
+    pub encryption_key_file: Option<PathBuf>,
+    /// An admin and its password, created in a cluster that has never had a principal or a grant.
+    pub default_user: Option<(Principal, Secret)>,
     /// None: standard error, unless the mode is open.
     pub audit_file: Option<PathBuf>,
     /// Whether logins, opened streams and reads are audited too.
