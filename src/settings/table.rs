@@ -247,6 +247,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Listen address for AMQP 0-9-1 (RabbitMQ) clients, such as 0.0.0.0:5672, or off; empty: off on a broker, and port 5672 on the host of --listen on a standalone",
     ),
     setting(
+        "amqp.management_listen",
+        Broker,
+        "",
+        "Listen address for RabbitMQ's management API, or off; empty: port 15672 on the host of amqp.listen, if that is on and the port is free",
+    ),
+    setting(
         "amqp.namespace",
         Broker,
         "public/default",

@@ -10,6 +10,8 @@ pub const KAFKA: &str = "kafka";
 pub const PULSAR: &str = "pulsar";
 /// The name of the listener for AMQP 0-9-1 clients.
 pub const AMQP: &str = "amqp";
+/// The name of the listener for RabbitMQ's management API.
+pub const AMQP_MANAGEMENT: &str = "amqp-management";
 
 /// A port on which the broker accepts clients of one protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
