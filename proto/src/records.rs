@@ -12,6 +12,8 @@ use crate::v1::{Codec, Record};
 
 /// Largest uncompressed batch that is decoded, bytes. Above 6 MiB it is one record of a Kafka producer, or its dead letter.
 pub const BATCH_BYTES_MAX: usize = 11 * 1024 * 1024;
+/// The largest payload that is decoded. Only an AMQP message and its copies exceed [`BATCH_BYTES_MAX`], after `amqp.message_bytes` was raised.
+pub const PAYLOAD_BYTES_MAX: usize = 17 * 1024 * 1024;
 
 /// A record without key, value and headers, in a payload: field 1, no bytes.
 const EMPTY_RECORD: [u8; 2] = [0x0a, 0];
@@ -29,14 +31,14 @@ pub struct Damaged(pub String);
 pub struct Records(Bytes);
 
 impl Records {
-    /// Allocates at most the declared size, which is at most [`BATCH_BYTES_MAX`], and refuses a payload that turns out
+    /// Allocates at most the declared size, which is at most [`PAYLOAD_BYTES_MAX`], and refuses a payload that turns out
     /// longer, or does not hold `count` records.
     ///
     /// # Errors
     /// [`Damaged`], which says what is wrong with it.
     pub fn open(codec: Codec, declared: u32, count: u32, payload: Bytes) -> Result<Self, Damaged> {
         let declared = declared as usize;
-        if declared > BATCH_BYTES_MAX || payload.len() > BATCH_BYTES_MAX {
+        if declared > PAYLOAD_BYTES_MAX || payload.len() > PAYLOAD_BYTES_MAX {
             let bytes = declared.max(payload.len());
             return Err(Damaged(format!("{bytes} bytes are more than a batch may have")));
         }

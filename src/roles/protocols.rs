@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_broker::{
     BrokerConfig,
-    config::{KafkaConfig, Limits, PulsarConfig, SEGMENTS_MAX},
+    config::{AmqpConfig, KafkaConfig, Limits, PulsarConfig, SEGMENTS_MAX},
 };
 use geminga_proto::names::NamespaceName;
 
@@ -20,6 +20,14 @@ pub(crate) fn configure_protocols(
     config.limits.segments_max = segments_max(settings)?;
     config.pulsar = pulsar_config(settings)?;
     config.amqp.namespace = namespace(settings, "amqp.namespace")?;
+    config.amqp.consumer_timeout = settings.time("amqp.consumer_timeout_ms")?;
+    if config.amqp.consumer_timeout < Duration::from_secs(1) {
+        return Err(settings.invalid("amqp.consumer_timeout_ms", "expected at least a second"));
+    }
+    config.amqp.message_bytes = settings.bytes("amqp.message_bytes")?;
+    if !(1..=AmqpConfig::MESSAGE_BYTES_MAX).contains(&config.amqp.message_bytes) {
+        return Err(settings.invalid("amqp.message_bytes", "expected 1 byte to 16MiB"));
+    }
     config.limits.spill_bytes_max = settings.bytes("amqp.spill_bytes")?;
     config.spill_dir = settings.path("amqp.spill_dir");
     if config.spill_dir.as_ref().is_some_and(|directory| !directory.is_dir()) {

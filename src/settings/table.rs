@@ -259,6 +259,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Namespace of the AMQP virtual host /; a virtual host without a slash is a namespace of the same tenant",
     ),
     setting(
+        "amqp.consumer_timeout_ms",
+        Broker,
+        "1800000",
+        "Time in which an AMQP consumer must acknowledge a message, unless its queue's arguments or policy give one; also applies to existing queues",
+    ),
+    setting(
+        "amqp.message_bytes",
+        Broker,
+        "5242880",
+        "Maximum size of an AMQP message's body; at most 16 MiB",
+    ),
+    setting(
         "amqp.spill_dir",
         Broker,
         "",

@@ -406,10 +406,10 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Largest gRPC message with a batch in it. Deliveries and dead letters may hold a Kafka record that exceeds `batch_bytes_max`.
+    /// Largest gRPC message with a batch in it. Deliveries and dead letters may hold a Kafka record or an AMQP message that exceeds `batch_bytes_max`.
     #[must_use]
     pub fn frame_bytes_max(&self) -> usize {
-        (self.batch_bytes_max as usize).max(geminga_proto::records::BATCH_BYTES_MAX)
+        (self.batch_bytes_max as usize).max(geminga_proto::records::PAYLOAD_BYTES_MAX)
             + FRAME_OVERHEAD_BYTES
     }
 
@@ -434,7 +434,7 @@ mod tests {
     fn a_full_batch_with_its_index_fits_one_frame_and_the_frame_every_transport() {
         let limits = Limits::default();
         assert!(limits.batch_records_max as usize * 5 + 4_096 < FRAME_OVERHEAD_BYTES);
-        assert!(limits.frame_bytes_max() < 16 * 1024 * 1024);
+        assert!(limits.frame_bytes_max() < 18 * 1024 * 1024);
         assert!(limits.message_bytes_max < limits.batch_bytes_max);
         assert!(limits.publish_window_bytes >= limits.batch_bytes_max);
     }
