@@ -52,7 +52,7 @@ impl Catalog {
             let (_, txn) = self.next_id(TENANTS).await?;
             let txn = txn.when(Compare::Absent(key.clone())).then(put(
                 key.clone(),
-                &TenantValue { format: FORMAT, created_at_ms, policies: None },
+                &TenantValue { format: FORMAT, created_at_ms, ..Default::default() },
             ));
             if self.commit(&txn).await? {
                 return Ok(Tenant { name: name.clone(), created_at_ms });
