@@ -90,6 +90,8 @@ pub enum ParsedKey {
     Principal(Principal),
     /// `access/grants/<principal>/<role>/<scope>`
     Grant(Grant),
+    /// `access/permissions/<principal>/<namespace>`
+    AmqpPermissions(Principal, NamespaceName),
     /// `access/version`
     AccessVersion,
     /// `secrets/relay`
@@ -150,6 +152,12 @@ pub fn access_version() -> Key {
 #[must_use]
 pub fn principal(name: &Principal) -> Key {
     key(format!("access/principals/{}", escape(name.as_str())))
+}
+
+/// A principal's permissions in a virtual host, in RabbitMQ's form.
+#[must_use]
+pub fn amqp_permissions(name: &Principal, namespace: &NamespaceName) -> Key {
+    key(format!("access/permissions/{}/{}", escape(name.as_str()), escape(&namespace.to_string())))
 }
 
 /// A grant.
@@ -520,6 +528,10 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         "access" => match rest.split('/').collect::<Vec<_>>()[..] {
             ["version"] => ParsedKey::AccessVersion,
             ["principals", name] => ParsedKey::Principal(Principal::parse(&unescape(name)?).ok()?),
+            ["permissions", name, namespace] => ParsedKey::AmqpPermissions(
+                Principal::parse(&unescape(name)?).ok()?,
+                NamespaceName::parse(&unescape(namespace)?).ok()?,
+            ),
             ["grants", name, role, scope] => {
                 ParsedKey::Grant(Grant::parse(&unescape(name)?, role, &unescape(scope)?).ok()?)
             }

@@ -131,6 +131,9 @@ pub const SEND_LAYOUT_SINCE: u32 = 17;
 /// From this level on, a new Kafka ACL entry reserves its transactional id.
 pub const ENFORCED_ACLS_SINCE: u32 = 17;
 
+/// From this level on, grants can have the role `declare` and scopes with patterns, and RabbitMQ's permissions are stored.
+pub const PATTERN_GRANTS_SINCE: u32 = 17;
+
 /// From this level on, policies can limit a tenant's totals.
 pub const TENANT_TOTALS_SINCE: u32 = 17;
 

@@ -1,14 +1,16 @@
 //! The permission model: a grant gives a principal a role on a scope, and a role is a set of actions. Pure.
 
 mod credential;
+mod pattern;
 mod principal;
 mod scope;
 mod token;
 
 use std::fmt;
 
+pub use pattern::{KEPT_NAME_BYTES, Pattern};
 pub use principal::Principal;
-pub use scope::Scope;
+pub use scope::{QUEUE_SUBSCRIPTION, ResourceKind, Scope};
 pub use token::{TOKEN_PREFIX, TokenHash, token_of};
 
 use crate::{
@@ -82,6 +84,8 @@ words! {
         View "view",
         Publish "publish",
         Consume "consume",
+        /// Creates and deletes, without access to messages.
+        Declare "declare",
         Manage "manage",
         Admin "admin",
     }
@@ -93,10 +97,12 @@ impl Role {
         match action {
             Action::Lookup => true,
             Action::Describe => self != Self::Publish,
-            Action::List => self == Self::View || self >= Self::Manage,
+            Action::List => self == Self::View || self >= Self::Declare,
             Action::Publish => self == Self::Publish || self >= Self::Manage,
-            Action::Consume | Action::Subscribe => self >= Self::Consume,
-            Action::Create | Action::Delete | Action::Configure => self >= Self::Manage,
+            Action::Consume => self == Self::Consume || self >= Self::Manage,
+            Action::Subscribe => self >= Self::Consume,
+            Action::Create | Action::Delete => self >= Self::Declare,
+            Action::Configure => self >= Self::Manage,
             Action::Operate | Action::Grant => self == Self::Admin,
             Action::Serve => false,
         }
@@ -135,7 +141,9 @@ impl Grant {
     /// The least grant that allows this; none where no grant does.
     #[must_use]
     pub fn least(principal: &Principal, action: Action, scope: &Scope) -> Option<Self> {
-        let role = *Role::ALL.iter().find(|role| role.has(action))?;
+        // Released SDKs parse this grant, and do not know `declare`.
+        let is_known = |role: Role| role != Role::Declare || scope.is_amqp();
+        let role = *Role::ALL.iter().find(|role| role.has(action) && is_known(**role))?;
         let grant = || Self { principal: principal.clone(), role, scope: scope.clone() };
         (!principal.is_built_in() && principal.can_have_rights_on(scope)).then(grant)
     }
@@ -145,6 +153,15 @@ impl Grant {
         match (action, &self.scope, scope) {
             // A consumer must find its topic.
             (Action::Lookup, Scope::Subscription(of, _), Scope::Topic(topic)) => of == topic,
+            // A queue is found and created with its topic, and creating its subscription declares it.
+            (
+                Action::Lookup | Action::Create,
+                Scope::Matching(of, ResourceKind::Amqp, names),
+                Scope::Topic(topic),
+            ) => self.role.has(action) && topic.namespace() == of && names.matches(topic.topic()),
+            (Action::Subscribe, own, _) if own.is_amqp() => {
+                self.role.has(Action::Create) && own.contains(scope)
+            }
             _ => self.role.has(action) && self.scope.contains(scope),
         }
     }
@@ -170,7 +187,7 @@ mod tests {
     use super::*;
 
     fn scope() -> impl Strategy<Value = Scope> {
-        r"/|a{1,2}(/a{1,2}(/[ab]{1,2}(\*|:[ab])?)?)?"
+        r"/|a{1,2}(/a{1,2}(/[ab]{1,2}(\*|:[ab]|:amqp)?|/(amqp/|group/)?[ab*?]{1,3})?)?"
             .prop_map(|text| Scope::parse(&text).expect(&text))
     }
 
@@ -197,6 +214,11 @@ mod tests {
             ("a/b", "a/b/t*", "a/bc/t"),
             ("a/b/*", "a/b/t", "a/b"),
             ("a/b/t*", "a/b/tu:s", "a/c/tu"),
+            ("a/b/*t", "a/b/st:s", "a/b/ts"),
+            ("a/b/t*", "a/b/t*u", "a/b/amqp/t"),
+            ("a/b/amqp/*", "a/b/t:amqp", "a/b/t:s"),
+            ("a/b/group/g*", "a/b/group/g1", "a/b/g1:g1"),
+            ("a/b/transaction/*", "a/b/transaction/x", "a/b/group/x"),
             ("a/b/t", "a/b/t:s", "a/b/t*"),
             ("a/b/t:s", "a/b/t:s", "a/b/t"),
         ] {
@@ -205,7 +227,7 @@ mod tests {
                 "{outer}"
             );
         }
-        for wrong in ["", "*", "a/*", "a*", "a/b/t*:s", "a/b:s", "a/b/*t", "a/"] {
+        for wrong in ["", "*", "a/*", "a*", "a/b/t*:s", "a/b:s", "a/b/c/t", "a/b/amqp/", "a/"] {
             assert!(Scope::parse(wrong).is_err(), "{wrong}");
         }
     }
