@@ -120,27 +120,32 @@ def test_a_higher_priority_displaces_the_active_consumer_only_on_a_quorum_queue(
     pair.same("die", "high")
 
 
+@pytest.mark.parametrize("kind", ["single-classic", "single-quorum"])
+def test_the_next_active_consumer_has_the_highest_priority(pair: Pair) -> None:
+    for worker, priority in ("a", 9), ("b", 0), ("c", 5):
+        pair.same("join", worker, 1, priority)
+    pair.same("publish", 2)
+    pair.same("die", "a")
+
+
 def random_step(random: Random, queue: WorkQueue, kind: str, priority: int) -> tuple[str, tuple[object, ...]]:
-    """Avoids the known differences. A new consumer gets `priority`, unless the queue has a single active one."""
-    is_single, free = "single" in kind, {name for name, worker in queue.workers.items() if worker.is_free()}
+    """A new consumer gets `priority`. A single active consumer never cancels, which is a known difference."""
     steps: dict[tuple[str, tuple[object, ...]], int] = {("publish", (random.randint(1, 4), random.randrange(4))): 8}
     if len(queue.workers) < 4:
-        steps["join", (f"w{priority}", random.randint(1, 4), 0 if is_single else priority)] = 8
+        steps["join", (f"w{priority}", random.randint(1, 4), priority)] = 8
     for name, worker in queue.workers.items():
-        if kind != "priority" or len(worker.held) <= 1 or free <= {name}:
-            ends = ["die", "fail"] if is_single or worker.is_cancelled else ["die", "fail", "close", "cancel"]
-            steps[random.choice(ends), (name,)] = 2
+        ends = ["die", "fail"] if "single" in kind or worker.is_cancelled else ["die", "fail", "close", "cancel"]
+        steps[random.choice(ends), (name,)] = 2
         if worker.held:
             index = random.randrange(len(worker.held))
             steps["ack", (name, index, random.random() < 0.5)] = 4
-            if is_single or not free or name in free:
-                steps["requeue", (name, index)] = 3
+            steps["requeue", (name, index)] = 3
     return random.choices(list(steps), list(steps.values()))[0]
 
 
 @pytest.mark.parametrize(("seed", "kind"), [(seed, RANDOM_KINDS[seed % len(RANDOM_KINDS)]) for seed in SEEDS])
 def test_random_workers_get_rabbitmqs_deliveries(pair: Pair, seed: int, kind: str) -> None:
-    """Consumers have distinct priorities or wait in line, so each message has one right receiver."""
+    """Consumers have distinct priorities, so each message has one right receiver."""
     random = Random(seed)
     for priority in random.sample(range(MOVES), MOVES):
         step, arguments = random_step(random, pair.expected, kind, priority)
@@ -150,7 +155,7 @@ def test_random_workers_get_rabbitmqs_deliveries(pair: Pair, seed: int, kind: st
     pair.same("join", "last", 250)
 
 
-def test_an_orderly_restart_keeps_the_order_and_marks_delivered_messages(reference: RabbitMQ, tmp_path: Path, name: str) -> None:
+def test_orderly_restarts_keep_the_order_and_mark_delivered_messages(reference: RabbitMQ, tmp_path: Path, name: str) -> None:
     """Without `x-delivery-count`, which is a known difference."""
     with ExitStack() as stack, ThreadPoolExecutor() as pool:
         with standalone_until_restart(tmp_path) as server:
@@ -163,6 +168,9 @@ def test_an_orderly_restart_keeps_the_order_and_marks_delivered_messages(referen
                 pair.same("die", "dead")
                 pair.same("join", "holder", 4)
             restarted = pool.submit(reference.restart)
+        with standalone_until_restart(tmp_path) as server:  # this owner delivers nothing
+            for pair in pairs.values():
+                pair.tested.connect(server.amqp)
         with standalone(tmp_path) as server:
             restarted.result()
             for pair in pairs.values():
@@ -172,12 +180,12 @@ def test_an_orderly_restart_keeps_the_order_and_marks_delivered_messages(referen
                 pair.same("join", "next", 250, view=flags)
 
 
-@pytest.mark.parametrize(("kind", "prefetch", "priority"), [("single-classic", 1, 5), ("single-quorum", 2, 0)])
-def test_differs_in_the_next_active_consumer(pair: Pair, prefetch: int, priority: int) -> None:
+@pytest.mark.parametrize("kind", ["single-quorum"])
+def test_differs_in_the_next_active_consumer(pair: Pair) -> None:
     pair.same("join", "a", 1)
     pair.same("publish", 1)
     pair.same("join", "b", 1)
-    pair.same("join", "c", prefetch, priority)
+    pair.same("join", "c", 2)
     pair.differs("die", "a", rabbitmq={"c": [0]}, geminga={"b": [0]})
 
 

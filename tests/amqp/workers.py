@@ -81,7 +81,9 @@ class WorkQueue:
 
     def _preferred(self) -> str:
         consumers = self._consumers()
-        return max(consumers, key=lambda name: consumers[name].priority if self._is_quorum else 0, default="")
+        if self._active in consumers and not self._is_quorum:
+            return self._active
+        return max(consumers, key=lambda name: consumers[name].priority, default="")
 
     def _choose_active(self) -> None:
         if self._active not in self._consumers() or not self.workers[self._active].held:

@@ -189,6 +189,7 @@ impl Cursor {
     /// An entry of the log was lost; see [`RedeliveryState::skip_numbers`].
     pub(crate) fn skip_numbers(&mut self) {
         self.redelivery.skip_numbers();
+        self.delivered = None; // the entry may have had a higher bound
     }
 
     /// The record of a settlement, to be applied once it is durable (C3).

@@ -42,8 +42,6 @@ const TURN_BYTES: usize = 128 << 10;
 /// The frames of a delivery beside its properties and its body, roughly.
 const DELIVERY_BYTES: usize = 128;
 const OPENS_AT_ONCE: usize = 16;
-/// The core's number for an `x-priority` of 0.
-const DEFAULT_PRIORITY: u32 = i32::MAX.cast_unsigned();
 /// Messages wait this long for a consumer whose prefetch is full.
 const SURPLUS_WAIT_MAX: Duration = Duration::from_millis(250);
 
@@ -127,7 +125,9 @@ impl Consumer {
             consumer_name: format!("{label}-{:016x}", client.amqp.core.random().u64()),
             route: Route::Relay.into(),
             feature_level: FEATURE_LEVEL,
-            priority: if queue.ignores_consumer_priorities { DEFAULT_PRIORITY } else { priority },
+            priority,
+            waits_for_active: queue.keeps_active_consumer,
+            refunds_releases: matches!(role, Role::Subscribed { .. }),
             alone: is_exclusive,
             stopped: matches!(role, Role::Getter(_)),
             as_queue: true,
@@ -266,12 +266,12 @@ impl Consumer {
         }
     }
 
-    /// The number of messages that the client may get now.
     /// Whether the queue knows that it can take messages.
     pub(crate) fn is_ready(&self) -> bool {
         !self.feeds.iter().any(Feed::awaits_first_credit)
     }
 
+    /// The number of messages that the client may get now.
     fn capacity(&self) -> u64 {
         match self.role {
             Role::Subscribed { no_ack: false, .. } if self.prefetch > 0 => {

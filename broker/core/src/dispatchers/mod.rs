@@ -81,6 +81,8 @@ pub(crate) struct ConsumerSpec {
     pub alone: bool,
     pub stopped: bool,
     pub as_queue: bool,
+    pub waits_for_active: bool,
+    pub refunds_releases: bool,
     pub feed: Option<geminga_proto::v1::Feed>,
 }
 

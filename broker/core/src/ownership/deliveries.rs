@@ -1,6 +1,7 @@
 //! Tracks the messages that each subscription may have delivered, so that the next owner marks only those as redelivered.
 //!
-//! An owner that stops or unloads the segment passes them on. Without that, as after a crash, every stored message counts as delivered.
+//! An owner that stops or unloads the segment passes them on. After a crash every stored message counts as delivered, up to
+//! the bound that its dispatcher may have stored.
 
 use std::collections::BTreeMap;
 
@@ -26,14 +27,21 @@ pub(super) struct Deliveries {
 }
 
 /// Half-open runs, in order.
-struct DeliveredRuns {
-    before_load: Vec<(u64, u64)>,
+#[derive(Clone)]
+pub(crate) struct DeliveredRuns {
+    pub before_load: Vec<(u64, u64)>,
     all: Vec<(u64, u64)>,
+    /// This owner may have recorded that it delivers nothing from here on. That outlasts a dispatcher.
+    pub bound: Option<u64>,
 }
 
 impl DeliveredRuns {
     fn new(before_load: Vec<(u64, u64)>) -> Self {
-        Self { all: before_load.clone(), before_load }
+        Self { all: before_load.clone(), before_load, bound: None }
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.all.last().map_or(0, |run| run.1)
     }
 
     /// Returns whether any of the run was delivered before the load.
@@ -74,12 +82,25 @@ impl Deliveries {
     fn of(&mut self, id: SubscriptionId, ledger: &ManagedLedger) -> &mut DeliveredRuns {
         let end = self.undelivered_from;
         self.by_subscription.entry(id).or_insert_with(|| {
-            DeliveredRuns::new(ledger.delivered_before_load(id).unwrap_or_else(|| vec![(0, end)]))
+            let mut runs = ledger.delivered_before_load(id).unwrap_or_else(|| vec![(0, end)]);
+            // A bound may lie beyond the end of the log.
+            if let Some(last) = runs.last_mut() {
+                last.1 = last.1.min(end).max(last.0);
+            }
+            DeliveredRuns::new(runs)
         })
     }
 }
 
 impl Segment {
+    pub(crate) fn delivered_runs(&self, id: SubscriptionId) -> DeliveredRuns {
+        self.deliveries.lock().of(id, self.ledger()).clone()
+    }
+
+    pub(crate) fn set_delivery_bound(&self, id: SubscriptionId, bound: u64) {
+        self.deliveries.lock().of(id, self.ledger()).bound = Some(bound);
+    }
+
     /// Notes a delivery. Returns whether an earlier owner may have delivered any of its messages.
     pub(crate) fn note_delivery(&self, id: SubscriptionId, runs: &[(u64, u64)]) -> bool {
         let mut deliveries = self.deliveries.lock();

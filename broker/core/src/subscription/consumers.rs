@@ -158,6 +158,12 @@ impl<S: ConsumerStream> Consumers<S> {
         if spec.reports_starts {
             core.on_reports_starts(id);
         }
+        if spec.waits_for_active {
+            core.on_waits_for_active(id);
+        }
+        if spec.refunds_releases {
+            core.on_refunds_releases(id);
+        }
         core.on_priority(id, spec.priority);
         if spec.as_queue {
             core.on_as_queue(id);

@@ -237,6 +237,8 @@ pub(super) fn consumer_spec(open: &OpenConsume, acks: Acks, if_missing: IfMissin
         alone: open.alone,
         stopped: open.stopped,
         as_queue: open.as_queue,
+        waits_for_active: open.waits_for_active,
+        refunds_releases: open.refunds_releases,
         feed: open.feed,
     }
 }

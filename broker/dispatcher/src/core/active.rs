@@ -58,7 +58,7 @@ impl<B: Batch> Core<B> {
         })
     }
 
-    /// On a shared subscription the active consumer stays until it stops or leaves, or one with a higher priority is in line.
+    /// On a shared subscription the active consumer stays until it stops or leaves, or one with a higher priority displaces it.
     fn choose_single(&mut self) {
         let active = self.assignment.active().or_else(|| self.former_holder());
         let former = active.and_then(|id| self.members.get(id));
@@ -67,7 +67,10 @@ impl<B: Batch> Core<B> {
         }
         let must_wait = self.hands_over(active);
         let in_line = self.members.iter().filter(|of| of.1.is_in_line());
-        let next = in_line.min_by_key(|of| (of.1.priority(), Some(of.0) != active, of.1.arrival));
+        let next = in_line.min_by_key(|of| {
+            let is_other = Some(of.0) != active;
+            (is_other && of.1.waits_for_active, of.1.priority(), is_other, of.1.arrival)
+        });
         let Some(next) = next.map(|of| of.0).filter(|id| !must_wait || Some(*id) == active) else {
             return;
         };

@@ -24,7 +24,7 @@ impl<B: Batch> Core<B> {
     pub(super) fn taker_of(&mut self, batch: &B, next: u64) -> Option<u64> {
         let (consumer, is_open) = self.chunk_holder(batch).unwrap_or((next, true));
         self.chunks.is_blocked |= !is_open;
-        is_open.then_some(consumer)
+        (is_open && !self.awaits_bound(batch.end())).then_some(consumer)
     }
 
     /// Whether a fresh batch must wait, because an earlier chunk of its message may be among the redeliveries.

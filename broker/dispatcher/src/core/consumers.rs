@@ -19,7 +19,14 @@ impl<B: Batch> Core<B> {
     /// lower number can take any; with one active consumer, only while none with a lower number is attached.
     pub fn on_priority(&mut self, consumer: u64, priority: u32) {
         self.change_consumer(consumer, |known| known.set_priority(priority));
-        self.yield_to(priority);
+        if self.members.get(consumer).is_some_and(|known| !known.waits_for_active) {
+            self.yield_to(priority);
+        }
+    }
+
+    /// Notes that a consumer never displaces the single active one. Call it before [`Self::on_priority`].
+    pub fn on_waits_for_active(&mut self, consumer: u64) {
+        self.change_consumer(consumer, |known| known.waits_for_active = true);
     }
 
     /// Sets whether consumers that attach from now on get a prefetch window, on shared and key-shared subscriptions (L8). Windows

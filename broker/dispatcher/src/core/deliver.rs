@@ -11,6 +11,7 @@ impl<B: Batch> Core<B> {
         loop {
             self.skip_settled();
             self.scout.is_awaited = false;
+            self.awaits_record = false;
             if self.records.resetting() || self.terms.stopping() {
                 return None;
             }
@@ -42,6 +43,10 @@ impl<B: Batch> Core<B> {
     }
 
     fn next_delivery(&mut self) -> Option<Delivery<B>> {
+        // The scan by key cannot wait for the bound of a single batch.
+        if self.awaits_returns() || (self.terms.by_key() && self.awaits_bound(self.offsets.end())) {
+            return None;
+        }
         match self.terms.kind() {
             Kind::KeyShared => {
                 self.deliver_ready_keys().or_else(|| self.deliver_waiting_chunk()).or_else(|| {
@@ -138,7 +143,7 @@ impl<B: Batch> Core<B> {
                 return None;
             }
             if let Some(end) = self.admit(consumer, first, end) {
-                break (consumer, batch, step, first, end);
+                break (consumer, batch, step, first, end.min(self.next_edge(first)));
             }
         };
         let capacity =
@@ -200,6 +205,7 @@ impl<B: Batch> Core<B> {
             }
             let consumer = self.taker_of(&batch, consumer)?;
             let capacity = capacity.min(self.share_of(consumer, &batch));
+            let end = end.min(self.next_edge(from));
             let (runs, messages, looked_until) = self.fresh_runs(&batch, (from, end), capacity);
             let moved = looked_until > self.offsets.frontier();
             self.offsets.looked_until(looked_until);

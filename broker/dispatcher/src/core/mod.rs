@@ -16,6 +16,7 @@
 //! - `active`: which consumer gets everything, if only one does;
 //! - `deliver`, `by_key`: the next delivery; `reads`: the reads that it needs; `followers`: the messages that are revoked together
 //!   with another;
+//! - `delivered`: what other owners take for delivered; `refunds`: the requeues of a classic queue's consumers;
 //! - `bursts`: each free consumer's share of the deliverable messages;
 //! - `feeds`: the consumers of workers; `takes`: their offers and credit; `jobs`: their order; `feed_losses`: their poison messages;
 //! - `whole_batches`, `chunks`, `without_handle`: consumers that treat a batch as one entry, and settle by offsets alone;
@@ -58,6 +59,7 @@ mod coming;
 mod consumers;
 mod delays;
 mod deliver;
+mod delivered;
 mod distant;
 mod drops;
 mod expiry;
@@ -78,6 +80,7 @@ mod priorities;
 mod reads;
 mod reasons;
 mod recorded;
+mod refunds;
 mod reset;
 mod rules;
 mod scout;
@@ -107,6 +110,7 @@ pub use types::{
 };
 
 use bursts::Burst;
+use delivered::DeliveredOffsets;
 use parts::{
     Assignment, Chunks, DeadLetters, Drops, Expiry, Joined, Keys, LastErrors, Levels, Members,
     Offsets, Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled,
@@ -140,6 +144,11 @@ pub struct Core<B> {
     expiry: Expiry,
     drops: Drops,
     split_barrier: SplitBarrier,
+    delivered: DeliveredOffsets,
+    /// The stopped consumer whose messages have begun to return.
+    returning: Option<u64>,
+    /// The next delivery waits for the rest of them, or for a higher bound.
+    awaits_record: bool,
     out: Outgoing<B>,
 }
 
@@ -191,6 +200,9 @@ impl<B: Batch> Core<B> {
             expiry: Expiry::new(end, now_ms),
             drops: Drops::default(),
             split_barrier: SplitBarrier::Absent,
+            delivered: DeliveredOffsets::default(),
+            returning: None,
+            awaits_record: false,
             out: Outgoing::new(),
         };
         core.on_timer_bytes_max(limits.read_ahead_bytes_max);

@@ -35,6 +35,7 @@ impl<B: Batch> Core<B> {
                 None => self.park_unless_due(level, first, &batch),
             };
             let Some(end) = end else { continue };
+            let end = end.min(self.next_edge(first));
             let capacity =
                 self.capacity(self.members.get(consumer)?).min(self.share_of(consumer, &batch));
             let consumer = self.taker_of(&batch, consumer)?;

@@ -41,9 +41,10 @@ impl<B: Batch> Core<B> {
                 for Redelivery { start, end, attempt, due_ms, suspect } in items {
                     let state = self.terms.after_pause(attempt, due_ms);
                     // Messages stay settled if this accept repeated an earlier one that has settled them meanwhile.
-                    for (s, e, _) in self.offsets.runs_where(start, end, State::is_ending) {
+                    for (s, e, before) in self.offsets.runs_where(start, end, State::is_ending) {
                         self.put(s, e, Some(state));
                         self.members.suspects.set(s, e, suspect);
+                        self.refund((s, e, before), attempt);
                     }
                 }
             }

@@ -78,9 +78,9 @@ impl<B: Batch> Core<B> {
         self.offsets.dropped() > dropped
     }
 
-    /// Whether a read is in flight that a delivery may wait for.
+    /// Whether a read is in flight that a delivery may wait for. A record that it waits for counts as one.
     pub(super) fn is_reading(&self) -> bool {
-        self.reading.under_way() || self.scout.is_awaited
+        self.reading.under_way() || self.scout.is_awaited || self.awaits_record
     }
 
     /// Whether the rules have work to do, now or later, even without consumers.

@@ -68,8 +68,8 @@ pub struct Queue {
     pub counts_deliveries: bool,
     /// A message that a consumer requeues goes to the back, as on a quorum queue without a delivery limit.
     pub requeues_to_back: bool,
-    /// Consumers' priorities have no effect, as on a classic queue with a single active consumer.
-    pub ignores_consumer_priorities: bool,
+    /// A higher priority does not displace the single active consumer, as on a classic queue.
+    pub keeps_active_consumer: bool,
     auto_delete: bool,
     /// None for an inbox.
     topic_id: Option<TopicId>,
@@ -89,7 +89,7 @@ impl Queue {
             dead_letters: definition.dead_letter_exchange().is_some(),
             counts_deliveries: false,
             requeues_to_back: false,
-            ignores_consumer_priorities: definition.settings().1.keeps_active,
+            keeps_active_consumer: definition.settings().1.keeps_active,
             auto_delete: definition.declared.auto_delete,
             _replies: None,
         }
@@ -109,7 +109,7 @@ impl Queue {
             dead_letters: definition.is_none() || subscription.flags.routes_dead_letters,
             counts_deliveries: is_quorum,
             requeues_to_back: is_quorum && !has_limit,
-            ignores_consumer_priorities: !is_quorum && subscription.queue.keeps_active,
+            keeps_active_consumer: !is_quorum && subscription.queue.keeps_active,
             auto_delete: definition.is_some_and(|definition| definition.declared.auto_delete),
             subscription: subscription.name,
             _replies: None,

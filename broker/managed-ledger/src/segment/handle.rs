@@ -166,7 +166,8 @@ impl ManagedLedger {
         cursors.get_mut(&subscription).map_or(0, |cursor| cursor.take_idle_ms(self.epoch().0))
     }
 
-    /// Records a [`Settlement::Delivered`], if the feature level allows it. This owner must deliver nothing afterwards.
+    /// Records a [`Settlement::Delivered`], if the feature level allows it. This owner must deliver nothing outside its runs,
+    /// until a later one is durable.
     #[must_use]
     pub fn record_delivered(
         &self,

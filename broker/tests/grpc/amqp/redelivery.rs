@@ -1,5 +1,7 @@
 //! The order and the flag of redeliveries: a single active consumer, requeues and restarts.
 
+use geminga_proto::admin::v1::SplitSegmentRequest;
+
 use super::*;
 
 fn of_type(kind: &str, argument: (&str, Value)) -> QueueDeclare {
@@ -71,7 +73,7 @@ async fn a_quorum_queue_requeues_to_the_back_only_without_a_delivery_limit() {
 }
 
 #[tokio::test]
-async fn a_restart_marks_only_delivered_messages_as_redelivered_and_a_crash_marks_all() {
+async fn a_restart_marks_only_delivered_messages_as_redelivered_and_a_crash_a_short_backlog() {
     let mut cluster = Cluster::start_with(listens).await;
     holding_one(&cluster, &queue("q")).await.ok(0, &ConnectionClose::default()).await;
     // The first of these owners delivers nothing.
@@ -91,4 +93,78 @@ async fn a_restart_marks_only_delivered_messages_as_redelivered_and_a_crash_mark
         }
         wire.ok(0, &ConnectionClose::default()).await;
     }
+}
+
+#[tokio::test]
+async fn a_crash_marks_only_the_messages_below_the_stored_bound() {
+    let (mut cluster, mut wire) = start().await;
+    wire.ok(1, &queue("q")).await;
+    wire.ok(1, &ConfirmSelect::default()).await;
+    for round in 1..=20 {
+        wire.publish(1, "q", &["m"; 50]).await;
+        assert_eq!(wire.confirmed(1, round * 50).await, Ok(true));
+    }
+    // These pass the first bound.
+    wire.ok(1, &prefetch(100)).await;
+    wire.ok(1, &consumer("q")).await;
+    wire.deliveries(1, 100).await;
+    wire.ok(0, &ConnectionClose::default()).await;
+    cluster.kill().await;
+    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.ok(1, &consumer("q")).await;
+    let all = wire.deliveries(1, 1_000).await;
+    let marked = all.iter().filter(|one| one.ends_with('*')).count();
+    assert!((101..500).contains(&marked), "{marked}");
+}
+
+fn with_priority(queue: &str, priority: i32) -> BasicConsume {
+    BasicConsume { arguments: table(&[("x-priority", Value::I32(priority))]), ..consumer(queue) }
+}
+
+#[tokio::test]
+async fn the_next_active_consumer_of_a_classic_queue_has_the_highest_priority() {
+    let (cluster, mut wire) = start().await;
+    let active = holding_one(&cluster, &single_active("classic")).await;
+    wire.ok(1, &with_priority("classic", 1)).await;
+    wire.ok(2, &with_priority("classic", 5)).await;
+    drop(active);
+    assert_eq!(wire.deliveries(2, 3).await, ["1:a*", "2:b", "3:c"]);
+}
+
+#[tokio::test]
+async fn a_full_consumer_with_the_highest_priority_gets_its_requeued_message_again() {
+    let cluster = Cluster::start_with(listens).await;
+    let mut wire = holding_one(&cluster, &queue("q")).await;
+    wire.ok(2, &with_priority("q", -1)).await;
+    assert_eq!(wire.deliveries(2, 2).await, ["1:b", "2:c"]);
+    for (delivery_tag, next) in [(1, "2:a*"), (2, "3:a*")] {
+        wire.send(1, &BasicReject { delivery_tag, requeue: true }).await;
+        assert_eq!(wire.deliveries(1, 1).await, [next]);
+    }
+}
+
+#[tokio::test]
+async fn a_split_moves_one_of_two_connected_publishers_behind_the_barrier() {
+    let (cluster, mut wire) = start().await;
+    let mut other = Wire::to(cluster.broker()).await;
+    wire.ok(1, &single_active("classic")).await;
+    for publisher in [&mut wire, &mut other] {
+        publisher.ok(1, &ConfirmSelect::default()).await;
+        publisher.publish(1, "classic", &["old"]).await;
+        assert_eq!(publisher.confirmed(1, 1).await, Ok(true));
+    }
+    let name = "public/default/classic".into();
+    let split = SplitSegmentRequest { name, unordered: true, ..SplitSegmentRequest::default() };
+    cluster.client().await.admin().split_segment(split).await.expect("split");
+    for publisher in [&mut wire, &mut other] {
+        publisher.publish(1, "classic", &["new"]).await;
+        assert_eq!(publisher.confirmed(1, 2).await, Ok(true));
+    }
+    wire.ok(2, &consumer("classic")).await;
+    assert_eq!(wire.deliveries(2, 3).await, ["1:old", "2:old", "3:new"]);
+    assert_eq!(wire.counts(1, "classic").await.map(|counts| counts.0), Ok(1));
+    wire.send(2, &ack(1)).await;
+    wire.send(2, &ack(2)).await;
+    assert_eq!(wire.deliveries(2, 1).await, ["4:new"]);
 }

@@ -10,11 +10,13 @@
 //! - `carry_out`: the core's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `explain`: why messages are not delivered; `always_on`: the reports of a dispatcher that runs without clients;
 //! - `delays`: memory for timers and for messages that are due soon, and delays that are ignored;
+//! - `bound`: the stored offset that a queue's deliveries have not reached;
 //! - `transactions`: acks in transactions, and their outcomes;
 //! - `splits`: a child's question to its parent, and a parent's answers;
 //! - `external`: the commits of an external consumer, which excludes native ones.
 
 mod always_on;
+mod bound;
 mod carry_out;
 mod delays;
 mod events;
@@ -75,6 +77,7 @@ use crate::{
 };
 use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 
+use bound::BoundWriter;
 use carry_out::AnswerTo;
 use delays::Timers;
 use events::{Event, Over};
@@ -112,6 +115,10 @@ enum Done {
     Answer {
         to: AnswerTo,
         result: Result<u64, Refusal>,
+    },
+    Bound {
+        bound: u64,
+        result: Result<Offset, SettleError>,
     },
     Ack(Box<transactions::Waited>),
     UpTo(Box<transactions::WaitedUpTo>),
@@ -165,6 +172,7 @@ pub(super) struct Dispatcher {
     /// The requests for the number of waiting messages, with their deadlines.
     counts: Vec<(Instant, Answer<Waiting>)>,
     splits: Splits,
+    bound: BoundWriter,
     /// The recipients of answers, by the record that they wait for.
     answers: BTreeMap<u64, AnswerTo>,
     commits: external::Commits,
@@ -225,6 +233,9 @@ impl Dispatcher {
         if segment.has_stopped_deliveries() {
             core.stop();
         }
+        let delivered = segment.delivered_runs(subscription.id);
+        core.on_delivered_before(&delivered.before_load);
+        core.on_delivery_bound(delivered.bound);
         core.on_due_index(ledger.due_index().clone());
         if segment.split().is_some() {
             core.on_parent(ledger.is_barrier_open(subscription.id));
@@ -263,6 +274,7 @@ impl Dispatcher {
             memory: shared.ownership.memory().charge(segment.topic().namespace().tenant()),
             timers: Timers::new(&shared, &segment, began),
             counts: Vec::new(),
+            bound: BoundWriter::new(subscription, delivered.end()),
             splits: Splits::new(inbox.source(Source::Parent)),
             answers: BTreeMap::new(),
             commits: external::Commits::new(subscription),
@@ -461,6 +473,7 @@ impl Dispatcher {
                 break;
             }
         }
+        self.raise_bound();
         self.answer_children();
         self.ask_parent();
         self.send_floating();
@@ -477,6 +490,7 @@ impl Dispatcher {
         match done {
             Done::Answer { to, result } => self.answer(to, result),
             Done::Committed { to, result, is_pending } => self.committed(to, result, is_pending),
+            Done::Bound { bound, result } => self.bound_written(bound, result),
             Done::Ack(waited) => self.decide(*waited),
             Done::UpTo(waited) => self.decide_up_to(*waited),
             Done::Record { id, result } => {

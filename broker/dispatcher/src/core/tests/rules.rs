@@ -21,6 +21,8 @@ struct Run {
     letters: Vec<(u64, Cause)>,
     /// The consumer of the last delivery.
     served: u64,
+    /// The number of messages in each delivery.
+    sizes: Vec<u64>,
 }
 
 impl Run {
@@ -39,6 +41,7 @@ impl Run {
             records: 0,
             letters: Vec::new(),
             served: 0,
+            sizes: Vec::new(),
         };
         run.set_rules(rules);
         run
@@ -101,6 +104,7 @@ impl Run {
                 }
                 Action::Deliver(delivery) => {
                     self.served = delivery.consumer;
+                    self.sizes.push(delivery.messages);
                     given.extend(delivery.runs.iter().flat_map(|run| run.0..run.1));
                 }
                 Action::Record { id, change } if self.stores => self.store(id, change),
@@ -466,4 +470,53 @@ fn requeued_messages_come_in_their_new_order_between_the_waiting_and_the_later_o
     expected.extend((12..18).filter(urgent));
     assert_eq!(run.take(expected.len() as u64), expected);
     assert_eq!(run.core.requeues_bytes(), 0);
+}
+
+#[test]
+fn a_batch_beyond_the_bound_waits_until_that_is_raised() {
+    for priority_max in [0, 1] {
+        let mut run = Run::new(Rules { priority_max, ..Rules::default() });
+        run.core.on_delivery_bound(Some(3));
+        run.attach(1);
+        run.core.on_credit(1, 100, u64::MAX);
+        assert_eq!(run.publish(2).len(), 2);
+        assert_eq!(run.publish(2), NONE);
+        assert_eq!((run.core.wanted_bound(), run.core.expects_more()), (4, true));
+        run.core.on_delivery_bound(Some(4));
+        assert_eq!(run.work().len(), 2);
+    }
+}
+
+#[test]
+fn the_messages_of_a_stopped_consumer_return_together() {
+    let mut run = Run::new(Rules::default());
+    run.append(2);
+    assert_eq!(run.take(2), [0, 1]);
+    run.core.on_refunds_releases(1);
+    run.core.on_stop(1);
+    run.attach(2);
+    run.core.on_credit(2, 100, u64::MAX);
+    run.stores = false;
+    let who = Presented { consumer: 1, attempt: 1, earlier: false };
+    let records = [1, 0].map(|offset| {
+        let requeue = Verb::Requeue { runs: vec![(offset, offset + 1)], reason: String::new() };
+        run.core.settle(who, requeue).expect("held")
+    });
+    assert_eq!(run.work(), NONE);
+    for (record, expected) in records.into_iter().zip([&NONE[..], &[0, 1][..]]) {
+        let crate::Decision::Recorded(id) = record else { panic!("it needs a record") };
+        run.core.on_recorded(id, Ok(0));
+        assert_eq!(run.work(), expected);
+    }
+}
+
+#[test]
+fn a_queue_does_not_mix_the_messages_that_an_earlier_owner_has_delivered_with_others() {
+    let mut run = Run::new(Rules::default());
+    run.core.on_delivered_before(&[(0, 2), (3, 4)]);
+    run.attach(1);
+    run.core.on_as_queue(1);
+    run.append(6);
+    assert_eq!(run.take(6), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(run.sizes, [2, 1, 1, 2]);
 }

@@ -36,6 +36,9 @@ pub(crate) struct Consumer {
     is_stopped: bool,
     /// Another consumer of a shared subscription is the single active one.
     is_standby: bool,
+    /// It never displaces that one.
+    pub(crate) waits_for_active: bool,
+    pub(crate) refunds_releases: bool,
     /// Rises with each new name.
     pub(crate) arrival: u64,
     /// Lower numbers come first. It changes only while the consumer is not free.
@@ -93,6 +96,8 @@ impl Consumer {
             outbox_open: true,
             is_stopped: false,
             is_standby: false,
+            waits_for_active: false,
+            refunds_releases: false,
             arrival: 0,
             priority: 0,
             granted_messages: 0,
@@ -451,6 +456,10 @@ impl Consumer {
     pub(crate) fn grant_more(&mut self, messages: u64, bytes: u64) {
         self.granted_messages = self.used_messages.saturating_add(messages);
         self.granted_bytes = self.used_bytes.saturating_add(bytes);
+    }
+
+    pub(crate) fn refund(&mut self, messages: u64) {
+        self.grant_total(self.granted_messages.saturating_add(messages), 0);
     }
 
     pub(crate) fn use_credit(&mut self, messages: u64, bytes: u64) {
