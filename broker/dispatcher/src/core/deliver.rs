@@ -298,7 +298,8 @@ impl<B: Batch> Core<B> {
             messages += end - start;
         }
         self.burst.count(consumer, messages);
-        let jobs = self.note_jobs(consumer, &batch, &runs, attempt);
+        let jobs = self.note_jobs(consumer, &runs);
+        let expires_in_ms = self.expires_in_ms(consumer, &batch, &runs, attempt);
         let batch = batch.cut(&runs);
         // The caller cuts a compressed batch for a feed.
         let bytes = if jobs.is_some() { batch.feed_bytes(&runs) } else { batch.bytes() };
@@ -313,6 +314,6 @@ impl<B: Batch> Core<B> {
         if self.terms.has_leases() {
             self.log_lease(consumer, &runs, attempt, lease_ms);
         }
-        Some(Delivery { consumer, batch, runs, messages, attempt, lease_ms, jobs })
+        Some(Delivery { consumer, batch, runs, messages, attempt, lease_ms, expires_in_ms, jobs })
     }
 }

@@ -8,6 +8,8 @@ use super::{Batch, Cause, Core, ReadOf, parts::First, priorities::place};
 const READ_PAUSE_MS: u64 = 100;
 /// A chunk whose message a consumer has begun is tested again after this time.
 const CHUNK_PAUSE_MS: u64 = 1_000;
+/// A new message whose TTL is over may wait this long in a window, like any job at a worker.
+const NEW_WAIT_MS: u64 = 300;
 
 impl<B: Batch> Core<B> {
     /// The expiry of a message that would be delivered under this attempt.
@@ -34,12 +36,31 @@ impl<B: Batch> Core<B> {
         matches!(expiry, First::Known(_, Some(time_ms)) if time_ms <= self.terms.now())
     }
 
-    /// The rest of the TTL of a message that is being delivered; 0: it does not expire on its way.
-    pub(super) fn expires_in_ms(&self, batch: &B, offset: u64, attempt: u32) -> u64 {
-        match self.expiry_of(batch, offset, attempt) {
-            First::Known(_, Some(time_ms)) => time_ms.saturating_sub(self.terms.now()).max(1),
-            _ => 0,
+    /// The rest of the TTL of each message in a delivery, for a consumer that returns those that it cannot start in time; 0: it does
+    /// not expire. That is a feed, or an SDK's window on an exclusive or failover subscription.
+    pub(super) fn expires_in_ms(
+        &self,
+        consumer: u64,
+        batch: &B,
+        runs: &[(u64, u64)],
+        attempt: u32,
+    ) -> Vec<u64> {
+        if !batch.has_ttls() && self.terms.rules().ttl_ms.is_none() {
+            return Vec::new();
         }
+        let is_feed = self.connected_feed(consumer).is_some();
+        let is_window = !self.terms.is_shared()
+            && self.members.get(consumer).is_some_and(|known| known.reports_starts());
+        if !is_feed && !is_window {
+            return Vec::new();
+        }
+        let left_ms = |offset| match self.expiry_of(batch, offset, attempt) {
+            First::Known(_, Some(time_ms)) => time_ms.saturating_sub(self.terms.now()).max(1),
+            First::New(_) if !is_feed => NEW_WAIT_MS,
+            _ => 0,
+        };
+        let all: Vec<u64> = runs.iter().flat_map(|run| run.0..run.1).map(left_ms).collect();
+        if all.iter().any(|left_ms| *left_ms > 0) { all } else { Vec::new() }
     }
 
     /// The first run that waits for a consumer, with the attempt of its next delivery.

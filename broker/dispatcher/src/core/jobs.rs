@@ -94,16 +94,9 @@ impl<B: Batch> Core<B> {
     }
 
     /// If the consumer is a feed: counts the runs that it has just been given against its take, and describes them.
-    pub(super) fn note_jobs(
-        &mut self,
-        consumer: u64,
-        batch: &B,
-        runs: &[(u64, u64)],
-        attempt: u32,
-    ) -> Option<Box<Jobs>> {
+    pub(super) fn note_jobs(&mut self, consumer: u64, runs: &[(u64, u64)]) -> Option<Box<Jobs>> {
         self.connected_feed(consumer)?;
         let is_ordered = self.terms.kind() != Kind::Shared;
-        let expires = batch.has_ttls() || self.terms.rules().ttl_ms.is_some();
         let mut jobs = Jobs { lot: self.lot_for_feed(runs.first()?.0), ..Jobs::default() };
         for &(start, end) in runs {
             if is_ordered {
@@ -112,15 +105,9 @@ impl<B: Batch> Core<B> {
                     () => self.previous_held(consumer, at).map_or(0, |previous| at - previous),
                 }));
             }
-            if expires {
-                let left = (start..end).map(|at| self.expires_in_ms(batch, at, attempt));
-                jobs.expires_in_ms.extend(left);
-            }
         }
-        for list in [&mut jobs.follows, &mut jobs.expires_in_ms] {
-            if list.iter().all(|value| *value == 0) {
-                list.clear();
-            }
+        if jobs.follows.iter().all(|distance| *distance == 0) {
+            jobs.follows.clear();
         }
         let followers = jobs.follows.iter().filter(|distance| **distance > 0).count() as u64;
         self.change_feed(consumer, |feed| {

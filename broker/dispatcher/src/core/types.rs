@@ -401,6 +401,8 @@ pub struct Delivery<B> {
     pub attempt: u32,
     /// The duration of the consumer's lease; 0: as long as it is connected.
     pub lease_ms: u64,
+    /// The rest of each message's TTL, if the consumer obeys it; empty if all would be 0.
+    pub expires_in_ms: Vec<u64>,
     /// Set for a feed.
     pub jobs: Option<Box<Jobs>>,
 }
@@ -433,14 +435,13 @@ pub struct Take {
     pub bytes: u64,
 }
 
-/// The conditions for starting a delivery's messages. Each list has an element for each of them, or none if all would be 0.
+/// The conditions for starting a delivery's messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jobs {
     /// The most messages that their worker may have; 0: they are no suspects.
     pub lot: u32,
-    /// The distance back to the offset that the message follows.
+    /// The distance back to the offset that each message follows; empty if all would be 0.
     pub follows: Vec<u64>,
-    pub expires_in_ms: Vec<u64>,
 }
 
 /// Event counts for metrics.

@@ -131,8 +131,8 @@ impl Dispatcher {
         if let Some(jobs) = delivery.jobs {
             message.lot = jobs.lot;
             message.follows = jobs.follows;
-            message.expires_in_ms = jobs.expires_in_ms;
         }
+        message.expires_in_ms = delivery.expires_in_ms;
         if let Some(pull) = self.pulls.get_mut(&consumer) {
             pull.push(message);
         } else {

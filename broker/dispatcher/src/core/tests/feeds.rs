@@ -107,7 +107,7 @@ impl Workers {
 
     fn delivered(&mut self, delivery: Delivery<ReadBatch>) {
         let is_alone = self.core.isolation_ms(&delivery).is_some();
-        let Delivery { consumer: by, attempt, runs, jobs, .. } = delivery;
+        let Delivery { consumer: by, attempt, runs, jobs, expires_in_ms, .. } = delivery;
         assert_eq!(jobs.is_some(), self.taking.contains(&by));
         let jobs = jobs.unwrap_or_default();
         self.deliveries += 1;
@@ -115,7 +115,7 @@ impl Workers {
             let after = jobs.follows.get(n).filter(|back| **back > 0).map(|back| at - back);
             let mut earlier = self.jobs.range(..at).rev().map(|of| *of.0);
             assert_eq!(after, earlier.find(|other| self.precedes(*other, at)));
-            let expires_in_ms = jobs.expires_in_ms.get(n).copied().unwrap_or(0);
+            let expires_in_ms = expires_in_ms.get(n).copied().unwrap_or(0);
             let job = Job { by, attempt, after, lot: jobs.lot, is_alone, expires_in_ms };
             assert!(self.jobs.insert(at, job).is_none(), "{at} has two holders");
         }
