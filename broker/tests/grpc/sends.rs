@@ -153,6 +153,25 @@ async fn a_stored_batch_gets_its_receipt_after_its_schema_is_deleted() {
     assert_eq!(counts(&client).await, [21]);
 }
 
+#[tokio::test]
+async fn a_delayed_attempt_of_an_invalid_call_is_not_stored_under_a_later_schema() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.validate(SchemaValidation::Payload).await;
+    client.topic(TOPIC, 1).await;
+    let plain = SendRequest { producer_name: "plain".into(), ..call(1, 0) };
+    assert_eq!(refused(messages::send(&client, plain.clone()).await), Reason::SchemaViolation);
+    let first = send(&client, call(1, 1)).await;
+    assert!(first.receipts[1].resend, "{first:?}");
+
+    client.register(NAMESPACE, "t-value", avro(r#""string""#)).await.expect("id 1");
+    let is_stored = async || messages::send(&client, plain.clone()).await.is_ok();
+    eventually("a call without a layout uses its sequences again", is_stored).await;
+    assert_eq!(send(&client, call(1, 1)).await, first);
+    assert_all(&send(&client, call(21, 1)).await, is_new);
+    assert_eq!(counts(&client).await, [40]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_message_of_a_call_fails_alone_through_any_broker() {
     let pair = Pair::start(|_| {}).await;

@@ -28,6 +28,7 @@ mod cut_off;
 mod deliveries;
 mod fetch_starts;
 mod find;
+mod invalid_sends;
 mod key_state;
 mod lease_status;
 mod members;

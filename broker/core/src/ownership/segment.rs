@@ -24,9 +24,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    anonymous::Anonymous, deliveries::Deliveries, fetch_starts::FetchStarts, key_state::KeyState,
-    memory::MemoryCharge, participation::Participation, unloaded::UnloadedSegments,
-    unordered::UnorderedClients,
+    anonymous::Anonymous, deliveries::Deliveries, fetch_starts::FetchStarts,
+    invalid_sends::InvalidSends, key_state::KeyState, memory::MemoryCharge,
+    participation::Participation, unloaded::UnloadedSegments, unordered::UnorderedClients,
 };
 use crate::{
     catalog::{Subscription, queue_settings},
@@ -56,6 +56,7 @@ pub(crate) struct Segment {
     exclusive_turn: tokio::sync::Mutex<()>,
     coverage_turn: tokio::sync::Mutex<()>,
     fetch_starts: FetchStarts,
+    invalid_sends: Mutex<InvalidSends>,
     keys: KeyState,
     unordered: UnorderedClients,
     /// The highest layout epoch that this broker has begun a split of the segment for, whatever its outcome.
@@ -156,6 +157,7 @@ impl Segment {
             exclusive_turn: tokio::sync::Mutex::default(),
             coverage_turn: tokio::sync::Mutex::default(),
             fetch_starts: FetchStarts::default(),
+            invalid_sends: Mutex::default(),
             keys: KeyState::default(),
             unordered: known.as_ref().and_then(|it| it.unordered.clone()).unwrap_or_default(),
             split_begun: AtomicU64::new(0),
@@ -284,6 +286,10 @@ impl Segment {
     /// Held while a subscription gains or loses this segment (C9).
     pub(crate) fn coverage_turn(&self) -> &tokio::sync::Mutex<()> {
         &self.coverage_turn
+    }
+
+    pub(crate) fn invalid_sends(&self) -> &Mutex<InvalidSends> {
+        &self.invalid_sends
     }
 
     pub(crate) fn fetch_starts(&self) -> &FetchStarts {

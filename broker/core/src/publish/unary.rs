@@ -156,6 +156,10 @@ pub(super) async fn store(
         && let Err(refusal) = validate(shared, segment, &batch).await
     {
         let Some(name) = name.filter(|_| !refusal.retry_safe()) else { return Err(refusal) };
+        // A call without a layout may use its sequences again after a refusal.
+        if gaps && batch.layout_epoch != 0 {
+            segment.invalid_sends().lock().note(&name, batch.hi_sequence, &refusal);
+        }
         return find_repeat(shared, segment, name, gaps, batch).await?.ok_or(refusal);
     }
     let txn = match participant::parse(&batch.txn)? {
@@ -303,10 +307,21 @@ pub(super) async fn named(
     if gaps {
         batch.prev_sequence = producer.persisted.min(batch.lo_sequence - 1);
     }
-    let stored = ledger.publish(finish(to_publish(batch, &producer, stream_number, admitted)));
+    // The lock orders the batch either before the probe of `find_repeat`, or after its refusal. Then it is only a probe itself.
+    let (stored, refused) = {
+        let invalid = segment.invalid_sends().lock();
+        let refused = invalid.refusal_of(&name, hi_sequence).filter(|_| gaps);
+        if refused.is_some() {
+            batch.expected_offset = Some(u64::MAX);
+        }
+        (ledger.publish(finish(to_publish(batch, &producer, stream_number, admitted))), refused)
+    };
     // The call holds no stream, so a later stream of this name need not wait for it.
     ledger.producer_gone(&producer.id, stream_number);
-    let stored = stored.await.map_err(|error| storage_errors::of_publish(&error))?;
+    let stored = stored.await.map_err(|error| match (refused, &error) {
+        (Some(refusal), PublishError::UnexpectedOffset { .. }) => refusal,
+        _ => storage_errors::of_publish(&error),
+    })?;
     // With gaps, a low sequence does not prove that its batch was stored. Only being the last sequence does, or a remembered
     // offset.
     if gaps && stored.base_offset.is_none() && hi_sequence != producer.persisted {
