@@ -101,8 +101,8 @@ impl Waiters {
         self.answer.forward(tickets);
     }
 
-    /// Fails one message, which leaves the batch. The later ones move up, so each needs an answer of its own.
-    pub(crate) fn fail_one(&mut self, index: u32, error: &Error) {
+    /// Gives each message an answer of its own, so that its index can change.
+    fn separate(&mut self) {
         if self.answer.has_tickets() {
             let mut tickets = Vec::with_capacity(self.messages);
             for at in 0..self.messages {
@@ -112,6 +112,21 @@ impl Waiters {
             }
             std::mem::take(&mut self.answer).forward(tickets);
         }
+    }
+
+    /// Takes the messages from `index` on, for a batch that follows this one and so keeps the budget of both.
+    pub(crate) fn divide(&mut self, index: u32) -> Self {
+        self.separate();
+        let later = self.early.extract_if(.., |(at, _)| *at >= index);
+        let early = later.map(|(at, answer)| (at - index, answer)).collect();
+        let messages = std::mem::replace(&mut self.messages, index as usize) - index as usize;
+        let (permit, txn) = self.split_off(u64::MAX);
+        Self { messages, answer: Answer::default(), early, permit, txn }
+    }
+
+    /// Fails one message, which leaves the batch.
+    pub(crate) fn fail_one(&mut self, index: u32, error: &Error) {
+        self.separate();
         self.messages -= 1;
         self.early.retain_mut(|(at, answer)| {
             if *at == index {
@@ -182,8 +197,8 @@ pub(crate) struct Cut {
     pub(crate) ttl_ms: Vec<i64>,
     /// The requirements of its first message.
     pub(crate) asks: Asks,
-    /// The sequence of its last message, if the messages have explicit sequences.
-    pub(crate) last_sequence: Option<u64>,
+    /// Parallel to `hashes`; empty unless the messages have explicit sequences.
+    pub(crate) sequences: Vec<u64>,
     /// The earliest deadline of its messages.
     pub(crate) deadline: Instant,
     /// The first message's index among all messages ever queued.
@@ -232,7 +247,7 @@ struct Open {
     priority: Vec<u32>,
     ttl_ms: Vec<i64>,
     asks: Asks,
-    last_sequence: Option<u64>,
+    sequences: Vec<u64>,
     number: u64,
     deadline: Instant,
     waiters: Waiters,
@@ -356,7 +371,7 @@ impl Batcher {
                     priority: Vec::new(),
                     ttl_ms: Vec::new(),
                     asks,
-                    last_sequence: None,
+                    sequences: Vec::new(),
                     hashes: Vec::with_capacity(messages),
                     has_key: Vec::new(),
                     number: self.count,
@@ -379,7 +394,7 @@ impl Batcher {
         }
         open.trace = open.trace.or_else(|| recorded_trace(&record));
         open.deadline = open.deadline.min(deadline);
-        open.last_sequence = asks.sequence;
+        open.sequences.extend(asks.sequence);
         self.count += 1;
         put_record(&mut self.buffer, &record);
         let full =
@@ -402,7 +417,7 @@ impl Batcher {
             priority: filled(open.priority, open.waiters.len(), 0),
             ttl_ms: filled(open.ttl_ms, open.waiters.len(), NO_TTL),
             asks: open.asks,
-            last_sequence: open.last_sequence,
+            sequences: open.sequences,
             deadline: open.deadline,
             number: open.number,
             waiters: open.waiters,

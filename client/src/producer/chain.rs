@@ -4,7 +4,7 @@
 //!      base        in flight            not sent
 //!  ------|--[lo hi][lo hi][lo hi]--|--[lo hi][lo hi]---->     a batch's prev is the hi of the one before it, or base
 //! ```
-//! A batch's bounds [lo, hi] never change (DD3); its `prev` is the sequence that precedes it when it is sent. After a refusal,
+//! A batch's bounds [lo, hi] change only if a refusal divides it (DD3); its `prev` is the sequence that precedes it when it is sent. After a refusal,
 //! every batch pipelined behind it is refused too, so nothing is sent until all of those are answered. Sending then restarts at the
 //! first batch that is not stored. After a broken stream, everything at or below `persisted` is stored, and the rest is resent in
 //! order.
@@ -247,11 +247,27 @@ impl<T> Chain<T> {
         }
     }
 
-    /// The batch in flight that ends at `hi`, unless an earlier stream may still store it.
-    pub(crate) fn in_flight_mut(&mut self, hi: u64) -> Option<&mut T> {
+    /// The batch in flight that ends at `hi`, and whether it is the first of the chain.
+    pub(crate) fn in_flight_mut(&mut self, hi: u64) -> Option<(&mut Link<T>, bool)> {
         let at = self.links.partition_point(|link| link.hi < hi);
         let link = self.links.get_mut(at)?;
-        (link.hi == hi && link.in_flight && !link.uncertain).then_some(&mut link.content)
+        (link.hi == hi && link.in_flight).then_some((link, at == 0))
+    }
+
+    /// Divides the first batch, whose refusal is about to be applied. `first` has its messages up to the sequence `hi`, and the
+    /// others begin at `next`.
+    pub(crate) fn divide_first(&mut self, first: T, hi: u64, next: u64) {
+        let Some(rest) = self.links.front_mut() else { return };
+        let (lo, deadline, uncertain) = (rest.lo, rest.deadline, rest.uncertain);
+        rest.lo = next;
+        self.links.push_front(Link {
+            lo,
+            hi,
+            deadline,
+            content: first,
+            in_flight: false,
+            uncertain,
+        });
     }
 
     /// Whether it is certain that none of the batches is stored.

@@ -36,6 +36,8 @@ pub(super) struct Content {
     /// The first message's index among all messages of this stream.
     pub(super) number: u64,
     asks: Asks,
+    /// Empty unless the messages are numbered.
+    sequences: Vec<u64>,
     waiters: Waiters,
     trace: Option<TraceContext>,
 }
@@ -57,6 +59,7 @@ impl Content {
                 ..RecordIndex::default()
             },
             asks: cut.asks,
+            sequences: cut.sequences,
             number: cut.number,
             waiters: cut.waiters,
             trace: cut.trace,
@@ -83,32 +86,48 @@ impl Content {
         waiters.forward(tickets);
     }
 
-    /// Fails one message and takes it out of the batch. Returns false if the whole batch must fail: it has no other message, its
-    /// transaction cannot commit any more, or its messages are numbered, so that none may be stored after a gap.
-    pub(super) fn remove(&mut self, at: u32, error: &Error, compression: Compression) -> bool {
-        let count = self.waiters.len() as u32;
-        let is_whole = self.asks.sequence.is_some() || self.waiters.txn_id().is_some();
-        if is_whole || count == 1 || at >= count {
-            return false;
-        }
-        let payload = std::mem::take(&mut self.payload);
+    /// The encoded records and the index of the messages at these positions.
+    fn select(&self, keeps: &dyn Fn(u32) -> bool) -> (Bytes, RecordIndex) {
+        let (all, payload) = (&self.index, self.payload.clone());
+        let count = all.key_hash.len() as u32;
         let mut records = Records::open(self.codec, self.uncompressed, count, payload).expect(OWN);
-        let mut rest = BytesMut::with_capacity(self.uncompressed as usize);
-        for index in 0..count {
+        let (mut kept, mut key_hash) = (BytesMut::new(), Vec::new());
+        for (at, hash) in (0..).zip(&all.key_hash) {
             let encoded = records.read_bytes().ok().flatten().expect(OWN);
-            if index != at {
-                put_record(&mut rest, &read_record(encoded).expect(OWN));
+            if keeps(at) {
+                put_record(&mut kept, &read_record(encoded).expect(OWN));
+                key_hash.push(*hash);
             }
         }
-        self.uncompressed = rest.len() as u32;
-        (self.codec, self.payload) = compress(rest.freeze(), compression);
-        self.index.key_hash.remove(at as usize);
-        remove_sparse(&mut self.index.has_key, at, false);
-        remove_sparse(&mut self.index.deliver_at_ms, at, 0);
-        remove_sparse(&mut self.index.priority, at, 0);
-        remove_sparse(&mut self.index.ttl_ms, at, NO_TTL);
-        self.waiters.fail_one(at, error);
-        true
+        let index = RecordIndex {
+            key_hash,
+            has_key: select_sparse(&all.has_key, keeps, false),
+            deliver_at_ms: select_sparse(&all.deliver_at_ms, keeps, 0),
+            priority: select_sparse(&all.priority, keeps, 0),
+            ttl_ms: select_sparse(&all.ttl_ms, keeps, NO_TTL),
+            ..RecordIndex::default()
+        };
+        (kept.freeze(), index)
+    }
+
+    fn retain(&mut self, keeps: &dyn Fn(u32) -> bool, compression: Compression) {
+        let (records, index) = self.select(keeps);
+        (self.uncompressed, self.index) = (records.len() as u32, index);
+        (self.codec, self.payload) = compress(records, compression);
+    }
+
+    /// Takes the first `count` numbered messages, as a batch of their own.
+    fn split_to(&mut self, count: u32, compression: Compression) -> Self {
+        let (records, index) = self.select(&|at| at < count);
+        self.retain(&|at| at >= count, compression);
+        let uncompressed = records.len() as u32;
+        let (codec, payload) = compress(records, compression);
+        let later = self.waiters.divide(count);
+        let waiters = std::mem::replace(&mut self.waiters, later);
+        let sequences = self.sequences.drain(..count as usize).collect();
+        let (number, asks, trace) = (self.number, self.asks, self.trace);
+        self.number += u64::from(count);
+        Self { codec, payload, uncompressed, index, number, asks, sequences, waiters, trace }
     }
 
     /// Bytes that are sent.
@@ -142,21 +161,50 @@ impl Content {
     }
 }
 
-/// Removes a message's value from an array that is empty while no message has one.
-fn remove_sparse<T: Copy + PartialEq>(array: &mut Vec<T>, at: u32, unset: T) {
-    if !array.is_empty() {
-        array.remove(at as usize);
+/// Selects from an array that is empty while no message has a value.
+fn select_sparse<T: Copy + PartialEq>(all: &[T], keeps: &dyn Fn(u32) -> bool, unset: T) -> Vec<T> {
+    let kept: Vec<T> = (0..).zip(all).filter(|(at, _)| keeps(*at)).map(|(_, it)| *it).collect();
+    if kept.iter().all(|value| *value == unset) { Vec::new() } else { kept }
+}
+
+/// Parts an invalid message from the others of the batch that ends at `hi`. Returns false if the batch must fail: it has no other
+/// message, or its transaction cannot commit any more.
+///
+/// No numbered message may be stored after a gap. So such a batch is divided until the invalid message is the first batch of the
+/// chain, and all before it are stored.
+pub(super) fn isolate(
+    chain: &mut Chain<Content>,
+    hi: u64,
+    invalid: u32,
+    error: &Error,
+    compression: Compression,
+) -> bool {
+    let Some((link, is_first)) = chain.in_flight_mut(hi) else { return false };
+    let content = &mut link.content;
+    let (count, is_numbered) = (content.waiters.len() as u32, !content.sequences.is_empty());
+    if is_numbered && !is_first {
+        return true;
     }
-    if array.iter().all(|value| *value == unset) {
-        array.clear();
+    if content.waiters.txn_id().is_some() || count == 1 || invalid >= count {
+        return false;
     }
+    if is_numbered {
+        let at = invalid.max(1) as usize;
+        let (last, next) = (content.sequences[at - 1], content.sequences[at]);
+        let first = content.split_to(at as u32, compression);
+        chain.divide_first(first, last, next);
+    } else {
+        content.retain(&|at| at != invalid, compression);
+        content.waiters.fail_one(invalid, &outcome(link.uncertain, error));
+    }
+    true
 }
 
 /// Seals a batch and appends it to the chain. A batch with explicit sequences may be stored already, or be refused; it is then
 /// answered at once.
 pub(super) fn push(chain: &mut Chain<Content>, cut: Cut, compression: Compression, segment: u32) {
     let (count, deadline) = (cut.waiters.len() as u64, cut.deadline);
-    let sequences = cut.asks.sequence.zip(cut.last_sequence);
+    let sequences = cut.asks.sequence.zip(cut.sequences.last().copied());
     let content = Content::seal(cut, compression);
     match sequences {
         None => chain.push(count, deadline, content),
@@ -213,10 +261,10 @@ pub(super) fn fail(waiters: impl IntoIterator<Item = Waiters>, error: &Error) {
 }
 
 /// A batch that was in flight on a broken stream may have been stored; any other was not.
+fn outcome(is_uncertain: bool, error: &Error) -> Error {
+    if is_uncertain { Error::Indeterminate(error.to_string()) } else { error.clone() }
+}
+
 pub(super) fn fail_link(link: Link<Content>, error: &Error) {
-    if link.uncertain {
-        link.content.fail(&Error::Indeterminate(error.to_string()));
-    } else {
-        link.content.fail(error);
-    }
+    link.content.fail(&outcome(link.uncertain, error));
 }

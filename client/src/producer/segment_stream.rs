@@ -286,14 +286,12 @@ impl SegmentStream {
             Some(Reason::LayoutChanged) => self.chain.on_stale(hi_sequence),
             _ => {}
         }
-        let hopeless = error.retry() == Retry::Never || self.lane.lock().ended.is_some();
+        let (is_final, ended) = (error.retry() == Retry::Never, self.lane.lock().ended.clone());
+        let hopeless = is_final || ended.is_some();
         self.follows_invalid |= record.is_some();
-        let is_repaired = match (record, self.chain.in_flight_mut(hi_sequence)) {
-            (Some(at), Some(content)) if error.retry() == Retry::Never => {
-                content.remove(at, &error, self.settings.compression)
-            }
-            _ => false,
-        };
+        let is_repaired = record.filter(|_| is_final && ended.is_none()).is_some_and(|at| {
+            content::isolate(&mut self.chain, hi_sequence, at, &error, self.settings.compression)
+        });
         let is_innocent =
             self.follows_invalid && !hopeless && error.reason() == Some(Reason::OutOfSequence);
         if is_repaired || is_innocent {
@@ -303,7 +301,7 @@ impl SegmentStream {
         let refusal = if hopeless { Refusal::Drop } else { Refusal::Again };
         tracing::debug!(topic = %self.topic, segment = self.segment, %error, "batch refused");
         if let Some(dropped) = self.chain.on_refused(hi_sequence, pushed_sequence, refusal) {
-            fail_link(dropped, &error);
+            fail_link(dropped, ended.as_ref().filter(|_| !is_final).unwrap_or(&error));
             self.on_left_out(&error);
         } else if refusal == Refusal::Again && self.hold_until.is_none_or(|until| until <= now) {
             // A sequence error after a refused batch needs no pause of its own, but a repeated one does.

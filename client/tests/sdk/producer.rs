@@ -728,3 +728,43 @@ async fn an_invalid_value_fails_only_its_own_send_and_the_rest_keep_their_order(
     let invalid = Err(Some(Reason::SchemaViolation));
     assert_eq!(Vec::from_iter(outcomes), [Ok(10), invalid, Ok(11), invalid, Ok(12)]);
 }
+
+#[tokio::test]
+async fn the_numbers_before_an_invalid_value_are_stored_and_those_after_it_are_not_sent() {
+    let server = Server::start().await;
+    let batching =
+        Batching { messages_max: 4, linger: Duration::from_secs(10), ..Batching::default() };
+    let builder = server.client().await.producer("t").name("load").batching(batching);
+    let producer = builder.build().await.expect("a layout");
+    let mut pending = vec![numbered(&producer, 1).await];
+    let mut call = server.publish_from(0).await;
+    let first = call.batch().await;
+    for number in [20, 30, 40, 50] {
+        pending.push(numbered(&producer, number).await);
+    }
+    call.receipt(&first, 0).await;
+    let invalid = |batch: &Batch, record: u32| {
+        Reply::Refused(BatchRefused {
+            hi_sequence: batch.hi_sequence,
+            pushed_sequence: batch.prev_sequence,
+            reason: Reason::SchemaViolation.as_str().to_owned(),
+            record: Some(record),
+            ..BatchRefused::default()
+        })
+    };
+    let whole = call.batch().await;
+    call.reply(invalid(&whole, 2)).await;
+    let [before, rest] = batches::<2>(&mut call).await;
+    assert_eq!((bounds(&before), before.count, bounds(&rest)), ((1, 20, 30), 2, (30, 40, 50)));
+    call.receipt(&before, 1).await;
+    call.reply(invalid(&rest, 0)).await;
+    let [alone, after] = batches::<2>(&mut call).await;
+    assert!(bounds(&alone) == (30, 40, 40) && alone.payload.ends_with(b"40"), "{alone:?}");
+    call.reply(invalid(&alone, 0)).await;
+    call.refuse(&after, Reason::OutOfSequence, 30).await;
+    let mut sent = soon(join_all(pending)).await;
+    assert!(matches!(sent.remove(4), Err(Error::NotSent { .. })));
+    assert_eq!(sent.remove(3).expect_err("invalid").reason(), Some(Reason::SchemaViolation));
+    let offsets = sent.into_iter().map(|one| one.expect("stored").id.expect("an id").offset);
+    assert_eq!(Vec::from_iter(offsets), [0, 1, 2]);
+}
