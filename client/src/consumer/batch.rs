@@ -49,7 +49,7 @@ impl Consumer {
         wait: Duration,
     ) -> Result<Vec<Received>, Error> {
         check_count("the size of a batch", max)?;
-        self.feed.become_worker(Order::Receive);
+        self.feed.use_worker(Order::Receive);
         let mut alarm = Alarm::default();
         poll_fn(|context| self.poll_batch(max, wait, &mut alarm, context)).await
     }

@@ -1,40 +1,36 @@
 //! Chooses a consumer's source: `Consume` with a stream for each segment, or `Work`.
 //!
-//! Every consumer opens `Consume` first, which tells the stored settings and the brokers' feature level. If those call for `Work`,
-//! the streams grant no credit, and a worker of the same name replaces them. Otherwise the first call decides: a pool or a batch
-//! leaves `Consume` for `Work`.
+//! A consumer without chosen segments or windows opens `Work` if the cluster has that call. Its first use decides whether it keeps it.
 
 use std::{
-    pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
 };
 
 use futures::future::BoxFuture;
-use geminga_proto::v1::{ConsumeOpened, SubscriptionSettings, SubscriptionType};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout},
-};
+use geminga_proto::v1::{SubscriptionSettings, SubscriptionType};
+use tokio::time::timeout;
 
 use super::{
     CLOSE_TIMEOUT, Received, Sources, Wanted,
+    crowd::Role,
+    growth::Growth,
     handover::Handover,
     segment_stream::Settings,
     work::{Order, Worker},
 };
 use crate::error::Error;
 
-/// The feature level since which brokers know `Work`.
-const WORKERS_SINCE: u32 = 17;
+/// Whether plain receives use `Consume`: no other consumer could take a prefetched message, and none can become a dead letter.
+fn prefers_window(stored: &SubscriptionSettings) -> bool {
+    !matches!(stored.r#type(), SubscriptionType::Shared | SubscriptionType::KeyShared)
+        && stored.retry.as_ref().is_none_or(|retry| retry.attempts_max == 0)
+}
 
-/// Whether even plain receives use `Work` on the subscription that has answered so.
-pub(super) fn receives_as_worker(opened: &ConsumeOpened) -> bool {
-    let Some(stored) = &opened.settings else { return false };
-    let is_shared =
-        matches!(stored.r#type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
-    let counts_attempts = stored.retry.as_ref().is_some_and(|retry| retry.attempts_max > 0);
-    opened.feature_level >= WORKERS_SINCE && (is_shared || counts_attempts)
+pub(super) fn log_warning(topic: &str, warning: &str) {
+    if !warning.is_empty() {
+        tracing::warn!(topic, warning, "the subscription keeps its stored settings");
+    }
 }
 
 /// The messages that the application could start now.
@@ -62,159 +58,106 @@ pub(super) enum Next {
     End,
 }
 
-pub(super) enum Feed {
-    /// With the settings for a worker, as long as it may become one.
-    Segments(Box<Sources>, Option<Box<Settings>>),
-    /// A task changes the source, so that a cancelled call does not interrupt that.
-    Changing(oneshot::Receiver<Result<Feed, Error>>),
-    Work(Box<Worker>),
-    Ended,
+pub(super) struct Feed {
+    /// Beside a worker it has no segments, and only watches the layout.
+    sources: Box<Sources>,
+    worker: Option<Box<Worker>>,
+    /// Until a worker's first use: the parts for the streams that may replace it.
+    unused: Option<Box<Growth>>,
 }
 
 impl Feed {
-    /// Chooses the source of a new consumer.
-    pub(super) async fn choose(sources: Sources, settings: Settings) -> Result<Self, Error> {
-        let (mut may_work, mut withholds, mut warning) = (settings.may_work, false, String::new());
-        for source in sources.sources.values() {
-            let opened = source.handover.opened();
-            may_work &= opened.feature_level >= WORKERS_SINCE;
-            withholds |= source.handover.withholds();
-            warning = warning.max(opened.warning);
+    pub(super) async fn open(
+        mut sources: Sources,
+        settings: Settings,
+        wanted: Wanted,
+        may_work: bool,
+    ) -> Result<Self, Error> {
+        if may_work
+            && let Some(worker) = Worker::open(sources.parts.sibling("worker"), &settings).await?
+        {
+            let settings = Settings { replaces_worker: true, ..settings };
+            let unused = Some(Box::new(Growth::new(&sources.layout, settings, Role::Always)));
+            return Ok(Self { sources: Box::new(sources), worker: Some(worker), unused });
         }
-        if !warning.is_empty() {
-            tracing::warn!(topic = %settings.topic, warning, "the subscription keeps its stored settings");
-        }
-        if may_work && withholds {
-            if let Some(worker) = open_worker(&sources, &settings, Order::Receive).await? {
-                // Ends the streams that the worker has not replaced. They have nothing to confirm.
-                let _unconfirmed = sources.close().await;
-                return Ok(Self::Work(worker));
-            }
-            may_work = false;
-        }
-        for source in sources.sources.values() {
-            source.handover.set_withholds(false);
-        }
-        Ok(Self::Segments(Box::new(sources), may_work.then(|| Box::new(settings))))
+        sources.open(settings, wanted).await?;
+        let warning = sources.sources.values().map(|of| of.handover.warning()).max();
+        log_warning(&sources.topic.to_string(), &warning.unwrap_or_default());
+        Ok(Self { sources: Box::new(sources), worker: None, unused: None })
     }
 
-    /// Changes to `Work`, unless a message was handed out or the consumer needs `Consume`.
-    pub(super) fn become_worker(&mut self, order: Order) {
-        *self = match std::mem::replace(self, Self::Ended) {
-            // A consumer that has ended must stay ended, or it would replace the consumer that replaced it.
-            Self::Segments(sources, Some(settings))
-                if !sources.sources.values().any(|of| of.handover.has_ended()) =>
-            {
-                let (done, changed) = oneshot::channel();
-                let tasks = sources.parts.sibling("consumer").tasks;
-                tasks.spawn("become a worker", async move {
-                    let _dropped = done.send(change(*sources, *settings, order).await);
-                });
-                Self::Changing(changed)
-            }
-            other => other,
-        };
-    }
-
-    /// Waits for the end of a change of the source.
-    pub(super) fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        if let Self::Changing(changed) = self {
-            let changed = ready!(Pin::new(changed).poll(context)).unwrap_or(Err(Error::Closed));
-            *self = Self::Ended;
-            *self = changed?;
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    pub(super) fn poll(&mut self, demand: Demand, context: &mut Context<'_>) -> Poll<Next> {
-        if let Err(error) = ready!(self.poll_changed(context)) {
-            return Poll::Ready(Next::Failed(error));
-        }
-        match self {
-            Self::Segments(sources, may_work) => {
-                let item = ready!(sources.poll(context));
-                *may_work = None;
-                Poll::Ready(match item {
-                    Some((handover, Ok(handed))) => Next::Message(Received::new(handed, handover)),
-                    Some((_, Err(trouble))) => Next::Failed(trouble.into()),
-                    None => Next::End,
-                })
-            }
-            Self::Work(worker) => worker.poll(demand, context),
-            Self::Changing(_) | Self::Ended => Poll::Ready(Next::End),
+    /// Keeps the worker, if there is one, for a use with this order.
+    pub(super) fn use_worker(&mut self, order: Order) {
+        self.unused = None;
+        if let Some(worker) = &self.worker {
+            worker.begin(order);
         }
     }
 
-    pub(super) fn sources(&self) -> Option<&Sources> {
-        if let Self::Segments(sources, _) = self { Some(sources) } else { None }
+    /// The first use is a plain receive. New streams have the worker's name, so they take its place before any other consumer.
+    fn choose(&mut self, growth: Box<Growth>) {
+        // A consumer that has ended must stay ended, or it would replace the consumer that replaced it.
+        if self.worker.take_if(|it| prefers_window(&it.settings()) && !it.has_ended()).is_some() {
+            self.sources.growth = Some(growth);
+            self.sources.add_missing();
+        }
+        self.use_worker(Order::Receive);
+    }
+
+    pub(super) fn poll(&mut self, demand: Demand, context: &Context<'_>) -> Poll<Next> {
+        if let Some(growth) = self.unused.take() {
+            self.choose(growth);
+        }
+        if let Some(worker) = &mut self.worker {
+            return worker.poll(demand, context);
+        }
+        Poll::Ready(match ready!(self.sources.poll(context)) {
+            Some((handover, Ok(handed))) => Next::Message(Received::new(handed, handover)),
+            Some((_, Err(trouble))) => Next::Failed(trouble.into()),
+            None => Next::End,
+        })
+    }
+
+    pub(super) fn topic_id(&self) -> u64 {
+        self.sources.layout.with(|known| known.topic_id)
     }
 
     pub(super) fn worker(&mut self) -> Option<&mut Worker> {
-        if let Self::Work(worker) = self { Some(worker) } else { None }
+        self.worker.as_deref_mut()
     }
 
     /// A segment's handover, the offset below which its messages were handed out, and the key of the last one.
     pub(super) fn position(&self, segment: u32) -> Option<(&Arc<Handover>, u64, u64)> {
-        if let Self::Work(worker) = self {
+        if let Some(worker) = &self.worker {
             return worker.position(segment);
         }
-        let source = self.sources()?.sources.get(&segment)?;
+        let source = self.sources.sources.get(&segment)?;
         Some((&source.handover, source.handed_out, source.key))
     }
 
+    /// None until a stream that replaces the worker is open.
     pub(super) fn settings(&self) -> Option<SubscriptionSettings> {
-        match self {
-            Self::Work(worker) => Some(worker.settings()),
-            _ => self.sources().map(Sources::settings),
+        match &self.worker {
+            Some(worker) => Some(worker.settings()),
+            None => self.sources.settings(),
         }
     }
 
     pub(super) fn active_segments(&self) -> Vec<u32> {
-        if let Self::Work(worker) = self {
-            return worker.active_segments();
+        if let Some(worker) = &self.worker {
+            return worker.active_segments(&self.sources.layout);
         }
-        let Some(sources) = self.sources() else { return Vec::new() };
-        let active = sources.sources.iter().filter(|(_, source)| source.handover.is_active());
+        let active = self.sources.sources.iter().filter(|(_, source)| source.handover.is_active());
         active.map(|(segment, _)| *segment).collect()
     }
 
-    pub(super) fn close(mut self) -> BoxFuture<'static, Result<(), Error>> {
+    pub(super) fn close(self) -> BoxFuture<'static, Result<(), Error>> {
+        let Self { sources, worker, .. } = self;
         Box::pin(async move {
-            // After a failed change there is nothing to close.
-            let _failed = std::future::poll_fn(|context| self.poll_changed(context)).await;
-            match self {
-                Self::Segments(sources, _) => (*sources).close().await,
-                Self::Work(mut worker) => {
-                    timeout(CLOSE_TIMEOUT, worker.close()).await.map_err(|_| {
-                        Error::Indeterminate("settles were not confirmed before the end".into())
-                    })
-                }
-                Self::Changing(_) | Self::Ended => Ok(()),
-            }
+            let Some(mut worker) = worker else { return (*sources).close().await };
+            timeout(CLOSE_TIMEOUT, worker.close()).await.map_err(|_| {
+                Error::Indeterminate("settles were not confirmed before the end".into())
+            })
         })
     }
-}
-
-/// Nothing is opened until the result is polled.
-fn open_worker(
-    sources: &Sources,
-    settings: &Settings,
-    order: Order,
-) -> BoxFuture<'static, Result<Option<Box<Worker>>, Error>> {
-    let (parts, stored) = (sources.parts.sibling("consumer"), sources.settings());
-    let settings = settings.clone();
-    Box::pin(async move { Worker::open(parts, &settings, &stored, order).await })
-}
-
-/// Leaves first, so that the prefetched messages go back without counting as an attempt.
-async fn change(sources: Sources, mut settings: Settings, order: Order) -> Result<Feed, Error> {
-    let parts = sources.parts.sibling("consumer");
-    let opening = open_worker(&sources, &settings, order);
-    sources.close().await?;
-    if let Some(worker) = opening.await? {
-        return Ok(Feed::Work(worker));
-    }
-    (settings.may_work, settings.open_by) = (false, Instant::now() + parts.open_timeout);
-    let sources = Sources::open(parts, settings, false, Wanted::All).await?;
-    Ok(Feed::Segments(Box::new(sources), None))
 }

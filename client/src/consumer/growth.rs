@@ -59,9 +59,14 @@ impl Sources {
     pub(super) fn follow_growth(&mut self, waker: &Waker) {
         let Some(growth) = &mut self.growth else { return };
         // A consumer that has ended must stay ended, or it would replace the consumer that replaced it.
-        if !growth.has_news(waker) || self.sources.values().all(|of| of.handover.has_ended()) {
-            return;
+        if growth.has_news(waker) && !self.sources.values().all(|of| of.handover.has_ended()) {
+            self.add_missing();
         }
+    }
+
+    /// Opens the stream of each segment that has none.
+    pub(super) fn add_missing(&mut self) {
+        let Some(growth) = &self.growth else { return };
         let (role, settings) = (growth.role.clone(), growth.settings.clone());
         let runtime = growth.runtime.clone();
         let _inside = runtime.enter();

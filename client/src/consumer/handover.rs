@@ -44,8 +44,6 @@ pub(super) struct Handover {
     any_revoked: AtomicBool,
     /// This consumer gets the segment's messages.
     active: AtomicBool,
-    /// No credit is granted, because a worker is about to replace the stream.
-    withholds: AtomicBool,
     /// Counts the revocations and the broken streams.
     losses: AtomicU64,
     /// The worker that takes the requests, if the segment has no task of its own.
@@ -233,19 +231,9 @@ impl Handover {
         wake(state.waker.take()); // a reader's start position may release another segment
     }
 
-    /// The server's answer to the last open.
-    pub(super) fn opened(&self) -> ConsumeOpened {
-        self.state.lock().opened.clone()
-    }
-
-    pub(super) fn withholds(&self) -> bool {
-        self.withholds.load(Ordering::Acquire)
-    }
-
-    pub(super) fn set_withholds(&self, withholds: bool) {
-        if self.withholds.swap(withholds, Ordering::AcqRel) {
-            self.wake.notify();
-        }
+    /// The requested settings that differed from the stored ones at the last open.
+    pub(super) fn warning(&self) -> String {
+        self.state.lock().opened.warning.clone()
     }
 
     /// A number that changes whenever a held message may have been lost.
@@ -254,8 +242,8 @@ impl Handover {
     }
 
     /// The settings of the subscription.
-    pub(super) fn settings(&self) -> SubscriptionSettings {
-        self.state.lock().opened.settings.clone().unwrap_or_default()
+    pub(super) fn settings(&self) -> Option<SubscriptionSettings> {
+        self.state.lock().opened.settings.clone()
     }
 
     /// For a compacted reader: messages below this offset came from the compacted view.
@@ -535,6 +523,7 @@ mod tests {
             offsets: vec![(0, 0)],
             messages: 1,
             bytes: 10,
+            arrived_at: Instant::now(),
         }
     }
 

@@ -221,7 +221,8 @@ impl ConsumerBuilder {
     }
 
     /// Always consumes each segment at its owner, with a prefetch window of up to 20,000 messages and 8 MiB. That saves a hop, but
-    /// prefetched messages wait for this consumer, whatever their priority or TTL. By default the broker decides a worker's prefetch.
+    /// prefetched messages wait for this consumer, on shared and key-shared subscriptions whatever their priority or TTL. By default
+    /// the broker decides a worker's prefetch.
     #[must_use]
     pub fn prefetch(mut self) -> Self {
         self.prefetches = true;
@@ -259,17 +260,17 @@ impl ConsumerBuilder {
             target,
             name,
             window: self.window,
-            may_work: !self.prefetches
-                && self.window.is_default()
-                && matches!(self.segments, Wanted::All),
+            replaces_worker: false,
             heartbeat: self.parts.heartbeat,
             open_by: Instant::now() + self.parts.open_timeout,
         };
-        let sources =
-            Sources::open(self.parts, settings.clone(), self.create_topic, self.segments).await?;
-        let (topic, stored) = (settings.topic.clone(), sources.settings());
+        let may_work =
+            !self.prefetches && self.window.is_default() && matches!(self.segments, Wanted::All);
+        let sources = Sources::look_up(self.parts, &settings, self.create_topic).await?;
+        let topic = settings.topic.clone();
+        let feed = Box::pin(Feed::open(sources, settings, self.segments, may_work)).await?;
+        let stored = feed.settings().unwrap_or_default();
         let processing_limit = work::processing_limit(self.processing_time_max, &stored);
-        let feed = Box::pin(Feed::choose(sources, settings)).await?;
         Ok(Consumer { feed, topic, stored, processing_limit, gathered: Gathered::default() })
     }
 }
@@ -320,7 +321,7 @@ impl Consumer {
 
     /// The id of the topic that has the name now. It changes when the topic is deleted and recreated.
     pub(crate) fn topic_id(&self) -> u64 {
-        self.feed.sources().map_or(0, |sources| sources.layout.with(|known| known.topic_id))
+        self.feed.topic_id()
     }
 
     /// Whether a message of the segment comes only after all before it were settled or delivered: see
@@ -404,13 +405,8 @@ impl Drop for Sources {
 }
 
 impl Sources {
-    /// Opens one stream per segment: for those in `wanted`, or for the current layout.
-    async fn open(
-        parts: Parts,
-        settings: Settings,
-        create_topic: bool,
-        wanted: Wanted,
-    ) -> Result<Self, Error> {
+    /// Reads the layout, and opens no stream yet.
+    async fn look_up(parts: Parts, settings: &Settings, create_topic: bool) -> Result<Self, Error> {
         let topic = settings.topic.clone();
         let subscription = match &settings.target {
             Target::Subscription { name, .. } => Some(name),
@@ -426,19 +422,13 @@ impl Sources {
             settings.open_by,
         )
         .await?;
-        // From here on dropping it ends its tasks.
-        let sources = BTreeMap::new();
-        let mut opened = Self {
-            sources,
-            home: None,
-            turn: 0,
-            parts,
-            topic: topic.clone(),
-            layout,
-            growth: None,
-            lineage: Lineage::default(),
-        };
-        let known: Vec<u32> = opened.layout.with(|known| known.table.segments().collect());
+        let (sources, lineage) = (BTreeMap::new(), Lineage::default());
+        Ok(Self { sources, home: None, turn: 0, parts, topic, layout, growth: None, lineage })
+    }
+
+    /// Opens one stream per segment: for those in `wanted`, or for the current layout.
+    async fn open(&mut self, settings: Settings, wanted: Wanted) -> Result<(), Error> {
+        let known: Vec<u32> = self.layout.with(|known| known.table.segments().collect());
         let follows = !matches!(wanted, Wanted::These(_));
         let (mut wanted, home) = match wanted {
             Wanted::All => (known.clone(), None),
@@ -446,29 +436,29 @@ impl Sources {
             Wanted::InCrowd => (known.clone(), home_of(&settings.name, &known)),
         };
         if let Some(missing) = wanted.iter().find(|segment| !known.contains(segment)) {
-            let words = format!("{topic} has no segment {missing}");
+            let words = format!("{} has no segment {missing}", self.topic);
             return Err(Error::refused(Reason::SegmentNotFound, words));
         }
         let mut role = Role::Always;
         if let Some(home) = home {
             let (at_home, away) = Role::in_crowd();
             let (ready, is_open) = oneshot::channel();
-            opened.add((home, at_home), &settings, Some(ready));
+            self.add((home, at_home), &settings, Some(ready));
             is_open.await.map_err(|_| Error::Closed)??;
             wanted.retain(|segment| *segment != home);
-            (opened.home, role) = (Some(home), away);
+            (self.home, role) = (Some(home), away);
         }
         let mut opening = Vec::with_capacity(wanted.len());
         for segment in wanted {
             let (ready, is_open) = oneshot::channel();
-            opened.add((segment, role.clone()), &settings, Some(ready));
+            self.add((segment, role.clone()), &settings, Some(ready));
             opening.push(is_open);
         }
         for ready in opening {
             ready.await.map_err(|_| Error::Closed)??;
         }
-        opened.growth = follows.then(|| Box::new(Growth::new(&opened.layout, settings, role)));
-        Ok(opened)
+        self.growth = follows.then(|| Box::new(Growth::new(&self.layout, settings, role)));
+        Ok(())
     }
 
     /// `ready` receives the result of the first open. Without it, the stream is retried for as long as a retry may help.
@@ -509,10 +499,10 @@ impl Sources {
         self.sources.insert(segment, Source::new(handover, admission));
     }
 
-    fn settings(&self) -> SubscriptionSettings {
+    fn settings(&self) -> Option<SubscriptionSettings> {
         let Self { sources, home, .. } = self;
         let opened = home.and_then(|home| sources.get(&home)).or(sources.values().next());
-        opened.map(|source| source.handover.settings()).unwrap_or_default()
+        opened?.handover.settings()
     }
 
     /// The next message.

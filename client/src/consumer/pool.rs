@@ -1,7 +1,7 @@
 //! Runs handlers: a pool for single messages, or one handler for batches.
 //!
-//! On `Work` the source keeps the order. On `Consume` the pool does: a message waits while its key is busy, and nothing starts
-//! between a release and its answer, which follows the revocation of the key's later messages.
+//! A key is busy until its handler returns. On `Work` the source passes over the jobs of busy keys. On `Consume` they wait here, and
+//! nothing starts between a release and its answer, which follows the revocation of the key's later messages.
 
 use std::{
     any::Any,
@@ -156,12 +156,7 @@ impl Pool {
         check_count("the number of handlers", self.idle)?;
         check_count("the size of a batch", self.batch.map_or(1, |batch| batch.0))?;
         let order = if self.batch.is_some() { Order::Batches } else { Order::Pool };
-        let feed = &mut self.consumer.feed;
-        feed.become_worker(order);
-        poll_fn(|context| feed.poll_changed(context)).await?;
-        if let Some(worker) = feed.worker() {
-            worker.set_order(order);
-        }
+        self.consumer.feed.use_worker(order);
         // A cancelled `receive_batch` has gathered these without regard to the pool's order.
         for message in std::mem::take(&mut self.consumer.gathered.messages) {
             self.releases.push(message.give_back(Duration::ZERO));
@@ -212,8 +207,10 @@ impl Pool {
     fn on_message(&mut self, message: Received) {
         self.idle -= 1;
         let kind = self.consumer.stored.r#type();
-        let key = self.consumer.feed.sources().and_then(|_| message.order_key(kind));
-        if let Some(key) = &key {
+        let key = message.order_key(kind);
+        if let Some((key, worker)) = key.as_ref().zip(self.consumer.feed.worker()) {
+            worker.on_busy(key.clone());
+        } else if let Some(key) = &key {
             if let Some(waiting) = self.busy.get_mut(key) {
                 let losses = message.settler.losses();
                 return waiting.push_back((message, losses));
@@ -259,7 +256,7 @@ impl Pool {
             }
         };
         let keeps_order =
-            self.consumer.feed.sources().is_some() && (key.is_some() || self.batch.is_some());
+            self.consumer.feed.worker().is_none() && (key.is_some() || self.batch.is_some());
         self.cork(true);
         for settler in &settlers {
             let own = settler.verdict();
@@ -273,8 +270,10 @@ impl Pool {
             }
         }
         self.cork(false);
-        if let Some(key) = key {
-            self.pass_on(key, has_failed);
+        let Some(key) = key else { return };
+        match self.consumer.feed.worker() {
+            Some(worker) => worker.on_idle(&key),
+            None => self.pass_on(key, has_failed),
         }
     }
 
@@ -287,11 +286,12 @@ impl Pool {
         }
     }
 
-    /// Starts the next message of a key. After a failure, or if that message may have been revoked, all of them go back.
+    /// Starts the next message of a key. After a failure, or if that message has expired or may have been revoked, all of them go back.
     fn pass_on(&mut self, key: OrderKey, has_failed: bool) {
         let mut waiting = self.busy.remove(&key).unwrap_or_default();
-        let is_held =
-            waiting.front().is_some_and(|(next, losses)| next.settler.losses() == *losses);
+        let is_held = waiting.front().is_some_and(|(next, losses)| {
+            next.settler.losses() == *losses && next.expires_at.is_none_or(|at| Instant::now() < at)
+        });
         if is_held
             && !has_failed
             && !self.stopping

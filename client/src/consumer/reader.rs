@@ -122,13 +122,15 @@ impl ReaderBuilder {
                 filter: self.filter,
             },
             name: random_name(&self.parts)?,
-            may_work: false,
+            replaces_worker: false,
             window: self.window,
             heartbeat: self.parts.heartbeat,
             open_by: Instant::now() + self.parts.open_timeout,
         };
         let wanted = self.segments.map_or(Wanted::All, Wanted::These);
-        Ok(Reader(Sources::open(self.parts, settings, false, wanted).await?))
+        let mut sources = Sources::look_up(self.parts, &settings, false).await?;
+        sources.open(settings, wanted).await?;
+        Ok(Reader(sources))
     }
 }
 

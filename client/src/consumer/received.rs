@@ -58,8 +58,27 @@ pub struct Received {
     pub(super) is_alone: bool,
 }
 
-/// Messages with the same segment and key are handled one after the other.
-pub(super) type OrderKey = (u32, Option<Bytes>);
+/// Messages that have the same one are handled one after the other.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum OrderKey {
+    Segment(u32),
+    Key(Bytes),
+}
+
+impl OrderKey {
+    /// None if the message has no order on this type of subscription.
+    pub(super) fn of(
+        kind: SubscriptionType,
+        segment: u32,
+        key: impl FnOnce() -> Option<Bytes>,
+    ) -> Option<Self> {
+        match kind {
+            SubscriptionType::Shared => None,
+            SubscriptionType::KeyShared => key().map(Self::Key),
+            _ => Some(Self::Segment(segment)),
+        }
+    }
+}
 
 /// The part of a message that settles it.
 #[derive(Clone, Debug)]
@@ -130,7 +149,7 @@ impl Drop for PendingJob {
 
 impl Received {
     pub(super) fn new(handed: Handed, handover: Arc<Handover>) -> Self {
-        let Handed { stored, attempt, key: delivery, work } = handed;
+        let Handed { stored, attempt, key: delivery, work, expires_at } = handed;
         let StoredRecord { id, record, publish_time_ms, producer } = stored;
         Self {
             id,
@@ -143,7 +162,7 @@ impl Received {
             attempt,
             record,
             settler: Settler { offset: id.offset, delivery, handover, work, verdict: None },
-            expires_at: None,
+            expires_at,
             is_alone: false,
         }
     }
@@ -286,13 +305,8 @@ impl Received {
         Some(PendingJob { worker, id: self.settler.id(), delivery, is_committed: false })
     }
 
-    /// None if the message has no order on this type of subscription.
     pub(super) fn order_key(&self, kind: SubscriptionType) -> Option<OrderKey> {
-        match kind {
-            SubscriptionType::Shared => None,
-            SubscriptionType::KeyShared => Some((self.id.segment, Some(self.key.clone()?))),
-            _ => Some((self.id.segment, None)),
-        }
+        OrderKey::of(kind, self.id.segment, || self.key.clone())
     }
 
     pub(crate) fn origin(&self) -> &Origin {

@@ -22,7 +22,6 @@ use super::{
     Window,
     asked::Request,
     crowd::{Directive, Role},
-    feed::receives_as_worker,
     handover::Handover,
     line::{self, Line, OpenLine, Opened, open_stream},
     settles::{Settles, millis},
@@ -38,7 +37,7 @@ use crate::{
 /// Time for a stream to be opened; the server may have to load the segment first.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time that a consumer's first open waits for the subscription's existing consumer to leave.
-const EXISTING_CONSUMER_WAIT: Duration = Duration::from_secs(2);
+pub(super) const EXISTING_CONSUMER_WAIT: Duration = Duration::from_secs(2);
 /// A stream that stayed open this long was healthy, so the backoff is reset.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 /// The interval between checks for accepts that have timed out.
@@ -79,8 +78,8 @@ pub(super) struct Settings {
     pub(super) target: Target,
     pub(super) name: ConsumerName,
     pub(super) window: Window,
-    /// The consumer may change to `Work`.
-    pub(super) may_work: bool,
+    /// The server keeps the place of the consumer's `Work` stream for its first streams.
+    pub(super) replaces_worker: bool,
     pub(super) heartbeat: Interval,
     pub(super) open_by: Instant,
 }
@@ -99,6 +98,7 @@ pub(super) struct Inbound {
     /// Messages and bytes of credit it used.
     pub(super) messages: u64,
     pub(super) bytes: u64,
+    pub(super) arrived_at: Instant,
 }
 
 pub(super) struct SegmentStream {
@@ -327,6 +327,10 @@ impl SegmentStream {
         self.line = match std::mem::replace(&mut self.line, Line::Ended) {
             Line::Open(line) => Line::Closing(line.close(leaves, now)),
             closing @ Line::Closing { .. } => closing,
+            // Only an open stream can give up the worker's place.
+            opening @ Line::Opening(_) if self.settings.replaces_worker && !self.attached => {
+                opening
+            }
             _ => Line::Ended,
         };
     }
@@ -442,9 +446,6 @@ impl SegmentStream {
             from.from = Some(read_from::From::Offset(answer.mark_delete_next));
         }
         self.attached = true;
-        if self.ready.is_some() && self.settings.may_work && receives_as_worker(answer) {
-            self.handover.set_withholds(true);
-        }
         self.watch_cut(answer.mark_delete_next, now);
         self.role.on_directive(if answer.stays_home { Directive::Stay } else { Directive::Roam });
         let kind = answer.settings.as_ref().map(SubscriptionSettings::r#type);
@@ -466,7 +467,6 @@ impl SegmentStream {
     fn grant(&mut self, taken_messages: u64, taken_bytes: u64, now: Instant) {
         if let Line::Open(line) = &mut self.line
             && self.role.takes()
-            && !self.handover.withholds()
             && line.grant(taken_messages, taken_bytes, now)
         {
             self.handover.set_grant_at(line.grant_at());
@@ -574,7 +574,16 @@ impl SegmentStream {
         self.unseen.on_delivered(&ranges);
         let (stream, life) = (self.stream, self.settles.life());
         let offsets = ranges;
-        self.handover.deliver(Inbound { stream, key, life, delivery, offsets, messages, bytes });
+        self.handover.deliver(Inbound {
+            stream,
+            key,
+            life,
+            delivery,
+            offsets,
+            messages,
+            bytes,
+            arrived_at: now,
+        });
     }
 
     /// Updates the record of the messages that the application has seen.

@@ -11,12 +11,13 @@ use geminga_proto::{
     records::{Damaged, Records},
     v1::{Codec, Delivery, PayloadFormat, RecordIndex},
 };
+use tokio::time::Instant;
 
 use super::{
     asked::Ask,
     handover::Handover,
     segment_stream::Inbound,
-    settles::NEVER,
+    settles::{NEVER, millis},
     suspects::{Admission, InWork},
 };
 use crate::{
@@ -51,6 +52,7 @@ pub(super) struct Handed {
     pub(super) attempt: u32,
     pub(super) key: u64,
     pub(super) work: Option<InWork>,
+    pub(super) expires_at: Option<Instant>,
 }
 
 /// The reason why no message is returned.
@@ -80,6 +82,9 @@ struct Current {
     bytes: u64,
     /// The length of the isolation, if its messages are suspects.
     suspect: Option<Duration>,
+    arrived_at: Instant,
+    /// The TTLs from then on of the messages that are left; 0: none.
+    expires_in_ms: std::vec::IntoIter<u64>,
 }
 
 impl Source {
@@ -122,14 +127,25 @@ impl Source {
                     return Poll::Ready(None);
                 }
             };
-            let Inbound { stream, key, life, delivery, offsets, messages, bytes } = inbound;
+            let Inbound { stream, key, life, mut delivery, offsets, messages, bytes, arrived_at } =
+                inbound;
             if life != self.life {
                 (self.life, self.handed_out) = (life, 0);
             }
             let suspect =
                 delivery.suspect.then(|| Duration::from_millis(delivery.isolation_ms.into()));
+            let expires_in_ms = take(&mut delivery.expires_in_ms).into_iter();
             let batch = Batch::open(delivery, offsets);
-            self.current = Some(Current { batch, stream, key, messages, bytes, suspect });
+            self.current = Some(Current {
+                batch,
+                stream,
+                key,
+                messages,
+                bytes,
+                suspect,
+                arrived_at,
+                expires_in_ms,
+            });
         }
     }
 
@@ -174,6 +190,8 @@ impl Source {
                 self.current = None;
                 return Poll::Ready(None);
             }
+            let left_ms = current.expires_in_ms.nth((last - first) as usize).filter(|ms| *ms > 0);
+            let expires_at = left_ms.map(|ms| current.arrived_at + millis(ms));
             if current.batch.is_over() {
                 self.handover.taken(stream, current.messages, current.bytes);
                 self.current = None;
@@ -182,7 +200,19 @@ impl Source {
             self.key = key;
             match next {
                 Ok(_) if self.handover.is_revoked(first, key) => {}
-                Ok(stored) => return Poll::Ready(Some(Ok(Handed { stored, attempt, key, work }))),
+                // It has expired at the server too, which removes it.
+                Ok(_) if expires_at.is_some_and(|at| at <= Instant::now()) => {
+                    drop(self.handover.ask_within(NEVER, first, key, Ask::GIVE_BACK));
+                }
+                Ok(stored) => {
+                    return Poll::Ready(Some(Ok(Handed {
+                        stored,
+                        attempt,
+                        key,
+                        work,
+                        expires_at,
+                    })));
+                }
                 Err(damage) if self.admission.is_some() => self.reject(&damage, key),
                 Err(damage) => return Poll::Ready(Some(Err(damage))),
             }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use geminga_client::{
     CancellationToken, Consumer, Reason, Received, SubscriptionSettings, SubscriptionType,
 };
 use geminga_proto::{
     FEATURE_LEVEL,
-    v1::{ConsumeOpened, consume_frame::Frame, settle::Verb},
+    v1::{ConsumeOpened, Delivery, consume_frame::Frame, settle::Verb},
 };
 use geminga_scripted::{ConsumeCall, Server, delivery, soon};
 use tokio::sync::{mpsc, oneshot};
@@ -84,18 +85,16 @@ async fn a_cancelled_batch_loses_no_message() {
 }
 
 #[tokio::test]
-async fn a_consumer_returns_to_consume_if_work_is_refused() {
+async fn a_message_that_expires_in_the_window_is_returned_without_an_attempt() {
     let server = Server::start().await;
-    let (mut consumer, call) = open(&server, SubscriptionType::Exclusive, FEATURE_LEVEL).await;
-    let script = async {
-        leaves(call).await;
-        let mut call = server.consume_from(0).await;
-        call.credit().await;
-        call.deliver(delivery(0, 2, "h")).await;
-        call
-    };
-    let (batch, _call) = tokio::join!(soon(consumer.receive_batch(2, HOUR)), script);
-    assert_eq!(batch.expect("a batch").len(), 2);
-    // A shared subscription keeps its first stream, and grants credit on it.
-    open(&server, SubscriptionType::Shared, FEATURE_LEVEL).await;
+    let (mut consumer, mut call) = open(&server, SubscriptionType::Exclusive, FEATURE_LEVEL).await;
+    call.deliver(Delivery { expires_in_ms: vec![0, 1, u64::MAX], ..delivery(0, 3, "h") }).await;
+    for offset in [0, 2] {
+        let message = soon(consumer.next()).await.expect("one").expect("delivered");
+        assert_eq!(message.id.offset, offset);
+        tokio::time::sleep(Duration::from_millis(2)).await; // the job, which outlasts the TTL
+    }
+    let settle = call.settle().await;
+    let Some(Verb::Release(it)) = &settle.verb else { panic!("{settle:?}") };
+    assert_eq!((it.ranges[0].first, it.ranges[0].last, it.counts), (1, 1, false));
 }

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::pool::{Queue, TOPIC};
+use super::pool::{Queue, TOPIC, of_s};
 use crate::{
     harness::{Cluster, ClusterSpec, Standalone, free_port},
     language::Language,
@@ -57,6 +57,57 @@ pub(super) async fn an_urgent_job_is_among_the_next_and_an_expired_one_never_sta
     let rest = pool.work(100).await;
     assert!(rest[..3].contains(&200) && rest.iter().all(|number| *number <= 200), "{rest:?}");
     queue.has_backlog(0).await;
+}
+
+pub(super) async fn a_receive_loop_starts_no_expired_message(language: Language) {
+    for kind in ["exclusive", "failover"] {
+        let settings = json!({"type": kind, "queue": {"expired": "dead_letter"}});
+        let (_server, queue) = Queue::start(language, 1, settings).await;
+        let consumer = queue.sdk.open("consumer", of_s(json!({}))).await;
+        queue.send(0, json!({})).ok().await;
+        let slow = queue.sdk.receive(consumer).await;
+        let ttls_ms = [Some(1_000), None, Some(0), Some(600_000), Some(1_000), None];
+        let sent = (1..).zip(ttls_ms).map(|(n, ms)| queue.send(n, json!({"ttl_ms": ms})).ok());
+        join_all(sent).await;
+        sleep(Duration::from_secs(3)).await; // the job, which outlasts the TTL
+        queue.sdk.accept(&slow).ok().await;
+        for expected in ["2", "4", "6"] {
+            let message = queue.sdk.receive(consumer).await;
+            assert_eq!(message.text(), expected, "{kind}");
+            queue.sdk.accept(&message).ok().await;
+        }
+        queue.has_backlog(0).await;
+        assert_eq!(BTreeSet::from_iter(queue.dead_letters().await), BTreeSet::from([1, 3, 5]));
+    }
+}
+
+pub(super) async fn a_handler_that_has_timed_out_keeps_its_key_until_it_returns(
+    language: Language,
+) {
+    let settings = json!({"type": "key_shared", "lease_ms": 1_000});
+    let (_server, queue) = Queue::start(language, 1, settings).await;
+    queue.publish(0..2, 1).await;
+    let pool = queue.pool(json!({"handlers": 2, "processing_time_max_ms": 1_000})).await;
+    let slow = pool.job().await;
+    sleep(Duration::from_secs(5)).await; // the job, which outlasts its time
+    queue.publish(2..3, 3).await;
+    assert_eq!(pool.work(1).await, [2]);
+    pool.finish(&slow).await;
+    let again = pool.job().await;
+    assert_eq!((again.number, again.attempt), (0, 2));
+    pool.finish(&again).await;
+    assert_eq!(pool.job().await.number, 1);
+}
+
+/// Released SDKs extend a lease throughout the processing time, so the last one outlasts it.
+pub(super) async fn a_job_has_its_processing_time_and_one_stored_lease(language: Language) {
+    let (_server, queue) =
+        Queue::start(language, 1, json!({"type": "shared", "lease_ms": 2_000})).await;
+    let pool = queue.pool(json!({"handlers": 2, "processing_time_max_ms": 1_000})).await;
+    let begun = Instant::now();
+    queue.publish(0..1, 1).await;
+    assert_eq!([pool.job().await.attempt, pool.job().await.attempt], [1, 2]);
+    assert!(begun.elapsed() >= Duration::from_millis(2_900), "{:?} is early", begun.elapsed());
 }
 
 pub(super) async fn the_jobs_of_a_key_start_in_order_after_a_failure(language: Language) {

@@ -153,6 +153,46 @@ async fn the_sdk_goes_on_with_a_renewed_token_and_names_the_grant_that_it_has_lo
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_held_beyond_its_token_only_with_a_new_one() {
+    let (cluster, directory) = (started().await, tempfile::tempdir().expect("made"));
+    let (file, lasting) =
+        (directory.path().join("token"), cluster.user("a", &["publish public"]).await);
+    let admin = cluster.admin().await;
+    let brief = async |seconds: u64| {
+        let made = admin.create_token(&name("user:a"), Some(Duration::from_secs(seconds))).await;
+        made.expect("made").token
+    };
+    let begin = async |builder: geminga_client::ClientBuilder| {
+        let client = builder.build().await.expect("a client");
+        let producer = client.producer(TOPIC).build().await.expect("opened");
+        let transaction = client.transaction().timeout(Duration::from_secs(600));
+        let mut transaction = transaction.begin().await.expect("begun");
+        drop(transaction.send(&producer, Message::new("x")).await.expect("taken"));
+        transaction.flush().await.expect("stored");
+        transaction
+    };
+    // Without a new token, the second transaction would end before the first.
+    let (longer, shorter) = (brief(7).await, brief(5).await);
+    Secret::new(&shorter).save(&file).expect("written");
+    let _expired = begin(cluster.sdk().token(longer)).await;
+    let renewed = begin(cluster.sdk().token_file(&file)).await;
+    eventually("the token has expired", async || {
+        cluster
+            .showing(&shorter)
+            .await
+            .open_producer(OpenPublish { topic: TOPIC.into(), ..Default::default() })
+            .await
+            .is_err()
+    })
+    .await;
+    Secret::new(&lasting).save(&file).expect("written");
+    let reader = cluster.client().await;
+    assert!(reader.until_stable(TOPIC, 0, 1).await.is_empty());
+    renewed.commit().await.expect("it is still open");
+    assert_eq!(reader.until_stable(TOPIC, 0, 2).await, [1]);
+}
+
 #[tokio::test]
 async fn a_tenant_that_takes_all_streams_and_connections_that_it_gets_leaves_some_to_the_next() {
     for (streams_max, connections_max, full) in

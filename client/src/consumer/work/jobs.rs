@@ -64,6 +64,8 @@ pub(super) struct JobTable {
     waiting: BTreeSet<u64>,
     /// The waiting jobs that wait for no other.
     ready: BTreeSet<u64>,
+    /// The waiting jobs that wait for the handler of a job that has ended.
+    blocked: BTreeSet<u64>,
     /// Failed jobs, each with the count of frames that has reported it.
     failed: BTreeMap<u64, u64>,
     unreported: Vec<u64>,
@@ -143,8 +145,19 @@ impl JobTable {
         }
     }
 
-    fn unblock(&mut self, number: u64) {
+    pub(super) fn blocked(&self) -> &BTreeSet<u64> {
+        &self.blocked
+    }
+
+    /// Passes over a ready job until [`Self::unblock`].
+    pub(super) fn block(&mut self, number: u64) {
+        self.ready.remove(&number);
+        self.blocked.insert(number);
+    }
+
+    pub(super) fn unblock(&mut self, number: u64) {
         if number > 0 && self.waiting.contains(&number) {
+            self.blocked.remove(&number);
             self.ready.insert(number);
         }
     }
@@ -227,6 +240,7 @@ impl JobTable {
     fn fail(&mut self, mut number: u64) {
         while let Some(entry) = self.remove(number) {
             self.ready.remove(&number);
+            self.blocked.remove(&number);
             if self.waiting.remove(&number) {
                 append(&mut self.returned, number);
             }

@@ -33,18 +33,13 @@ use super::{
     asked::Ask,
     handover::Handover,
     reason_of,
+    received::OrderKey,
     segment_stream::{Settings, Target},
     settles::{NEVER, millis},
     source::Handed,
     suspects::{Admission, InWork},
 };
-use crate::{
-    builder::Parts,
-    calls::Origin,
-    error::Error,
-    layout::{LayoutWatch, Purpose},
-    request::Replier,
-};
+use crate::{builder::Parts, calls::Origin, error::Error, layout::LayoutWatch, request::Replier};
 
 pub(super) struct Worker {
     parts: Parts,
@@ -53,7 +48,7 @@ pub(super) struct Worker {
     running: oneshot::Receiver<()>,
     /// The topic and the subscription.
     origin: Origin,
-    layout: Option<LayoutWatch>,
+    processing_time_max: Duration,
     segments: BTreeMap<u32, SegmentJobs>,
     admission: Admission,
     /// A started job, with its key, that waits to be the only one in the process.
@@ -90,14 +85,19 @@ pub(super) fn processing_limit(chosen: Duration, stored: &SubscriptionSettings) 
 }
 
 impl Worker {
-    /// Opens a worker on a subscription that `Consume` has just opened with these settings. None if the cluster has no workers.
+    /// None if the cluster has no workers. It asks for no job before [`Self::begin`].
     pub(super) async fn open(
         parts: Parts,
         settings: &Settings,
-        stored: &SubscriptionSettings,
-        order: Order,
     ) -> Result<Option<Box<Self>>, Error> {
-        let Target::Subscription { name, processing_time_max, .. } = &settings.target else {
+        let Target::Subscription {
+            name,
+            create_at,
+            settings: requested,
+            queue,
+            processing_time_max,
+        } = &settings.target
+        else {
             return Ok(None);
         };
         let (topic, subscription) = (settings.topic.to_string(), name.to_string());
@@ -106,62 +106,74 @@ impl Worker {
             subscription: subscription.clone(),
             consumer_name: settings.name.to_string(),
             instance: parts.random.u64().max(1),
-            processing_ms_max: as_millis(processing_limit(*processing_time_max, stored)),
+            create_at: create_at.map(Into::into),
+            settings: requested.clone(),
+            queue: queue.as_deref().cloned(),
             decodes_batches: true,
             ..OpenWork::default()
         };
-        let shared = Arc::new(SharedWork::new(order, Instant::now()));
+        let usual =
+            SubscriptionSettings { r#type: SubscriptionType::Shared.into(), ..Default::default() };
+        let limit = processing_limit(*processing_time_max, requested.as_ref().unwrap_or(&usual));
+        let shared = Arc::new(SharedWork::new(as_millis(limit), Instant::now()));
         let ((ready, is_open), (runs, running)) = (oneshot::channel(), oneshot::channel());
-        let stream = WorkStream::new(&parts, Arc::clone(&shared), open, ready, runs);
+        let stream =
+            WorkStream::new(&parts, Arc::clone(&shared), open, settings.open_by, ready, runs);
         parts.spawn_stream("worker", stream.run());
         // From here on dropping it ends its tasks.
-        let mut worker = Box::new(Self {
-            parts: parts.clone(),
+        let worker = Box::new(Self {
+            parts,
             shared,
             running,
             origin: Origin { topic, subscription, segment: 0 },
-            layout: None,
+            processing_time_max: *processing_time_max,
             segments: BTreeMap::new(),
             admission: Admission::new(*processing_time_max),
             alone: None,
         });
         if let Err(error) = is_open.await.map_err(|_| Error::Closed)? {
-            // `Consume` has accepted the same names and credentials, so the call itself is refused.
+            // An older cluster refuses the call with one of these. `Consume` reports any other cause again.
             let is_older =
                 matches!(error.reason(), Some(Reason::InvalidRequest | Reason::PermissionDenied));
             return if is_older { Ok(None) } else { Err(error) };
         }
-        let layout = LayoutWatch::start(
-            &parts.connections,
-            &settings.topic,
-            false,
-            Purpose::Consume(Some(name)),
-            &parts.random,
-            &parts.tasks,
-            Instant::now() + parts.open_timeout,
-        );
-        worker.layout = Some(layout.await?);
         Ok(Some(worker))
     }
 
-    pub(super) fn set_order(&self, order: Order) {
-        if std::mem::replace(&mut self.shared.inner.lock().order, order) != order {
+    /// Opens another stream if this order, or the stored lease, is not what the present one was opened with.
+    pub(super) fn begin(&self, order: Order) {
+        let mut inner = self.shared.inner.lock();
+        let limit_ms = as_millis(processing_limit(self.processing_time_max, &inner.settings));
+        if (inner.order, inner.processing_ms_max) != (order, limit_ms) {
+            (inner.order, inner.processing_ms_max, inner.is_outdated) = (order, limit_ms, true);
+            drop(inner);
             self.shared.wake.notify();
         }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.shared.inner.lock().ended
+    }
+
+    /// A handler has started. Until [`Self::on_idle`] no other job of its key does.
+    pub(super) fn on_busy(&self, key: OrderKey) {
+        self.shared.inner.lock().state.on_busy(key);
+    }
+
+    pub(super) fn on_idle(&self, key: &OrderKey) {
+        self.shared.change(|inner| inner.state.on_idle(key));
     }
 
     pub(super) fn settings(&self) -> SubscriptionSettings {
         self.shared.inner.lock().settings.clone()
     }
 
-    pub(super) fn active_segments(&self) -> Vec<u32> {
+    pub(super) fn active_segments(&self, layout: &LayoutWatch) -> Vec<u32> {
         let inner = self.shared.inner.lock();
-        match self.layout.as_ref().filter(|_| inner.is_open) {
-            None => Vec::new(),
-            Some(_) if inner.settings.r#type() == SubscriptionType::Failover => {
-                inner.assigned.iter().copied().collect()
-            }
-            Some(layout) => layout.with(|known| known.table.segments().collect()),
+        match inner.settings.r#type() {
+            _ if !inner.is_open => Vec::new(),
+            SubscriptionType::Failover => inner.assigned.iter().copied().collect(),
+            _ => layout.with(|known| known.table.segments().collect()),
         }
     }
 
@@ -241,10 +253,15 @@ impl Worker {
         (of.handed_out, of.key) = (job.offset + 1, key);
         match job.run.take(job.index) {
             Ok(stored) => {
-                let handed = Handed { stored, attempt: job.run.attempt, key, work: Some(work) };
+                let handed = Handed {
+                    stored,
+                    attempt: job.run.attempt,
+                    key,
+                    work: Some(work),
+                    expires_at: job.expires_at,
+                };
                 let mut received = Received::new(handed, Arc::clone(&of.handover));
-                (received.expires_at, received.is_alone) =
-                    (job.expires_at, job.run.isolation.is_some());
+                received.is_alone = job.run.isolation.is_some();
                 Some(received)
             }
             Err(damage) => {
@@ -290,7 +307,7 @@ fn find(inner: &mut Inner, demand: Demand, context: &Context<'_>) -> Poll<Found>
     }
     let now = Instant::now();
     inner.state.on_demand(demand, now);
-    match inner.state.jobs.peek(now).filter(|_| inner.order == inner.stream_order) {
+    match inner.state.peek(inner.settings.r#type(), now).filter(|_| !inner.is_outdated) {
         Some((_, job)) if demand.has_any && job.run.isolation.is_some() => {
             Poll::Ready(Found::EndOfBatch)
         }

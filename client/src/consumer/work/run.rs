@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use geminga_proto::v1::Delivery;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{consumer::Batch, damage::Damage, record::StoredRecord};
 
@@ -38,6 +38,15 @@ impl Run {
 
     /// Takes the message of the job at this position.
     pub(super) fn take(&self, index: usize) -> Result<StoredRecord, Damage> {
+        self.decoded().decoded[index].take().expect("a job starts once")
+    }
+
+    /// The message key of a job that has not started.
+    pub(super) fn key(&self, index: usize) -> Option<Bytes> {
+        self.decoded().decoded[index].as_ref()?.as_ref().ok()?.record.key.clone()
+    }
+
+    fn decoded(&self) -> MutexGuard<'_, Content> {
         let mut content = self.content.lock();
         if let Some(delivery) = content.delivery.take() {
             let mut batch = Batch::open(delivery, std::mem::take(&mut content.ranges));
@@ -50,6 +59,6 @@ impl Run {
                 content.decoded.push(Some(next));
             }
         }
-        content.decoded[index].take().expect("a job starts once")
+        content
     }
 }

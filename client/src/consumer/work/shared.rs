@@ -24,10 +24,10 @@ pub(in crate::consumer) struct SharedWork {
 
 pub(super) struct Inner {
     pub(super) state: WorkState,
-    /// A change makes the task open a new stream.
     pub(super) order: Order,
-    /// The order of the stream whose jobs `state` has.
-    pub(super) stream_order: Order,
+    pub(super) processing_ms_max: u64,
+    /// The stream was opened with other values of these two, so the task opens a new one.
+    pub(super) is_outdated: bool,
     /// The application waits for a job.
     pub(super) waker: Option<Waker>,
     /// The task looks for a frame by this time, without a wake-up.
@@ -51,11 +51,12 @@ impl std::fmt::Debug for SharedWork {
 }
 
 impl SharedWork {
-    pub(super) fn new(order: Order, now: Instant) -> Self {
+    pub(super) fn new(processing_ms_max: u64, now: Instant) -> Self {
         let inner = Inner {
             state: WorkState::new(now),
-            order,
-            stream_order: order,
+            order: Order::Receive,
+            processing_ms_max,
+            is_outdated: false,
             waker: None,
             looks_at: now,
             settings: SubscriptionSettings::default(),
@@ -80,7 +81,7 @@ impl SharedWork {
     fn unlock(&self, mut inner: parking_lot::MutexGuard<'_, Inner>) {
         let due = inner.state.flow_at().filter(|at| *at < inner.looks_at);
         inner.looks_at = due.unwrap_or(inner.looks_at);
-        let has_job = inner.state.jobs.has_ready() && inner.order == inner.stream_order;
+        let has_job = inner.state.jobs.has_ready() && !inner.is_outdated;
         let waker = inner.waker.take_if(|_| has_job);
         drop(inner);
         if due.is_some() {

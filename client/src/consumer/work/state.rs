@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
 
 use geminga_proto::{
     reason::{Reason, Retry},
-    v1::{Flow, HeldJobs, Jobs, OffsetRange, SegmentSettle, SettleOutcomes, settle::Verb},
+    v1::{
+        Flow, HeldJobs, Jobs, OffsetRange, SegmentSettle, SettleOutcomes, SubscriptionType,
+        settle::Verb,
+    },
 };
 use tokio::time::Instant;
 
@@ -18,6 +21,7 @@ use crate::{
         asked::{At, Request},
         holds::RANGES_MAX,
         ranges_of,
+        received::OrderKey,
         settles::{Settles, millis},
         urgency::SETTLE_LINGER,
     },
@@ -43,6 +47,8 @@ pub(super) struct WorkState {
     pub(super) jobs: JobTable,
     /// The started jobs of all streams, by segment.
     settles: BTreeMap<u32, Settles>,
+    /// The keys whose handlers run, each with the jobs that it blocks. A handler may outlast its job and its stream.
+    busy: BTreeMap<OrderKey, Vec<u64>>,
     /// The time at which `Flow.clock_ms` is 1.
     origin: Instant,
     free: u32,
@@ -70,6 +76,7 @@ impl WorkState {
         Self {
             jobs: JobTable::default(),
             settles: BTreeMap::new(),
+            busy: BTreeMap::new(),
             origin: now,
             free: 0,
             batch: false,
@@ -91,6 +98,7 @@ impl WorkState {
     /// Forgets the stream and its waiting jobs. The next one repeats the unanswered settles.
     pub(super) fn on_broken(&mut self, order: Order) {
         self.jobs = JobTable::new(order);
+        self.busy.values_mut().for_each(Vec::clear);
         for settles in self.settles.values_mut() {
             settles.on_broken(&[]);
         }
@@ -192,7 +200,35 @@ impl WorkState {
         self.free = free;
     }
 
-    /// Starts the job that [`JobTable::peek`] has named. Returns the key of its delivery.
+    /// The job that starts next, with its number. Those of busy keys are passed over.
+    pub(super) fn peek(&mut self, kind: SubscriptionType, now: Instant) -> Option<(u64, Job)> {
+        loop {
+            let (number, job) = self.jobs.peek(now)?;
+            if self.busy.is_empty() {
+                return Some((number, job));
+            }
+            let key = OrderKey::of(kind, job.run.segment, || job.run.key(job.index));
+            let Some(blocked) = key.and_then(|key| self.busy.get_mut(&key)) else {
+                return Some((number, job));
+            };
+            blocked.retain(|earlier| self.jobs.blocked().contains(earlier));
+            blocked.push(number);
+            self.jobs.block(number);
+            self.has_news = true;
+        }
+    }
+
+    pub(super) fn on_busy(&mut self, key: OrderKey) {
+        self.busy.insert(key, Vec::new());
+    }
+
+    pub(super) fn on_idle(&mut self, key: &OrderKey) {
+        for number in self.busy.remove(key).unwrap_or_default() {
+            self.jobs.unblock(number);
+        }
+    }
+
+    /// Starts the job that [`Self::peek`] has named. Returns the key of its delivery.
     pub(super) fn start(&mut self, number: u64, job: &Job, now: Instant) -> u64 {
         let settles = self.settles.entry(job.run.segment).or_default();
         let ranges = [(job.offset, job.offset)];
@@ -270,8 +306,10 @@ impl WorkState {
 
     /// The next frame.
     pub(super) fn flow(&mut self, now: Instant) -> Flow {
+        // The server believes that blocked jobs fill idle handlers.
+        let blocked = if self.free > 0 { self.jobs.blocked().len() as u32 } else { 0 };
         let mut flow = Flow {
-            free: self.free,
+            free: self.free.saturating_add(blocked),
             started: first_ranges(&mut self.jobs.started),
             returned: first_ranges(&mut self.jobs.returned),
             clock_ms: (now - self.origin).as_millis() as u64 + 1,

@@ -23,7 +23,7 @@ use crate::{
     backoff::Backoff,
     builder::Parts,
     connection::Connections,
-    consumer::urgency::SETTLE_LINGER,
+    consumer::{feed::log_warning, segment_stream::EXISTING_CONSUMER_WAIT, urgency::SETTLE_LINGER},
     contact::Contact,
     error::Error,
     framing::Replies,
@@ -88,6 +88,7 @@ pub(super) struct WorkStream {
     line: Line,
     contact: Option<Arc<Contact>>,
     backoff: Backoff,
+    created_at: Instant,
     begun_at: Instant,
     sweep_at: Instant,
     /// Dropped with the task.
@@ -112,6 +113,7 @@ impl WorkStream {
         parts: &Parts,
         shared: Arc<SharedWork>,
         open: OpenWork,
+        open_by: Instant,
         ready: oneshot::Sender<Result<(), Error>>,
         running: oneshot::Sender<()>,
     ) -> Self {
@@ -121,11 +123,12 @@ impl WorkStream {
             shared,
             open,
             ready: Some(ready),
-            ends_at: Some(now + parts.open_timeout),
+            ends_at: Some(open_by),
             trouble: None,
             line: Line::Waiting { until: now },
             contact: None,
             backoff: Backoff::new(parts.random.clone()),
+            created_at: now,
             begun_at: now,
             sweep_at: now + SWEEP,
             _running: running,
@@ -189,6 +192,9 @@ impl WorkStream {
                 tracing::debug!(topic = self.open.topic, "work stream open");
                 (inner.settings, inner.is_open) = (opened.settings.unwrap_or_default(), true);
                 if let Some(ready) = self.ready.take() {
+                    log_warning(&self.open.topic, &opened.warning);
+                    // A subscription that is deleted later stays so.
+                    (self.open.create_at, self.open.settings, self.open.queue) = (None, None, None);
                     self.ends_at = None;
                     let _ = ready.send(Ok(())); // the builder may have given up
                 }
@@ -240,9 +246,7 @@ impl WorkStream {
             let error = self.trouble.take().unwrap_or(late);
             self.give_up(inner, error);
         }
-        if inner.order != inner.stream_order
-            || matches!(self.line, Line::Waiting { until } if until <= now)
-        {
+        if inner.is_outdated || matches!(self.line, Line::Waiting { until } if until <= now) {
             self.connect(inner, now);
         }
     }
@@ -279,6 +283,7 @@ impl WorkStream {
         forget_stream(inner);
         self.open.stream_number += 1;
         self.open.serial = inner.order != Order::Receive;
+        self.open.processing_ms_max = inner.processing_ms_max;
         let open = OpenWork { held: inner.state.held(), ..self.open.clone() };
         let first = (WorkFrame { frame: Some(Frame::Open(open)) }, OUTGOING_FRAMES_MAX);
         let connections = self.connections.clone();
@@ -310,11 +315,14 @@ impl WorkStream {
         if inner.closing && inner.state.is_settled() {
             return self.give_up(inner, Error::Closed);
         }
+        let is_taken = self.ready.is_some()
+            && error.reason() == Some(Reason::ConsumerExists)
+            && now >= self.created_at + EXISTING_CONSUMER_WAIT;
         if is_older && self.ready.is_none() {
             self.leave_server();
         } else if is_disowned {
             inner.state.disown();
-        } else if is_older || error.retry() == Retry::Never {
+        } else if is_older || is_taken || error.retry() == Retry::Never {
             return self.give_up(inner, error);
         }
         self.trouble = Some(error);
@@ -341,6 +349,6 @@ impl WorkStream {
 
 fn forget_stream(inner: &mut Inner) {
     inner.state.on_broken(inner.order);
-    (inner.stream_order, inner.is_open) = (inner.order, false);
+    (inner.is_outdated, inner.is_open) = (false, false);
     inner.assigned.clear();
 }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use geminga_proto::{
     reason::Reason,
     v1::{
-        Delivery, Flow, HeldJobs, JobRun, Jobs, OffsetRange, SettleOutcomes, SettleRefused, Settled,
+        Delivery, Flow, HeldJobs, JobRun, Jobs, OffsetRange, SettleOutcomes, SettleRefused,
+        Settled, SubscriptionType,
     },
 };
 use proptest::prelude::*;
@@ -15,6 +16,7 @@ use crate::{
     consumer::{
         Demand,
         asked::{Ask, Request},
+        received::OrderKey,
     },
     error::Error,
 };
@@ -71,7 +73,7 @@ impl Bench {
 
     fn start(&mut self) -> Option<u64> {
         self.state.on_demand(Demand::of(1), self.now);
-        let (number, job) = self.state.jobs.peek(self.now)?;
+        let (number, job) = self.state.peek(SubscriptionType::Exclusive, self.now)?;
         self.keys.insert(number, self.state.start(number, &job, self.now));
         Some(number)
     }
@@ -116,6 +118,27 @@ fn a_follower_waits_for_the_commit_and_is_returned_after_an_abort() {
         bench.state.jobs.on_decided(SEGMENT, (1, bench.keys[&1]), commits);
         assert_eq!(bench.start(), commits.then_some(2));
         assert_eq!(bench.flow().returned.is_empty(), commits);
+    }
+}
+
+#[test]
+fn a_handler_blocks_its_key_beyond_an_early_accept_a_timeout_and_its_stream() {
+    for cause in ["accept", "timeout", "stream"] {
+        let mut bench = Bench::new(Order::Pool);
+        bench.deliver(vec![run(1, 0)]);
+        bench.start();
+        bench.state.on_busy(OrderKey::Segment(SEGMENT));
+        match cause {
+            "accept" => drop(bench.ask(1, Ask::Accept)),
+            "timeout" => bench.state.on_revoked(&held(1, 1)),
+            _ => bench.state.on_broken(Order::Pool),
+        }
+        bench.deliver(vec![run(2, 0), JobRun { segment: SEGMENT + 1, ..run(3, 0) }]);
+        assert_eq!([bench.start(), bench.start()], [Some(3), None], "{cause}");
+        assert_eq!(bench.flow().free, 2, "the idle handler, and the blocked job");
+        bench.state.on_idle(&OrderKey::Segment(SEGMENT));
+        assert_eq!([bench.start(), bench.start()], [Some(2), None], "{cause}");
+        assert_eq!(bench.flow().free, 1);
     }
 }
 
