@@ -282,6 +282,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::Amqp(..)
         | K::Principal(_)
         | K::Grant(_)
+        | K::AmqpPermissions(..)
         | K::AccessVersion => true,
         // A restore finds these out from the bookies and cold storage.
         K::Counter(_)

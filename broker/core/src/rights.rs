@@ -1,12 +1,15 @@
 //! Changes principals and grants. Each change is decided against one version of the rights, and commits only if the store still has
 //! that version (MD1).
 
-use geminga_metadata::{NextId, Op, Txn, keys, next_id};
+use std::collections::BTreeSet;
+
+use geminga_metadata::{Key, NextId, Op, Txn, keys, next_id};
 use geminga_proto::{
-    access::{Grant, Principal, Role, Scope},
-    names::TenantName,
+    PATTERN_GRANTS_SINCE,
+    access::{Grant, Principal, ResourceKind, Role, Scope},
+    names::{NamespaceName, TenantName},
     reason::Reason,
-    storage::v1::{GrantValue, PrincipalValue},
+    storage::v1::{AmqpPermissionsValue, GrantValue, PrincipalValue},
 };
 use prost::Message;
 
@@ -18,6 +21,7 @@ use crate::{
 
 /// Every broker has all of them in memory.
 const GRANTS_PER_TENANT_MAX: usize = 20_000;
+const PERMISSION_BYTES_PER_TENANT_MAX: usize = 8 << 20;
 const USERS_PER_TENANT_MAX: usize = 1_000;
 const TOKENS_MAX: usize = 32;
 const DELETES_AT_ONCE: usize = 100;
@@ -79,27 +83,119 @@ pub(crate) async fn add_grant(
     by: &Pass,
     grant: &Grant,
 ) -> Result<bool, Refusal> {
-    if grant.role == Role::Publish && matches!(grant.scope, Scope::Subscription(..)) {
-        return Err(Refusal::request(
-            "a publish grant cannot apply to a subscription: name its topic",
-        ));
-    }
+    check_role(grant)?;
     check_level(context, &grant.principal).await?;
+    if grant.role == Role::Declare || matches!(grant.scope, Scope::Matching(..)) {
+        check_pattern_level(context).await?;
+    }
     let plan = |rights: &Rights| {
         if rights.grants.contains(grant) {
             return Ok(Vec::new());
         }
         check_issuer(context, &grant.principal)?;
-        if rights.grants.iter().filter(|other| other.scope.tenant() == grant.scope.tenant()).count()
-            >= GRANTS_PER_TENANT_MAX
-        {
-            return Err(Refusal::request(format!(
-                "a tenant may have at most {GRANTS_PER_TENANT_MAX} grants: use groups and prefixes"
-            )));
-        }
-        Ok(vec![Op::put(keys::grant(grant), GrantValue { format: FORMAT }.encode_to_vec())])
+        check_count(rights, grant.scope.tenant(), 1)?;
+        Ok(vec![put_grant(grant)])
     };
     change(context, Some(by), plan).await
+}
+
+fn check_role(grant: &Grant) -> Result<(), Refusal> {
+    Err(Refusal::request(match (&grant.scope, grant.role) {
+        (Scope::Subscription(..), Role::Publish) => {
+            "a publish grant cannot apply to a subscription: name its topic"
+        }
+        (Scope::Matching(_, ResourceKind::Group, _), Role::Consume)
+        | (Scope::Matching(_, ResourceKind::Transaction, _), Role::Publish)
+        | (_, Role::Manage) => return Ok(()),
+        (scope, _) if scope.is_reservable() => {
+            "grant consume on a group, and publish on a transactional id"
+        }
+        _ => return Ok(()),
+    }))
+}
+
+async fn check_pattern_level(context: &Context) -> Result<(), Refusal> {
+    let words = "the role declare, scopes with patterns and RabbitMQ's permissions cannot be stored until every node is upgraded";
+    context.feature_level.check(PATTERN_GRANTS_SINCE, words, context.catalog.store()).await
+}
+
+fn check_count(rights: &Rights, tenant: Option<&TenantName>, added: usize) -> Result<(), Refusal> {
+    let count = rights.grants.iter().filter(|other| other.scope.tenant() == tenant).count();
+    if count + added > GRANTS_PER_TENANT_MAX {
+        return Err(Refusal::request(format!(
+            "a tenant may have at most {GRANTS_PER_TENANT_MAX} grants: use groups and prefixes"
+        )));
+    }
+    Ok(())
+}
+
+fn put_grant(grant: &Grant) -> Op {
+    Op::put(keys::grant(grant), GrantValue { format: FORMAT }.encode_to_vec())
+}
+
+/// Replaces a principal's grants on the AMQP names of a namespace, and their source. If that takes several commits, grants are
+/// removed first and the source is written last, so that an interrupted change allows less and reads as not made.
+pub(crate) async fn set_amqp_permissions(
+    context: &Context,
+    by: &Pass,
+    key: &(Principal, NamespaceName),
+    source: Option<&AmqpPermissionsValue>,
+    grants: &BTreeSet<Grant>,
+) -> Result<bool, Refusal> {
+    let (name, namespace) = key;
+    if source.is_some() {
+        check_pattern_level(context).await?;
+        check_issuer(context, name)?;
+    }
+    let plan = |rights: &Rights| {
+        let old = rights.grants_of(name).filter(|grant| {
+            grant.scope.is_amqp()
+                && grant.scope.namespace() == Some(namespace)
+                && !grants.contains(*grant)
+        });
+        let mut changes = Vec::from_iter(old.map(keys::grant).map(Op::Delete));
+        let added = Vec::from_iter(grants.difference(&rights.grants).map(put_grant));
+        check_count(rights, Some(namespace.tenant()), added.len().saturating_sub(changes.len()))?;
+        changes.extend(added);
+        match source {
+            _ if rights.amqp_permissions.get(key) == source => {}
+            None => changes.push(Op::Delete(keys::amqp_permissions(name, namespace))),
+            Some(source) => {
+                check_permission_bytes(rights, key)?;
+                changes
+                    .push(Op::put(keys::amqp_permissions(name, namespace), source.encode_to_vec()));
+            }
+        }
+        changes.truncate(DELETES_AT_ONCE);
+        Ok(changes)
+    };
+    change(context, Some(by), plan).await
+}
+
+fn check_permission_bytes(
+    rights: &Rights,
+    key: &(Principal, NamespaceName),
+) -> Result<(), Refusal> {
+    const OVERHEAD_BYTES: usize = 512;
+    let others = rights
+        .amqp_permissions
+        .iter()
+        .filter(|(other, _)| other.1.tenant() == key.1.tenant() && *other != key);
+    let bytes: usize = others.map(|(_, value)| value.encoded_len() + OVERHEAD_BYTES).sum();
+    if bytes > PERMISSION_BYTES_PER_TENANT_MAX {
+        return Err(Refusal::request(
+            "a tenant may have at most 8 MiB of RabbitMQ's permissions: delete some, or use grants",
+        ));
+    }
+    Ok(())
+}
+
+fn permission_keys(
+    rights: &Rights,
+    is_wanted: &dyn Fn(&Principal, &NamespaceName) -> bool,
+) -> Vec<Key> {
+    let wanted = rights.amqp_permissions.keys().filter(|(name, of)| is_wanted(name, of));
+    wanted.map(|(name, of)| keys::amqp_permissions(name, of)).collect()
 }
 
 pub(crate) async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
@@ -123,6 +219,7 @@ pub(crate) async fn delete_principal(context: &Context, name: &Principal) -> Res
         Ok(rights
             .grants_of(name)
             .map(keys::grant)
+            .chain(permission_keys(rights, &|of, _| of == name))
             .chain(record)
             .map(Op::Delete)
             .take(DELETES_AT_ONCE)
@@ -136,7 +233,10 @@ pub(crate) async fn clear_tenant(context: &Context, tenant: &TenantName) -> Resu
     let plan = |rights: &Rights| -> Vec<Op> {
         let grants = rights.grants.iter().filter(|grant| grant.scope.tenant() == Some(tenant));
         let users = rights.principals.keys().filter(|name| name.tenant() == Some(tenant.as_str()));
-        let keys = grants.map(keys::grant).chain(users.map(keys::principal));
+        let keys = grants
+            .map(keys::grant)
+            .chain(permission_keys(rights, &|_, of| of.tenant() == tenant))
+            .chain(users.map(keys::principal));
         keys.map(Op::Delete).take(DELETES_AT_ONCE).collect()
     };
     // A cluster whose feature level allows no grants yet has none, and must still be able to delete tenants.

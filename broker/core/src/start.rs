@@ -231,6 +231,7 @@ impl Core {
         }
         let limits = config.limits.clone();
         let services = Services::new(&config, &metrics);
+        authorizer.set_cached_acls(Box::new(services.policies.clone()));
         let shares = Shares::new(&limits, &metrics);
         tasks.spawn("memory alarm", shares.clone().follow_alarm());
         let segment_memory = ownership.memory().clone();

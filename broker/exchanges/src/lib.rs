@@ -24,6 +24,7 @@ mod names;
 mod properties;
 
 mod errors;
+mod permissions;
 mod record;
 
 mod arguments;

@@ -1,7 +1,10 @@
 //! AMQP's names in Geminga's: a virtual host is a namespace, and a queue is a topic. An exchange has a topic's name for its grants. Pure.
 
 use geminga_core::{Refusal, escape};
-use geminga_proto::names::{NAME_BYTES_MAX, NamespaceName, SubscriptionName, TopicName};
+use geminga_proto::{
+    access::{KEPT_NAME_BYTES, QUEUE_SUBSCRIPTION},
+    names::{NAME_BYTES_MAX, NamespaceName, SubscriptionName, TopicName},
+};
 use sha2::{Digest, Sha256};
 
 use crate::table::SHORT_BYTES_MAX;
@@ -12,12 +15,10 @@ pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 pub(crate) const RESERVED: &str = "amq.";
 /// The beginning of the names that the server chooses.
 pub(crate) const GENERATED: &str = "amq.gen-";
-/// The part of a long name that is kept before its hash, so that grants by prefix apply.
-const KEPT_BYTES: usize = 160;
 
 /// The subscription that holds a queue's position.
 pub(crate) fn subscription() -> SubscriptionName {
-    SubscriptionName::parse("amqp").expect("a valid name")
+    SubscriptionName::parse(QUEUE_SUBSCRIPTION).expect("a valid name")
 }
 
 /// The namespace of a virtual host: `default` for `/`, and one in its tenant for a name without a tenant.
@@ -40,7 +41,7 @@ pub(crate) fn topic_of(namespace: &NamespaceName, name: &str) -> TopicName {
         _ => escape(name),
     };
     if topic.len() > NAME_BYTES_MAX {
-        topic = format!("{}~~{}", &topic[..KEPT_BYTES], hash(name.as_bytes()));
+        topic = format!("{}~~{}", &topic[..KEPT_NAME_BYTES], hash(name.as_bytes()));
     }
     TopicName::parse(&format!("{namespace}/{topic}")).expect("it is escaped and short enough")
 }

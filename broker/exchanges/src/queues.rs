@@ -22,6 +22,7 @@ use crate::{
     context::{SharedContext, read},
     eviction::evict,
     names::{subscription, topic_of},
+    permissions::Permissions,
     plans::Plan,
     topology::{Destination, QueueEntry, Topology},
 };
@@ -191,15 +192,20 @@ pub(crate) fn check_publish(
     if shared.core.is_open() {
         return Ok(());
     }
+    let permissions = Permissions { core: &shared.core, caller, namespace };
     let of_queue = |queue: &Arc<Destination>| match queue.id {
         Some(_) => (Action::Publish, Scope::Topic(queue.topic.clone())),
         // A name that has the inbox's address cannot be guessed.
-        None if queue.queue.ends_with(queue.topic.topic()) => on_inboxes(shared, caller, namespace),
+        None if queue.queue.ends_with(queue.topic.topic()) => permissions.publish_to_unnamed(),
         None => (Action::Publish, Scope::Topic(topic_of(namespace, &queue.queue))),
     };
     let needs = match exchange {
-        "" => queues.iter().map(of_queue).collect(),
-        _ => vec![(Action::Publish, Scope::Topic(topic_of(namespace, exchange)))],
+        "" if queues.is_empty() => Vec::new(),
+        "" => match permissions.by_name(Action::Publish, exchange) {
+            Some(to_every_queue) => vec![to_every_queue],
+            None => queues.iter().map(of_queue).collect(),
+        },
+        _ => vec![permissions.publish_to_exchange(exchange)],
     };
     shared.core.check(caller, &Needs(needs))
 }

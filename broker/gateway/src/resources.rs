@@ -171,6 +171,9 @@ resources! {
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/replay" replay_dead_letters("geminga.admin.v1" ReplayDeadLettersRequest) -> ReplayDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/search" list_dead_letters("geminga.admin.v1" ListDeadLettersRequest) -> ListDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/subscriptions/{subscription}/dead-letters/discard" discard_dead_letters("geminga.admin.v1" DiscardDeadLettersRequest) -> DiscardDeadLettersResponse [OF_TOPIC, OF_SUBSCRIPTION];
+    GET "/v1/amqp-permissions" list_amqp_permissions("geminga.admin.v1" ListAmqpPermissionsRequest) -> ListAmqpPermissionsResponse [];
+    POST "/v1/amqp-permissions" set_amqp_permissions("geminga.admin.v1" SetAmqpPermissionsRequest) -> SetAmqpPermissionsResponse [];
+    DELETE "/v1/amqp-permissions" delete_amqp_permissions("geminga.admin.v1" DeleteAmqpPermissionsRequest) -> DeleteAmqpPermissionsResponse [];
     GET "/v1/grants" list_grants("geminga.admin.v1" ListGrantsRequest) -> ListGrantsResponse [];
     POST "/v1/grants" add_grant("geminga.admin.v1" AddGrantRequest) -> Grant [];
     DELETE "/v1/grants" remove_grant("geminga.admin.v1" RemoveGrantRequest) -> RemoveGrantResponse [];

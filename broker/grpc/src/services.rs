@@ -279,6 +279,9 @@ service! {
     Access in admin {
         add_grant(AddGrantRequest) -> Grant;
         remove_grant(RemoveGrantRequest) -> RemoveGrantResponse;
+        set_amqp_permissions(SetAmqpPermissionsRequest) -> SetAmqpPermissionsResponse;
+        list_amqp_permissions(ListAmqpPermissionsRequest) -> ListAmqpPermissionsResponse;
+        delete_amqp_permissions(DeleteAmqpPermissionsRequest) -> DeleteAmqpPermissionsResponse;
         list_grants(ListGrantsRequest) -> ListGrantsResponse;
         create_token(CreateTokenRequest) -> CreateTokenResponse;
         revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;

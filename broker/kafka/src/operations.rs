@@ -1,6 +1,6 @@
 //! Authorized operations (KIP-430): a client's rights as a set of Kafka's operations, one bit for each.
 
-pub(super) use geminga_core::kafka_acl::{ALL, WRITE};
+pub(super) use geminga_core::kafka_acl::{ALL, READ, WRITE};
 use geminga_proto::{
     access::{Action, Scope},
     names::TopicName,
@@ -9,7 +9,6 @@ use geminga_proto::{
 use super::client::Client;
 
 /// Kafka's numbers of operations.
-pub(super) const READ: i8 = 3;
 const CREATE: i8 = 5;
 const DELETE: i8 = 6;
 const ALTER: i8 = 7;

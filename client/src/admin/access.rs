@@ -5,7 +5,7 @@ use std::time::Duration;
 use geminga_proto::{
     access::{Action, Grant, Principal, Scope, TokenHash},
     admin::v1::{self as pb, access_client::AccessClient},
-    names::TenantName,
+    names::{NamespaceName, TenantName},
 };
 
 use super::{Admin, PAGE_ITEMS, PAGES_MAX};
@@ -45,6 +45,43 @@ impl Admin {
             grants,
             ListGrantsRequest { principal: text(of), scope: within.to_string() }
         )
+    }
+
+    /// Stores RabbitMQ's permissions, and replaces the principal's grants on the AMQP names of the namespace.
+    pub async fn set_amqp_permissions(
+        &self,
+        request: pb::SetAmqpPermissionsRequest,
+    ) -> Result<pb::SetAmqpPermissionsResponse, Error> {
+        call!(self.access, set_amqp_permissions, request)
+    }
+
+    /// The stored RabbitMQ permissions in a namespace.
+    pub async fn amqp_permissions(
+        &self,
+        namespace: &NamespaceName,
+    ) -> Result<Vec<pb::AmqpPermissions>, Error> {
+        listing!(
+            self.access,
+            list_amqp_permissions,
+            permissions,
+            ListAmqpPermissionsRequest {
+                principal: String::new(),
+                namespace: namespace.to_string()
+            }
+        )
+    }
+
+    /// Deletes RabbitMQ's permissions with their grants. Returns false if there were none.
+    pub async fn delete_amqp_permissions(
+        &self,
+        of: &Principal,
+        namespace: &NamespaceName,
+    ) -> Result<bool, Error> {
+        let request = pb::DeleteAmqpPermissionsRequest {
+            principal: of.to_string(),
+            namespace: namespace.to_string(),
+        };
+        Ok(call!(self.access, delete_amqp_permissions, request)?.existed)
     }
 
     /// Creates another token for a `user:`, valid for a given time or until it is revoked. The token is returned only this once.

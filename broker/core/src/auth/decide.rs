@@ -50,6 +50,9 @@ impl Authorizer {
             }
             _ => self.rights().allowing(caller, action, scope).map(Allowed::Grant),
         };
+        if matches!(allowed, Some(Allowed::Grant(_))) {
+            self.check_group(caller, action, scope)?;
+        }
         allowed.ok_or_else(|| {
             let (missing, resource) = (Grant::least(name, action, scope), scope.in_words());
             let (reason, help) = match &missing {
@@ -85,12 +88,14 @@ impl Authorizer {
             return Vec::new();
         }
         let rights = self.rights();
-        let grants = rights.held_by(caller).filter(|grant| grant.role.has(action));
+        let grants = rights
+            .held_by(caller)
+            .filter(|grant| grant.role.has(action) && !grant.scope.is_reservable());
         grants.map(|grant| grant.scope.clone()).collect()
     }
 
     /// The permission to check for a request that needs one of these actions on anything in a namespace: one that the caller has,
-    /// or else the first action on the whole namespace.
+    /// or else the first action on the whole namespace. It is on AMQP's names only if the caller has no other.
     pub(crate) fn within(
         &self,
         caller: &Caller,
@@ -98,12 +103,29 @@ impl Authorizer {
         actions: &[Action],
     ) -> (Action, Scope) {
         let (whole, rights) = (Scope::Namespace(namespace.clone()), self.rights());
-        let held = rights.held_by(caller).find_map(|grant| {
+        let of_topics = rights
+            .held_by(caller)
+            .filter(|grant| !grant.scope.is_amqp() && !grant.scope.is_reservable());
+        let of_amqp = rights.held_by(caller).filter(|grant| grant.scope.is_amqp());
+        let held = of_topics.chain(of_amqp).find_map(|grant| {
             let action = actions.iter().find(|action| grant.role.has(**action))?;
             let scope = if grant.scope.contains(&whole) { &whole } else { &grant.scope };
             whole.contains(scope).then(|| (*action, scope.clone()))
         });
         held.unwrap_or((actions[0], whole))
+    }
+
+    /// The permission that `asked` returns, if a grant on AMQP's names gives it. `asked` runs only if the caller has such grants.
+    pub(crate) fn by_amqp_grant(
+        &self,
+        caller: &Caller,
+        asked: &dyn Fn() -> (Action, Scope),
+    ) -> Option<(Action, Scope)> {
+        let rights = self.rights();
+        let mut grants = rights.held_by(caller).filter(|grant| grant.scope.is_amqp()).peekable();
+        grants.peek()?;
+        let (action, scope) = asked();
+        grants.any(|grant| grant.allows(action, &scope)).then_some((action, scope))
     }
 
     /// Checks all that a request needs, and returns what it is about. A stream keeps needing it: see [`Self::lapsed`].

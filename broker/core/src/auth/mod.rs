@@ -7,6 +7,7 @@
 //! ```
 
 mod accesses;
+mod amqp_permissions;
 mod audit;
 mod basic;
 mod caller;
@@ -18,14 +19,14 @@ mod jwt;
 pub mod kafka_acl;
 mod login;
 mod relayed;
+mod reservations;
 mod rights;
 pub(crate) mod sasl;
 mod table;
-mod transactional_ids;
 
 use std::{
     path::Path,
-    sync::{Arc, atomic::AtomicU32},
+    sync::{Arc, OnceLock, atomic::AtomicU32},
 };
 
 use geminga_metadata::SharedStore;
@@ -40,22 +41,23 @@ use geminga_runtime::{
 };
 use tokio::time::sleep;
 
-use self::{audit::Audit, issuers::Issuers};
-pub use self::{
-    basic::basic_credentials,
-    table::{Authorized, Needs},
-};
 pub(crate) use self::{
+    amqp_permissions::{Translation, translate},
     caller::{Caller, Pass},
     decide::{Allowed, Change},
     login::scram_keys,
     relayed::{BROKER_SIGNATURES_SINCE, RelayKey, calling_broker},
+    reservations::{CachedAcls, is_unenforced},
     rights::{FORMAT, Rights},
     table::{
-        ChangeSchemas, DeleteRecords, EndForeignTransaction, ReadMetrics, SetKafkaAcl,
+        ChangeSchemas, CreateQueue, DeleteRecords, EndForeignTransaction, ReadMetrics, SetKafkaAcl,
         scope_or_cluster,
     },
-    transactional_ids::is_unenforced,
+};
+use self::{audit::Audit, issuers::Issuers};
+pub use self::{
+    basic::basic_credentials,
+    table::{Authorized, Needs},
 };
 use crate::{
     config::{AuthConfig, BrokerConfig, Mode},
@@ -68,6 +70,7 @@ pub(crate) struct Authorizer {
     config: AuthConfig,
     links: Links,
     rights: watch::Receiver<Rights>,
+    acls: OnceLock<Box<dyn CachedAcls>>,
     issuers: Issuers,
     admin_token: Option<Reread<Secret>>,
     relay_key: RelayKey,
@@ -116,6 +119,7 @@ impl Authorizer {
             config,
             links,
             rights,
+            acls: OnceLock::new(),
             issuers,
             admin_token,
             relay_key,

@@ -8,7 +8,8 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     access::{Action, Grant, Principal, Role, Scope, TokenHash},
-    storage::v1::{GrantValue, PrincipalValue},
+    names::NamespaceName,
+    storage::v1::{AmqpPermissionsValue, GrantValue, PrincipalValue},
 };
 use prost::Message;
 
@@ -20,6 +21,9 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) struct Rights {
     pub principals: BTreeMap<Principal, PrincipalValue>,
     pub grants: BTreeSet<Grant>,
+    /// Those of them that reserve groups or transactional ids.
+    reservations: BTreeMap<NamespaceName, BTreeSet<Grant>>,
+    pub amqp_permissions: BTreeMap<(Principal, NamespaceName), AmqpPermissionsValue>,
     /// Users by the hashes of their tokens.
     pub users: BTreeMap<String, Principal>,
     /// The counter of changes.
@@ -40,8 +44,15 @@ impl Rights {
     pub(super) fn set(&mut self, key: &Key, value: Option<&[u8]>) {
         match keys::parse(key) {
             Some(ParsedKey::AccessVersion) => self.version = version_of(value),
+            Some(ParsedKey::AmqpPermissions(name, namespace)) => {
+                let key = (name, namespace);
+                self.amqp_permissions.remove(&key);
+                let value = value.and_then(|value| AmqpPermissionsValue::decode(value).ok());
+                self.amqp_permissions.extend(value.map(|value| (key, value)));
+            }
             Some(ParsedKey::Grant(grant)) => {
                 self.grants.remove(&grant);
+                self.set_reservation(&grant, value.is_some());
                 if value.is_some_and(|value| {
                     GrantValue::decode(value).is_ok_and(|value| value.format == FORMAT)
                 }) {
@@ -79,6 +90,30 @@ impl Rights {
             expires_at_ms,
             ..Caller::named(name.clone())
         })
+    }
+
+    /// A grant on `*` allows every name, and reserves none.
+    fn set_reservation(&mut self, grant: &Grant, exists: bool) {
+        let Scope::Matching(namespace, _, pattern) = &grant.scope else { return };
+        if !grant.scope.is_reservable() || pattern.as_str() == "*" {
+            return;
+        }
+        let all = self.reservations.entry(namespace.clone()).or_default();
+        all.remove(grant);
+        all.extend(exists.then(|| grant.clone()));
+        if all.is_empty() {
+            self.reservations.remove(namespace);
+        }
+    }
+
+    pub(super) fn has_reservations(&self, namespace: &NamespaceName) -> bool {
+        self.reservations.contains_key(namespace)
+    }
+
+    /// Whether any principal's grant reserves this group or transactional id.
+    pub(super) fn reserves(&self, scope: &Scope) -> bool {
+        let all = scope.namespace().and_then(|namespace| self.reservations.get(namespace));
+        all.is_some_and(|all| all.iter().any(|grant| grant.scope.contains(scope)))
     }
 
     pub(super) fn is_disabled(&self, name: &Principal) -> bool {

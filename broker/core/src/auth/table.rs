@@ -7,30 +7,31 @@ use geminga_proto::{
         AddGrantRequest, CanRequest, CancelDelayedRequest, CheckPoliciesRequest,
         CompactTopicRequest, CountDueMessagesRequest, CreateNamespaceRequest,
         CreateSubscriptionRequest, CreateTenantRequest, CreateTokenRequest, CreateTopicRequest,
-        DeleteNamespaceRequest, DeletePrincipalRequest, DeleteSubscriptionRequest,
-        DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest, DescribeLedgerRequest,
-        DescribeMessageRequest, DescribeNamespaceRequest, DescribeSubscriptionRequest,
-        DescribeTenantRequest, DescribeTopicRequest, DiagnoseRequest, DiscardDeadLettersRequest,
-        DisconnectClientRequest, DrainBookieRequest, DrainBrokerRequest, GetPoliciesRequest,
-        ListActionsRequest, ListBookiesRequest, ListBrokersRequest, ListClientsRequest,
-        ListDeadLettersRequest, ListDelayedRequest, ListDiskUsageRequest, ListGrantsRequest,
-        ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest,
-        ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
-        ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
-        PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest, ReplayDeadLettersRequest,
-        RevokeTokenRequest, SearchMessagesRequest, SetPoliciesRequest, SkipBarrierRequest,
-        SplitSegmentRequest, TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest,
-        UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
+        DeleteAmqpPermissionsRequest, DeleteNamespaceRequest, DeletePrincipalRequest,
+        DeleteSubscriptionRequest, DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest,
+        DescribeLedgerRequest, DescribeMessageRequest, DescribeNamespaceRequest,
+        DescribeSubscriptionRequest, DescribeTenantRequest, DescribeTopicRequest, DiagnoseRequest,
+        DiscardDeadLettersRequest, DisconnectClientRequest, DrainBookieRequest, DrainBrokerRequest,
+        GetPoliciesRequest, ListActionsRequest, ListAmqpPermissionsRequest, ListBookiesRequest,
+        ListBrokersRequest, ListClientsRequest, ListDeadLettersRequest, ListDelayedRequest,
+        ListDiskUsageRequest, ListGrantsRequest, ListLagRequest, ListLedgersRequest,
+        ListMemoryUsageRequest, ListNamespacesRequest, ListPrincipalsRequest,
+        ListSubscriptionsRequest, ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest,
+        LocateTopicRequest, OffloadTopicRequest, PreviewSeekRequest, PurgeSubscriptionRequest,
+        RemoveGrantRequest, ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest,
+        SetAmqpPermissionsRequest, SetPoliciesRequest, SkipBarrierRequest, SplitSegmentRequest,
+        TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest,
+        VerifyTierRequest, WhoAmIRequest,
     },
     internal::v1::{
         AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest, WatchEndsRequest,
     },
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     v1::{
-        CheckHalfRequest, CommitHalfRequest, DoneRequest, ExplainRequest, ListHalfRequest,
-        OpenConsume, OpenPublish, PeekRequest, PrepareHalfRequest, PublishRequest, PullRequest,
-        ReceiveRequest, RecoverTransactionsRequest, RollbackHalfRequest, SeekRequest, SendRequest,
-        SettleRequest, WatchRequest, WatchTopicsRequest,
+        CheckHalfRequest, CommitHalfRequest, DoneRequest, ExpiredAction, ExplainRequest,
+        ListHalfRequest, OpenConsume, OpenPublish, PeekRequest, PrepareHalfRequest, PublishRequest,
+        PullRequest, ReceiveRequest, RecoverTransactionsRequest, RollbackHalfRequest, SeekRequest,
+        SendRequest, SettleRequest, WatchRequest, WatchTopicsRequest,
     },
 };
 
@@ -205,13 +206,14 @@ table! {
     UpdateTopicRequest          => |r| Configure, topic(&r.name)?;
     SplitSegmentRequest         => |r| Configure, topic(&r.name)?;
     DeleteTopicRequest          => |r| Delete,   topic(&r.name)?;
-    CreateSubscriptionRequest   => |r| Subscribe, subscription(&r.topic, &r.name)?;
+    CreateQueue                 => |r| Subscribe, subscription(&r.0.topic, &r.0.name)?;
     DeleteSubscriptionRequest   => |r| Delete,   subscription(&r.topic, &r.name)?;
     DrainBrokerRequest          => |_r| Operate, cluster();
     DrainBookieRequest          => |_r| Operate, cluster();
     RecoverTransactionsRequest  => |_r| Operate, cluster();
     OffloadTopicRequest         => |r| Operate,  topic(&r.topic)?;
     CompactTopicRequest         => |r| Operate,  topic(&r.topic)?;
+    DeleteAmqpPermissionsRequest => |r| Grant,   namespace(&r.namespace)?;
     RemoveGrantRequest          => |r| Grant,    Grant::parse(&r.principal, &r.role, &r.scope)?.scope;
     CreateTokenRequest          => |r| Grant,    principal(&r.principal, [])?;
     RevokeTokenRequest          => |r| Grant,    principal(&r.principal, [&r.hash])?;
@@ -288,6 +290,53 @@ impl Authorized for ChangeSchemas {
 
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         Ok(vec![self.needs.clone()])
+    }
+}
+
+/// The subscription of an AMQP queue. The exchanges check the route of its dead letters.
+#[derive(Debug)]
+pub(crate) struct CreateQueue(pub CreateSubscriptionRequest);
+
+impl Authorized for CreateSubscriptionRequest {
+    fn is_change(&self) -> bool {
+        true
+    }
+
+    /// Dead letters would move messages to a reader of another topic, and a filter's counts would reveal their content.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let retry = self.settings.as_ref().and_then(|settings| settings.retry.as_ref());
+        let reads = retry.is_some_and(|retry| !retry.dead_letter_topic.is_empty())
+            || self.queue.as_ref().is_some_and(|queue| {
+                !queue.filter.is_empty() || queue.expired() == ExpiredAction::DeadLetter
+            });
+        let scope = subscription(&self.topic, &self.name)?;
+        let actions = reads.then_some(Action::Consume).into_iter().chain([Action::Subscribe]);
+        Ok(actions.map(|action| (action, scope.clone())).collect())
+    }
+}
+
+impl Authorized for SetAmqpPermissionsRequest {
+    fn is_change(&self) -> bool {
+        !self.validate_only
+    }
+
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        let scope = namespace(&self.namespace)?;
+        let any = Grant::parse(&self.principal, "view", &scope.to_string())?;
+        if self.validate_only {
+            return Ok(vec![(Action::Describe, scope)]);
+        }
+        Ok(granting(scope, any.principal.is_anonymous()))
+    }
+}
+
+impl Authorized for ListAmqpPermissionsRequest {
+    /// Without a namespace, the answer has only those that the caller administers.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        Ok(match self.namespace.as_str() {
+            "" => Vec::new(),
+            name => vec![(Action::Grant, namespace(name)?)],
+        })
     }
 }
 

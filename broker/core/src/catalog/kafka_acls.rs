@@ -1,5 +1,4 @@
-//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace. Only those for transactional ids have an
-//! effect.
+//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace. `auth::reservations` has their effect.
 
 use geminga_metadata::keys;
 use geminga_proto::{

@@ -21,6 +21,7 @@ use super::{
     policies::{decode, laid_over, own_of},
 };
 use crate::{
+    auth::CachedAcls,
     errors::Refusal,
     store_watch::{self, Seen},
 };
@@ -47,6 +48,12 @@ pub(crate) struct PolicyCache {
     /// Rises after every change of a level.
     pub version: watch::Sender<u64>,
     levels: Arc<Mutex<BTreeMap<Key, Level>>>,
+}
+
+impl CachedAcls for PolicyCache {
+    fn cached_acls(&self, namespace: &NamespaceName) -> Option<Arc<[KafkaAcl]>> {
+        self.levels.lock().get(&keys::namespace(namespace))?.kafka_acls.clone()
+    }
 }
 
 impl PolicyCache {
@@ -129,9 +136,7 @@ impl PolicyCache {
         catalog: &Catalog,
         namespace: &NamespaceName,
     ) -> Result<Arc<[KafkaAcl]>, Refusal> {
-        let key = keys::namespace(namespace);
-        let cached = self.levels.lock().get(&key).and_then(|level| level.kafka_acls.clone());
-        match cached {
+        match self.cached_acls(namespace) {
             Some(acls) => Ok(acls),
             None => Box::pin(catalog.kafka_acls(namespace)).await.map(Arc::from),
         }

@@ -124,6 +124,16 @@ impl CoreAccess {
         self.0.shared.authorizer.within(&caller.0.caller, namespace, actions)
     }
 
+    /// The permission that `asked` returns, if a grant on AMQP's names gives it. Nothing is counted or audited.
+    #[must_use]
+    pub fn by_amqp_grant(
+        &self,
+        caller: Caller<'_>,
+        asked: &dyn Fn() -> (Action, Scope),
+    ) -> Option<(Action, Scope)> {
+        self.0.shared.authorizer.by_amqp_grant(&caller.0.caller, asked)
+    }
+
     /// The quota that a caller's messages to this namespace use.
     #[must_use]
     pub fn publish_quota(&self, caller: Caller<'_>, namespace: &NamespaceName) -> PublishQuota {

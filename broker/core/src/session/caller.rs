@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use geminga_proto::{
-    access::{Action, Scope},
-    names::{SubscriptionName, TopicName},
+    access::{Action, Pattern, ResourceKind, Scope},
+    names::{NamespaceName, SubscriptionName, TopicName},
 };
 
 use super::Session;
@@ -48,6 +48,29 @@ impl Session {
     #[must_use]
     pub fn may_somewhere(&self, action: Action) -> bool {
         !self.scopes(action).is_empty()
+    }
+
+    /// False if a grant reserves the group for others. The action still needs its permission on each topic.
+    #[must_use]
+    pub fn may_use_group(
+        &self,
+        action: Action,
+        namespace: &NamespaceName,
+        name: &SubscriptionName,
+    ) -> bool {
+        let scope = Scope::Matching(
+            namespace.clone(),
+            ResourceKind::Group,
+            Pattern::of_request(name.as_str()),
+        );
+        let is_named = |own: &Scope| matches!(own, Scope::Subscription(topic, its) if its == name && topic.namespace() == namespace);
+        self.config().auth.mode != Mode::On
+            || self
+                .shared
+                .authorizer
+                .check_group(&self.connection.pass().caller, action, &scope)
+                .is_ok()
+            || self.scopes(action).iter().any(is_named)
     }
 
     /// Whether another broker asks in the caller's name. Such a request is never relayed again.

@@ -473,10 +473,16 @@ impl Session {
         self.shared.authorizer.within(&self.connection.pass().caller, namespace, actions)
     }
 
+    /// The permission to publish to any topic of a namespace. One for exchanges does not count.
+    fn as_publisher(&self, namespace: &NamespaceName) -> (Action, Scope) {
+        let (action, scope) = self.within(namespace, &[Action::Publish]);
+        (action, if scope.is_amqp() { Scope::Namespace(namespace.clone()) } else { scope })
+    }
+
     /// Checks that the caller may use a transactional id, and returns its coordinator.
     async fn admit_holder(&self, namespace: &str, transactional_id: &str) -> Result<u8, Refusal> {
         let name = NamespaceName::parse(namespace)?;
-        self.admit_needs(vec![self.within(&name, &[Action::Publish])])?;
+        self.admit_needs(vec![self.as_publisher(&name)])?;
         check_id(transactional_id)?;
         let (acls, pass) = (self.enforced_acls(&name).await?, self.connection.pass());
         self.shared.authorizer.check_transactional_id(pass, (&name, transactional_id), &acls)?;
@@ -606,7 +612,7 @@ impl Session {
         });
         let mut needs: Vec<(Action, Scope)> = uses.collect();
         let idle = match &namespace {
-            Some(namespace) => self.within(namespace, &[Action::Publish]),
+            Some(namespace) => self.as_publisher(namespace),
             None => (Action::Configure, Scope::Cluster),
         };
         if needs.is_empty() {

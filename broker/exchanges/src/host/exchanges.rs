@@ -92,15 +92,15 @@ impl VirtualHost {
             return Ok(false);
         }
         let mut needs = vec![self.on(Action::Create, &asked.name)];
-        // Otherwise an exchange of one's own would be a way to publish to any other.
+        // Otherwise declaring an exchange would be a way to read it, and to publish to any other.
         let alternates = [Some(&asked.arguments), policy]
             .into_iter()
             .flatten()
             .filter_map(exchange::alternate_in);
-        needs.extend(alternates.map(|alternate| match alternate {
-            "" => (Action::Publish, Scope::Namespace(self.0.namespace.clone())),
-            name => self.on(Action::Publish, name),
-        }));
+        for alternate in alternates {
+            needs.push(self.on(Action::Consume, &asked.name));
+            needs.push(self.permissions(&self.session()).publish_to_exchange(alternate));
+        }
         // The audit log names the last permission's resource.
         needs.reverse();
         Ok(self.change(format!("declare {asked:?}"), needs, plan).await? && !existed)
@@ -166,7 +166,8 @@ impl VirtualHost {
                 Found::Own(queue) => self.register_exclusive(&queue).await?,
                 Found::Stored(queue) => {
                     if queue.subscription.is_none() {
-                        self.check(self.on(Action::Configure, name))?;
+                        let topic = Scope::Topic(queue.topic.name.clone());
+                        self.check((Action::Configure, topic))?;
                     }
                     queues::register(&self.0.shared, name, &queue, host).await?;
                 }
@@ -197,17 +198,9 @@ impl VirtualHost {
         self.change(format!("unbind {binding:?}"), self.needs_of(&binding), plan).await
     }
 
-    /// A binding reads its source, and changes its destination. An exclusive queue belongs to the caller, but one that refuses
-    /// publishers changes the source.
     pub(super) fn needs_of(&self, binding: &Binding) -> Vec<(Action, Scope)> {
-        let mut needs = vec![self.on(Action::Consume, &binding.source)];
-        match self.own(&binding.destination).filter(|_| !binding.to_exchange) {
-            None => needs.push(self.on(Action::Configure, &binding.destination)),
-            Some(own) if own.definition.settings().1.overflow() == Overflow::Reject => {
-                needs.push(self.on(Action::Configure, &binding.source));
-            }
-            Some(_) => {}
-        }
-        needs
+        let own = self.own(&binding.destination).filter(|_| !binding.to_exchange);
+        let refuses = own.map(|own| own.definition.settings().1.overflow() == Overflow::Reject);
+        self.permissions(&self.session()).binding(&binding.source, &binding.destination, refuses)
     }
 }

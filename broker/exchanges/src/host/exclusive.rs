@@ -16,7 +16,7 @@ use geminga_core::{
     Inbox, Refusal,
     extension::{Caller, Loss, Needs, administer},
 };
-use geminga_proto::{access::Action, inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
+use geminga_proto::{inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -239,9 +239,7 @@ impl VirtualHost {
             };
             let mut needs: Vec<_> =
                 bindings.iter().flatten().flat_map(|one| self.needs_of(one)).collect();
-            if !name.starts_with(names::GENERATED) {
-                needs.push(self.on(Action::Consume, name));
-            }
+            needs.extend(self.permissions(&self.session()).exclusive_queue(name));
             // It may have been deleted meanwhile.
             if self.own(name).is_some_and(|own| Arc::ptr_eq(&own, &queue)) {
                 // Token expiry is routine, so it is not audited.

@@ -1,6 +1,6 @@
 //! The calls of AMQP clients, and the admin API for their exchanges, queues and bindings.
 //!
-//! An exchange has the grants of the topic of its name. A declaration that changes nothing needs any role on that name, since
+//! `permissions` says what each call needs. A declaration that changes nothing needs any role on that name, since
 //! publishers and consumers repeat the declarations that they depend on.
 
 mod admin;
@@ -32,6 +32,7 @@ use crate::{
     context::{self, SharedContext},
     exchange::ExchangeDeclaration,
     names,
+    permissions::Permissions,
     plans::Plan,
     spread::ChosenSegments,
     topology::Topology,
@@ -131,7 +132,15 @@ impl VirtualHost {
 
     /// The permission for an action on the exchange or the queue of this name.
     fn on(&self, action: Action, name: &str) -> (Action, Scope) {
-        (action, Scope::Topic(names::topic_of(&self.0.namespace, name)))
+        self.permissions(&self.session()).on(action, name)
+    }
+
+    fn permissions<'a>(&'a self, session: &'a Session) -> Permissions<'a> {
+        Permissions {
+            core: &self.0.shared.core,
+            caller: Caller::of(session),
+            namespace: &self.0.namespace,
+        }
     }
 
     fn check(&self, needs: (Action, Scope)) -> Result<(), Refusal> {

@@ -241,10 +241,14 @@ impl VirtualHost {
 
     /// The broker publishes dead letters in the name of the caller that declares the queue (S1).
     fn check_dead_letters(&self, definition: &Definition) -> Result<(), Refusal> {
-        match (definition.dead_letter_exchange(), definition.dead_letter_key()) {
-            (None, _) | (Some(""), None) => Ok(()),
-            (Some(""), Some(name)) | (Some(name), _) => self.check(self.on(Action::Publish, name)),
-        }
+        let Some(exchange) = definition.dead_letter_exchange() else { return Ok(()) };
+        let stored = (!definition.declared.exclusive).then_some(definition.declared.name.as_str());
+        let needs = self.permissions(&self.session()).dead_letters(
+            stored,
+            exchange,
+            definition.dead_letter_key(),
+        );
+        needs.into_iter().try_for_each(|need| self.check(need))
     }
 
     /// Also says whether the queue is new. A `policy` replaces that of an existing one.
@@ -274,13 +278,9 @@ impl VirtualHost {
 
     async fn declare_exclusive(&self, definition: Definition) -> Result<(Declared, bool), Refusal> {
         let (_turn, name) = (self.0.declaring.lock().await, definition.declared.name.as_str());
-        let found = if name.is_empty() {
-            None
-        } else {
-            // It gets what is published to that name.
-            self.check(self.on(Action::Consume, name))?;
-            self.find(name).await?
-        };
+        let needs = self.permissions(&self.session()).exclusive_queue(name);
+        needs.into_iter().try_for_each(|need| self.check(need))?;
+        let found = if name.is_empty() { None } else { self.find(name).await? };
         let (queue, is_new) = match found {
             Some(Found::Stored(_)) => return Err(Named::queue(name, &self.0.name).locked()),
             Some(Found::Own(queue)) => {

@@ -2,7 +2,9 @@
 //!
 //! An entry is accepted only if it reads back exactly as it was given, and never gives more than it says.
 
-use geminga_core::kafka_acl::{ANONYMOUS, PREFIXED, TRANSACTIONAL_ID, kafka_principal};
+use geminga_core::kafka_acl::{
+    GROUP, LITERAL, PREFIXED, TRANSACTIONAL_ID, entry_of, kafka_principal, principal_of,
+};
 use geminga_kafka_protocol::messages::{AclCreation, AclFilter};
 use geminga_proto::{
     access::{Grant, Principal, Role, Scope},
@@ -16,11 +18,9 @@ use crate::operations::{ALL, DESCRIBE, IDEMPOTENT_WRITE, READ, WRITE};
 const ANY: i8 = 1;
 /// Resource types.
 const TOPIC: i8 = 2;
-const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
 /// Pattern types. `MATCH` selects every entry that applies to a name.
 const MATCH: i8 = 2;
-const LITERAL: i8 = 3;
 const ALLOW: i8 = 3;
 const WILDCARD: &str = "*";
 
@@ -31,7 +31,7 @@ const ROLES: [(i8, Role); 4] =
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Stored {
     Grant(Grant),
-    /// It is kept with the namespace. The core enforces those for transactional ids, and the others have no effect.
+    /// The core stores it as a grant if it can, and otherwise with the namespace.
     Entry(KafkaAcl),
 }
 
@@ -78,13 +78,7 @@ pub(super) fn to_stored(acl: &AclCreation, namespace: &NamespaceName) -> Result<
 }
 
 fn principal(text: &str) -> Result<Principal, String> {
-    let parsed = match text.strip_prefix("User:") {
-        _ if text == ANONYMOUS => Some(Principal::anonymous()),
-        Some(name) if name.contains(':') => Principal::parse(name).ok(),
-        Some(name) => Principal::parse(&format!("user:{name}")).ok(),
-        None => None,
-    };
-    parsed.filter(|principal| kafka_principal(principal) == text).ok_or_else(|| {
+    principal_of(text).ok_or_else(|| {
         "the principal must be User:NAME, User:ANONYMOUS, or User: before another principal, as in User:cert:NAME".to_owned()
     })
 }
@@ -106,7 +100,7 @@ fn grant(
     Grant::parse(principal.as_str(), role.as_str(), &scope).map_err(|why| why.to_string())
 }
 
-/// None for a grant that no entry can express: the role `admin`, and the scopes of the cluster, a tenant or a subscription.
+/// None for a grant that no entry can express: the roles `admin` and `declare`, and scopes such as a tenant, a subscription or a suffix.
 pub(super) fn to_acl(stored: &Stored, namespace: &NamespaceName) -> Option<AclCreation> {
     let allows =
         AclCreation { host: WILDCARD.into(), permission_type: ALLOW, ..Default::default() };
@@ -128,6 +122,9 @@ pub(super) fn to_acl(stored: &Stored, namespace: &NamespaceName) -> Option<AclCr
         Scope::Prefix(of, prefix) if prefix.is_empty() => (of, WILDCARD, LITERAL),
         Scope::Prefix(of, prefix) => (of, &**prefix, PREFIXED),
         Scope::Topic(topic) => (topic.namespace(), topic.topic(), LITERAL),
+        Scope::Matching(..) => {
+            return to_acl(&Stored::Entry(entry_of(grant, namespace)?), namespace);
+        }
         Scope::Cluster | Scope::Tenant(_) | Scope::Subscription(..) => return None,
     };
     Some(AclCreation {
@@ -160,6 +157,8 @@ pub(super) fn matches(filter: &AclFilter, acl: &AclCreation) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use geminga_core::kafka_acl::ANONYMOUS;
+
     use super::*;
 
     fn acl(principal: &str, operation: i8, pattern: i8, name: &str) -> AclCreation {
@@ -205,6 +204,8 @@ mod tests {
             acl("User:x", READ, LITERAL, "a/*"),
             acl("User:x", READ, LITERAL, "/"),
             acl("User:x", READ, PREFIXED, ""),
+            acl("User:x", READ, LITERAL, "*t"),
+            acl("User:x", READ, LITERAL, "a/b/group/g"),
             acl("User:*", READ, LITERAL, "t"),
             acl("User:CN=x", READ, LITERAL, "t"),
             acl("User:c/x", READ, LITERAL, "t"),

@@ -155,10 +155,16 @@ impl Coordinated<'_> {
         let is_enough = |scope: &Scope| match scope {
             _ if scope.contains(&namespace) => true,
             Scope::Subscription(_, name) if *name != self.subscription => false,
-            _ => consumes && namespace.contains(scope),
+            _ => consumes && namespace.contains(scope) && !scope.is_amqp(),
         };
         let scopes = client.session.scopes(action);
-        if scopes.iter().any(is_enough) { Ok(()) } else { Err(self.denied()) }
+        if scopes.iter().any(is_enough)
+            && client.session.may_use_group(action, &client.namespace, &self.subscription)
+        {
+            Ok(())
+        } else {
+            Err(self.denied())
+        }
     }
 
     fn denied(&self) -> Failure {

@@ -3,12 +3,20 @@
 use geminga_proto::{
     ENFORCED_ACLS_SINCE, KAFKA_APPLICATIONS_SINCE,
     access::{Action, Grant, Scope},
+    admin::v1::{self as pb, AddGrantRequest},
     names::NamespaceName,
     storage::v1::KafkaAcl,
 };
 use geminga_runtime::boxed;
 
-use crate::{auth::SetKafkaAcl, catalog, errors::Refusal, limits::Pool, rights, session::Session};
+use crate::{
+    auth::{SetKafkaAcl, kafka_acl::grant_of},
+    catalog,
+    errors::Refusal,
+    limits::Pool,
+    rights,
+    session::Session,
+};
 
 impl Session {
     /// The grants within all scopes that the caller administers, and the other entries of `namespace` if the caller administers that.
@@ -33,7 +41,8 @@ impl Session {
         Ok((grants, entries))
     }
 
-    /// Adds or removes an entry that has no equivalent grant. One that is added once every node is upgraded is enforced.
+    /// Adds or removes an entry that is not for a topic. Once every node is upgraded, one for a group or a transactional id is added
+    /// as a grant, which replaces the stored entry.
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
@@ -45,10 +54,12 @@ impl Session {
         is_wanted: bool,
     ) -> Result<(), Refusal> {
         let shared = &self.shared;
+        let words =
+            "ACLs for groups and transactional ids cannot be stored until every node is upgraded";
+        let store = shared.catalog.store();
         let request = SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_wanted };
+        let connection = self.connection.for_request();
         let change = async {
-            let words = "ACLs for groups and transactional ids cannot be stored until every node is upgraded";
-            let store = shared.catalog.store();
             shared.feature_level.check(KAFKA_APPLICATIONS_SINCE, words, store).await?;
             let is_enforced =
                 match shared.feature_level.raise_and_check(ENFORCED_ACLS_SINCE, words, store).await
@@ -57,8 +68,16 @@ impl Session {
                     Err(refusal) if refusal.fact("feature_level").is_some() => false,
                     Err(refusal) => return Err(refusal),
                 };
+            let grant = grant_of(acl, namespace).filter(|_| is_wanted && is_enforced);
+            if let Some(grant) = &grant {
+                let pb::Grant { principal, role, scope } = grant.into();
+                shared
+                    .authorizer
+                    .admit(connection.pass(), &AddGrantRequest { principal, role, scope })?;
+                rights::add_grant(shared, connection.pass(), grant).await?;
+            }
             let acl = KafkaAcl { is_enforced, ..acl.clone() };
-            shared.catalog.set_kafka_acl(namespace, &acl, is_wanted).await?;
+            shared.catalog.set_kafka_acl(namespace, &acl, is_wanted && grant.is_none()).await?;
             let scope = catalog::Scope::Namespace(namespace.clone());
             shared
                 .services

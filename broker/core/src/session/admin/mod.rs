@@ -3,6 +3,7 @@
 
 mod access;
 mod acls;
+mod amqp_permissions;
 mod console;
 mod inspect;
 pub(super) mod topics;

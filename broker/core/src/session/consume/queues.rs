@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 
 use crate::{
-    auth::Pass,
+    auth::{CreateQueue, Pass},
     catalog::{self, Beginning, Flags, NewTopic, Start, State, Subscription, Topic},
     context::SharedContext,
     errors::Refusal,
@@ -72,7 +72,7 @@ impl Session {
             settings: Some(new.settings.clone()),
             queue: Some(new.queue.clone()),
         };
-        self.call_with(request, move |shared, connection, _| async move {
+        self.call_with(CreateQueue(request), move |shared, connection, _| async move {
             let (new, by) = new.checked(&shared, connection.pass()).await?;
             for _ in 0..TRIES_MAX {
                 let tried = try_create(&shared, connection.pass(), (&topic, &name), &new, &by);
