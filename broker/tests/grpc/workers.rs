@@ -315,6 +315,31 @@ async fn one_of_two_exclusive_workers_that_start_together_opens() {
 }
 
 #[tokio::test]
+async fn a_worker_beyond_the_floating_ones_consumes_only_its_home_until_one_of_those_leaves() {
+    // Of the workers whose home is one of 25 segments, 16 float.
+    const SEGMENTS: u32 = 25;
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, SEGMENTS).await;
+    let mut workers = Vec::new();
+    for number in 1..=17 {
+        let open = shared(u64::from(number * SEGMENTS));
+        workers.push(Worker::open(&client, open).await.expect("opened"));
+        for worker in &workers {
+            worker.send(Frame::Flow(free(0))).await;
+        }
+    }
+    let mut last = workers.pop().expect("opened");
+    publish(&client, 1, 2).await;
+    last.send(Frame::Flow(free(1))).await;
+    assert_eq!(workers[0].start().await.id.segment, 1);
+    publish(&client, 0, 1).await;
+    assert_eq!(last.start().await.id.segment, 0);
+    workers[0].send(Frame::Leave(Leave {})).await;
+    assert_eq!(last.start().await.id.segment, 1);
+}
+
+#[tokio::test]
 async fn a_worker_is_refused_until_every_node_is_upgraded() {
     let mut cluster = Cluster::start().await;
     kill_and_hold_level(&mut cluster, 16).await;

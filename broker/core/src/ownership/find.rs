@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
@@ -156,13 +157,22 @@ impl Ownership {
         (id, address): (SegmentId, &str),
         answer: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        tokio::select! {
-            biased;
-            answer = answer => answer,
-            () = PollOnWake::new(self.inner.members.gone(self.bundle(id), address)) => {
-                let message = format!("the owner at {address} has lost its lease, and does not answer");
-                Err(Refusal::new(Reason::SegmentFenced, message))
-            }
-        }
+        let gone = pin!(PollOnWake::new(self.inner.members.gone(self.bundle(id), address)));
+        unless_gone(gone, pin!(answer)).await.unwrap_or_else(|| {
+            let message = format!("the owner at {address} has lost its lease, and does not answer");
+            Err(Refusal::new(Reason::SegmentFenced, message))
+        })
+    }
+}
+
+/// None if `gone` resolves before the answer. Both are pinned elsewhere, so this future holds no copy of them.
+pub(crate) async fn unless_gone<T>(
+    gone: impl Future<Output = ()> + Unpin,
+    answer: impl Future<Output = T> + Unpin,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        answer = answer => Some(answer),
+        () = gone => None,
     }
 }

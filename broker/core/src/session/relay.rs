@@ -2,7 +2,7 @@
 //!
 //! The core does not decode them. They travel by the RPC `KafkaRelay`, which keeps its name for rolling upgrades.
 
-use std::{collections::BTreeMap, sync::Arc, task::Poll};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, task::Poll};
 
 use futures::{
     FutureExt, StreamExt,
@@ -34,7 +34,7 @@ use crate::{
     config::REQUEST_BYTES_MAX,
     context::SharedContext,
     errors::Refusal,
-    ownership::Segment,
+    ownership::{Segment, unless_gone},
     relay::{ends::unregistered, relayed},
 };
 
@@ -118,15 +118,6 @@ impl OwnerWatch {
         let bundle = owner.segment.bundle(shared.catalog.bundles());
         Self(async move { members.gone(bundle, &address).await }.boxed().shared())
     }
-
-    async fn while_there<T>(self, answer: impl Future<Output = T>) -> Option<T> {
-        let Self(gone) = self;
-        tokio::select! {
-            biased;
-            answer = answer => Some(answer),
-            () = gone => None,
-        }
-    }
 }
 
 /// Each batch reads the next receipt in order. None once a receipt is missing: later ones would match the wrong batch.
@@ -191,14 +182,16 @@ impl BatchRelay {
             Some(stream) => stream.owner.clone(),
             None => OwnerWatch::new(shared, &owner),
         };
-        let send = watch.clone().while_there(async {
+        let owner_of_stream = watch.clone();
+        let send = pin!(async {
             let stream = match open {
                 Some(stream) => stream,
-                None => RelayStream::open(session, &owner.address, watch.clone()).await.ok()?,
+                None => RelayStream::open(session, &owner.address, owner_of_stream).await.ok()?,
             };
             let is_sent = stream.batches.send(batch).await.is_ok();
             is_sent.then_some(stream)
         });
+        let send = unless_gone(watch.0.clone(), send);
         let Ok(Some(Some(stream))) = timeout(shared.config.limits.unary_deadline, send).await
         else {
             return Err(Refusal::new(
@@ -225,8 +218,8 @@ impl Relaying {
         };
         let mut receipts = receipts.lock().await;
         let mut stream = receipts.take().ok_or_else(unknown)?;
-        let next = owner.while_there(stream.message());
-        let Ok(Some(Ok(Some(receipt)))) = timeout(shared.config.limits.unary_deadline, next).await
+        let next = unless_gone(owner.0, stream.next());
+        let Ok(Some(Some(Ok(receipt)))) = timeout(shared.config.limits.unary_deadline, next).await
         else {
             return Err(unknown());
         };

@@ -25,8 +25,6 @@ use crate::{
 
 /// A stream that has lasted this long is replaced without a pause.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A new exclusive worker waits this long for the segments of a rival that the first segment has refused.
-const RIVAL_WAIT_MS: u64 = 500;
 
 type FeedStream = LocalConsume<()>;
 type Opening = Result<(FeedStream, ConsumeOpened), Refusal>;
@@ -46,8 +44,8 @@ struct Feed {
     has_opened: bool,
     /// The attempts to open it.
     opens: u32,
-    /// The reason of the last failure, so that it is logged once.
-    failed_for: Option<Reason>,
+    /// The lasting refusal that keeps it closed.
+    failed_for: Option<Refusal>,
 }
 
 pub(super) struct Feeds {
@@ -109,6 +107,12 @@ impl Feeds {
 
     pub(super) fn is_any_opening(&self) -> bool {
         self.all.iter().any(|feed| matches!(feed.link, Link::Opening(_)))
+    }
+
+    /// The refusal of a segment that another consumer has.
+    pub(super) fn rival(&self) -> Option<&Refusal> {
+        let mut refusals = self.all.iter().filter_map(|feed| feed.failed_for.as_ref());
+        refusals.find(|refusal| refusal.reason == Reason::ConsumerExists)
     }
 
     /// No later stream creates the subscription, which may have been deleted by then.
@@ -219,6 +223,7 @@ impl Feeds {
         let (stream, opened) = opening?;
         let feed = &mut self.all[segment];
         (feed.link, feed.is_old, feed.has_opened) = (Link::Open(stream), false, true);
+        feed.failed_for.take_if(|refusal| refusal.reason == Reason::ConsumerExists);
         worker.is_by_key =
             opened.settings.as_ref().is_some_and(|it| it.r#type() == SubscriptionType::KeyShared);
         worker.on_opened(segment, &opened.granted);
@@ -247,16 +252,14 @@ impl Feeds {
         refusal: Refusal,
         worker: &mut Worker,
     ) -> Result<(), Refusal> {
-        let settings = self.opened.as_ref().and_then(|opened| opened.settings.as_ref());
-        let awaits_rival = segment > 0
-            && worker.now_ms < RIVAL_WAIT_MS
-            && settings.is_some_and(|it| it.r#type() == SubscriptionType::Exclusive);
         match refusal.reason {
-            Reason::ConsumerExists if awaits_rival => {}
             _ if !is_wanted(segment, worker) => {}
+            // The first segment decides between rivals, and the loser leaves the others.
+            Reason::ConsumerExists if segment == 0 || !self.is_floating => return Err(refusal),
             // A segment that cannot be read must not stop the others.
-            reason @ (Reason::ReadDamaged | Reason::NewerVersion) => {
-                if self.all[segment].failed_for.replace(reason) != Some(reason) {
+            reason @ (Reason::ConsumerExists | Reason::ReadDamaged | Reason::NewerVersion) => {
+                let before = self.all[segment].failed_for.replace(refusal.clone());
+                if before.is_none_or(|before| before.reason != reason) {
                     tracing::warn!(segment, %refusal, "a worker gets no jobs of a segment; will retry");
                 }
             }

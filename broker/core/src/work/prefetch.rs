@@ -1,8 +1,15 @@
-//! Measures a worker's speed, which decides how many jobs it gets ahead of its free handlers (WK2). Pure.
+//! Measures a worker's speed, which decides how many jobs it gets ahead of its free handlers (WK2), and how long they may wait (WK3). Pure.
+
+use geminga_proto::v1::OffsetRange;
 
 const PERIOD_MS_MIN: u64 = 100;
 const PERIOD_MS_MAX: u64 = 1_000;
 const ROUND_TRIPS_PER_PERIOD: u64 = 4;
+/// A worker with jobs ahead has no idle handler, and so no new measurement of its round trip.
+const ROUND_TRIP_LASTS_MS: u64 = 10_000;
+const PERIODS_PER_WAIT: u64 = 3;
+/// A client that pauses for longer loses its stream.
+const WAIT_MS_MAX: u64 = 30_000;
 const AHEAD_MAX: u64 = 20_000;
 
 /// A value for the current period, and one for the period before it.
@@ -53,30 +60,63 @@ impl SpeedClock {
     }
 }
 
-/// Its times are those of a [`SpeedClock`].
 #[derive(Default)]
 pub(super) struct Prefetch {
+    /// These two go by a [`SpeedClock`].
     starts: Periods,
     free_max: Periods,
-    /// The shortest time from sending a job for an idle handler to the report of its start.
-    round_trip_ms: Option<u64>,
-    /// The number of the last such job, and the time of its sending.
+    /// The last two times from the `Take` of a job for an idle handler to the report of its start.
+    round_trips_ms: (u64, u64),
+    measured_ms: u64,
+    /// The number of such a job, and the time of its `Take`.
     pub probe: Option<(u64, u64)>,
+    /// The last wait that was too short for an idle handler, since the last start.
+    missed_ms: u64,
 }
 
 impl Prefetch {
     pub(super) fn period_ms(&self) -> u64 {
-        (self.round_trip_ms.unwrap_or(0) * ROUND_TRIPS_PER_PERIOD)
-            .clamp(PERIOD_MS_MIN, PERIOD_MS_MAX)
+        let (last, before) = self.round_trips_ms;
+        (last.min(before) * ROUND_TRIPS_PER_PERIOD).clamp(PERIOD_MS_MIN, PERIOD_MS_MAX)
     }
 
-    /// The jobs with the numbers `[first, end)` have started. The worker had reported `free` before that.
-    pub(super) fn on_started(&mut self, (first, end): (u64, u64), free: u64, now_ms: u64) {
-        if let Some((_, sent_ms)) = self.probe.take_if(|probe| (first..end).contains(&probe.0)) {
-            self.round_trip_ms = Some(self.round_trip_ms.unwrap_or(u64::MAX).min(now_ms - sent_ms));
+    /// The time after which the client returns a job. It doubles until an idle handler starts one, however slow the client is.
+    pub(super) fn wait_ms(&self) -> u64 {
+        (2 * self.missed_ms).clamp(PERIODS_PER_WAIT * self.period_ms(), WAIT_MS_MAX)
+    }
+
+    pub(super) fn on_time(&mut self, now_ms: u64) {
+        if now_ms > self.measured_ms + ROUND_TRIP_LASTS_MS {
+            self.round_trips_ms.1 = 0;
         }
+    }
+
+    /// Ends the probe if it is among these jobs, and returns its age.
+    fn end_probe(&mut self, numbers: &OffsetRange, now_ms: u64) -> Option<u64> {
+        let probe =
+            self.probe.take_if(|probe| (numbers.first..=numbers.last).contains(&probe.0))?;
+        Some(now_ms - probe.1)
+    }
+
+    /// These jobs have started.
+    pub(super) fn measure(&mut self, numbers: &OffsetRange, now_ms: u64) {
+        self.missed_ms = 0;
+        if let Some(age_ms) = self.end_probe(numbers, now_ms) {
+            (self.round_trips_ms, self.measured_ms) = ((age_ms, self.round_trips_ms.0), now_ms);
+        }
+    }
+
+    /// These jobs were returned beside an idle handler.
+    pub(super) fn on_missed(&mut self, numbers: &OffsetRange, now_ms: u64) {
+        if self.end_probe(numbers, now_ms).is_some_and(|age_ms| age_ms >= self.wait_ms()) {
+            self.missed_ms = self.wait_ms();
+        }
+    }
+
+    /// The worker had reported `free` before these starts.
+    pub(super) fn on_started(&mut self, count: u64, free: u64, now_ms: u64) {
         let period_ms = self.period_ms();
-        self.starts.add(end - first, now_ms, period_ms);
+        self.starts.add(count, now_ms, period_ms);
         self.free_max = self.free_max.at(now_ms, period_ms);
         self.free_max.current = self.free_max.current.max(free);
     }

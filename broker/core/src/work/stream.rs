@@ -255,6 +255,9 @@ impl<'a> WorkStream<'a> {
         if self.feeds.is_any_opening() && self.worker.now_ms < OPENING_MS {
             return Ok(());
         }
+        if let Some(refusal) = self.feeds.rival() {
+            return Err(refusal.clone());
+        }
         if !self.feeds.has_opened_home() {
             self.feeds.float(&mut self.worker);
         }

@@ -1,4 +1,4 @@
-//! The jobs that a worker holds, as runs, from their sending until their settle is answered. Pure.
+//! The jobs that a worker holds, as runs, from their sending until their settle has taken effect. Pure.
 
 use std::collections::BTreeMap;
 
@@ -24,9 +24,7 @@ impl InlineHandle {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Stage {
-    /// A blocked job waits for the accept of an earlier one, so it fills no idle handler.
     Waiting {
-        is_blocked: bool,
         bytes: u32,
     },
     Started {
@@ -34,6 +32,10 @@ pub(super) enum Stage {
     },
     Settling {
         token: u64,
+    },
+    /// It is accepted in a transaction that has not ended. The token is that of the settle, until it is answered.
+    Pending {
+        token: Option<u64>,
     },
 }
 
@@ -55,7 +57,9 @@ pub(super) struct SegmentJobs {
     pub all: RunMap<Job>,
     pub waiting: RangeSet,
     pub started: RangeSet,
-    pub blocked: u64,
+    pending: RangeSet,
+    /// The waiting jobs that fill no idle handler, because they wait for the accept of an earlier one.
+    pub blocked: RangeSet,
     /// The started jobs of earlier streams.
     pub inherited: u64,
 }
@@ -72,6 +76,7 @@ pub(super) struct JobTable {
     pub waiting_bytes: u64,
     pub blocked: u64,
     pub started: u64,
+    pub pending: u64,
     pub runs: usize,
 }
 
@@ -93,12 +98,30 @@ impl JobTable {
         jobs.started.within(start, end).flat_map(|run| jobs.all.within(run.0, run.1)).collect()
     }
 
-    /// The first run of waiting jobs among the numbers `[first, end)`: its first number, its segment and its offsets.
-    pub(super) fn next_waiting(&self, first: u64, end: u64) -> Option<(u64, usize, Run<Job>)> {
+    /// The first run of waiting jobs among the numbers `[first, end)`: its segment and its offsets.
+    pub(super) fn next_waiting(&self, first: u64, end: u64) -> Option<(usize, Run<Job>)> {
         let (first, end, (segment, shift)) = self.numbers.within(first, end).next()?;
         let start = first.wrapping_sub(shift);
         let (_, until, job) = self.segments[segment].all.get(start)?;
-        Some((first, segment, (start, until.min(end.wrapping_sub(shift)), job)))
+        Some((segment, (start, until.min(end.wrapping_sub(shift)), job)))
+    }
+
+    /// Marks new waiting jobs as blocked.
+    pub(super) fn block(&mut self, segment: usize, start: u64, end: u64) {
+        self.segments[segment].blocked.insert(start, end);
+        self.blocked += end - start;
+    }
+
+    /// Forgets the jobs whose accept in a transaction is answered.
+    pub(super) fn forget_pending(&mut self, segment: usize) {
+        let jobs = &self.segments[segment];
+        let runs: Vec<Run<Job>> =
+            jobs.pending.iter().flat_map(|run| jobs.all.within(run.0, run.1)).collect();
+        for (start, end, job) in runs {
+            if job.stage == (Stage::Pending { token: None }) {
+                self.put(segment, start, end, None);
+            }
+        }
     }
 
     pub(super) fn put(&mut self, segment: usize, start: u64, end: u64, job: Option<Job>) {
@@ -119,20 +142,25 @@ impl JobTable {
         };
         let jobs = &mut self.segments[segment];
         let offsets = match job.stage {
-            Stage::Waiting { is_blocked, bytes } => {
+            Stage::Waiting { bytes } => {
                 let shift = job.shift.unwrap_or(0);
                 let first = start.wrapping_add(shift);
                 self.numbers.put(first, first + len, adds.then_some((segment, shift)));
                 change(&mut self.waiting, 1);
                 change(&mut self.waiting_bytes, bytes.into());
-                change(&mut self.blocked, is_blocked.into());
-                change(&mut jobs.blocked, is_blocked.into());
+                self.blocked -= jobs.blocked.len();
+                jobs.blocked.remove(start, end);
+                self.blocked += jobs.blocked.len();
                 &mut jobs.waiting
             }
             Stage::Started { .. } => {
                 change(&mut self.started, 1);
                 change(&mut jobs.inherited, job.shift.is_none().into());
                 &mut jobs.started
+            }
+            Stage::Pending { .. } => {
+                change(&mut self.pending, 1);
+                &mut jobs.pending
             }
             Stage::Settling { .. } => return,
         };

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use geminga_proto::offset_set::merge_runs;
-
-use super::{Action, Batch, Core, Delivery, State, deliver::RUNS_MAX, jobs::Place};
+use super::{
+    Action, Batch, Core, Delivery, State,
+    deliver::RUNS_MAX,
+    parts::{Keys, Offsets},
+};
 
 /// The runs that each consumer is to get.
 type RunsOf = BTreeMap<u64, Vec<(u64, u64)>>;
@@ -28,22 +30,12 @@ impl<B: Batch> Core<B> {
         };
         let State::Ready { attempt } = self.offsets.state(first)? else { return None };
         let capacity = self.capacity(self.members.get(consumer)?);
-        let (until, mut runs, mut messages) = (self.lease_until(consumer), Vec::new(), 0);
-        let (mut from, mut followers) = (first, self.followers_left(consumer));
-        while messages < capacity
-            && runs.len() < RUNS_MAX
-            && let Some(offset) = self.head_in(consumer, attempt, (from, end))
-        {
-            from = offset + 1;
-            if !self.fits(consumer, offset, &mut followers) {
-                continue;
-            }
-            // The next message of its key may be delivered too, once this one is held.
-            self.put(offset, offset + 1, Some(State::Held { by: consumer, attempt, until }));
-            runs.push((offset, offset + 1));
-            messages += 1;
-        }
-        merge_runs(&mut runs);
+        let mut followers = self.followers_left(consumer);
+        let mut fits = |offset: u64, is_begun: bool| {
+            self.fits_after(consumer, offset, is_begun, &mut followers)
+        };
+        let ready = ReadyKeys { keys: &self.keys, offsets: &self.offsets, consumer, attempt };
+        let runs = ready.runs((first, end), capacity, &mut fits);
         self.give(consumer, batch, runs, attempt)
     }
 
@@ -75,12 +67,6 @@ impl<B: Batch> Core<B> {
         Some((consumer, first, batch?))
     }
 
-    fn head_in(&self, consumer: u64, attempt: u32, (from, to): (u64, u64)) -> Option<u64> {
-        let ready = Some(State::Ready { attempt });
-        let mut heads = self.keys.heads(consumer, from, to);
-        heads.find(|offset| self.offsets.state(*offset) == ready)
-    }
-
     /// Scans the next batches until one has a message for some consumer.
     pub(super) fn scan_keys(&mut self) {
         while self.out.is_empty() && !self.drops.blocks_deliveries && self.scan_batch() {}
@@ -90,8 +76,7 @@ impl<B: Batch> Core<B> {
     /// batch, or no consumer to scan for.
     fn scan_batch(&mut self) -> bool {
         let left = self.unacked_left();
-        let nobody = !self.members.any_waits() || self.keys.table_is_empty();
-        if left == 0 || nobody || self.looked_too_far() || self.unknown_key().is_some() {
+        if left == 0 || !self.members.any_waits() || !self.may_scan() {
             return false;
         }
         let Some(batch) = self.reading.front() else { return false };
@@ -129,6 +114,8 @@ impl<B: Batch> Core<B> {
         let mut begun: BTreeSet<u32> = BTreeSet::new();
         let mut given = RunsOf::new();
         let mut claimed: Vec<u64> = Vec::new();
+        // Limits only fall during the scan, so the later messages of a passed key are passed too.
+        let mut passed: Vec<(u64, u64)> = Vec::new();
         let mut next = self.offsets.frontier().max(batch.base());
         // A message's chunks stay together even if its key has moved since the first one.
         let holder =
@@ -138,7 +125,7 @@ impl<B: Batch> Core<B> {
         loop {
             let offset = self.offsets.next_unsettled(next);
             if offset >= batch.end() {
-                return (given, claimed);
+                break;
             }
             // A gap in a compacted view may have billions of offsets.
             if is_gap && let Some((_, end, State::Gone)) = self.offsets.at(offset) {
@@ -167,29 +154,88 @@ impl<B: Batch> Core<B> {
                     let capacity = self.members.get(taker).map_or(0, |known| self.capacity(known));
                     (capacity, self.followers_left(taker))
                 });
-                let fits = match followers {
-                    _ if *capacity == 0 => false,
-                    Some(left) if !begun.insert(hash) => Place::Follower.fits(left),
-                    _ => self.fits(taker, offset, followers),
-                };
+                let is_counted = followers.is_some();
+                let fits = *capacity > 0
+                    && (!is_counted
+                        || self.fits_after(taker, offset, begun.contains(&hash), followers));
+                if fits && is_counted {
+                    begun.insert(hash);
+                }
                 fits.then_some((taker, capacity))
             });
             let Some((taker, capacity)) = capacity else {
-                self.put(offset, next, Some(State::Ready { attempt: 1 }));
+                append(&mut passed, offset);
                 continue;
             };
             *capacity -= 1;
             left -= 1;
-            let runs = given.entry(taker).or_default();
-            match runs.last_mut() {
-                Some((_, last)) if *last == offset => *last = next,
-                _ => runs.push((offset, next)),
-            }
+            append(given.entry(taker).or_default(), offset);
         }
+        for (start, end) in passed {
+            self.put(start, end, Some(State::Ready { attempt: 1 }));
+        }
+        (given, claimed)
+    }
+
+    fn may_scan(&self) -> bool {
+        !self.keys.table_is_empty() && !self.looked_too_far() && self.unknown_key().is_none()
+    }
+
+    /// Whether credit would make the scan go on.
+    pub(super) fn has_unscanned(&self) -> bool {
+        let next = self.offsets.next_fresh(self.offsets.frontier(), self.readable_end());
+        next.is_some() && self.may_scan() && !self.reading.failed()
     }
 
     /// Whether the scan by key has reached its limit.
     pub(super) fn looked_too_far(&self) -> bool {
         self.keys.looked_too_far() || self.offsets.frontier() >= self.fresh_until()
+    }
+}
+
+/// The ready messages of a consumer's keys that have one attempt.
+struct ReadyKeys<'a> {
+    keys: &'a Keys,
+    offsets: &'a Offsets,
+    consumer: u64,
+    attempt: u32,
+}
+
+impl ReadyKeys<'_> {
+    /// Those of `[first, end)` that one delivery may have. `fits` also learns whether it has an earlier message of the key.
+    fn runs(
+        &self,
+        (first, end): (u64, u64),
+        mut capacity: u64,
+        fits: &mut dyn FnMut(u64, bool) -> bool,
+    ) -> Vec<(u64, u64)> {
+        let ready = State::Ready { attempt: self.attempt };
+        let (mut runs, mut ready_until) = (Vec::new(), first);
+        let mut heads = self.keys.heads(self.consumer, first, end).peekable();
+        // The next message of each key that is in the runs.
+        let mut behind: BTreeSet<u64> = BTreeSet::new();
+        while capacity > 0 && runs.len() < RUNS_MAX {
+            let head = heads.next_if(|head| behind.first().is_none_or(|next| head < next));
+            let Some(offset) = head.or_else(|| behind.pop_first()) else { break };
+            if offset >= ready_until {
+                let Some(run) = self.offsets.at(offset).filter(|run| run.2 == ready) else {
+                    continue;
+                };
+                ready_until = run.1;
+            }
+            if fits(offset, head.is_none()) {
+                append(&mut runs, offset);
+                capacity -= 1;
+                behind.extend(self.keys.waiting_behind(offset, end));
+            }
+        }
+        runs
+    }
+}
+
+fn append(runs: &mut Vec<(u64, u64)>, offset: u64) {
+    match runs.last_mut() {
+        Some((_, end)) if *end == offset => *end += 1,
+        _ => runs.push((offset, offset + 1)),
     }
 }

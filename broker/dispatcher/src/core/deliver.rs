@@ -27,6 +27,9 @@ impl<B: Batch> Core<B> {
             if !self.offsets.deferred().offsets().is_empty() {
                 self.take_up_cached();
             }
+            if self.terms.kind() == Kind::Shared && self.members.feeds().waiting() > 0 {
+                self.wake_before_standing_credit();
+            }
             let before = (self.offsets.frontier(), self.offsets.dropped());
             if let Some(delivery) = self.next_delivery() {
                 return Some(Action::Deliver(delivery));
@@ -94,7 +97,8 @@ impl<B: Batch> Core<B> {
         let next = match self.terms.kind() {
             Kind::Failover => self.assignment.taker()?,
             Kind::Exclusive => self.members.free().next()?,
-            Kind::Shared | Kind::KeyShared => self.members.next_free()?,
+            Kind::Shared => self.next_beside_feeds()?,
+            Kind::KeyShared => self.members.next_free()?,
         };
         let capacity = self.capacity(self.members.get(next)?);
         let is_in_order = self.terms.is_shared() || self.capacity_in_order(next) > 0;
@@ -288,13 +292,7 @@ impl<B: Batch> Core<B> {
         }
         let mut messages = 0;
         for (start, end) in &runs {
-            let held = State::Held { by: consumer, attempt, until };
-            // Ready messages are chosen by key only while the earlier ones are held.
-            let is_held = self.terms.by_key()
-                && self.offsets.at(*start).is_some_and(|run| run.1 >= *end && run.2 == held);
-            if !is_held {
-                self.put(*start, *end, Some(held));
-            }
+            self.put(*start, *end, Some(State::Held { by: consumer, attempt, until }));
             messages += end - start;
         }
         self.burst.count(consumer, messages);

@@ -1,7 +1,7 @@
 //! The order of a feed's messages. A message *follows* the previous one of its key (of the segment, with ordered delivery) that the feed
 //! holds and has not begun to settle. A serial feed gets only as many followers as it asks for, and none of a pending ack.
 
-use super::{Batch, Core, Jobs, Kind, State};
+use super::{Batch, Core, Jobs, State};
 
 /// The place of a message in its key, for a serial feed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    pub(super) fn fits(self, followers: &mut u64) -> bool {
+    fn fits(self, followers: &mut u64) -> bool {
         let follows = self == Self::Follower && *followers > 0;
         *followers -= u64::from(follows);
         follows || self == Self::First
@@ -83,6 +83,20 @@ impl<B: Batch> Core<B> {
         followers.as_mut().is_none_or(|left| self.place_of(consumer, offset).fits(left))
     }
 
+    /// As [`Self::fits`]. With `is_begun`, the same delivery has an earlier message of the key.
+    pub(super) fn fits_after(
+        &self,
+        consumer: u64,
+        offset: u64,
+        is_begun: bool,
+        followers: &mut Option<u64>,
+    ) -> bool {
+        match followers {
+            Some(left) if is_begun => Place::Follower.fits(left),
+            _ => self.fits(consumer, offset, followers),
+        }
+    }
+
     /// With ordered delivery, the most messages that a consumer's limit on followers allows.
     pub(super) fn capacity_in_order(&self, consumer: u64) -> u64 {
         let Some(followers) = self.followers_left(consumer) else { return u64::MAX };
@@ -96,20 +110,21 @@ impl<B: Batch> Core<B> {
     /// If the consumer is a feed: counts the runs that it has just been given against its take, and describes them.
     pub(super) fn note_jobs(&mut self, consumer: u64, runs: &[(u64, u64)]) -> Option<Box<Jobs>> {
         self.connected_feed(consumer)?;
-        let is_ordered = self.terms.kind() != Kind::Shared;
         let mut jobs = Jobs { lot: self.lot_for_feed(runs.first()?.0), ..Jobs::default() };
+        let mut followers = 0;
         for &(start, end) in runs {
-            if is_ordered {
-                jobs.follows.extend((start..end).map(|at| match () {
-                    () if at > start && !self.terms.by_key() => 1,
-                    () => self.previous_held(consumer, at).map_or(0, |previous| at - previous),
-                }));
+            if self.terms.by_key() {
+                followers += self.keys.distances((start, end), &self.offsets, &mut jobs.follows);
+            } else if !self.terms.is_shared() {
+                let previous = self.previous_held(consumer, start);
+                jobs.follows.push(previous.map_or(0, |previous| start - previous));
+                jobs.follows.extend([1_u64].repeat((end - start - 1) as usize));
+                followers += end - start - u64::from(previous.is_none());
             }
         }
-        if jobs.follows.iter().all(|distance| *distance == 0) {
+        if followers == 0 {
             jobs.follows.clear();
         }
-        let followers = jobs.follows.iter().filter(|distance| **distance > 0).count() as u64;
         self.change_feed(consumer, |feed| {
             feed.taken += runs.iter().map(|run| run.1 - run.0).sum::<u64>();
             feed.followers = feed.followers.saturating_sub(followers);

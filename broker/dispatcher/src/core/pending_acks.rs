@@ -10,7 +10,8 @@
 use geminga_proto::txn::{TxnId, TxnOutcome};
 
 use super::{
-    Batch, Change, Claimed, Core, Decision, Kind, Lease, Presented, SettleRefused, State, Verb,
+    Action, Batch, Change, Claimed, Core, Decision, Kind, Lease, Presented, SettleRefused, State,
+    Verb,
     attempts::out_of_attempts,
     parts::{Consumer, StateRun, What},
     settles::Found,
@@ -102,6 +103,13 @@ impl<B: Batch> Core<B> {
         let Some(acks) = self.pending_acks.take(txn) else { return };
         let acked = self.acked_within(acks.runs.iter());
         self.end_lots(&acked);
+        // Until a feed learns of the end, the messages count towards its worker's lot (WK10). It ignores the attempt.
+        for consumer in acks.consumers() {
+            if self.connected_feed(consumer).is_some() {
+                let (seeks, runs) = (self.seeks(), acks.runs.iter().collect());
+                self.out.push(Action::Revoke { consumer, attempt: 1, seeks, runs });
+            }
+        }
         if outcome.is_commit() {
             let runs: Vec<_> = acked.iter().map(|run| (run.0, run.1)).collect();
             return self.settle_runs(&runs, mark_delete);

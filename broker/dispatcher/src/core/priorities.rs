@@ -5,7 +5,7 @@
 
 use super::{
     Batch, Core, Decision, Delivery, Presented, ReadOf, SettleRefused, deliver::RUNS_MAX,
-    parts::UnheldRun, reads::FEED_READ_AHEAD,
+    parts::UnheldRun, reads::FEED_READ_AHEAD, settles::Retry,
 };
 
 /// A read for a level reaches up to its last message within this many offsets.
@@ -99,7 +99,8 @@ impl<B: Batch> Core<B> {
         reason: String,
     ) -> Result<Decision, SettleRefused> {
         let found = self.found(who, runs, false)?;
-        let decision = self.release(who, runs, (Some(0), true, false), reason)?;
+        let retry = Retry { delay_ms: Some(0), counts: true, backs_off: false };
+        let decision = self.release(who, runs, retry, reason)?;
         if self.terms.priority_max() > 0 {
             let end = self.readable_end();
             for offset in found.iter().flat_map(|run| run.0..run.1) {

@@ -10,6 +10,14 @@ use super::{
 /// The runs that one settle applies to, in order.
 pub(super) type Found = SmallVec<[StateRun; 2]>;
 
+/// The terms on which released messages come again, as in [`Verb::Release`].
+#[derive(Clone, Copy)]
+pub(super) struct Retry {
+    pub(super) delay_ms: Option<u64>,
+    pub(super) counts: bool,
+    pub(super) backs_off: bool,
+}
+
 impl<B: Batch> Core<B> {
     /// Settles messages under a handle whose signature was good: all of them, or none.
     ///
@@ -39,7 +47,7 @@ impl<B: Batch> Core<B> {
             }
             Verb::UpTo { end } => self.accept_up_to(who, end, holds),
             Verb::Release { runs, delay_ms, counts, reason, backs_off } => {
-                self.release(who, &runs, (delay_ms, counts, backs_off), reason)
+                self.release(who, &runs, Retry { delay_ms, counts, backs_off }, reason)
             }
             Verb::Requeue { runs, reason } => self.requeue(who, &runs, reason),
             Verb::Reject { runs, reason } => self.reject(who, &runs, reason),
@@ -226,7 +234,7 @@ impl<B: Batch> Core<B> {
         &mut self,
         who: Presented,
         runs: &[(u64, u64)],
-        (delay_ms, counts, backs_off): (Option<u64>, bool, bool),
+        Retry { delay_ms, counts, backs_off }: Retry,
         mut reason: String,
     ) -> Result<Decision, SettleRefused> {
         let total = self.take_failed_batch(who.consumer);

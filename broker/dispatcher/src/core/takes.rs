@@ -9,7 +9,7 @@
 use super::{
     Action, Batch, Core, Kind, Offer, Take,
     jobs::Place,
-    parts::{Phase, Rank},
+    parts::{Consumer, Link, Phase, Rank},
 };
 
 impl<B: Batch> Core<B> {
@@ -31,7 +31,7 @@ impl<B: Batch> Core<B> {
             feed.begin(Phase::Taking, now);
             (feed.asked, feed.taken, feed.followers) = (take.messages, 0, take.followers);
         });
-        let share = match self.members.feeds().woken() {
+        let share = match self.members.feeds().woken() + self.members.count_in_turn() {
             _ if !self.has_space(consumer) => 0,
             others @ 1.. if self.terms.kind() == Kind::Shared => {
                 self.deliverable().div_ceil(others + 1)
@@ -59,7 +59,7 @@ impl<B: Batch> Core<B> {
     /// Ends the takes that wait for no read, and wakes feeds. Call it when there is nothing to deliver.
     pub(super) fn serve_feeds(&mut self) {
         self.sort_for_offers();
-        for consumer in self.members.feeds().taking() {
+        for consumer in self.members.feeds().taking().clone() {
             let offer = self.offer_for(consumer);
             let Some(feed) = self.feed(consumer) else { continue };
             let is_owed = offer.is_some_and(|offer| !offer.only_followers || feed.followers > 0);
@@ -125,6 +125,37 @@ impl<B: Batch> Core<B> {
         }
     }
 
+    /// Standing credit does not mean an idle handler, so waiting feeds are asked first. Only a consumer that holds nothing takes turns
+    /// with them.
+    pub(super) fn wake_before_standing_credit(&mut self) {
+        let Some(next) = self.members.next_free().and_then(|id| self.standing(id)) else { return };
+        let has_turn = next.held().is_empty() && self.is_feed(self.members.served());
+        let takers = self.members.feeds().taking().len() as u64 + u64::from(has_turn);
+        self.wake_in_turn(self.deliverable().saturating_sub(takers));
+    }
+
+    /// The free consumer whose turn it is on a shared subscription. Standing credit waits for the answers of woken feeds, and for the
+    /// first delivery of each take.
+    pub(super) fn next_beside_feeds(&self) -> Option<u64> {
+        let (next, feeds) = (self.members.next_free()?, self.members.feeds());
+        if feeds.is_empty() || self.standing(next).is_none() {
+            return Some(next);
+        }
+        let is_free = |id: &u64| self.members.is_free(*id);
+        if feeds.woken() > 0 {
+            return feeds.taking().iter().chain(self.members.callers()).copied().find(is_free);
+        }
+        let has_nothing = |id: &u64| self.feed(*id).is_some_and(|feed| feed.taken == 0);
+        feeds.taking().iter().copied().find(|id| is_free(id) && has_nothing(id)).or(Some(next))
+    }
+
+    /// The consumer, if its credit outlasts a take or a call.
+    fn standing(&self, consumer: u64) -> Option<&Consumer> {
+        let known = self.members.get(consumer)?;
+        (known.feed.is_none() && known.link() == Link::Stream && !known.is_stopped())
+            .then_some(known)
+    }
+
     /// Wakes a feed for each of these messages, and notifies the feeds that know only of a lower priority.
     fn wake_in_turn(&mut self, messages: u64) {
         if !self.may_offer() {
@@ -186,20 +217,19 @@ impl<B: Batch> Core<B> {
         }
         let place = match self.terms.kind() {
             Kind::Shared => Place::First,
-            Kind::KeyShared if self.may_defer_scan(consumer) => Place::First,
-            Kind::KeyShared => self.best_place(consumer),
+            Kind::KeyShared => self.place_by_key(consumer),
             Kind::Failover if self.assignment.taker() != Some(consumer) => Place::Blocked,
             Kind::Exclusive | Kind::Failover => self.place_of_next(consumer),
         };
         (place != Place::Blocked).then(|| self.offer(place == Place::Follower))
     }
 
-    /// Whether a feed's take is full while fresh messages are left. Its next take then scans them: a scan without credit costs more,
-    /// because every message becomes ready first.
-    fn may_defer_scan(&self, consumer: u64) -> bool {
-        self.feed(consumer).is_some_and(|feed| feed.phase == Phase::Taking && feed.taken > 0)
-            && !self.has_credit(consumer)
-            && self.offsets.frontier() < self.readable_end()
+    /// Unscanned messages count as a feed's own while it takes, or has followers to take. So its takes drive the scan: without credit
+    /// that costs more, because every message becomes ready first.
+    fn place_by_key(&self, consumer: u64) -> Place {
+        let takes = self.feed(consumer).is_some_and(|feed| feed.phase == Phase::Taking);
+        let goes_on = takes || self.keys.heads(consumer, 0, u64::MAX).next().is_some();
+        if goes_on && self.has_unscanned() { Place::First } else { self.best_place(consumer) }
     }
 
     fn offer(&mut self, only_followers: bool) -> Offer {

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use geminga_proto::txn::TxnId;
 
 use super::{
-    Batch, Change, Core, Decision, Presented, SettleRefused, State, Verb, parts::What,
-    settles::Found,
+    Batch, Change, Core, Decision, Presented, SettleRefused, State, Verb,
+    parts::What,
+    settles::{Found, Retry},
 };
 
 impl<B: Batch> Core<B> {
@@ -32,7 +33,8 @@ impl<B: Batch> Core<B> {
         holds: bool,
     ) -> Result<Decision, SettleRefused> {
         if let Verb::Release { runs, delay_ms, counts, reason, backs_off } = verb {
-            return self.release_held(who.consumer, &runs, (delay_ms, counts, backs_off), &reason);
+            let retry = Retry { delay_ms, counts, backs_off };
+            return self.release_held(who.consumer, &runs, retry, &reason);
         }
         let found = self.unsettled_in(&self.runs_of(&verb)?);
         if let Some(pending) = found.iter().find(|run| run.2.is_acked()) {
@@ -136,7 +138,7 @@ impl<B: Batch> Core<B> {
         &mut self,
         consumer: u64,
         runs: &[(u64, u64)],
-        how: (Option<u64>, bool, bool),
+        retry: Retry,
         reason: &str,
     ) -> Result<Decision, SettleRefused> {
         let mut by_attempt: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
@@ -152,7 +154,7 @@ impl<B: Batch> Core<B> {
         for (attempt, runs) in by_attempt {
             let who = Presented { consumer, attempt, earlier: false };
             for runs in runs.chunks(self.records.runs_max()) {
-                decision = self.release(who, runs, how, reason.to_owned())?;
+                decision = self.release(who, runs, retry, reason.to_owned())?;
             }
         }
         Ok(decision)

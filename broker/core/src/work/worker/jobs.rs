@@ -17,13 +17,8 @@ use crate::{
 
 /// Runs share a reply up to this size.
 const REPLY_BYTES_MAX: usize = 256 << 10;
-const PERIODS_PER_WAIT: u64 = 3;
 
 impl Worker {
-    pub(super) fn wait_ms(&self) -> u64 {
-        PERIODS_PER_WAIT * self.prefetch.period_ms()
-    }
-
     pub(super) fn on_delivery(&mut self, segment: usize, mut delivery: Delivery) {
         let Some(first_offset) = delivery.deliver.first().map(|range| range.first) else { return };
         let count: u64 = delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum();
@@ -34,7 +29,8 @@ impl Worker {
         for range in &delivery.deliver {
             self.feeds[segment].returned.remove(range.first, range.last + 1);
         }
-        let (allowed, has_idle_handler) = (self.admit(segment, &delivery, count), self.idle() > 0);
+        let allowed = self.admit(segment, &delivery, count);
+        let has_idle_handler = self.free > self.table.waiting;
         let mut run = self.number(segment, &mut delivery, allowed);
         if delivery.deliver.is_empty() {
             if allowed > 0 {
@@ -42,10 +38,13 @@ impl Worker {
             }
             return self.reserve(segment, first_offset, delivery.lot.into());
         }
+        let is_over =
+            |(number, _): (u64, u64)| self.table.next_waiting(number, number + 1).is_none();
         if has_idle_handler
             && (!self.is_serial || run.after.first().is_none_or(|after| *after == 0))
+            && self.prefetch.probe.is_none_or(is_over)
         {
-            self.prefetch.probe = Some((run.first_number, self.speed_clock.read(self.now_ms)));
+            self.prefetch.probe = Some((run.first_number, self.asked_ms(segment)));
         }
         self.lots.due_ms = None;
         (delivery.lot, delivery.follows, delivery.expires_in_ms) = Default::default();
@@ -75,95 +74,109 @@ impl Worker {
         let first_number = self.last_number + 1;
         let mut run = JobRun { first_number, segment: segment as u32, ..JobRun::default() };
         let (handle, lot) = (InlineHandle::new(&delivery.handle), delivery.lot);
-        let bytes = delivery.uncompressed_size / delivery.count.max(1);
-        // The client's clock is read too early rather than too late.
-        let asked_ms = self.feeds[segment].asked_ms.unwrap_or(self.now_ms);
-        let clock_ms = self.clocks_ms.0.saturating_add(asked_ms).saturating_sub(self.clocks_ms.1);
-        let (mut sent, mut surplus, mut undecodable) =
-            (Vec::new(), RangeSet::default(), RangeSet::default());
-        let mut decoder =
-            (!self.decodes_batches && allowed > 0).then(|| Delivered::of(0, delivery));
-        // By the turn of a follower, a job that is further back than the worker has handlers has usually ended.
-        let blocks_within = match () {
-            () if !self.is_serial || self.is_batch => 0,
-            () if self.is_by_key => self.free + self.table.started,
-            () => u64::MAX,
+        let stage = Stage::Waiting { bytes: delivery.uncompressed_size / delivery.count.max(1) };
+        let (messages, undecodable) = if self.decodes_batches || allowed == 0 {
+            (Vec::new(), RangeSet::default())
+        } else {
+            decode(delivery)
         };
-        // The latest jobs, which enter the table together.
-        let mut last: Option<Run<Job>> = None;
-        let offsets = delivery.deliver.iter().flat_map(|range| range.first..range.last + 1);
-        for (place, offset) in offsets.enumerate() {
-            let (number, seen) = (self.last_number + 1, decoder.as_mut().map(Iterator::next));
-            let after = match delivery.follows.get(place) {
-                None | Some(0) => Some(0),
-                Some(distance) => {
-                    self.after(segment, offset.wrapping_sub(*distance), last.as_ref())
-                }
-            };
-            let Some(after) = after.filter(|_| number - first_number < allowed) else {
-                surplus.insert(offset, offset + 1);
-                continue;
-            };
-            if let Some(seen) = seen {
-                let Some(message) = seen.and_then(message_of) else {
-                    undecodable.insert(offset, offset + 1);
+        let (mut messages, mut place) = (messages.into_iter(), 0_usize);
+        let (mut surplus, mut rejected) = (RangeSet::default(), RangeSet::default());
+        for range in take(&mut delivery.deliver) {
+            let mut start = range.first;
+            while start <= range.last {
+                let next_bad = undecodable.next_inside(start).unwrap_or(u64::MAX);
+                let left = allowed - (self.last_number + 1 - first_number);
+                let most = left.min(next_bad.clamp(start + 1, range.last + 1) - start) as usize;
+                let after = delivery.follows.get(place..place + most);
+                let after = after.map(|distances| self.order(segment, start, distances));
+                let count = after.as_ref().map_or(most, Vec::len);
+                if count == 0 || next_bad == start {
+                    let others = if count == 0 { &mut surplus } else { &mut rejected };
+                    others.insert(start, start + 1);
+                    messages.next();
+                    (start, place) = (start + 1, place + 1);
                     continue;
-                };
-                run.messages.push(message);
-            }
-            self.last_number = number;
-            append(&mut sent, offset, offset + 1);
-            if !delivery.follows.is_empty() {
-                run.after.push(after);
-            }
-            if let Some(&left_ms) = delivery.expires_in_ms.get(place) {
-                run.expires_at_ms.push(if left_ms == 0 {
-                    0
-                } else {
-                    clock_ms.saturating_add(left_ms)
-                });
-            }
-            let stage =
-                Stage::Waiting { is_blocked: after > 0 && number - after <= blocks_within, bytes };
-            if let Some(last) = last.as_mut().filter(|it| it.1 == offset && it.2.stage == stage) {
-                last.1 += 1;
-                continue;
-            }
-            let job = Job {
-                stage,
-                shift: Some(number.wrapping_sub(offset)),
-                lot,
-                has_failed: false,
-                handle,
-            };
-            if let Some((start, end, job)) = last.replace((offset, offset + 1, job)) {
+                }
+                let (end, after) = (start + count as u64, after.unwrap_or_default());
+                let shift = Some((self.last_number + 1).wrapping_sub(start));
+                let job = Job { stage, shift, lot, has_failed: false, handle };
                 self.table.put(segment, start, end, Some(job));
+                self.block(segment, start, &after);
+                self.last_number += count as u64;
+                append(&mut delivery.deliver, start, end);
+                run.after.extend(after);
+                run.messages.extend(messages.by_ref().take(count).flatten());
+                let left_ms = delivery.expires_in_ms.get(place..place + count).unwrap_or_default();
+                run.expires_at_ms.extend(left_ms.iter().map(|ms| self.expires_at_ms(segment, *ms)));
+                (start, place) = (end, place + count);
             }
         }
-        if let Some((start, end, job)) = last {
-            self.table.put(segment, start, end, Some(job));
-        }
-        drop(decoder);
         surplus.iter().for_each(|(start, end)| self.give_back(segment, start, end));
-        if !undecodable.is_empty() {
-            self.reject(segment, &undecodable, handle);
+        if !rejected.is_empty() {
+            self.reject(segment, &rejected, handle);
         }
-        delivery.deliver = sent;
         run
     }
 
-    /// The value of `after` for a message that follows this offset. None if the worker must not get it.
-    fn after(&self, segment: usize, offset: u64, last: Option<&Run<Job>>) -> Option<u64> {
-        let of = |job: &Job| match (job.stage, job.shift) {
-            _ if job.has_failed => None,
-            (Stage::Settling { .. }, _) => Some(0),
-            (_, Some(shift)) => Some(offset.wrapping_add(shift)),
-            (_, None) => (!self.is_serial).then_some(0),
-        };
-        match last {
-            Some((start, end, job)) if (*start..*end).contains(&offset) => of(job),
-            _ => of(&self.table.segments[segment].all.get(offset)?.2),
+    /// The values of `after` for the next jobs, whose offsets begin at `start`. They end before one that the worker must not get.
+    fn order(&self, segment: usize, start: u64, distances: &[u64]) -> Vec<u64> {
+        let (mut all, mut place) = (Vec::new(), 0_u64);
+        // The run of the last job that was followed. The next one is usually in it too.
+        let mut run: Option<Run<Job>> = None;
+        for &distance in distances {
+            all.push(if distance == 0 {
+                0
+            } else if distance <= place {
+                self.last_number + 1 + place - distance
+            } else {
+                let offset = (start + place).wrapping_sub(distance);
+                if !matches!(run, Some((first, end, _)) if first <= offset && offset < end) {
+                    run = self.table.segments[segment].all.get(offset);
+                }
+                let Some((_, _, job)) = &run else { break };
+                match (job.stage, job.shift) {
+                    _ if job.has_failed => break,
+                    (Stage::Settling { .. } | Stage::Pending { .. }, _) => 0,
+                    (_, Some(shift)) => offset.wrapping_add(shift),
+                    (_, None) if self.is_serial => break,
+                    (_, None) => 0,
+                }
+            });
+            place = all.len() as u64;
         }
+        all
+    }
+
+    /// Marks those of the next jobs that will have to wait for the job that they follow.
+    fn block(&mut self, segment: usize, start: u64, after: &[u64]) {
+        if !self.is_serial || self.is_batch {
+            return;
+        }
+        // By the turn of a follower, a job that is further back than the worker has handlers has usually ended.
+        let within = if self.is_by_key { self.free + self.table.started } else { u64::MAX };
+        let (mut from, mut offset) = (start, start);
+        for &earlier in after {
+            if earlier == 0 || self.last_number + 1 + (offset - start) - earlier > within {
+                if from < offset {
+                    self.table.block(segment, from, offset);
+                }
+                from = offset + 1;
+            }
+            offset += 1;
+        }
+        self.table.block(segment, from, offset);
+    }
+
+    fn asked_ms(&self, segment: usize) -> u64 {
+        self.asked.get(&segment).copied().unwrap_or(self.now_ms)
+    }
+
+    /// The client's clock is read too early rather than too late.
+    fn expires_at_ms(&self, segment: usize, left_ms: u64) -> u64 {
+        let (client_ms, own_ms) = self.clocks_ms;
+        let asked_ms = client_ms.saturating_add(self.asked_ms(segment)).saturating_sub(own_ms);
+        if left_ms == 0 { 0 } else { asked_ms.saturating_add(left_ms) }
     }
 
     /// A client that does not decode would accept these as empty messages.
@@ -181,11 +194,25 @@ impl Worker {
         let ends_batch = self.is_lot_full();
         if !self.runs.is_empty() || (self.is_batch && ends_batch && !self.lots.has_ended_batch) {
             self.lots.has_ended_batch = ends_batch;
-            let (runs, wait_ms) = (take(&mut self.runs), saturated(self.wait_ms()));
+            let (runs, wait_ms) = (take(&mut self.runs), saturated(self.prefetch.wait_ms()));
             let jobs = Jobs { runs, wait_ms, ends_batch, flows_applied: self.flows };
             self.replies.push((Reply::Jobs(jobs), take(&mut self.runs_bytes)));
         }
     }
+}
+
+/// A message for each delivered offset, and the offsets that have none.
+fn decode(delivery: &Delivery) -> (Vec<Option<Message>>, RangeSet) {
+    let (mut messages, mut undecodable) = (Vec::new(), RangeSet::default());
+    let mut decoder = Delivered::of(0, delivery);
+    for offset in delivery.deliver.iter().flat_map(|range| range.first..range.last + 1) {
+        let message = decoder.next().and_then(message_of);
+        if message.is_none() {
+            undecodable.insert(offset, offset + 1);
+        }
+        messages.push(message);
+    }
+    (messages, undecodable)
 }
 
 fn message_of(seen: Seen<'_>) -> Option<Message> {

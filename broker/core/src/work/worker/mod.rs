@@ -59,8 +59,6 @@ struct FeedState {
     /// Its stream takes frames.
     is_open: bool,
     ready: Option<Ready>,
-    /// The time of the `Take` that is not answered.
-    asked_ms: Option<u64>,
     /// The offsets that the next `Take` returns.
     returned: RangeSet,
     settles: BTreeMap<u64, PendingSettle>,
@@ -112,6 +110,8 @@ pub(super) struct Worker {
     lots: Lots,
     /// The segments that may have messages and are not being asked: by priority, then in turn.
     turns: Vec<usize>,
+    /// The times of the unanswered takes, by segment.
+    asked: BTreeMap<usize, u64>,
     /// The unanswered takes that still use credit, oldest first.
     asks: Vec<Ask>,
     /// The segments that are not asked for messages, each with the end of its pause, oldest first.
@@ -182,10 +182,9 @@ impl Worker {
     /// Completes the output after any number of events. Without `has_capacity` it asks for no messages.
     pub(super) fn step(&mut self, has_capacity: bool) {
         self.fail_overdue();
+        self.prefetch.on_time(self.now_ms);
         self.ask(has_capacity && self.phase == Phase::Working);
-        let awaits_owner = self.free > 0
-            && self.table.unsettled() == 0
-            && self.feeds.iter().any(|feed| feed.asked_ms.is_some());
+        let awaits_owner = self.free > 0 && self.table.unsettled() == 0 && !self.asked.is_empty();
         self.speed_clock.set_stopped(awaits_owner, self.now_ms);
         self.flush_jobs();
         if !(self.outcomes.settled.is_empty() && self.outcomes.refused.is_empty()) {
@@ -206,7 +205,10 @@ impl Worker {
         self.clocks_ms = (flow.clock_ms, self.now_ms);
         flow.started.iter().for_each(|numbers| self.on_started(numbers));
         for numbers in &flow.returned {
-            while let Some((_, segment, run)) =
+            if flow.free > 0 && flow.started.is_empty() {
+                self.prefetch.on_missed(numbers, self.now_ms);
+            }
+            while let Some((segment, run)) =
                 self.table.next_waiting(numbers.first, numbers.last + 1)
             {
                 self.give_back(segment, run.0, run.1);
@@ -247,12 +249,13 @@ impl Worker {
 
     fn on_started(&mut self, numbers: &OffsetRange) {
         let stage = self.started_stage(0);
-        while let Some((first, segment, (start, end, job))) =
+        self.prefetch.measure(numbers, self.now_ms);
+        while let Some((segment, (start, end, job))) =
             self.table.next_waiting(numbers.first, numbers.last + 1)
         {
             let (count, at_ms) = (end - start, self.speed_clock.read(self.now_ms));
             self.table.put(segment, start, end, Some(Job { stage, ..job }));
-            self.prefetch.on_started((first, first + count), self.free, at_ms);
+            self.prefetch.on_started(count, self.free, at_ms);
             self.feeds[segment].starts.add(count, at_ms, self.prefetch.period_ms());
             self.counts.started += count;
         }
@@ -334,6 +337,7 @@ impl Worker {
         let settles = take(&mut self.feeds[segment].settles);
         self.feeds[segment] = FeedState { settles, ..FeedState::default() };
         self.frames.retain(|frame| frame.0 != segment);
+        self.table.forget_pending(segment);
         self.forget_feed(segment);
     }
 
@@ -359,12 +363,18 @@ impl Worker {
     }
 
     fn revoke(&mut self, segment: usize, ranges: &[OffsetRange]) {
-        let mut runs = Vec::new();
+        let mut runs: Vec<Run<Job>> = Vec::new();
         for range in ranges {
             let (start, end) = (range.first, range.last + 1);
             runs.extend(self.table.within(segment, start, end));
             self.table.put(segment, start, end, None);
             self.feeds[segment].returned.remove(start, end);
+        }
+        // For these it only means that their transaction has ended.
+        let before = runs.len();
+        runs.retain(|run| run.2.stage != Stage::Pending { token: None });
+        if runs.len() < before {
+            self.lots.on_settle(false);
         }
         self.report_revoked(segment, &runs);
     }

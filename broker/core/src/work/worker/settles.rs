@@ -138,8 +138,12 @@ impl Worker {
         token: u64,
         is_in_txn: bool,
     ) -> (Vec<(u64, u64)>, bool) {
-        let (settling, is_cumulative) =
-            (Stage::Settling { token }, matches!(verb, Verb::UpTo { .. }));
+        let is_cumulative = matches!(verb, Verb::UpTo { .. });
+        let settling = if is_in_txn {
+            Stage::Pending { token: Some(token) }
+        } else {
+            Stage::Settling { token }
+        };
         let (named, stage, fails) = match verb {
             Verb::Release { .. } if is_in_txn => return (Vec::new(), false),
             Verb::Accept { runs } => (runs, settling, self.is_serial && is_in_txn),
@@ -169,7 +173,7 @@ impl Worker {
             }
         }
         if !ended.is_empty() {
-            self.lots.on_settle();
+            self.lots.on_settle(is_in_txn);
         }
         (ended, is_stale)
     }
@@ -217,7 +221,7 @@ impl Worker {
         runs.into_iter().for_each(|(start, end)| self.give_back(segment, start, end));
     }
 
-    /// Removes a settle, and moves its jobs to this stage or forgets them. Its runs become those that it still had.
+    /// Removes a settle, and moves its jobs to this stage; none: it has succeeded. Its runs become those that it still had.
     fn conclude(
         &mut self,
         segment: usize,
@@ -228,11 +232,16 @@ impl Worker {
         self.settle_bytes -= pending.bytes;
         for (first, until) in std::mem::take(&mut pending.runs) {
             for (start, end, job) in self.table.within(segment, first, until) {
-                // A released message may come again before the answer.
-                if job.stage == (Stage::Settling { token }) {
-                    self.table.put(segment, start, end, stage.map(|stage| Job { stage, ..job }));
-                    pending.runs.push((start, end));
-                }
+                let stage = match job.stage {
+                    Stage::Settling { token: of } if of == token => stage,
+                    Stage::Pending { token: Some(of) } if of == token => {
+                        stage.or(Some(Stage::Pending { token: None }))
+                    }
+                    // A released message may come again before the answer.
+                    _ => continue,
+                };
+                self.table.put(segment, start, end, stage.map(|stage| Job { stage, ..job }));
+                pending.runs.push((start, end));
             }
         }
         Some(pending)

@@ -48,14 +48,15 @@ pub(super) struct Lots {
 }
 
 impl Lots {
-    pub(super) fn on_settle(&mut self) {
-        (self.due_ms, self.is_waived) = (None, false);
+    pub(super) fn on_settle(&mut self, is_pending: bool) {
+        self.due_ms = None;
+        self.is_waived &= is_pending;
     }
 }
 
 impl Worker {
     pub(super) fn on_ready(&mut self, segment: usize, ready: Ready) {
-        if self.feeds[segment].asked_ms.is_none() {
+        if !self.asked.contains_key(&segment) {
             self.queue(segment, Some(ready));
             self.owed.insert(segment);
         }
@@ -65,7 +66,7 @@ impl Worker {
         self.asks.retain(|ask| ask.segment != segment);
         self.lots.reserved.take_if(|it| it.segment == segment && it.offset.is_none());
         self.queue(segment, ready);
-        self.feeds[segment].asked_ms = None;
+        self.asked.remove(&segment);
         if !self.feeds[segment].returned.is_empty() {
             self.owed.insert(segment);
         }
@@ -94,10 +95,10 @@ impl Worker {
         self.table.smallest_lot().into_iter().chain(self.lots.reserved.map(|it| it.lot)).min()
     }
 
-    /// The jobs that the worker may get in addition to those that it has.
+    /// The jobs that the worker may get in addition to those that it has, or has accepted in an open transaction (WK10).
     fn space_in(&self, lot: Option<u64>) -> u64 {
         lot.filter(|_| !self.lots.is_waived)
-            .map_or(u64::MAX, |lot| lot.saturating_sub(self.table.unsettled()))
+            .map_or(u64::MAX, |lot| lot.saturating_sub(self.table.unsettled() + self.table.pending))
     }
 
     pub(super) fn is_lot_full(&self) -> bool {
@@ -105,7 +106,7 @@ impl Worker {
     }
 
     /// The free handlers for which no job is on its way.
-    pub(super) fn idle(&self) -> u64 {
+    fn idle(&self) -> u64 {
         self.free.saturating_sub(self.table.waiting - self.table.blocked)
     }
 
@@ -133,8 +134,8 @@ impl Worker {
         if !self.is_serial || self.is_batch {
             return u64::MAX;
         }
-        let starts = self.starts_of(segment);
-        let wanted = if jobs.blocked <= starts / 2 { starts - jobs.blocked } else { 0 };
+        let (starts, blocked) = (self.starts_of(segment), jobs.blocked.len());
+        let wanted = if blocked <= starts / 2 { starts - blocked } else { 0 };
         wanted.min(self.ahead().saturating_sub(self.table.blocked))
     }
 
@@ -161,7 +162,7 @@ impl Worker {
                 ask.messages = ask.messages.saturating_sub(count);
                 count
             }
-            None => self.credit(),
+            None => self.admit_late(count),
         };
         let own = (delivery.lot > 0).then_some(u64::from(delivery.lot));
         if own.is_some() {
@@ -174,6 +175,17 @@ impl Worker {
             allowed = allowed.min(self.idle()).min(self.space_in(lot));
         }
         if self.phase == Phase::Working { allowed } else { 0 }
+    }
+
+    /// Credit that was given to several owners belongs to the first that answers. Otherwise slow owners would take it from each other
+    /// for ever.
+    fn admit_late(&mut self, count: u64) -> u64 {
+        let space = (self.free + self.ahead()).saturating_sub(self.table.waiting).max(self.idle());
+        let allowed = count.min(space);
+        if allowed + self.asks.iter().map(|ask| ask.messages).sum::<u64>() > space {
+            self.asks.clear();
+        }
+        allowed
     }
 
     /// Keeps the first message of a delivery that was given back as a whole, if its lot was the reason.
@@ -198,13 +210,18 @@ impl Worker {
     fn end_waits_for_lots(&mut self) {
         let is_full = self.is_lot_full();
         let wait_ms = if is_full {
-            (!self.is_serial && self.idle() > 0).then_some(u64::from(self.lots.waiver_ms))
+            // A loop may settle only full batches, and any worker may commit only those.
+            let may_gather = !self.is_serial || self.table.pending > 0;
+            (may_gather && self.idle() > 0).then_some(u64::from(self.lots.waiver_ms))
         } else {
-            self.lots.reserved.map(|_| self.wait_ms())
+            self.lots.reserved.map(|_| self.prefetch.wait_ms())
         };
         self.lots.due_ms = wait_ms.map(|ms| self.lots.due_ms.unwrap_or(self.now_ms + ms));
         let is_due = self.lots.due_ms.take_if(|at| *at <= self.now_ms).is_some();
-        self.lots.is_waived |= is_due && is_full;
+        if is_due && is_full {
+            self.lots.is_waived = !self.is_serial;
+            (0..self.feeds.len()).for_each(|segment| self.table.forget_pending(segment));
+        }
         if is_due || self.phase != Phase::Working {
             self.return_reserved();
         }
@@ -240,7 +257,7 @@ impl Worker {
     }
 
     fn may_ask(&self, segment: usize) -> bool {
-        self.feeds[segment].is_open && self.feeds[segment].asked_ms.is_none()
+        self.feeds[segment].is_open && !self.asked.contains_key(&segment)
     }
 
     fn ask_for_reserved(&mut self, reserved: Reserved) {
@@ -289,7 +306,7 @@ impl Worker {
             let (priority, late_ms) =
                 (self.ready(segment).priority, self.now_ms + self.prefetch.period_ms());
             self.asks.push(Ask { segment, priority, messages, late_ms });
-            self.feeds[segment].asked_ms = Some(self.now_ms);
+            self.asked.insert(segment, self.now_ms);
             self.queue(segment, None);
         }
         let [messages, followers] = [messages, followers.min(messages)].map(saturated);

@@ -118,7 +118,7 @@ fn a_fast_handler_gets_twice_as_much_with_each_round_trip_however_slow_the_owner
         });
         next = end;
     }
-    worker.now_ms += 200;
+    worker.now_ms += 2_000;
     assert_eq!(worker.takes(), [(0, 1, vec![])]);
 }
 
@@ -137,6 +137,87 @@ fn credit_goes_by_priority_and_past_a_silent_owner_whose_surplus_is_returned() {
     assert_eq!(worker.answer(2, delivery(9, 10)).runs, []);
     worker.flow(free(2));
     assert_eq!(worker.takes(), [(1, 1, vec![]), (2, 0, vec![9])]);
+}
+
+#[test]
+fn the_first_of_several_slow_owners_to_answer_gets_the_credit() {
+    let mut worker = opened(2, true);
+    worker.flow(free(1));
+    for segment in 0..2 {
+        worker.now_ms += 100;
+        worker.on_ready(segment, ready(0));
+        assert_eq!(worker.takes(), [(segment, 1, vec![])]);
+    }
+    assert_eq!([0, 1].map(|segment| worker.answer(segment, delivery(0, 1)).runs.len()), [1, 0]);
+}
+
+#[test]
+fn a_pool_gets_followers_when_its_round_trips_turn_slow_but_not_when_its_handlers_do() {
+    for (round_trip_ms, work_ms, gets_followers) in [(200, 150, true), (1, 350, false)] {
+        let mut worker = opened(1, true);
+        worker.flow(free(1));
+        for (offset, round_trip_ms) in (0..5).zip([1].into_iter().chain([round_trip_ms; 4])) {
+            worker.answer(0, delivery(offset, offset + 1));
+            worker.now_ms += round_trip_ms;
+            worker.flow(Flow { started: ranges(offset + 1, offset + 2), ..free(0) });
+            worker.now_ms += work_ms;
+            worker.flow(Flow { settles: accept(0, offset, offset + 1), ..free(1) });
+        }
+        worker.step(true);
+        let Some((_, Frame::Take(asked))) = worker.frames.pop() else { panic!("no take") };
+        assert_eq!(asked.followers > 0, gets_followers);
+        worker.now_ms += 10_000;
+        worker.step(true);
+        assert_eq!(worker.prefetch.period_ms(), 100, "a slow time is forgotten");
+    }
+}
+
+#[test]
+fn the_wait_doubles_until_an_idle_handler_starts_a_job() {
+    let mut worker = opened(1, true);
+    worker.flow(free(1));
+    for (number, wait_ms) in (1..).zip([300, 600, 1_200]) {
+        assert_eq!(worker.answer(0, delivery(0, 1)).wait_ms, wait_ms);
+        worker.now_ms += 2_000;
+        worker.flow(Flow { returned: ranges(number, number + 1), ..free(1) });
+    }
+    assert_eq!(worker.answer(0, delivery(0, 1)).wait_ms, 2_400);
+    worker.flow(Flow { started: ranges(4, 5), ..free(1) });
+    assert_eq!(worker.answer(0, delivery(1, 2)).wait_ms, 300);
+}
+
+#[test]
+fn the_jobs_of_a_delivery_are_one_run_whichever_of_them_are_blocked() {
+    let mut worker = opened(1, true);
+    worker.is_by_key = true;
+    worker.flow(free(6));
+    let jobs = worker.answer(0, Delivery { follows: vec![0, 1, 0, 2, 2, 0], ..delivery(10, 16) });
+    assert_eq!(jobs.runs[0].after, [0, 1, 0, 2, 3, 0]);
+    assert_eq!((worker.table.runs, worker.table.blocked), (1, 3));
+}
+
+#[test]
+fn an_accept_in_a_transaction_counts_towards_the_lot_until_that_ends_or_takes_too_long() {
+    for (serial, ends) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut worker = opened(2, serial);
+        worker.on_ready(1, ready(1));
+        worker.flow(free(1));
+        worker.answer(0, Delivery { lot: 1, ..delivery(0, 1) });
+        let mut settles = accept(0, 0, 1);
+        settles[0].settle.as_mut().expect("set").txn = "transaction".into();
+        worker.flow(Flow { started: ranges(1, 2), settles, ..free(1) });
+        assert_eq!(worker.takes(), []);
+        worker.on_settled(0, Settled { token: 1, mark_delete_next: 0 });
+        assert_eq!(worker.takes(), []);
+        worker.replies.clear();
+        if ends {
+            worker.revoke(0, &ranges(0, 1));
+        } else {
+            worker.now_ms = 3_000;
+        }
+        assert_eq!(worker.takes()[0].0, 1);
+        assert_eq!((worker.replies.len(), worker.memory_bytes()), (0, 0));
+    }
 }
 
 #[test]

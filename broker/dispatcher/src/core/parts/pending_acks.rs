@@ -39,6 +39,12 @@ pub(crate) struct Acks {
     pub(crate) was_interrupted: bool,
 }
 
+impl Acks {
+    pub(crate) fn consumers(&self) -> impl Iterator<Item = u64> + '_ {
+        self.names.keys().copied()
+    }
+}
+
 impl PendingAcks {
     pub(crate) fn is_empty(&self) -> bool {
         self.of.is_empty()

@@ -237,6 +237,57 @@ fn consumers_with_credit_share_a_burst_and_get_a_backlog_in_whole_batches() {
 }
 
 #[test]
+fn standing_credit_waits_for_woken_feeds_and_takes_turns_with_them_while_it_holds_nothing() {
+    let mut workers = Workers::new(Kind::Shared, 0, 1);
+    workers.core.attach(2, "released", &[]).expect("free");
+    workers.core.on_credit(2, 1_000, u64::MAX);
+    for (offset, is_for_feed) in (0..).zip([true, false, true, true]) {
+        workers.publish(1);
+        assert_eq!(workers.offers.contains_key(&1), is_for_feed);
+        assert_eq!(workers.take(1, 4, 0).contains(&offset), is_for_feed);
+    }
+    workers.publish(10);
+    assert_eq!(workers.take(1, 100, 0).len(), 5, "a burst is divided");
+    workers.publish(1);
+    assert_eq!(workers.held(2).len(), 6);
+    workers.wait(100);
+    workers.publish(1);
+    assert_eq!(workers.held(2).len(), 8, "a silent feed is awaited once");
+}
+
+#[test]
+fn takes_change_states_by_runs_as_standing_credit_does_and_scan_no_further() {
+    const BATCHES: u64 = 12;
+    for kind in ORDERED.into_iter().chain([Kind::Shared]) {
+        let mut workers = Workers::new(kind, 0, 1);
+        (0..BATCHES).for_each(|_| workers.log.append(400, 10, Vec::new(), None));
+        workers.run();
+        for _ in 0..5 {
+            assert_eq!(workers.take(1, 900, 900).len(), 900, "{kind:?}");
+            assert!(workers.core.offsets.ready() < 400, "only the rest of a batch waits");
+        }
+        // Standing credit needs one for each batch, and two more where it ends inside one.
+        assert!(workers.core.members.changes() <= BATCHES + 2 * 5 + 2, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_feed_learns_that_the_transaction_of_its_accept_has_ended() {
+    for (outcome, mark_delete) in [(TxnOutcome::Committed, 1), (TxnOutcome::Aborted, 0)] {
+        let mut workers = Workers::new(Kind::Shared, 0, 1);
+        workers.publish(2);
+        workers.take(1, 2, 0);
+        let accept = Verb::Accept { runs: runs_of(&[0]) };
+        workers.core.settle_in(txn_id(1), workers.who(0), &accept).expect("held");
+        workers.run();
+        assert_eq!(workers.held(1), [0, 1]);
+        workers.core.on_outcome(txn_id(1), outcome, mark_delete);
+        workers.run();
+        assert_eq!(workers.held(1), [1]);
+    }
+}
+
+#[test]
 fn a_busy_feed_learns_of_a_higher_priority_and_a_take_ends_where_that_falls() {
     let mut workers = Workers::new(Kind::Shared, 0, 1);
     workers.core.on_rules(Rules { priority_max: 3, ..Rules::default() });

@@ -34,13 +34,16 @@ impl Keys {
             return;
         }
         let known = self.hash_of.range(start..end);
-        let known: Vec<(u64, u32)> = known.map(|(offset, hash)| (*offset, *hash)).collect();
+        let mut known: Vec<(u64, u32)> = known.map(|(offset, hash)| (*offset, *hash)).collect();
+        let mut touched = None;
         for (offset, hash) in &known {
             let key = (*hash, *offset);
             let holder = self.held.remove(&key);
             if let Some(by) = holder {
                 self.acked.remove(&(*hash, by, *offset));
-                self.touch(by);
+                if touched.replace(by) != Some(by) {
+                    self.touch(by);
+                }
             }
             let waits = match state {
                 // The settle of a consumer that left may still fail, so later messages wait for its result.
@@ -67,6 +70,11 @@ impl Keys {
                 self.set_waiting(key, waits);
             }
         }
+        if self.waiting.is_empty() && self.head_of.is_empty() {
+            return;
+        }
+        known.sort_unstable_by_key(|message| message.1);
+        known.dedup_by_key(|message| message.1);
         for (_, hash) in known {
             self.find_head(hash);
         }

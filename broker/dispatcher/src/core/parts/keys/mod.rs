@@ -8,7 +8,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::{seats::Seats, turns::Turns};
-use super::{POOL, StateRun};
+use super::{Offsets, POOL, StateRun};
 use crate::{KeyRange, RangeSet, looked::look};
 
 /// The most messages that are skipped because their consumer or key is not ready.
@@ -130,6 +130,40 @@ impl Keys {
     pub(crate) fn held_before(&self, offset: u64) -> impl Iterator<Item = u64> + '_ {
         let range = self.hash_of.get(&offset).map(|hash| (*hash, 0)..(*hash, offset));
         self.held.range(range.unwrap_or((0, 0)..(0, 0))).rev().map(|(key, _)| key.1)
+    }
+
+    /// Appends each message's distance to the previous held one of its key; 0: none. Returns the number of those that have one.
+    pub(crate) fn distances(
+        &self,
+        (start, end): (u64, u64),
+        offsets: &Offsets,
+        all: &mut Vec<u64>,
+    ) -> u64 {
+        let (base, mut followers) = (all.len(), 0);
+        all.resize(base + (end - start) as usize, 0);
+        // The run of the last message that was followed. The next one is usually in it too.
+        let mut held = start..end;
+        for (&offset, &hash) in self.hash_of.range(start..end) {
+            let earlier = self.held.range(..(hash, offset)).rev();
+            for (&(_, previous), _) in earlier.take_while(|(key, _)| key.0 == hash) {
+                if !held.contains(&previous) {
+                    let Some(run) = offsets.at(previous).filter(|run| run.2.is_held()) else {
+                        continue;
+                    };
+                    held = run.0..run.1;
+                }
+                all[base + (offset - start) as usize] = offset - previous;
+                followers += 1;
+                break;
+            }
+        }
+        followers
+    }
+
+    /// The next waiting message with this message's key, if it is below `end`.
+    pub(crate) fn waiting_behind(&self, offset: u64, end: u64) -> Option<u64> {
+        let hash = *self.hash_of.get(&offset)?;
+        self.waiting.range((hash, offset + 1)..(hash, end)).next().map(|(key, _)| key.1)
     }
 
     /// Whether a message with this message's key is acknowledged in an open transaction.

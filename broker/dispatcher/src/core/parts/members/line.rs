@@ -78,7 +78,7 @@ impl FeedLine {
         self.woken() + self.served.len() as u64
     }
 
-    pub(crate) fn taking(&self) -> Vec<u64> {
-        self.taking.iter().copied().collect()
+    pub(crate) fn taking(&self) -> &BTreeSet<u64> {
+        &self.taking
     }
 }
