@@ -23,6 +23,8 @@ const OVERTAKERS_MAX: usize = 4;
 pub(crate) enum Effect {
     #[default]
     Usual,
+    /// Long enough for a backlog to last.
+    Long,
     Slow,
     FailsOnce,
     Fails,

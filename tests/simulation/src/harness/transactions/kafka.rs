@@ -56,6 +56,18 @@ impl Link {
         Self { has_kip_890: client.slot.is_multiple_of(2), ..Self::new(client) }
     }
 
+    pub(super) async fn set_config(&mut self, topic: Topic, name: &str, value: &str) -> Option<()> {
+        let configs = vec![ChangedConfig {
+            name: name.into(),
+            config_operation: 0,
+            value: Some(value.into()),
+        }];
+        let resources =
+            vec![ChangedConfigs { resource_type: 2, resource_name: topic.into(), configs }];
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        self.succeed(request, |answer| answer.responses[0].error_code).await.map(drop)
+    }
+
     async fn ask<R: Request>(&mut self, request: &R) -> Option<R::Response> {
         let (client, mut stream) = (&self.client, self.stream.take());
         let version = match R::KIND {

@@ -1,6 +1,7 @@
 //! The layer "workers": workers on `Work` and a consumer on `Consume` share a subscription, on the brokers of the layer "transactions".
 //!
 //! A run has rounds. Each sends jobs during one kind of fault, and ends without a backlog, so each fault is held to its own promises.
+//! The last rounds have one call each, whose jobs are laid out for a situation that random ones seldom make.
 
 mod consumer;
 mod jobs;
@@ -65,6 +66,16 @@ enum Round {
     BrokerKill,
     /// A broker is cut off from everything.
     Freeze,
+    /// Frames between brokers are held up again and again, so deliveries cross the failures of the jobs that they follow.
+    Stutter,
+    /// A slow job has many followers, and other keys are behind those.
+    HotKey,
+    /// One segment has urgent jobs, and all have a backlog.
+    Urgent,
+    /// One worker is killed with a few slow jobs, of several segments.
+    OneKill,
+    /// A stored call is repeated after the topic has got a rule that refuses every message. No round can follow.
+    NewRule,
 }
 
 /// An event that a worker's process meets in its next turn.
@@ -96,8 +107,10 @@ impl Run {
 
     fn promises(&self, round: Round) -> Promises {
         match round {
-            Round::Calm => Promises::Timely,
-            Round::Deploys | Round::Breaks | Round::Splits | Round::Drain => Promises::NoRepeats,
+            Round::Calm | Round::HotKey | Round::Urgent => Promises::Timely,
+            Round::Deploys | Round::Breaks | Round::Splits | Round::Drain | Round::Stutter => {
+                Promises::NoRepeats
+            }
             // On `Consume`, an owner cannot tell the loss of a relay from that of its consumer.
             Round::BrokerKill | Round::Freeze if self.has_consumer => Promises::Safety,
             _ => Promises::Attempts,
@@ -110,7 +123,7 @@ pub(super) async fn operate(scene: &Arc<Scene>, clients: &Tasks) {
     let mut operator = new_operator(scene);
     let run = Arc::new(create_queue(&mut operator).await);
     // The idle handlers beside a hot key are judged only if every worker has some.
-    let has_only_pools = run.kind == SubscriptionType::KeyShared && run.state().segments == 1;
+    let has_only_pools = operator.random.chance(0.4);
     for slot in 1..=run.workers {
         let style = Style::draw(&operator.random, run.kind, has_only_pools);
         scene.history.note(format!("worker {slot}: {style:?}"));
@@ -124,8 +137,18 @@ pub(super) async fn operate(scene: &Arc<Scene>, clients: &Tasks) {
     let mut producer = Producer::new(Client::new(scene, PRODUCER_SLOT));
     let mut faults = [Deploys, Breaks, Splits, Drain, WorkerKills, Poison, BrokerKill, Freeze];
     operator.random.shuffle(&mut faults);
-    // The calm round is the last, so that it shows credit and wake-ups that a fault has lost.
-    for round in faults.into_iter().take(FAULTS_IN_RUN).chain([Calm]) {
+    let of_kind = match run.kind {
+        SubscriptionType::Shared => Round::Urgent,
+        SubscriptionType::KeyShared if has_only_pools => Round::HotKey,
+        _ => Round::Stutter,
+    };
+    // The calm round follows the faults, so that it shows credit and wake-ups that they have lost.
+    let last = [
+        Calm,
+        of_kind,
+        one_of(&operator.random, &[Round::OneKill, Round::OneKill, Round::NewRule]),
+    ];
+    for round in faults.into_iter().take(FAULTS_IN_RUN).chain(last) {
         scene.history.note(format!("round: {round:?}"));
         run.state().checks.begin_round(run.promises(round));
         let sends = Box::pin(producer.send_round(&run, round));
@@ -185,10 +208,14 @@ async fn disturb(operator: &mut Client, run: &Run, round: Round) {
     let broker = operator.random.below(plan.brokers);
     let cut_from = |other: u64| cluster.calls.cuts.cut([(broker, other), (other, broker)]);
     let workers = (1..=run.workers).map(|slot| CLIENTS_FROM + slot);
-    operator.pause_up_to(2_000).await;
+    if round != Round::Stutter {
+        operator.pause_up_to(2_000).await;
+    }
     history.note(format!("{round:?} begins, with broker {broker}"));
     match round {
-        Round::Calm | Round::Poison => return,
+        Round::Calm | Round::Poison | Round::HotKey | Round::Urgent | Round::NewRule => return,
+        Round::OneKill => return signal_workers(operator, run, Signal::Kill, 1).await,
+        Round::Stutter => return stutter(operator).await,
         Round::Deploys => signal_workers(operator, run, Signal::Stop, 4).await,
         Round::WorkerKills => signal_workers(operator, run, Signal::Kill, ATTEMPTS_MAX - 1).await,
         Round::Breaks => {
@@ -238,6 +265,18 @@ async fn disturb(operator: &mut Client, run: &Run, round: Round) {
     cluster.calls.set_weather(CALM);
     history.note(format!("{round:?} ends"));
     operator.pause(LATE_MS_MAX).await;
+}
+
+/// Holds up one direction between each two brokers, for a few turns of the workers at a time.
+async fn stutter(operator: &Client) {
+    let Scene { plan, cluster, .. } = &*operator.scene;
+    for _ in 0..40 {
+        let step = 1 + operator.random.below(plan.brokers - 1);
+        cluster.calls.cuts.cut((0..plan.brokers).map(|from| (from, (from + step) % plan.brokers)));
+        operator.pause(40).await;
+        cluster.calls.cuts.heal();
+        operator.pause(50).await;
+    }
 }
 
 async fn signal_workers(operator: &Client, run: &Run, signal: Signal, times: u32) {

@@ -28,6 +28,7 @@ use crate::harness::{
     coverage::Seen,
 };
 
+const LONG_MS: u64 = 300;
 const SLOW_MS: u64 = 3_000;
 const BATCH_WAIT_MS: u64 = 200;
 const HEARTBEAT_MS: u64 = 900;
@@ -330,7 +331,12 @@ impl Process<'_> {
         self.client.scene.history.saw_if(batch.len() > 1, Seen::WorkBatch);
         let verdict = self.run.state().checks.started(now_ms, &batch);
         judge(&self.client.scene, verdict);
-        let until_ms = now_ms + if effect == Effect::Slow { SLOW_MS } else { self.style.work_ms };
+        let until_ms = now_ms
+            + match effect {
+                Effect::Long => LONG_MS,
+                Effect::Slow => SLOW_MS,
+                _ => self.style.work_ms,
+            };
         self.state.calls.push(Call { ids, batch, effect, until_ms });
     }
 
@@ -341,7 +347,7 @@ impl Process<'_> {
             let mut shared = self.run.state();
             let (checks, mut messages) = (&mut shared.checks, batch.iter().map(|one| one.message));
             match effect {
-                Effect::Usual | Effect::Slow => {
+                Effect::Usual | Effect::Long | Effect::Slow => {
                     messages.for_each(|message| checks.succeeded(*now_ms, message));
                     table.settle(&ids, |ranges, handle| Verb::Accept(Accept { ranges, handle }));
                 }

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use geminga_proto::v1::{Message, SendRequest, SubscriptionType, messages_client::MessagesClient};
+use geminga_proto::{
+    admin::v1::{UpdateTopicRequest, admin_client::AdminClient},
+    v1::{Message, SendRequest, SubscriptionType, messages_client::MessagesClient},
+};
 
-use super::{Client, INPUT, Round, Run, ask, full_name, judge, one_of};
+use super::{super::kafka::Link, Client, INPUT, Round, Run, ask, full_name, insist, judge, one_of};
 use crate::harness::{
     checks::workers::{Effect, JOBS_MAX, JobPlan},
     coverage::Seen,
@@ -25,6 +28,9 @@ impl Producer {
 
     /// Returns when all jobs of the round are stored.
     pub(super) async fn send_round(&mut self, run: &Run, round: Round) {
+        if let Some(plans) = laid_out(round, run.workers) {
+            return self.send(run, plans, round).await;
+        }
         let random = self.client.random.fork();
         let (keys, hot) = (one_of(&random, &[3, 40]), one_of(&random, &[0.0, 0.7]));
         let (brief, failing) = (one_of(&random, &[0.0, 0.2]), one_of(&random, &[0.0, 0.03]));
@@ -43,34 +49,29 @@ impl Producer {
         for call in 0..CALLS_IN_ROUND {
             let count = 1 + random.below(JOBS_MAX / CALLS_IN_ROUND);
             let mut plans: Vec<JobPlan> = (0..count).map(|_| draw()).collect();
-            // A burst of urgent jobs on one segment, which would wait if the segments were served only in turn.
-            if round == Round::Calm && call == 2 && run.kind == SubscriptionType::Shared {
-                plans.iter_mut().for_each(|plan| (plan.key, plan.priority) = (1, 2));
-            }
             if round == Round::Poison && call == 1 {
                 let effect = one_of(&random, &[Effect::Fails, Effect::Crashes, Effect::Crashes]);
                 plans[random.below(count) as usize] = JobPlan { effect, ttl_ms: None, ..draw() };
             }
-            let now_ms = self.client.scene.now_ms();
-            let numbered =
-                plans.into_iter().map(|plan| (run.state().checks.sending(now_ms, plan), plan));
-            let mut jobs: Vec<(u64, JobPlan)> = numbered.collect();
-            while !jobs.is_empty() {
-                let stored = self.call(run, &jobs, round == Round::Splits).await;
-                jobs.retain(|(number, _)| !stored.contains(number));
-                self.client.scene.history.saw_if(!jobs.is_empty(), Seen::WorkResent);
-            }
+            self.send(run, plans, round).await;
             self.client.pause_up_to(2_000).await;
         }
     }
 
+    async fn send(&mut self, run: &Run, plans: Vec<JobPlan>, round: Round) {
+        let now_ms = self.client.scene.now_ms();
+        let numbered =
+            plans.into_iter().map(|plan| (run.state().checks.sending(now_ms, plan), plan));
+        let mut jobs: Vec<(u64, JobPlan)> = numbered.collect();
+        while !jobs.is_empty() {
+            let stored = self.call(run, &jobs, round).await;
+            jobs.retain(|(number, _)| !stored.contains(number));
+            self.client.scene.history.saw_if(!jobs.is_empty(), Seen::WorkResent);
+        }
+    }
+
     /// Repeats one call until no outcome is open, and returns the stored messages.
-    async fn call(
-        &mut self,
-        run: &Run,
-        jobs: &[(u64, JobPlan)],
-        loses_answers: bool,
-    ) -> BTreeSet<u64> {
+    async fn call(&mut self, run: &Run, jobs: &[(u64, JobPlan)], round: Round) -> BTreeSet<u64> {
         let request = SendRequest {
             topic: full_name(INPUT),
             messages: jobs.iter().map(message).collect(),
@@ -81,10 +82,11 @@ impl Producer {
         };
         self.sequence += jobs.len() as u64;
         let (client, mut stored) = (&mut self.client, BTreeSet::new());
+        let mut owes_rule = round == Round::NewRule;
         loop {
             let answer = ask!(client, MessagesClient.send(request.clone())).await;
             if let Ok(sent) = answer
-                && !(loses_answers && client.random.chance(0.4))
+                && !(round == Round::Splits && client.random.chance(0.4))
             {
                 let (scene, mut is_open) = (&client.scene, false);
                 for ((number, _), receipt) in jobs.iter().zip(&sent.receipts) {
@@ -98,7 +100,10 @@ impl Producer {
                     }
                     is_open |= receipt.repeat && !stored.contains(number);
                 }
-                if !is_open {
+                if owes_rule && stored.len() == jobs.len() {
+                    owes_rule = false;
+                    Box::pin(refuse_every_message(client)).await;
+                } else if !is_open {
                     scene
                         .history
                         .note(format!("stored by layout {}: {stored:?}", self.layout_epoch));
@@ -108,6 +113,41 @@ impl Producer {
             }
             client.pause_up_to(2_000).await;
         }
+    }
+}
+
+/// The jobs of a round that has only one call.
+fn laid_out(round: Round, workers: u64) -> Option<Vec<JobPlan>> {
+    let job = |key: u64, effect: Effect| JobPlan { key, effect, ..JobPlan::default() };
+    let only_if = |has: bool, effect: Effect| if has { effect } else { Effect::Usual };
+    Some(match round {
+        Round::Stutter => {
+            (0..80).map(|n| job(n % 3, only_if(n % 5 == 4, Effect::FailsOnce))).collect()
+        }
+        Round::HotKey => {
+            (0..64_u64).map(|n| job(n.saturating_sub(40), only_if(n == 0, Effect::Slow))).collect()
+        }
+        Round::Urgent => {
+            let urgent = JobPlan { priority: 2, ..job(0, Effect::Long) };
+            (0..20 * workers).flat_map(|n| [job(n, Effect::Long), urgent]).collect()
+        }
+        Round::OneKill => (0..3 * workers).map(|n| job(n, Effect::Slow)).collect(),
+        Round::NewRule => (0..8).map(|n| job(n, Effect::Usual)).collect(),
+        _ => return None,
+    })
+}
+
+/// A size limit stands in for a schema, which is checked at the same place but on threads that no seed controls.
+async fn refuse_every_message(client: &mut Client) {
+    let request = UpdateTopicRequest {
+        name: full_name(INPUT),
+        strict_publish: Some(true),
+        ..Default::default()
+    };
+    insist!(client, AdminClient.update_topic(request.clone()));
+    let mut link = Link::new(Client::new(&client.scene, client.slot));
+    if link.set_config(INPUT, "max.message.bytes", "1").await.is_none() {
+        client.scene.history.fail("error", "the topic's size limit was not set");
     }
 }
 
