@@ -149,35 +149,30 @@ async fn run(shared: SharedContext, queue: Arc<Destination>) {
             let count = fitting.count().max(1);
             lane.drain(..count).collect()
         };
-        Box::pin(store_routed(&shared, &queue, messages)).await;
+        let keyless = match queue.id.filter(|_| messages.iter().any(|one| one.key.is_some())) {
+            Some(topic) => Box::pin(store_by_key(&shared, (&queue, topic), messages)).await,
+            None => messages,
+        };
+        Box::pin(store_keyless(&shared, &queue, keyless)).await;
     }
 }
 
-/// Stores each message in its segment of the queue.
-async fn store_routed(
-    shared: &SharedContext,
-    queue: &Destination,
-    mut messages: Vec<Arc<Pending>>,
-) {
+/// Stores each message in the segment of its connection.
+async fn store_keyless(shared: &SharedContext, queue: &Destination, messages: Vec<Arc<Pending>>) {
     let mut to = Target { queue, segment: None, layout_epoch: 0 };
     if let Some(id) = queue.id {
-        let place = || {
-            let read = |topic: &Topic| {
-                (segment_of_broker(shared, topic), topic.is_split(), topic.layout_epoch)
-            };
-            let (segment, is_split, epoch) =
-                shared.core.with_cached_topic(id, read).unwrap_or((0, false, 1));
-            (Some(SegmentId { topic: id, segment }), is_split, epoch)
-        };
-        let (segment, is_split, layout_epoch) = place();
-        if !is_split && messages.iter().all(|one| one.key.is_none()) {
-            messages = store_all(shared, Target { queue, segment, layout_epoch }, &messages).await;
-            if messages.is_empty() {
-                return;
+        let route = shared.core.with_cached_topic(id, |topic| KeylessRoute::of(shared, topic));
+        let route = route.unwrap_or(KeylessRoute { topic: id, of_broker: 0, segments: None });
+        let segment = messages.first().map_or(0, |first| route.segment_of(shared, first));
+        if messages.iter().skip(1).any(|other| route.segment_of(shared, other) != segment) {
+            let mut parts = Parts::new();
+            for message in messages {
+                parts.entry(route.segment_of(shared, &message)).or_default().push(message);
             }
+            store_parts(shared, (queue, id), 0, parts).await;
+            return;
         }
-        messages = Box::pin(store_by_key(shared, (queue, id), messages)).await;
-        to.segment = place().0;
+        to.segment = Some(SegmentId { topic: id, segment });
     }
     store_all(shared, to, &messages).await;
 }
@@ -210,8 +205,8 @@ struct Target<'a> {
     layout_epoch: u64,
 }
 
-/// Stores each message in the segment of its key, or else of its connection. Those that a split refuses are routed again once all
-/// have an outcome (SP3). Returns the messages instead if their topic ignores keys.
+/// Stores each message in the segment of its key. Those that a split refuses are routed again once all have an outcome (SP3).
+/// Returns the messages instead if their topic ignores keys.
 async fn store_by_key(
     shared: &SharedContext,
     (queue, id): (&Destination, TopicId),
@@ -234,12 +229,11 @@ async fn store_by_key(
         if !topic.kafka.strict_publish {
             break;
         }
-        let (first, splits) = (segment_of_broker(shared, &topic), splits_of(&topic));
-        let mut parts = Parts::new();
+        let (keyless, mut parts) = (KeylessRoute::of(shared, &topic), Parts::new());
         for message in messages {
             let segment = match message.key.as_deref() {
                 Some(key) => topic.segment_of_key(key),
-                None => message.segments.choose(first, &splits, &shared.lanes.turns),
+                None => keyless.segment_of(shared, &message),
             };
             parts.entry(segment).or_default().push(message);
         }
@@ -339,18 +333,35 @@ fn keeps_trying(refusal: &Refusal, waited: Duration) -> bool {
     refusal.is_transient() || passes || waited < GIVE_UP_AFTER
 }
 
-/// The segment of this broker's messages without a key, before any split.
-fn segment_of_broker(shared: &SharedContext, topic: &Topic) -> u32 {
-    key_hash(shared.core.config().id.as_bytes()) % topic.segments_without_splits()
+/// Places a topic's messages without a key, so that those of one connection stay in order.
+#[derive(Clone, Copy)]
+struct KeylessRoute {
+    topic: TopicId,
+    /// The segment for the connections that have not chosen one.
+    of_broker: u32,
+    /// The number of segments, if connections choose among them.
+    segments: Option<u32>,
 }
 
-/// The parent and the child of each split, oldest first.
-fn splits_of(topic: &Topic) -> Vec<(u32, u32)> {
-    let ranges = topic.segments.iter();
-    let mut splits: Vec<(u32, u32)> =
-        ranges.filter_map(|range| Some((range.split?.parent, range.segment))).collect();
-    splits.sort_unstable_by_key(|split| split.1);
-    splits
+impl KeylessRoute {
+    fn of(shared: &SharedContext, topic: &Topic) -> Self {
+        let of_broker =
+            key_hash(shared.core.config().id.as_bytes()) % topic.segments_without_splits();
+        // An older topic keeps the order between the connections of a broker.
+        let spreads = topic.kafka.strict_publish && topic.is_split();
+        Self {
+            topic: topic.id,
+            of_broker,
+            segments: spreads.then_some(topic.segments.len() as u32),
+        }
+    }
+
+    fn segment_of(self, shared: &SharedContext, message: &Pending) -> u32 {
+        message
+            .segments
+            .choose(self.topic, self.segments, &shared.lanes.turns)
+            .unwrap_or(self.of_broker)
+    }
 }
 
 /// One attempt.

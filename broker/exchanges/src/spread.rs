@@ -1,30 +1,45 @@
 //! Spreads the connections that publish without keys over the segments of a split queue.
 //!
-//! A connection moves like a key: a split takes every other one of the parent's connections to the child, and moves no others. So a
-//! subscription that keeps the order of keys across a split also keeps that of connections (SP4).
+//! A queue has no order between its segments. So a connection chooses with its first message, and no later split moves it.
 
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicU32, Ordering::Relaxed},
-};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// The choices of one connection, one bit for each split of its segment. They are drawn at its first split, so that other connections
-/// leave no gaps.
+use geminga_proto::ids::TopicId;
+use parking_lot::Mutex;
+
+/// A connection chooses in so many queues. In further ones it uses its broker's segment.
+const QUEUES_MAX: usize = 32;
+
+/// The choices of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct ChosenSegments(OnceLock<u32>);
+pub(crate) struct ChosenSegments(Mutex<Choices>);
+
+#[derive(Debug, Default)]
+struct Choices {
+    /// Drawn at its first split queue, so that other connections leave no gaps.
+    turn: Option<u32>,
+    queues: Vec<(TopicId, Option<u32>)>,
+}
 
 impl ChosenSegments {
-    /// The connection's segment, given the one before all splits. `splits` has each parent and child, oldest first.
-    pub(crate) fn choose(&self, first: u32, splits: &[(u32, u32)], turns: &AtomicU32) -> u32 {
-        let (mut segment, mut bit) = (first, 1_u32);
-        for &(parent, child) in splits {
-            if parent == segment {
-                let choices = *self.0.get_or_init(|| turns.fetch_add(1, Relaxed));
-                segment = if choices & bit == 0 { parent } else { child };
-                bit = bit.rotate_left(1);
-            }
+    /// The connection's segment in a queue; none for its broker's. `segments` is their number, if the queue is split.
+    pub(crate) fn choose(
+        &self,
+        queue: TopicId,
+        segments: Option<u32>,
+        turns: &AtomicU32,
+    ) -> Option<u32> {
+        let mut choices = self.0.lock();
+        if let Some((_, chosen)) = choices.queues.iter().find(|(known, _)| *known == queue) {
+            return *chosen;
         }
-        segment
+        if choices.queues.len() >= QUEUES_MAX {
+            return None;
+        }
+        let draw = || turns.fetch_add(1, Relaxed);
+        let chosen = segments.map(|count| *choices.turn.get_or_insert_with(draw) % count);
+        choices.queues.push((queue, chosen));
+        chosen
     }
 }
 
@@ -33,13 +48,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_split_moves_half_of_the_parents_connections_to_the_child() {
+    fn connections_take_the_segments_in_turn_and_no_split_moves_one() {
         let (turns, connections) = (AtomicU32::new(0), <[ChosenSegments; 4]>::default());
-        let splits = [(0, 1), (1, 2), (0, 3)];
-        let expected = [[0, 0, 0, 0], [0, 1, 0, 1], [0, 1, 0, 2], [0, 1, 3, 2]];
-        for (count, expected) in expected.into_iter().enumerate() {
-            let chosen = connections.each_ref().map(|one| one.choose(0, &splits[..count], &turns));
-            assert_eq!(chosen, expected);
+        assert_eq!(connections[1].choose(TopicId(0), None, &turns), None);
+        for segments in [2, 3] {
+            let chosen =
+                connections.each_ref().map(|one| one.choose(TopicId(0), Some(segments), &turns));
+            assert_eq!(chosen, [Some(0), None, Some(1), Some(0)]);
         }
+        let further = (0..99).filter_map(|id| connections[0].choose(TopicId(id), Some(2), &turns));
+        assert_eq!(further.count(), QUEUES_MAX);
     }
 }

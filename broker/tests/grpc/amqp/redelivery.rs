@@ -1,6 +1,5 @@
 //! The order and the flag of redeliveries: a single active consumer, requeues and restarts.
 
-use geminga_proto::admin::v1::SplitSegmentRequest;
 
 use super::*;
 
@@ -142,29 +141,4 @@ async fn a_full_consumer_with_the_highest_priority_gets_its_requeued_message_aga
         wire.send(1, &BasicReject { delivery_tag, requeue: true }).await;
         assert_eq!(wire.deliveries(1, 1).await, [next]);
     }
-}
-
-#[tokio::test]
-async fn a_split_moves_one_of_two_connected_publishers_behind_the_barrier() {
-    let (cluster, mut wire) = start().await;
-    let mut other = Wire::to(cluster.broker()).await;
-    wire.ok(1, &single_active("classic")).await;
-    for publisher in [&mut wire, &mut other] {
-        publisher.ok(1, &ConfirmSelect::default()).await;
-        publisher.publish(1, "classic", &["old"]).await;
-        assert_eq!(publisher.confirmed(1, 1).await, Ok(true));
-    }
-    let name = "public/default/classic".into();
-    let split = SplitSegmentRequest { name, unordered: true, ..SplitSegmentRequest::default() };
-    cluster.client().await.admin().split_segment(split).await.expect("split");
-    for publisher in [&mut wire, &mut other] {
-        publisher.publish(1, "classic", &["new"]).await;
-        assert_eq!(publisher.confirmed(1, 2).await, Ok(true));
-    }
-    wire.ok(2, &consumer("classic")).await;
-    assert_eq!(wire.deliveries(2, 3).await, ["1:old", "2:old", "3:new"]);
-    assert_eq!(wire.counts(1, "classic").await.map(|counts| counts.0), Ok(1));
-    wire.send(2, &ack(1)).await;
-    wire.send(2, &ack(2)).await;
-    assert_eq!(wire.deliveries(2, 1).await, ["4:new"]);
 }
