@@ -59,7 +59,7 @@ const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// In field 1 of its answer: the broker stops or has stepped aside.
 const NOT_SERVING: i32 = 2;
 /// The largest gRPC message in either direction, in bytes.
-pub(crate) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const FRAME_BYTES_MAX: usize = 18 * 1024 * 1024;
 /// The largest answer of the schema registry: the JSON of one key and one value, 16 MiB each, behind 1 MiB of others.
 const DECODED_BYTES_MAX: usize = 34 * 1024 * 1024;
 /// HTTP/2 flow control, bytes: a batch of the largest size fits.

@@ -38,6 +38,8 @@ pub(super) struct Content {
     asks: Asks,
     /// Empty unless the messages are numbered.
     sequences: Vec<u64>,
+    /// An invalid message was removed, which a stored copy from an earlier stream would still have.
+    has_shrunk: bool,
     waiters: Waiters,
     trace: Option<TraceContext>,
 }
@@ -60,6 +62,7 @@ impl Content {
             },
             asks: cut.asks,
             sequences: cut.sequences,
+            has_shrunk: false,
             number: cut.number,
             waiters: cut.waiters,
             trace: cut.trace,
@@ -127,7 +130,18 @@ impl Content {
         let sequences = self.sequences.drain(..count as usize).collect();
         let (number, asks, trace) = (self.number, self.asks, self.trace);
         self.number += u64::from(count);
-        Self { codec, payload, uncompressed, index, number, asks, sequences, waiters, trace }
+        Self {
+            codec,
+            payload,
+            uncompressed,
+            index,
+            number,
+            asks,
+            sequences,
+            has_shrunk: false,
+            waiters,
+            trace,
+        }
     }
 
     /// Bytes that are sent.
@@ -142,7 +156,8 @@ impl Content {
 
     /// Reports success for every message. `receipt` is none if it was lost.
     pub(super) fn stored(self, segment: u32, receipt: Option<&v1::Receipt>) {
-        let base = receipt.map(|receipt| receipt.base_offset).filter(|base| *base != u64::MAX);
+        let exact = receipt.filter(|receipt| !(receipt.duplicate && self.has_shrunk));
+        let base = exact.map(|receipt| receipt.base_offset).filter(|base| *base != u64::MAX);
         let first = Receipt {
             segment,
             id: base.map(|offset| MessageId { segment, offset }),
@@ -195,6 +210,7 @@ pub(super) fn isolate(
         chain.divide_first(first, last, next);
     } else {
         content.retain(&|at| at != invalid, compression);
+        content.has_shrunk = true;
         content.waiters.fail_one(invalid, &outcome(link.uncertain, error));
     }
     true
