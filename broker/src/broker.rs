@@ -6,10 +6,10 @@ use futures::{StreamExt, future::BoxFuture};
 use geminga_amqp::{Amqp, AmqpMetrics};
 use geminga_core::{
     BrokerParts, Core, Credentials, Held, Protocol, RelayService, StartError,
-    config::{AMQP, KAFKA, PULSAR},
+    config::{AMQP, AMQP_MANAGEMENT, KAFKA, PULSAR},
 };
 use geminga_exchanges::{ExchangeMetrics, Exchanges};
-use geminga_grpc::{Foreign, Health, PlainHttp};
+use geminga_grpc::{Foreign, Health, HttpPort, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
 use geminga_rocketmq::RocketMqMetrics;
@@ -30,6 +30,11 @@ use tonic::{
 const PLAIN_HTTP: PlainHttp = PlainHttp {
     is_public: geminga_gateway::is_console,
     refuse: |path, refusal| geminga_gateway::refused_at(path, refusal).map(Body::new),
+};
+
+const MANAGEMENT_HTTP: PlainHttp = PlainHttp {
+    is_public: |_| false,
+    refuse: |_, refusal| geminga_gateway::management_refused(refusal).map(Body::new),
 };
 
 geminga_runtime::metrics! {
@@ -77,6 +82,8 @@ impl Broker {
         core.register(Pulsar::new(handle.clone(), metrics.pulsar));
         let amqp = Amqp::new(handle.clone(), exchanges.clone(), metrics.amqp);
         core.register(amqp.clone());
+        let management = geminga_gateway::management_router(&handle, &exchanges);
+        core.register(HttpPort::new(AMQP_MANAGEMENT, &handle, management.into(), MANAGEMENT_HTTP));
 
         let for_brokers =
             core.broker_services().add_service(RelayService::server(handle.clone(), kafka.clone()));
@@ -126,6 +133,12 @@ impl Broker {
     #[must_use]
     pub fn amqp_address(&self) -> Option<SocketAddr> {
         self.core.address_of(AMQP)
+    }
+
+    /// The address of the port for RabbitMQ's management API.
+    #[must_use]
+    pub fn amqp_management_address(&self) -> Option<SocketAddr> {
+        self.core.address_of(AMQP_MANAGEMENT)
     }
 
     /// The gRPC services, for generated clients in the same process: the simulation calls them on virtual time, without a

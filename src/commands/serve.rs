@@ -210,7 +210,7 @@ fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(
         json!({"ready": true, "listen": listen, "health": standalone.health, "console": console});
     for (protocol, address) in roles::broker::protocol_addresses(&standalone.broker) {
         text.extend(address.map(|address| format!("; {protocol} clients connect to {address}")));
-        object[protocol.to_lowercase()] = json!(address);
+        object[protocol.to_lowercase().replace(' ', "_")] = json!(address);
     }
     match format {
         Format::Table => output::line(&format!("{text}; its console is {console}")),

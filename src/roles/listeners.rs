@@ -3,13 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 
 use geminga_broker::config::{
-    AMQP, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port,
+    AMQP, AMQP_MANAGEMENT, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port,
 };
 
 use crate::settings::{Effective, SettingsError};
 
 /// The protocols beside gRPC, with their usual ports. A new protocol needs a row here and its settings in the table.
 const PROTOCOLS: [(&str, u16); 3] = [(KAFKA, 9092), (PULSAR, 6650), (AMQP, 5672)];
+const MANAGEMENT_PORT: u16 = 15672;
 
 /// Returns the listeners that are on, gRPC's first.
 pub(crate) fn listeners(settings: &Effective) -> Result<Vec<ListenerConfig>, SettingsError> {
@@ -24,7 +25,44 @@ pub(crate) fn listeners(settings: &Effective) -> Result<Vec<ListenerConfig>, Set
     for (protocol, port) in PROTOCOLS {
         listeners.extend(listener(settings, protocol, port, &grpc)?);
     }
+    let amqp = listeners.iter().find(|listener| listener.protocol == AMQP).map(|amqp| amqp.listen);
+    listeners.extend(management_listener(settings, amqp)?);
     Ok(listeners)
+}
+
+/// By default RabbitMQ's management API is on AMQP's host. It takes any free port if AMQP does.
+fn management_listener(
+    settings: &Effective,
+    amqp: Option<SocketAddr>,
+) -> Result<Option<ListenerConfig>, SettingsError> {
+    let key = "amqp.management_listen";
+    let default = amqp.map(|amqp| match amqp.port() {
+        0 => amqp,
+        _ => SocketAddr::new(amqp.ip(), MANAGEMENT_PORT),
+    });
+    let is_optional = settings.text(key).is_none();
+    let listen = listen_address(settings, key, MANAGEMENT_PORT, default)?;
+    Ok(listen.map(|listen| ListenerConfig {
+        is_optional,
+        ..ListenerConfig::new(AMQP_MANAGEMENT, listen)
+    }))
+}
+
+/// None if the listener is off.
+fn listen_address(
+    settings: &Effective,
+    key: &str,
+    usual_port: u16,
+    default: Option<SocketAddr>,
+) -> Result<Option<SocketAddr>, SettingsError> {
+    match settings.text(key) {
+        None => Ok(default),
+        Some("off") => Ok(None),
+        Some(text) => text.parse().map(Some).map_err(|_| {
+            let why = format!("expected an address such as 127.0.0.1:{usual_port}, or off");
+            settings.invalid(key, why)
+        }),
+    }
 }
 
 /// Puts brackets around an IPv6 host, and around no IPv4 host. So `$(POD_IP):8650` is valid in every pod.
@@ -52,16 +90,9 @@ fn listener(
 ) -> Result<Option<ListenerConfig>, SettingsError> {
     let [listen_key, advertise_key, addressing_key] =
         ["listen", "advertise", "addressing"].map(|name| format!("{protocol}.{name}"));
-    let given = settings.text(&listen_key);
-    let listen = match given {
-        None => settings.is_standalone().then(|| SocketAddr::new(grpc.listen.ip(), port)),
-        Some("off") => None,
-        Some(text) => Some(text.parse().map_err(|_| {
-            let why = format!("expected an address such as 127.0.0.1:{port}, or off");
-            settings.invalid(&listen_key, why)
-        })?),
-    };
-    let is_optional = given.is_none();
+    let default = settings.is_standalone().then(|| SocketAddr::new(grpc.listen.ip(), port));
+    let listen = listen_address(settings, &listen_key, port, default)?;
+    let is_optional = settings.text(&listen_key).is_none();
     // AMQP sends a client to no other address, so it has neither of the other settings.
     if protocol == AMQP {
         return Ok(listen
@@ -120,6 +151,23 @@ mod tests {
     }
 
     #[test]
+    fn the_management_api_is_on_wherever_amqp_is_and_only_its_default_port_may_be_taken() {
+        let (amqp, own) = ("GEMINGA_AMQP_LISTEN", "GEMINGA_AMQP_MANAGEMENT_LISTEN");
+        let optional =
+            |address| Some(ListenerConfig { is_optional: true, ..at(AMQP_MANAGEMENT, address) });
+        for (role, variables, expected) in [
+            (Reader::Standalone, vec![], optional("127.0.0.1:15672")),
+            (Reader::Broker, vec![(amqp, "[::]:5671")], optional("[::]:15672")),
+            (Reader::Broker, vec![(amqp, "127.0.0.2:0")], optional("127.0.0.2:0")),
+            (Reader::Broker, vec![(own, "[::1]:1")], Some(at(AMQP_MANAGEMENT, "[::1]:1"))),
+            (Reader::Standalone, vec![(own, "off")], None),
+        ] {
+            let last = read(role, &variables).pop();
+            assert_eq!(last.filter(|it| it.protocol == AMQP_MANAGEMENT), expected);
+        }
+    }
+
+    #[test]
     fn the_address_of_a_pod_is_advertised_rightly_in_either_ip_version() {
         for (given, grpc, kafka) in [
             ("fd00::7:8650", "[fd00::7]:8650", "fd00--7.pods:9092"),
@@ -150,7 +198,7 @@ mod tests {
         for variable in ["GEMINGA_LISTEN", "GEMINGA_GRPC_LISTEN"] {
             let found = read(Reader::Standalone, &[(variable, "127.0.0.2:1")]);
             assert_eq!(
-                found,
+                found[..4],
                 [at(GRPC, "127.0.0.2:1"), kafka.clone(), pulsar.clone(), amqp.clone()]
             );
         }

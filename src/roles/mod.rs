@@ -244,7 +244,7 @@ impl Process {
             Format::Json | Format::Yaml => {
                 let mut line = json!({"ready": true, "role": role, "id": id, "listen": listen, "health": health});
                 for (protocol, address) in others {
-                    line[protocol.to_lowercase()] = address.to_string().into();
+                    line[protocol.to_lowercase().replace(' ', "_")] = address.to_string().into();
                 }
                 line.to_string()
             }

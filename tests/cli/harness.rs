@@ -26,6 +26,7 @@ pub(crate) fn geminga() -> Command {
         "GEMINGA_KAFKA_LISTEN",
         "GEMINGA_PULSAR_LISTEN",
         "GEMINGA_AMQP_LISTEN",
+        "GEMINGA_AMQP_MANAGEMENT_LISTEN",
     ] {
         command.env_remove(name);
     }

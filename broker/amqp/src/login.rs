@@ -10,7 +10,7 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use geminga_core::{Accepted, Credentials, Session, Socket, config::Mode};
-use geminga_exchanges::{Table, Value};
+use geminga_exchanges::{RABBITMQ_VERSION, Table, Value};
 use geminga_runtime::secret::Secret;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -35,8 +35,6 @@ const OFFER: ConnectionTune =
     ConnectionTune { channel_max: 2047, frame_max: 128 << 10, heartbeat: 60 };
 /// A client puts all its consumers on one connection.
 const STREAMS_MAX: usize = 10_000;
-/// The release of RabbitMQ whose behaviour this server follows. Tools parse `version`, and choose their methods by it.
-const RABBITMQ_VERSION: &str = "4.3.0";
 const CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
     "exchange_exchange_bindings",

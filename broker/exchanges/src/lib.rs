@@ -65,7 +65,7 @@ pub use self::{
     arguments::QueueDeclaration,
     errors::reply,
     exchange::{Binding, ExchangeDeclaration},
-    host::{Declared, ExchangesAdmin, Queue, VirtualHost},
+    host::{Declared, ExchangesAdmin, Queue, QueueName, VirtualHost},
     metrics::ExchangeMetrics,
     names::REPLY_TO,
     pending::{Confirm, Outcome, Refused},
@@ -74,3 +74,6 @@ pub use self::{
     service::Exchanges,
     table::{Malformed, Table, Value},
 };
+
+/// The release of RabbitMQ whose behaviour this server follows. Tools parse it, and choose their methods by it.
+pub const RABBITMQ_VERSION: &str = "4.3.0";

@@ -8,8 +8,8 @@
 //! `record.rs`, `events/`), since JSON cannot express a batch, and users' values are kept as they were written (`written.rs`). The
 //! gateway gives exactly the guarantees of those calls. It knows only the API, and no topic, segment or owner.
 //!
-//! `bodies.rs` bounds the memory of request bodies. `console.rs` serves the console's files, `pulsar/` Pulsar's admin API, and
-//! `registry/` Confluent's API for schemas.
+//! `bodies.rs` bounds the memory of request bodies. `console.rs` serves the console's files, `pulsar/` Pulsar's admin API,
+//! `rabbitmq/` RabbitMQ's management API, and `registry/` Confluent's API for schemas.
 
 mod advertise;
 mod answer;
@@ -23,6 +23,7 @@ mod messages;
 mod origin;
 mod percent;
 mod pulsar;
+mod rabbitmq;
 mod record;
 mod registry;
 mod resources;
@@ -31,8 +32,11 @@ mod written;
 use geminga_core::{CoreHandle, Refusal, config::IssuerConfig};
 use geminga_exchanges::Exchanges;
 
-pub use crate::console::is_console;
 use crate::{console::ConsoleConfig, origin::Hosts};
+pub use crate::{
+    console::is_console,
+    rabbitmq::{management_refused, management_router},
+};
 
 /// The state that all requests share.
 #[derive(Clone, Debug)]
@@ -43,12 +47,18 @@ struct Gateway {
     hosts: Hosts,
 }
 
+impl Gateway {
+    fn new(core: &CoreHandle, exchanges: &Exchanges) -> Self {
+        let config = core.config();
+        let names = config.grpc().advertise.iter().chain(&config.http_hosts).map(String::as_str);
+        Self { core: core.clone(), exchanges: exchanges.clone(), hosts: Hosts::new(names) }
+    }
+}
+
 /// Adds the paths of REST and the console to the gRPC services of the same port, and closes those services to pages in a browser.
 pub fn router(core: &CoreHandle, exchanges: &Exchanges, services: axum::Router) -> axum::Router {
     let config = core.config();
-    let names = config.grpc().advertise.iter().chain(&config.http_hosts).map(String::as_str);
-    let gateway =
-        Gateway { core: core.clone(), exchanges: exchanges.clone(), hosts: Hosts::new(names) };
+    let gateway = Gateway::new(core, exchanges);
     let rest = resources::routes(&gateway)
         .merge(messages::routes(&gateway))
         .merge(advertise::routes(&gateway))

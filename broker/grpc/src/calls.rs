@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use geminga_core::{
-    Accepted, Credentials, Refusal, Session, Socket,
+    Accepted, CoreHandle, Credentials, Refusal, Session, Socket,
     config::{Limits, WORK_FRAME_BYTES_MAX},
     unreadable,
 };
@@ -103,10 +103,22 @@ pub(crate) struct Calls {
     pub(crate) cluster: HeaderValue,
     pub(crate) routes: Routes,
     pub(crate) http: PlainHttp,
-    pub(crate) foreign: Foreign,
+    /// None on a port without gRPC.
+    pub(crate) foreign: Option<Foreign>,
 }
 
 impl Calls {
+    pub(crate) fn new(
+        core: &CoreHandle,
+        routes: Routes,
+        http: PlainHttp,
+        foreign: Option<Foreign>,
+    ) -> Arc<Self> {
+        let cluster = core.cluster_header().parse().expect("it is the value of a header");
+        let limits = core.config().limits.clone();
+        Arc::new(Self { limits, cluster, routes: routes.prepare(), http, foreign })
+    }
+
     pub(crate) async fn answer(
         self: Arc<Self>,
         accepted: Accepted,
@@ -138,27 +150,29 @@ impl Calls {
         let path = request.uri().path();
         // A connection that is refused for being plain text gets no public page either: the page would ask for a token.
         if path.starts_with(HEALTH) || ((self.http.is_public)(path) && !accepted.lacks_tls()) {
-            return self.route(request.map(tonic::body::Body::new), false).await;
+            return self.route(request.map(tonic::body::Body::new), None).await;
         }
         let is_grpc = is_grpc(request.headers());
-        let is_foreign = is_grpc
-            && request.version() == Version::HTTP_2
-            && path.split('/').nth(1) == Some(self.foreign.service);
+        let foreign = self.foreign.as_ref().filter(|foreign| {
+            is_grpc
+                && request.version() == Version::HTTP_2
+                && path.split('/').nth(1) == Some(foreign.service)
+        });
         let headers = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
-        if !is_foreign {
+        if foreign.is_none() {
             let agent = headers.get("user-agent").and_then(|value| value.to_str().ok());
             let protocol = if is_grpc { "grpc" } else { "rest" };
             accepted.introduce(protocol, [agent.unwrap_or_default(), ""], "");
         }
-        let session = match accepted.authenticate(Credentials::Headers(&headers)).await {
-            Ok(session) => session,
-            Err(refusal) if is_foreign => {
+        let session = match (accepted.authenticate(Credentials::Headers(&headers)).await, foreign) {
+            (Ok(session), _) => session,
+            (Err(refusal), Some(foreign)) => {
                 // As a message, bytes are encoded as its field 1.
-                let status = (self.foreign.refused_status)(refusal);
+                let status = (foreign.refused_status)(refusal);
                 return self.replies(stream::once(ready(Ok(status))));
             }
-            Err(refusal) if is_grpc => return refused(refusal.into()),
-            Err(refusal) => {
+            (Err(refusal), None) if is_grpc => return refused(refusal.into()),
+            (Err(refusal), None) => {
                 return (self.http.refuse)(request.uri().path(), refusal).map(Answer::Routed);
             }
         };
@@ -173,7 +187,7 @@ impl Calls {
             false => request.map(tonic::body::Body::new),
         };
         session.attach_to(request.extensions_mut());
-        self.route(request, is_foreign).await
+        self.route(request, foreign).await
     }
 
     /// Adds a typed reason to the errors that tonic returns before a handler runs: a unary request that exceeds its frame limit, or
@@ -181,11 +195,11 @@ impl Calls {
     async fn route(
         &self,
         request: Request<tonic::body::Body>,
-        is_foreign: bool,
+        foreign: Option<&Foreign>,
     ) -> Response<Answer> {
-        let Ok(response) = match is_foreign {
-            true => (self.foreign.answer)(request).await,
-            false => self.routes.clone().oneshot(request).await,
+        let Ok(response) = match foreign {
+            Some(foreign) => (foreign.answer)(request).await,
+            None => self.routes.clone().oneshot(request).await,
         };
         // Only a refusal without a body carries its status in the headers; one of ours has details.
         match Status::from_header_map(response.headers()) {

@@ -74,13 +74,14 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Starter {
 
 /// The connection's task.
 pub(crate) async fn open(calls: Arc<Calls>, mut socket: Socket, closing: CancellationToken) {
+    let refuse_binary = calls.foreign.as_ref().map(|foreign| foreign.refuse_binary);
     let first = closing.run_until_cancelled(socket.peek()).await;
-    match first.flatten() {
-        Some(0) => {
-            closing.run_until_cancelled((calls.foreign.refuse_binary)(socket)).await;
+    match (first.flatten(), refuse_binary) {
+        (Some(0), Some(refuse)) => {
+            closing.run_until_cancelled(refuse(socket)).await;
         }
-        Some(_) => serve(calls, socket, closing).await,
-        None => {}
+        (Some(_), _) => serve(calls, socket, closing).await,
+        (None, _) => {}
     }
 }
 
@@ -92,7 +93,7 @@ fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group
     let builder = builder(starter, &calls.limits);
     let (accepted, socket) = (socket.accepted(), Corked::new(socket));
     let service = service_fn(move |request| {
-        let call = BatchCall::of(&request);
+        let call = BatchCall::of(&request).filter(|_| calls.foreign.is_some());
         let mut progress = None;
         *next.lock() = match call {
             Some(BatchCall::PublishStream) => Kind::PublishStream,

@@ -11,11 +11,13 @@ mod calls;
 mod charged;
 mod codec;
 mod connection;
+mod http_port;
 mod server;
 mod services;
 mod timer;
 
 pub use self::{
     calls::{Foreign, PlainHttp},
+    http_port::HttpPort,
     server::{Health, routes, serve},
 };

@@ -119,9 +119,7 @@ pub fn serve(
     mut connections: Connections,
     closing: CancellationToken,
 ) -> BoxFuture<'static, Result<(), Infallible>> {
-    let cluster = core.cluster_header().parse().expect("it is the value of a header");
-    let limits = core.config().limits.clone();
-    let calls = Arc::new(Calls { limits, cluster, routes: routes.prepare(), http, foreign });
+    let calls = Calls::new(core, routes, http, Some(foreign));
     Box::pin(async move {
         let tasks = Tasks::new("grpc");
         while let Some(socket) = connections.next().await {

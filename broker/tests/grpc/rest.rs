@@ -21,7 +21,16 @@ pub(crate) async fn call(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> (u16, String, Value) {
-    let address = cluster.broker().address();
+    call_at(cluster.broker().address(), method, path, headers, body).await
+}
+
+pub(crate) async fn call_at(
+    address: std::net::SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> (u16, String, Value) {
     let mut request = format!(
         "{method} {path} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n",
         body.len()

@@ -136,7 +136,7 @@ impl ExchangesAdmin {
         administer(&self.session, &Needs(needs), check).await
     }
 
-    async fn list_in<T>(
+    pub(super) async fn list_in<T>(
         &self,
         namespace: &str,
         list: impl FnOnce(&Topology) -> Result<T, Refusal>,

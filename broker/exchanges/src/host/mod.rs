@@ -7,6 +7,7 @@ mod admin;
 mod exchanges;
 mod exclusive;
 mod publish;
+mod queue_names;
 mod queues;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 use self::exclusive::Exclusive;
 pub use self::{
     admin::ExchangesAdmin,
+    queue_names::QueueName,
     queues::{Declared, Queue},
 };
 use crate::{

@@ -4,6 +4,7 @@ pub(crate) mod adapter;
 mod brokers;
 pub(crate) mod client;
 mod connections;
+mod management;
 mod messages;
 mod redelivery;
 mod spill;

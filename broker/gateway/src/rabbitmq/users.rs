@@ -1,0 +1,173 @@
+//! Users and their permissions. No answer has a password's hash.
+
+use std::collections::BTreeMap;
+
+use geminga_core::Refusal;
+use geminga_proto::admin::v1::{self as pb, CredentialKind, NewCredential};
+use geminga_runtime::boxed;
+use serde_json::{Value, json};
+
+use super::{
+    Answer, ApiRequest, Failure, deleted, exchanges, found, if_set, listing::Listing,
+    request::must_be, stored, vhosts::Vhost,
+};
+
+/// The most queues and exchanges that `SetAmqpPermissions` takes.
+const NAMES_MAX: usize = 10_000;
+
+#[boxed]
+pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
+    match (api.method, path) {
+        ("GET", ["whoami"]) => {
+            let caller = api.session.who_am_i(pb::WhoAmIRequest {}).await?;
+            found(
+                json!({"name": name_of(&caller.principal, &caller.login_name), "tags": caller.tags}),
+            )
+        }
+        ("GET", ["users"]) => {
+            let mut listing = Listing::new(api)?;
+            for user in list(api, String::new()).await? {
+                listing.add(show(&user)).await?;
+            }
+            listing.answer()
+        }
+        ("GET", ["users", name]) => found(show(&existing(api, name).await?)),
+        ("PUT", ["users", name]) => put(api, name).await,
+        ("DELETE", ["users", name]) => {
+            let request = pb::DeletePrincipalRequest { name: principal_of(api, name)? };
+            deleted(api.session.delete_principal(request).await?.existed, "user", name)
+        }
+        _ => Err(Failure::not_served(path)),
+    }
+}
+
+fn principal_of(api: &ApiRequest<'_>, name: &str) -> Result<String, Failure> {
+    let user = api.session.user_named(name).map_err(|_| Failure::missing("user", name))?;
+    Ok(user.as_str().to_owned())
+}
+
+/// The name with which a principal logs in.
+fn name_of<'a>(principal: &'a str, login_name: &'a str) -> &'a str {
+    if_set(login_name).or(principal.strip_prefix("user:")).unwrap_or(principal)
+}
+
+/// The user with this principal; all of them if it is empty.
+#[boxed]
+async fn list(api: &ApiRequest<'_>, principal: String) -> Result<Vec<pb::Principal>, Failure> {
+    let request = pb::ListPrincipalsRequest { name: principal, ..Default::default() };
+    let mut users = all_pages!(api.session, list_principals(request).principals);
+    users.retain(|user| user.name.starts_with("user:"));
+    Ok(users)
+}
+
+async fn existing(api: &ApiRequest<'_>, name: &str) -> Result<pb::Principal, Failure> {
+    list(api, principal_of(api, name)?).await?.pop().ok_or_else(|| Failure::missing("user", name))
+}
+
+fn show(user: &pb::Principal) -> Value {
+    json!({"name": name_of(&user.name, &user.login_name), "tags": user.tags, "limits": {}})
+}
+
+/// As in RabbitMQ, a request without a password leaves the user without one.
+async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
+    let mut request = pb::SetUserRequest {
+        name: api.session.user_named(name)?.as_str().to_owned(),
+        tags: Some(pb::UserTags { tags: api.tags()? }),
+        ..Default::default()
+    };
+    if api.body.get("tags").is_none() {
+        return Err(must_be("tags", "present, even if empty"));
+    }
+    let (password, hash) = (api.text_or("password", "")?, api.text_or("password_hash", "")?);
+    match (password.as_str(), hash.as_str()) {
+        ("", "") => {
+            let user = list(api, request.name.clone()).await?.pop().unwrap_or_default();
+            let passwords =
+                user.credentials.into_iter().filter(|one| one.kind() != CredentialKind::SecretKey);
+            request.remove_credentials = passwords.map(|one| one.id).collect();
+        }
+        (password, "") => {
+            request.credentials.push(NewCredential::new(CredentialKind::Password, password))
+        }
+        ("", hash) => {
+            let algorithm = api.text_or("hashing_algorithm", "sha256")?;
+            request
+                .credentials
+                .push(NewCredential::rabbitmq(&algorithm, hash).map_err(Refusal::from)?);
+        }
+        _ => return Err(Failure::bad_request("send `password` or `password_hash`, not both")),
+    }
+    stored(api.session.set_user(request).await?.created)
+}
+
+#[boxed]
+pub(super) async fn permissions(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
+    let (host, user) = match (api.method, path) {
+        ("GET", ["permissions"]) => (None, None),
+        ("GET", ["vhosts", host, _]) => (Some(*host), None),
+        ("GET", ["users", user, _]) => (None, Some(*user)),
+        ("GET", ["permissions", host, user]) => (Some(*host), Some(*user)),
+        ("PUT", ["permissions", host, user]) => {
+            return put_permissions(api, host, user).await.map_err(Failure::of_reference);
+        }
+        ("DELETE", ["permissions", host, user]) => {
+            let namespace = Vhost::open(api, host).await?.namespace();
+            let request =
+                pb::DeleteAmqpPermissionsRequest { principal: principal_of(api, user)?, namespace };
+            let has_existed = api.session.delete_amqp_permissions(request).await?.existed;
+            return deleted(has_existed, "permissions of user", user);
+        }
+        _ => return Err(Failure::not_served(path)),
+    };
+    let (principal, users) = match user {
+        Some(user) => {
+            let user = existing(api, user).await?;
+            (user.name.clone(), vec![user])
+        }
+        None => (String::new(), list(api, String::new()).await?),
+    };
+    let logins: BTreeMap<_, _> = users.into_iter().map(|it| (it.name, it.login_name)).collect();
+    let (mut listing, only) = (Listing::new(api)?, host.and(user));
+    for host in Vhost::select(api, host).await? {
+        let request = pb::ListAmqpPermissionsRequest {
+            principal: principal.clone(),
+            namespace: host.namespace(),
+            ..Default::default()
+        };
+        for one in all_pages!(api.session, list_amqp_permissions(request).permissions) {
+            let shown = json!({
+                "user": name_of(&one.principal, logins.get(&one.principal).map_or("", String::as_str)),
+                "vhost": host.name,
+                "configure": one.configure,
+                "write": one.write,
+                "read": one.read,
+            });
+            if only.is_some() {
+                return found(shown);
+            }
+            listing.add(shown).await?;
+        }
+    }
+    only.map_or_else(|| listing.answer(), |user| Err(Failure::missing("permissions of user", user)))
+}
+
+async fn put_permissions(api: &ApiRequest<'_>, host: &str, user: &str) -> Answer {
+    let (host, user) = (Vhost::open(api, host).await?, existing(api, user).await?);
+    let exchanges = exchanges::all_of(api, &host).await?;
+    let queues = api.admin.queue_names(&host.namespace()).await?;
+    let mut names: Vec<String> = exchanges.into_iter().map(|exchange| exchange.name).collect();
+    names.extend(queues.into_iter().filter(|it| it.topic.is_some()).map(|queue| queue.name));
+    names.retain(|name| !name.is_empty());
+    names.truncate(NAMES_MAX);
+    let request = pb::SetAmqpPermissionsRequest {
+        principal: user.name,
+        namespace: host.namespace(),
+        configure: api.text("configure")?,
+        write: api.text("write")?,
+        read: api.text("read")?,
+        keep_topics: true,
+        names,
+        ..Default::default()
+    };
+    stored(api.session.set_amqp_permissions(request).await?.created)
+}

@@ -1,0 +1,116 @@
+//! RabbitMQ's management API. `tests/amqp/test_management.py` compares its answers with RabbitMQ's.
+
+use geminga_broker::{
+    BrokerConfig,
+    config::{AMQP_MANAGEMENT, ListenerConfig},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    access::{ADMIN_TOKEN, on},
+    harness::Cluster,
+    rest,
+};
+
+type Headers<'a> = &'a [(&'a str, &'a str)];
+
+const DURABLE: &str = r#"{"durable":true}"#;
+
+fn listens(config: &mut BrokerConfig) {
+    config.set_listener(ListenerConfig::new(AMQP_MANAGEMENT, ([127, 0, 0, 1], 0).into()));
+}
+
+/// Each step is a status, a method with a path below `/api/`, and a body. Returns the last answer.
+async fn run(cluster: &Cluster, headers: Headers<'_>, steps: &[(u16, &str, &str)]) -> Value {
+    let address = cluster.broker().amqp_management_address().expect("it listens");
+    let mut last = Value::Null;
+    for (status, request, body) in steps {
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        let (got, head, answer) =
+            rest::call_at(address, method, &format!("/api/{path}"), headers, body.as_bytes()).await;
+        assert_eq!(got, *status, "{request}: {answer}");
+        assert_eq!(got >= 400, answer["reason"].is_string(), "{request}: {answer}");
+        assert_eq!(got == 401, head.contains("www-authenticate: basic"), "{request}: {head}");
+        last = answer;
+    }
+    last
+}
+
+#[tokio::test]
+async fn a_virtual_host_is_deleted_with_its_queues_but_not_while_it_has_another_topic() {
+    let cluster = &Cluster::start_with(listens).await;
+    let steps = [
+        (201, "PUT vhosts/%2Fshop", ""),
+        (201, "PUT queues/%2Fshop/q", DURABLE),
+        (200, "GET vhosts?columns=name", ""),
+    ];
+    assert_eq!(run(cluster, &[], &steps).await, json!([{"name": "/"}, {"name": "/shop"}]));
+    cluster.client().await.topic("public/shop/events", 1).await;
+    run(cluster, &[], &[(400, "DELETE vhosts/shop", ""), (200, "GET queues/shop/q", "")]).await;
+    let topic = "/v1/topics/public/shop/events";
+    assert_eq!(rest::call(cluster, "DELETE", topic, &[], b"").await.0, 200);
+    run(cluster, &[], &[(204, "DELETE vhosts/shop", ""), (404, "GET vhosts/shop", "")]).await;
+}
+
+#[tokio::test]
+async fn bad_requests_and_foreign_pages_are_refused_and_change_nothing() {
+    let cluster = &Cluster::start_with(listens).await;
+    run(cluster, &[("origin", "https://example.org")], &[(403, "PUT queues/%2F/q", DURABLE)]).await;
+    let large = json!({"arguments": {"a": "a".repeat(1 << 16)}}).to_string();
+    let steps = [
+        (400, "PUT queues/%2F/q", "{"),
+        (400, "PUT queues/%2F/q", "[1]"),
+        (400, "PUT queues/%2F/q", large.as_str()),
+        (400, "PUT queues/%2F/q", r#"{"durable":1}"#),
+        (400, "PUT queues/%2F/q", r#"{"durable":true,"arguments":1}"#),
+        (404, "PUT queues//q", DURABLE),
+        (400, "GET queues/%2F/%FF", ""),
+        (400, "GET queues?page=4294967295&page_size=500", ""),
+        (400, "PUT vhosts/a%20b", ""),
+        (400, "PUT vhosts/a", r#"{"default_queue_type":"stream"}"#),
+        (404, "GET vhosts/a", ""),
+        (501, "DELETE vhosts/", ""),
+        (501, "GET definitions", ""),
+        (200, "GET exchanges?columns=name,name.a,.,arguments.a&sort=arguments", ""),
+        (200, "GET queues", ""),
+    ];
+    assert_eq!(run(cluster, &[], &steps).await, json!([]));
+}
+
+#[tokio::test]
+async fn a_user_may_do_what_its_grants_allow_whatever_its_tags_are() {
+    let cluster = &Cluster::start_with(|config| {
+        listens(config);
+        on(config);
+    })
+    .await;
+    let token = format!("Bearer {ADMIN_TOKEN}");
+    let admin = [("authorization", token.as_str())];
+    // shop:secret
+    let user = [("authorization", "Basic c2hvcDpzZWNyZXQ=")];
+    run(cluster, &[], &[(401, "GET overview", "")]).await;
+    let steps = [
+        (201, "PUT users/shop", r#"{"password":"secret","tags":"administrator"}"#),
+        (201, "PUT permissions/%2F/shop", r#"{"configure":"^own","write":"","read":"^own"}"#),
+        (201, "PUT queues/%2F/other", DURABLE),
+        (201, "PUT vhosts/hidden", ""),
+    ];
+    run(cluster, &admin, &steps).await;
+    let steps = [
+        (201, "PUT queues/%2F/own", DURABLE),
+        (204, "DELETE queues/%2F/own/contents", ""),
+        (401, "DELETE queues/%2F/other/contents", ""),
+        (401, "DELETE queues/%2F/other", ""),
+        (401, "DELETE vhosts/%2F", ""),
+        (401, "GET queues/hidden", ""),
+        (401, "PUT users/shop", r#"{"password":"another","tags":""}"#),
+        (401, "PUT permissions/%2F/shop", r#"{"configure":".*","write":".*","read":".*"}"#),
+        (401, "PUT policies/%2F/p", r#"{"pattern":".*","definition":{"max-length":0}}"#),
+        (200, "GET queues/%2F/own", ""),
+        (200, "GET whoami", ""),
+    ];
+    let caller = json!({"name": "shop", "tags": ["administrator"]});
+    assert_eq!(run(cluster, &user, &steps).await, caller);
+    run(cluster, &admin, &[(204, "PUT users/shop", r#"{"tags":""}"#)]).await;
+    run(cluster, &user, &[(401, "GET whoami", "")]).await;
+}
