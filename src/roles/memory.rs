@@ -356,7 +356,11 @@ mod tests {
                 limits.metadata_bytes_max,
                 String::new(),
             ),
-            ("Kafka groups and RocketMQ members", limits.groups_bytes_max, String::new()),
+            (
+                "Kafka groups, RocketMQ members and workers' job lists",
+                limits.groups_bytes_max,
+                String::new(),
+            ),
             (
                 "publish requests that are read over REST, Kafka, Pulsar and AMQP; other requests and a reserve each take a quarter as much again",
                 limits.reading_bytes_max,

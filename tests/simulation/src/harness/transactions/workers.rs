@@ -1,7 +1,7 @@
 //! The layer "workers": workers on `Work` and a consumer on `Consume` share a subscription, on the brokers of the layer "transactions".
 //!
 //! A run has rounds. Each sends jobs during one kind of fault, and ends without a backlog, so each fault is held to its own promises.
-//! The last rounds have one call each, whose jobs are laid out for a situation that random ones seldom make.
+//! The jobs of the last rounds are laid out for situations that random ones seldom make.
 
 mod consumer;
 mod jobs;
@@ -70,6 +70,8 @@ enum Round {
     Stutter,
     /// A slow job has many followers, and other keys are behind those.
     HotKey,
+    /// Single jobs come until the worker with a slow one has its turn again.
+    Trickle,
     /// One segment has urgent jobs, and all have a backlog.
     Urgent,
     /// One worker is killed with a few slow jobs, of several segments.
@@ -107,7 +109,7 @@ impl Run {
 
     fn promises(&self, round: Round) -> Promises {
         match round {
-            Round::Calm | Round::HotKey | Round::Urgent => Promises::Timely,
+            Round::Calm | Round::HotKey | Round::Trickle | Round::Urgent => Promises::Timely,
             Round::Deploys | Round::Breaks | Round::Splits | Round::Drain | Round::Stutter => {
                 Promises::NoRepeats
             }
@@ -137,17 +139,13 @@ pub(super) async fn operate(scene: &Arc<Scene>, clients: &Tasks) {
     let mut producer = Producer::new(Client::new(scene, PRODUCER_SLOT));
     let mut faults = [Deploys, Breaks, Splits, Drain, WorkerKills, Poison, BrokerKill, Freeze];
     operator.random.shuffle(&mut faults);
-    let of_kind = match run.kind {
-        SubscriptionType::Shared => Round::Urgent,
-        SubscriptionType::KeyShared if has_only_pools => Round::HotKey,
-        _ => Round::Stutter,
-    };
     // The calm round follows the faults, so that it shows credit and wake-ups that they have lost.
-    let last = [
-        Calm,
-        of_kind,
-        one_of(&operator.random, &[Round::OneKill, Round::OneKill, Round::NewRule]),
-    ];
+    let mut last = match run.kind {
+        SubscriptionType::Shared => vec![Calm, Round::Trickle, Round::Urgent],
+        SubscriptionType::KeyShared if has_only_pools => vec![Calm, Round::HotKey],
+        _ => vec![Calm, Round::Stutter],
+    };
+    last.push(if operator.random.chance(0.3) { Round::NewRule } else { Round::OneKill });
     for round in faults.into_iter().take(FAULTS_IN_RUN).chain(last) {
         scene.history.note(format!("round: {round:?}"));
         run.state().checks.begin_round(run.promises(round));
@@ -213,7 +211,12 @@ async fn disturb(operator: &mut Client, run: &Run, round: Round) {
     }
     history.note(format!("{round:?} begins, with broker {broker}"));
     match round {
-        Round::Calm | Round::Poison | Round::HotKey | Round::Urgent | Round::NewRule => return,
+        Round::Calm
+        | Round::Poison
+        | Round::HotKey
+        | Round::Trickle
+        | Round::Urgent
+        | Round::NewRule => return,
         Round::OneKill => return signal_workers(operator, run, Signal::Kill, 1).await,
         Round::Stutter => return stutter(operator).await,
         Round::Deploys => signal_workers(operator, run, Signal::Stop, 4).await,

@@ -29,7 +29,11 @@ impl Producer {
     /// Returns when all jobs of the round are stored.
     pub(super) async fn send_round(&mut self, run: &Run, round: Round) {
         if let Some(plans) = laid_out(round, run.workers) {
-            return self.send(run, plans, round).await;
+            for call in plans.chunks(if round == Round::Trickle { 1 } else { plans.len() }) {
+                self.send(run, call.to_vec(), round).await;
+                self.client.pause(250).await;
+            }
+            return;
         }
         let random = self.client.random.fork();
         let (keys, hot) = (one_of(&random, &[3, 40]), one_of(&random, &[0.0, 0.7]));
@@ -116,7 +120,7 @@ impl Producer {
     }
 }
 
-/// The jobs of a round that has only one call.
+/// The jobs of a round that draws none.
 fn laid_out(round: Round, workers: u64) -> Option<Vec<JobPlan>> {
     let job = |key: u64, effect: Effect| JobPlan { key, effect, ..JobPlan::default() };
     let only_if = |has: bool, effect: Effect| if has { effect } else { Effect::Usual };
@@ -127,6 +131,7 @@ fn laid_out(round: Round, workers: u64) -> Option<Vec<JobPlan>> {
         Round::HotKey => {
             (0..64_u64).map(|n| job(n.saturating_sub(40), only_if(n == 0, Effect::Slow))).collect()
         }
+        Round::Trickle => (0..=workers).map(|n| job(0, only_if(n == 0, Effect::Slow))).collect(),
         Round::Urgent => {
             let urgent = JobPlan { priority: 2, ..job(0, Effect::Long) };
             (0..20 * workers).flat_map(|n| [job(n, Effect::Long), urgent]).collect()
