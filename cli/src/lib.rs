@@ -53,6 +53,7 @@ use geminga_runtime::telemetry::{SpanExport, init_spans};
 #[cfg(feature = "kubernetes")]
 pub use self::kube::as_plugin;
 pub use self::{
+    amqp::DefinitionsFile,
     exit::{Code, Failure},
     global::Global,
     output::Format,

@@ -6,9 +6,12 @@ use clap::ValueEnum;
 use geminga_broker::{BrokerConfig, config::DevContainer};
 #[cfg(feature = "kubernetes")]
 use geminga_cli::apply::Declarations;
-use geminga_cli::{Code, Failure, Format, Global, StopSignals, args::bare, output};
+use geminga_cli::{
+    Code, DefinitionsFile, Failure, Format, Global, StopSignals, args::bare, output,
+};
+use geminga_client::ClientBuilder;
 use geminga_runtime::telemetry::{LogFormat, init_logging};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::standalone::{BOOKIES_MAX, Settings, Standalone, StartError};
 use crate::{
@@ -29,6 +32,10 @@ pub(crate) struct StandaloneArgs {
     /// apply.
     #[arg(long, env = "GEMINGA_APPLY", value_name = "FILES", value_delimiter = ',', value_parser = path)]
     apply: Vec<PathBuf>,
+    /// RabbitMQ's definitions file, to import with its users and permissions before the standalone reports ready; see geminga amqp
+    /// import.
+    #[arg(long, env = "GEMINGA_LOAD_DEFINITIONS", value_name = "FILE", value_parser = path)]
+    load_definitions: Option<PathBuf>,
     /// The data directory; created if it is missing.
     #[arg(long, env = "GEMINGA_DATA_DIR", default_value = "./geminga-data", value_name = "DIR", value_parser = path)]
     data_dir: PathBuf,
@@ -98,6 +105,8 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     let mut signals = StopSignals::catch()?;
     let unusable = |error: SettingsError| Failure::usage(error.to_string(), "standalone");
     let access = load_settings(&args)?;
+    let definitions = args.load_definitions.as_deref().filter(|file| !file.as_os_str().is_empty());
+    let definitions = definitions.map(DefinitionsFile::read).transpose()?;
     #[cfg(feature = "kubernetes")]
     let declarations = declarations(args.apply)?;
     #[cfg(not(feature = "kubernetes"))]
@@ -136,7 +145,11 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     let serve = async {
         #[cfg(feature = "kubernetes")]
         if let Some(declarations) = &declarations {
-            apply(declarations, &standalone, has_tls, global).await?;
+            log_applied(&declarations.apply(own_client(&standalone, has_tls, global)?).await?);
+        }
+        if let Some(definitions) = &definitions {
+            let client = own_client(&standalone, has_tls, global)?.build().await?;
+            log_applied(&definitions.load(&client.admin()).await?);
         }
         standalone.set_ready();
         say_ready(&standalone, has_tls, global.output)?;
@@ -175,22 +188,23 @@ fn declarations(mut files: Vec<PathBuf>) -> Result<Option<Declarations>, Failure
 }
 
 /// The standalone calls its own API, as its admin.
-#[cfg(feature = "kubernetes")]
-async fn apply(
-    declarations: &Declarations,
+fn own_client(
     standalone: &Standalone,
     has_tls: bool,
     global: &Global,
-) -> Result<(), Failure> {
-    let mut client = global.builder_for(&local_url(standalone.broker.address(), has_tls))?;
-    if let Some(file) = &standalone.admin_token_file {
-        client = client.token_file(file);
-    }
-    for row in declarations.apply(client).await? {
+) -> Result<ClientBuilder, Failure> {
+    let client = global.builder_for(&local_url(standalone.broker.address(), has_tls))?;
+    Ok(match &standalone.admin_token_file {
+        Some(file) => client.token_file(file),
+        None => client,
+    })
+}
+
+fn log_applied(rows: &[Value]) {
+    for row in rows {
         let [kind, name, result] = ["kind", "name", "result"].map(|field| row[field].as_str());
         tracing::info!(kind, name, result, "applied");
     }
-    Ok(())
 }
 
 /// The URL of the gRPC port, for clients on this machine.

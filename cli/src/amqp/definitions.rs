@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use geminga_proto::admin::v1::VirtualHostSettings;
 use geminga_runtime::reread::text_of;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::Value;
@@ -39,6 +40,26 @@ struct VirtualHost {
 #[derive(Debug, Deserialize)]
 pub(super) struct User {
     pub(super) name: String,
+    pub(super) password: Option<String>,
+    pub(super) password_hash: Option<String>,
+    pub(super) hashing_algorithm: Option<String>,
+    #[serde(default)]
+    tags: Value,
+    #[serde(default, deserialize_with = "table")]
+    pub(super) limits: Table,
+}
+
+impl User {
+    pub(super) fn tags(&self) -> Vec<&str> {
+        tags_of(&self.tags)
+    }
+}
+
+/// From a list, or from one text with commas.
+fn tags_of(tags: &Value) -> Vec<&str> {
+    let texts = tags.as_array().map_or(std::slice::from_ref(tags), Vec::as_slice);
+    let all = texts.iter().filter_map(Value::as_str).flat_map(|text| text.split(','));
+    all.map(str::trim).filter(|tag| !tag.is_empty()).collect()
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,6 +76,10 @@ pub(super) struct TopicPermission {
     pub(super) vhost: Option<String>,
     pub(super) user: String,
     pub(super) exchange: String,
+    #[serde(default)]
+    pub(super) write: String,
+    #[serde(default)]
+    pub(super) read: String,
 }
 
 /// A shovel, a federation upstream, a virtual host's limits, or an operator policy.
@@ -198,6 +223,23 @@ impl Definitions {
                 "it has no virtual host {host}, but {}: choose one of those, and its new place with --namespace",
                 named.join(", ")
             )),
+        }
+    }
+
+    /// A virtual host's `stored` settings, with those that the file has in their place.
+    pub(super) fn settings(&self, host: &str, stored: &VirtualHostSettings) -> VirtualHostSettings {
+        let listed = self.vhosts.iter().find(|listed| listed.name == host);
+        let metadata = listed.map_or(&self.metadata, |listed| &listed.metadata);
+        let kind = self.default_queue_type(host).filter(|kind| *kind != "undefined");
+        let description = metadata.get("description").and_then(Value::as_str);
+        let tags = metadata
+            .get("tags")
+            .map(|tags| Vec::from_iter(tags_of(tags).into_iter().map(str::to_owned)));
+        VirtualHostSettings {
+            default_queue_type: kind.unwrap_or(&stored.default_queue_type).to_owned(),
+            name: stored.name.clone(),
+            description: description.unwrap_or(&stored.description).to_owned(),
+            tags: tags.unwrap_or_else(|| stored.tags.clone()),
         }
     }
 

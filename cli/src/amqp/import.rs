@@ -1,17 +1,20 @@
 //! `geminga amqp import`: reads the file, declares each virtual host's plan, and reports.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::{Path, PathBuf},
 };
 
 use futures::{StreamExt, stream};
 use geminga_client::{Admin, Error, NamespaceName, Reason, namespace_name};
+use geminga_proto::admin::v1::{SetAmqpPolicyRequest, VirtualHostSettings};
 use serde_json::{Value, json};
 
 use super::{
-    definitions::Definitions,
-    plan::{BUILT_IN, Note, Plan, name_of, quoted},
+    definitions::{Definitions, Table},
+    plan::{BUILT_IN, Note, Plan, QUEUE_TYPE, name_of},
+    policies::{EXCHANGE, Policies},
+    users,
 };
 use crate::{Code, Failure, Format, Global, args::read_file, exit::code_of, output};
 
@@ -25,6 +28,9 @@ pub struct ImportArgs {
     /// Change nothing: show what would be created or changed, and what would be refused.
     #[arg(long)]
     dry_run: bool,
+    /// Also import users and permissions. This replaces the passwords of existing users, and their grants on AMQP names.
+    #[arg(long)]
+    users: bool,
     /// Import only this virtual host. For a file that does not name its virtual host: that name.
     #[arg(long, visible_alias = "vhost", value_name = "NAME")]
     virtual_host: Option<String>,
@@ -33,14 +39,21 @@ pub struct ImportArgs {
     namespace: Option<String>,
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) is_dry_run: bool,
+    pub(super) has_users: bool,
+}
+
 /// The results for the virtual hosts so far.
 #[derive(Default)]
-struct Report {
+pub(super) struct Report {
     imported: Vec<Value>,
     /// The existing exchanges and queues that get another policy.
     changed: Vec<Value>,
     /// With their virtual host, if they have one.
-    notes: Vec<(Option<String>, Note)>,
+    pub(super) notes: Vec<(Option<String>, Note)>,
+    pub(super) grants: Vec<Value>,
 }
 
 pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure> {
@@ -60,20 +73,45 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
     }
 
     let admin = global.client().await?.admin();
-    import_hosts(&admin, &file, hosts, target, args.dry_run)
-        .await?
-        .print(global.output, args.dry_run)
+    let options = Options { is_dry_run: args.dry_run, has_users: args.users };
+    import_hosts(&admin, &file, hosts, target, options).await?.print(global.output, args.dry_run)
+}
+
+/// The definitions that a standalone loads when it starts.
+pub struct DefinitionsFile(Definitions);
+
+impl DefinitionsFile {
+    /// # Errors
+    /// A usage error that names the cause.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        read(path).and_then(|bytes| Definitions::parse(&bytes)).map(Self).map_err(|why| {
+            Failure::usage(format!("{} cannot be loaded: {why}", path.display()), "standalone")
+        })
+    }
+
+    /// Imports them with their users, and returns rows as those of `geminga apply`.
+    ///
+    /// # Errors
+    /// The first definition that is refused.
+    pub async fn load(&self, admin: &Admin) -> Result<Vec<Value>, Failure> {
+        Box::pin(apply(admin, &self.0, true)).await
+    }
 }
 
 /// Imports a document of `geminga apply`, and returns that command's rows. The default virtual host is `/`.
-pub(crate) async fn apply(admin: &Admin, file: &Definitions) -> Result<Vec<Value>, Failure> {
+pub(crate) async fn apply(
+    admin: &Admin,
+    file: &Definitions,
+    has_users: bool,
+) -> Result<Vec<Value>, Failure> {
     let hosts = file.hosts(None, Some("/")).map_err(|why| {
         Failure::usage(
             format!("a document with RabbitMQ's definitions cannot be applied: {why}"),
             "apply",
         )
     })?;
-    let report = import_hosts(admin, file, hosts, None, false).await?;
+    let report =
+        import_hosts(admin, file, hosts, None, Options { is_dry_run: false, has_users }).await?;
     let mut rows = Vec::from_iter(report.imported.iter().map(|row| {
         let result = format!("{} new, {} existing", row["new"], row["existing"]);
         json!({"kind": row["kind"], "name": row["namespace"], "result": result})
@@ -100,20 +138,20 @@ async fn import_hosts(
     file: &Definitions,
     hosts: Vec<&str>,
     target: Option<NamespaceName>,
-    is_dry_run: bool,
+    options: Options,
 ) -> Result<Report, Failure> {
     let (mut report, mut used) = (Report::default(), BTreeSet::new());
-    for host in hosts {
+    for &host in &hosts {
         let namespace = match &target {
             Some(namespace) => Ok(namespace.clone()),
             None => refusal(admin.virtual_host(host).await)?,
         };
         let notes = match namespace {
             Ok(namespace) if used.insert(namespace.clone()) => {
-                let plan = Plan::new(file, host, &namespace.to_string(), is_dry_run);
+                let plan = Plan::new(file, host, &namespace.to_string(), options.is_dry_run);
                 let mut import =
                     Import { host, namespace: &namespace, report: &mut report, notes: Vec::new() };
-                import.run(admin, plan, is_dry_run).await?;
+                Box::pin(import.run(admin, file, plan, options)).await?;
                 import.notes
             }
             found => {
@@ -127,11 +165,14 @@ async fn import_hosts(
         };
         report.notes.extend(notes.into_iter().map(|note| (Some(host.to_owned()), note)));
     }
-    for user in &file.users {
-        let principal = quoted(&format!("user:{}", user.name));
-        let why = format!("its password becomes a token; run: geminga token create {principal}");
-        report.notes.push((None, Note::new("user", &user.name, why)));
-    }
+    Box::pin(users::import_users(
+        admin,
+        file,
+        (hosts.as_slice(), target.as_ref()),
+        options,
+        &mut report,
+    ))
+    .await?;
     Ok(report)
 }
 
@@ -147,7 +188,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Separates the refusal of one object, as its text, from an error that ends the import.
-fn refusal<T>(answer: Result<T, Error>) -> Result<Result<T, String>, Failure> {
+pub(super) fn refusal<T>(answer: Result<T, Error>) -> Result<Result<T, String>, Failure> {
     let is_of_object = |reason: Reason| {
         reason != Reason::Unauthenticated
             && !matches!(code_of(reason), Code::Unavailable | Code::Failed)
@@ -186,9 +227,6 @@ async fn ensure_namespace(
     Ok(true)
 }
 
-/// The policy of each exchange or queue, as JSON; empty if it has none.
-type Policies = BTreeMap<String, String>;
-
 /// The import of one virtual host.
 struct Import<'a> {
     host: &'a str,
@@ -198,29 +236,64 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
-    async fn run(&mut self, admin: &Admin, plan: Plan, is_dry_run: bool) -> Result<(), Failure> {
-        let Plan { exchanges, queues, bindings, notes } = plan;
-        let namespace = self.namespace;
+    async fn run(
+        &mut self,
+        admin: &Admin,
+        file: &Definitions,
+        plan: Plan,
+        options: Options,
+    ) -> Result<(), Failure> {
+        let Plan { mut policies, mut exchanges, mut queues, bindings, notes } = plan;
+        let (namespace, is_dry_run) = (self.namespace, options.is_dry_run);
         let creation = (namespace.to_string(), ensure_namespace(admin, namespace, is_dry_run));
         if self.declare("namespace", [creation]).await?.is_empty() {
             return Ok(());
         }
         // In a dry run the namespace may be missing.
-        let existing = refusal(admin.exchanges(namespace).await)?.unwrap_or_default();
-        let existing: Policies = existing.into_iter().map(|one| (one.name, one.policy)).collect();
-        let planned = exchanges.iter().map(|one| (one.name.clone(), one.policy.clone())).collect();
+        let old_exchanges = refusal(admin.exchanges(namespace).await)?.unwrap_or_default();
+        let old_queues = refusal(admin.queues(namespace).await)?.unwrap_or_default();
+        let old_policies = refusal(admin.amqp_policies(namespace).await)?.unwrap_or_default();
+        let stored = Box::pin(self.store_policies(admin, file, &policies, is_dry_run)).await?;
+        if stored.is_some() {
+            exchanges.iter_mut().for_each(|one| one.policy.clear());
+            queues.iter_mut().for_each(|one| one.policy.clear());
+        }
+
         let calls =
             exchanges.into_iter().map(|one| (one.name.clone(), admin.declare_exchange(one)));
         let mut exchanges = self.declare("exchange", calls).await?;
-        self.note_changes("exchange", &exchanges, (&existing, &planned));
-        exchanges.extend(existing.into_keys().chain(BUILT_IN.map(str::to_owned)));
-
-        let existing = refusal(admin.queues(namespace).await)?.unwrap_or_default();
-        let existing = existing.into_iter().map(|one| (one.name, one.policy)).collect();
-        let planned = queues.iter().map(|one| (one.name.clone(), one.policy.clone())).collect();
         let calls = queues.into_iter().map(|one| (one.name.clone(), admin.declare_queue(one)));
         let queues = self.declare("queue", calls).await?;
-        self.note_changes("queue", &queues, (&existing, &planned));
+
+        let mut before = Policies::default();
+        before.add_stored(old_policies.clone());
+        policies.add_stored(old_policies);
+        // A stored policy also reaches objects that are not in the file.
+        for old in old_exchanges.iter().filter(|old| !old.name.is_empty()) {
+            let is_declared = exchanges.contains(&old.name);
+            if is_declared || stored.is_some() {
+                self.note_change(
+                    &old.name,
+                    EXCHANGE,
+                    &old.policy,
+                    is_declared,
+                    [&before, &policies],
+                );
+            }
+        }
+        for old in &old_queues {
+            let is_declared = queues.contains(&old.name);
+            if is_declared || stored.is_some() {
+                // An older server does not name the type.
+                let is_quorum =
+                    old.r#type == "quorum" || super::table(&old.arguments)[QUEUE_TYPE] == "quorum";
+                let kind = if is_quorum { "quorum" } else { "classic" };
+                self.note_change(&old.name, kind, &old.policy, is_declared, [&before, &policies]);
+            }
+        }
+        exchanges.extend(
+            old_exchanges.into_iter().map(|old| old.name).chain(BUILT_IN.map(str::to_owned)),
+        );
 
         let mut calls = Vec::new();
         for binding in bindings {
@@ -244,23 +317,93 @@ impl Import<'_> {
         )
         .await?;
         self.notes.extend(notes);
-        Ok(())
+        if let Some(are_new) = stored.filter(|all| !all.is_empty()) {
+            self.report.count(Some((self.host, namespace)), "policy", &are_new);
+        }
+        Box::pin(users::import_permissions(
+            admin,
+            file,
+            (self.host, namespace),
+            options,
+            self.report,
+        ))
+        .await
     }
 
-    fn note_changes(
+    /// Stores the virtual host's settings and policies, and returns for each policy whether it is new. None if the server refuses
+    /// any: the others would match its objects in its place.
+    async fn store_policies(
         &mut self,
-        kind: &str,
-        names: &BTreeSet<String>,
-        (old, new): (&Policies, &Policies),
-    ) {
-        let parsed = |text: &String| super::table(text);
-        for name in names {
-            if let (Some(from), Some(to)) = (old.get(name).map(parsed), new.get(name).map(parsed))
-                && from != to
-            {
-                let host = self.host;
-                self.report.changed.push(json!({"virtual_host": host, "kind": kind, "name": name, "from": from, "to": to}));
+        admin: &Admin,
+        file: &Definitions,
+        policies: &Policies,
+        is_dry_run: bool,
+    ) -> Result<Option<Vec<bool>>, Failure> {
+        let fallback = |kind: &'static str, name: &str, why: String| {
+            Note::new(
+                kind,
+                name,
+                format!(
+                    "policies and the default queue type apply only to the file's own objects, because: {why}"
+                ),
+            )
+        };
+        let (requests, mut are_new) = (policies.requests(&self.namespace.to_string()), Vec::new());
+        for request in &requests {
+            let checked = SetAmqpPolicyRequest { validate_only: true, ..request.clone() };
+            match refusal(admin.set_amqp_policy(checked).await)? {
+                Ok(answer) => are_new.push(answer.created),
+                Err(why) => {
+                    self.notes.push(fallback("policy", &request.name, why));
+                    return Ok(None);
+                }
             }
+        }
+        if is_dry_run {
+            return Ok(Some(are_new));
+        }
+        let old: VirtualHostSettings =
+            refusal(admin.virtual_host_settings(self.namespace).await)?.unwrap_or_default();
+        let new = file.settings(self.host, &old);
+        if new != old
+            && let Err(why) = refusal(admin.set_virtual_host_settings(self.namespace, new).await)?
+        {
+            self.notes.push(fallback("virtual host", self.host, why));
+            return Ok(None);
+        }
+        for request in requests {
+            let name = request.name.clone();
+            if let Err(why) = refusal(admin.set_amqp_policy(request).await)? {
+                self.notes.push(fallback("policy", &name, why));
+                return Ok(None);
+            }
+        }
+        Ok(Some(are_new))
+    }
+
+    /// Reports an existing object whose policy changes. `own` is the policy of its last declaration, which a new one replaces.
+    fn note_change(
+        &mut self,
+        name: &str,
+        kind: &str,
+        own: &str,
+        is_declared: bool,
+        policies: [&Policies; 2],
+    ) {
+        let [mut from, mut to] = policies.map(|all| all.resolve(name, kind, &mut Vec::new()));
+        let mut own: Table = serde_json::from_str(own).unwrap_or_default();
+        own.remove(QUEUE_TYPE);
+        for (key, value) in own {
+            if !is_declared {
+                to.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+            from.entry(key).or_insert(value);
+        }
+        if from != to {
+            let (host, kind) = (self.host, if kind == EXCHANGE { kind } else { "queue" });
+            self.report.changed.push(
+                json!({"virtual_host": host, "kind": kind, "name": name, "from": from, "to": to}),
+            );
         }
     }
 
@@ -272,29 +415,36 @@ impl Import<'_> {
     ) -> Result<BTreeSet<String>, Failure> {
         let named = calls.into_iter().map(|(name, call)| async move { (name, call.await) });
         let mut answers = stream::iter(named).buffered(DECLARED_AT_ONCE);
-        let (mut accepted, mut created, mut existing) = (BTreeSet::new(), 0_u64, 0_u64);
+        let (mut accepted, mut are_new) = (BTreeSet::new(), Vec::new());
         while let Some((name, answer)) = answers.next().await {
             match refusal(answer)? {
                 Ok(is_new) => {
-                    created += u64::from(is_new);
-                    existing += u64::from(!is_new);
+                    are_new.push(is_new);
                     accepted.insert(name);
                 }
                 Err(why) => self.notes.push(Note::failure(kind, &name, why)),
             }
         }
-        self.report.imported.push(json!({
-            "virtual_host": self.host,
-            "namespace": self.namespace.to_string(),
-            "kind": kind,
-            "new": created,
-            "existing": existing,
-        }));
+        self.report.count(Some((self.host, self.namespace)), kind, &are_new);
         Ok(accepted)
     }
 }
 
 impl Report {
+    /// Users are in no virtual host.
+    pub(super) fn count(
+        &mut self,
+        place: Option<(&str, &NamespaceName)>,
+        kind: &str,
+        are_new: &[bool],
+    ) {
+        let (host, namespace) =
+            place.map(|(host, namespace)| (host, namespace.to_string())).unzip();
+        let new = are_new.iter().filter(|is_new| **is_new).count();
+        let existing = are_new.len() - new;
+        self.imported.push(json!({"virtual_host": host, "namespace": namespace, "kind": kind, "new": new, "existing": existing}));
+    }
+
     fn print(self, format: Format, is_dry_run: bool) -> Result<(), Failure> {
         let row = |(host, note): &(Option<String>, Note)| json!({"virtual_host": host, "kind": note.kind, "name": note.name, "failed": note.is_failure, "why": note.why});
         let left_out = Vec::from_iter(self.notes.iter().map(row));
@@ -303,10 +453,11 @@ impl Report {
             output::list(format, &columns, self.imported)?;
             let columns = ["virtual_host", "kind", "name", "from", "to"];
             output::section("Changed policies:", &columns, &self.changed)?;
+            output::section("Grants:", &["principal", "role", "scope"], &self.grants)?;
             let columns = ["virtual_host", "kind", "name", "failed", "why"];
             output::section("Not imported:", &columns, &left_out)?;
         } else {
-            let report = json!({"dry_run": is_dry_run, "imported": self.imported, "changed_policies": self.changed, "not_imported": left_out});
+            let report = json!({"dry_run": is_dry_run, "imported": self.imported, "changed_policies": self.changed, "grants": self.grants, "not_imported": left_out});
             output::document(format, &report)?;
         }
         if is_dry_run {

@@ -6,6 +6,7 @@ mod plan;
 mod policies;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use clap::{Subcommand, ValueEnum};
 use geminga_client::{Admin, NamespaceName};
@@ -14,14 +15,15 @@ use geminga_proto::admin::v1::{
 };
 use serde_json::{Value, json};
 
+pub use self::import::DefinitionsFile;
 pub(crate) use self::{definitions::Definitions, import::apply};
 use super::{Code, Failure, Format, Global, confirm::confirm, output};
 
 #[derive(Debug, Subcommand)]
 pub enum AmqpCommand {
-    /// Create the virtual hosts, exchanges, queues and bindings of a file that RabbitMQ has exported, and list what is left out.
+    /// Create the virtual hosts, policies, exchanges, queues and bindings of a file that RabbitMQ has exported, and list what is left out.
     ///
-    /// Policies are resolved into each queue and exchange. Nothing is deleted, and a second run changes nothing.
+    /// With --users also its users and permissions. No object is deleted, and a second run changes nothing.
     Import(import::ImportArgs),
     /// List the queues, exchanges or bindings of a virtual host.
     #[command(visible_alias = "list")]

@@ -9,7 +9,7 @@ use geminga_proto::{
 use serde_json::Value;
 
 use super::{
-    definitions::{Definitions, Destination, Permission, Queue, Table},
+    definitions::{Definitions, Destination, Queue, Table},
     policies::{EXCHANGE, OPERATOR_POLICY, Policies},
 };
 
@@ -18,7 +18,7 @@ pub(super) const BUILT_IN: [&str; 5] =
     ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 /// Names that only a server gives.
 const RESERVED: &str = "amq.";
-const QUEUE_TYPE: &str = "x-queue-type";
+pub(super) const QUEUE_TYPE: &str = "x-queue-type";
 
 /// Something that is not imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,7 @@ impl Note {
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
+    pub(super) policies: Policies,
     pub(super) exchanges: Vec<DeclareExchangeRequest>,
     pub(super) queues: Vec<DeclareQueueRequest>,
     pub(super) bindings: Vec<DeclareBindingRequest>,
@@ -79,11 +80,6 @@ impl Plan {
                     policy: text(&policy),
                     validate_only,
                 });
-            }
-        }
-        for name in BUILT_IN {
-            if !policies.resolve(name, EXCHANGE, &mut Vec::new()).is_empty() {
-                plan.notes.push(Note::new("exchange", name, "a built-in exchange takes no policy"));
             }
         }
         for queue in file.queues.iter().filter(|one| is_here(&one.vhost)) {
@@ -136,16 +132,7 @@ impl Plan {
             };
             plan.notes.push(Note::new("parameter", &parameter.name, why));
         }
-        for permission in file.permissions.iter().filter(|one| is_here(&one.vhost)) {
-            plan.notes.extend(
-                grants(permission, namespace)
-                    .map(|why| Note::new("permission", &permission.user, why)),
-            );
-        }
-        for permission in file.topic_permissions.iter().filter(|one| is_here(&one.vhost)) {
-            let why = format!("grants cannot limit the routing keys of {}", permission.exchange);
-            plan.notes.push(Note::new("permission", &permission.user, why));
-        }
+        plan.policies = policies;
         plan
     }
 }
@@ -171,7 +158,7 @@ fn tables(
     // Some versions of RabbitMQ export a missing type as this word.
     let kind = types.into_iter().flatten().find(|kind| *kind != "undefined").unwrap_or("classic");
     let mut policy = policies.resolve(&queue.name, kind, notes);
-    if kind != "classic" {
+    if kind != "classic" || default_type == Some("quorum") {
         arguments.insert(QUEUE_TYPE.to_owned(), kind.into());
         if default_type == Some(kind) {
             // Its clients may declare it without a type.
@@ -191,46 +178,8 @@ fn tables(
     (arguments, policy)
 }
 
-/// The commands that grant what a permission allows. They are not run, because the file does not say how the user will authenticate.
-fn grants(permission: &Permission, namespace: &str) -> impl Iterator<Item = String> {
-    let roles = [
-        ("manage", &permission.configure),
-        ("publish", &permission.write),
-        ("consume", &permission.read),
-    ];
-    let wanted = roles.into_iter().filter(move |(role, pattern)| {
-        let is_included = *role != "manage" && **pattern == permission.configure;
-        !is_included && !["", "^$"].contains(&pattern.as_str())
-    });
-    wanted.map(move |(role, pattern)| match scope_of(pattern, namespace) {
-        Some(scope) => format!(
-            "run: geminga grant add {} {role} '{scope}'",
-            quoted(&format!("user:{}", permission.user))
-        ),
-        None => {
-            format!("{pattern} is no name or prefix: grant {role} on each name that it matches")
-        }
-    })
-}
-
 /// As one word of a shell.
 pub(super) fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:@".contains(c));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}
-
-/// None unless the pattern matches everything, one name, or the names with one prefix.
-fn scope_of(pattern: &str, namespace: &str) -> Option<String> {
-    let open = pattern.strip_suffix(".*$").or_else(|| pattern.strip_suffix(".*"));
-    let (start, wildcard) = match (open, pattern.strip_suffix('$')) {
-        (Some(start), _) => (start, "*"),
-        (None, Some(whole)) => (whole, ""),
-        (None, None) => (pattern, "*"),
-    };
-    if ["", "^"].contains(&start) {
-        return Some(namespace.to_owned());
-    }
-    let name = start.strip_prefix('^')?.replace(r"\.", ".").replace(r"\-", "-");
-    let is_literal = name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
-    is_literal.then(|| format!("{namespace}/{name}{wildcard}"))
 }

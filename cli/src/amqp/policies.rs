@@ -1,8 +1,10 @@
-//! Pure: finds the policy that RabbitMQ applies to a queue or an exchange, and gives it as arguments.
+//! Pure: finds the policy that RabbitMQ applies to a queue or an exchange, and gives it as arguments. The import
+//! reports changes by it, and applies it to each object if the server does not store the policies.
 
 use std::cmp::Reverse;
 
 use fancy_regex::Regex;
+use geminga_proto::admin::v1::{AmqpPolicy, SetAmqpPolicyRequest};
 use serde_json::Value;
 
 use super::{
@@ -32,6 +34,7 @@ fn has(keys: &str, key: &str) -> bool {
 }
 
 /// A virtual host's policies and operator policies, each with the highest priority first.
+#[derive(Debug, Default)]
 pub(super) struct Policies([Vec<(Policy, Regex)>; 2]);
 
 impl Policies {
@@ -50,6 +53,45 @@ impl Policies {
             }
         }
         Self([compiled(own, notes), compiled(imposed, notes)])
+    }
+
+    /// The highest priority is first, so that no queue follows a lower one in between.
+    pub(super) fn requests(&self, namespace: &str) -> Vec<SetAmqpPolicyRequest> {
+        let mut all = Vec::new();
+        for (policies, operator_policy) in self.0.iter().zip([false, true]) {
+            all.extend(policies.iter().map(|(policy, _)| SetAmqpPolicyRequest {
+                namespace: namespace.to_owned(),
+                name: policy.name.clone(),
+                operator_policy,
+                pattern: policy.pattern.clone(),
+                apply_to: policy.apply_to.clone().unwrap_or_default(),
+                priority: policy.priority.clamp(i32::MIN.into(), i32::MAX.into()) as i32,
+                definition: Value::from(policy.definition.clone()).to_string(),
+                validate_only: false,
+            }));
+        }
+        all
+    }
+
+    /// Adds the server's policies that have other names.
+    pub(super) fn add_stored(&mut self, stored: Vec<AmqpPolicy>) {
+        for one in stored {
+            let all = &mut self.0[usize::from(one.operator_policy)];
+            if all.iter().all(|(own, _)| own.name != one.name) {
+                let policy = Policy {
+                    vhost: None,
+                    name: one.name,
+                    pattern: one.pattern,
+                    apply_to: Some(one.apply_to),
+                    priority: one.priority.into(),
+                    definition: serde_json::from_str(&one.definition).unwrap_or_default(),
+                };
+                all.extend(compiled(vec![policy], &mut Vec::new()));
+            }
+        }
+        for all in &mut self.0 {
+            all.sort_by_key(|(policy, _)| (Reverse(policy.priority), policy.name.clone()));
+        }
     }
 
     /// `kind` is [`EXCHANGE`] or a queue's type.

@@ -85,7 +85,11 @@ fn a_queue_gets_the_one_policy_that_rabbitmq_applies_within_the_limits_of_the_op
     // A policy with a delivery limit passes over classic queues, and one with ha-mode over quorum queues.
     assert_eq!(
         tables,
-        [json!([quorum, limits]), json!([{}, {"x-expires": 1}]), json!([quorum, quorum])]
+        [
+            json!([quorum, limits]),
+            json!([{"x-queue-type": "classic"}, {"x-expires": 1}]),
+            json!([quorum, quorum])
+        ]
     );
     assert_eq!(
         Vec::from_iter(plan.exchanges.iter().map(|one| table(&one.policy))),
@@ -102,11 +106,6 @@ fn what_is_left_out_is_listed_with_the_way_to_replace_it() {
         "bindings": [to("q"), to("amq.gen-1"), to("exclusive")],
         "policies": [{"name": "broken", "pattern": "(", "definition": {}}],
         "parameters": [{"component": "shovel", "name": "s", "value": {"src-uri": "amqp://user:secret@host"}}],
-        "permissions": [
-            {"user": "root", "configure": ".*", "write": ".*", "read": ".*"},
-            {"user": "it's", "configure": "^$", "write": "^orders\\..*", "read": "^billing$"},
-            {"user": "odd", "configure": "", "write": "", "read": "a|b"},
-        ],
     }));
     assert_eq!((plan.queues.len(), plan.bindings.len()), (1, 1));
     let kinds = Vec::from_iter(plan.notes.iter().take(5).map(|note| (note.kind, note.is_failure)));
@@ -121,15 +120,29 @@ fn what_is_left_out_is_listed_with_the_way_to_replace_it() {
         ]
     );
     assert!(!format!("{:?}", plan.notes).contains("secret"));
-    assert_eq!(
-        reasons(&plan, "permission"),
-        [
-            "run: geminga grant add user:root manage 'a/b'",
-            r"run: geminga grant add 'user:it'\''s' publish 'a/b/orders.*'",
-            r"run: geminga grant add 'user:it'\''s' consume 'a/b/billing'",
-            "a|b is no name or prefix: grant consume on each name that it matches",
-        ]
-    );
+}
+
+#[test]
+fn a_user_is_read_in_the_forms_of_every_version_and_never_becomes_another() {
+    use geminga_proto::admin::v1::CredentialKind::{Password, RabbitmqMd5, RabbitmqSha512};
+
+    use super::users::{credential_of, principal_of};
+    let file = parsed(&json!({"rabbit_version": "4", "users": [
+        {"name": "a@b", "password_hash": "x".repeat(28), "tags": "management, x"},
+        {"name": "a~40b", "password_hash": "x", "hashing_algorithm": "rabbit_password_hashing_sha512", "tags": ["x"]},
+        {"name": "tenant/c", "password": "p", "tags": "", "limits": []},
+        {"name": "d", "password_hash": "", "hashing_algorithm": null},
+    ]}));
+    for (user, (principal, kind, tags)) in file.users.iter().zip([
+        ("user:a~40b", Some(RabbitmqMd5), "management+x"),
+        ("user:a~7E40b", Some(RabbitmqSha512), "x"),
+        ("user:tenant~2Fc", Some(Password), ""),
+        ("user:d", None, ""),
+    ]) {
+        assert_eq!(principal_of(&user.name), principal);
+        assert_eq!(credential_of(user).expect("valid").map(|one| one.kind()), kind);
+        assert_eq!(user.tags().join("+"), tags);
+    }
 }
 
 #[test]

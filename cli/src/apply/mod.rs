@@ -77,7 +77,7 @@ impl Declarations {
             }
             let admin = client.open_timeout(CALL_TIMEOUT).build().await?.admin();
             for definitions in &self.definitions {
-                rows.extend(Box::pin(amqp::apply(&admin, definitions)).await?);
+                rows.extend(Box::pin(amqp::apply(&admin, definitions, false)).await?);
             }
             Ok(rows)
         })

@@ -87,7 +87,8 @@ function CreateTopic() {
   const [, navigate] = useLocation();
   const { me } = useSession();
   const cluster = useRights('/');
-  const managed = me.grants.find(({ role, scope }) => (role === 'manage' || role === 'admin') && !scope.includes(':'))?.scope;
+  const hasTopics = (scope: string) => !scope.includes(':') && scope.split('/').length <= 3;
+  const managed = me.grants.find(({ role, scope }) => ['declare', 'manage', 'admin'].includes(role) && hasTopics(scope))?.scope;
   const own = useRights(managed);
   if (!cluster.mayChange('create') && !own.mayChange('create')) return null;
   const start =

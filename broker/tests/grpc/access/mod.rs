@@ -5,6 +5,7 @@ mod issuers;
 mod matrix;
 mod open_streams;
 mod relays;
+mod scopes;
 mod tenants;
 
 use std::{path::PathBuf, sync::LazyLock};

@@ -231,3 +231,32 @@ async fn an_acl_from_before_the_upgrade_reserves_nothing_until_it_is_added_again
     assert_eq!(described(&mut admin).await, Ok(Vec::new()));
     assert!(!is_advised().await);
 }
+
+#[tokio::test]
+async fn a_group_acl_from_before_the_upgrade_still_lets_its_principal_into_a_group_that_is_reserved_later()
+ {
+    let mut cluster = with_access_control().await;
+    cluster.client().await.topic("public/default/t", 1).await;
+    kill_and_hold_level(&mut cluster, 16).await;
+    cluster
+        .start_broker(|settings| {
+            on(&mut settings.broker);
+            listens(&mut settings.broker);
+        })
+        .await;
+    let mut admin = user(&cluster, "admin", &["admin public/default"]).await;
+    let mut app = user(&cluster, "app", &["consume public/default/t"]).await;
+    let mut other = user(&cluster, "other", &["consume public/default/t"]).await;
+    assert_eq!(create(&mut admin, GROUP, "old one", READ).await, Code::NONE);
+    remove_older_broker(&cluster).await;
+    assert_eq!(create(&mut admin, GROUP, "new one", READ).await, Code::NONE);
+    assert_eq!(other.commit("old one", "t", 0, 0).await, Code::NONE);
+
+    cluster.grant("user:third consume public/default/group/old*").await;
+    for group in ["old one", "new one"] {
+        assert_eq!(app.commit(group, "t", 0, 0).await, Code::NONE);
+        assert_eq!(other.commit(group, "t", 0, 0).await, Code::GROUP_AUTHORIZATION_FAILED);
+    }
+    cluster.revoke("user:app consume public/default/group/new~20one").await;
+    assert_eq!(other.commit("new one", "t", 0, 0).await, Code::NONE);
+}

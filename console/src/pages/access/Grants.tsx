@@ -19,7 +19,8 @@ const ROLES = {
   view: 'view: statistics and settings, no messages',
   publish: 'publish',
   consume: 'consume: also read, seek and subscribe',
-  manage: 'manage: all of these, create, delete, configure',
+  declare: 'declare: create and delete, no messages',
+  manage: 'manage: all of these, and configure',
   admin: 'admin: also operate and grant',
 };
 
@@ -90,7 +91,10 @@ function AddGrant({ within }: { within: string }) {
       <Field label="Role">
         <select name="role">{options(ROLES)}</select>
       </Field>
-      <Field label="Scope" hint="/, TENANT, TENANT/NS, TENANT/NS/PREFIX*, TENANT/NS/TOPIC or TENANT/NS/TOPIC:SUBSCRIPTION">
+      <Field
+        label="Scope"
+        hint="/, TENANT, TENANT/NS, or TENANT/NS/ before TOPIC, TOPIC:SUBSCRIPTION, PREFIX*, *SUFFIX, amqp/NAME, group/NAME or transaction/ID"
+      >
         <input name="scope" required defaultValue={within === '/' ? '' : within} />
       </Field>
     </Change>

@@ -81,6 +81,9 @@ impl Session {
             if !r.validate_only {
                 rights::set_amqp_permissions(&s, connection.pass(), &key, Some(&source), &grants)
                     .await?;
+                for difference in &allows_less {
+                    tracing::warn!(principal = %key.0, namespace = %key.1, %difference, "grants allow less than RabbitMQ's permissions");
+                }
             }
             let grants = grants.iter().map(Into::into).collect();
             Ok(pb::SetAmqpPermissionsResponse { created, grants, allows_less })

@@ -1,0 +1,261 @@
+//! Imports RabbitMQ's users and permissions, or lists the commands that would grant them.
+
+use geminga_client::{Admin, NamespaceName};
+use geminga_proto::{
+    access::{Grant, Principal, Role, Scope},
+    admin::v1::{
+        AmqpTopicPermission, CredentialKind, NewCredential, SetAmqpPermissionsRequest,
+        SetUserRequest, UserTags,
+    },
+};
+use serde_json::json;
+
+use super::{
+    definitions::{Definitions, Permission, User},
+    import::{Options, Report, refusal},
+    plan::{BUILT_IN, Note, quoted},
+};
+use crate::Failure;
+
+/// The server's limit.
+const NAMES_MAX: usize = 10_000;
+/// With one of these tags, a user of RabbitMQ sees the objects of its virtual hosts.
+const VIEWING_TAGS: [&str; 4] = ["management", "policymaker", "monitoring", "administrator"];
+
+/// Different names get different principals, and none gets a tenant's user.
+pub(super) fn principal_of(name: &str) -> String {
+    let escaped = name.bytes().map(|byte| match byte {
+        b'.' | b'_' | b'-' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => {
+            char::from(byte).to_string()
+        }
+        _ => format!("~{byte:02X}"),
+    });
+    format!("user:{}", String::from_iter(escaped))
+}
+
+fn is_in(vhost: Option<&str>, host: &str) -> bool {
+    vhost.is_none_or(|own| own == host)
+}
+
+fn request_of(
+    file: &Definitions,
+    permission: &Permission,
+    host: &str,
+) -> SetAmqpPermissionsRequest {
+    let topics = file
+        .topic_permissions
+        .iter()
+        .filter(|one| one.user == permission.user && is_in(one.vhost.as_deref(), host));
+    let objects = file
+        .exchanges
+        .iter()
+        .map(|one| (&one.vhost, &one.name))
+        .chain(file.queues.iter().map(|one| (&one.vhost, &one.name)));
+    let names =
+        objects.filter(|(vhost, _)| is_in(vhost.as_deref(), host)).map(|(_, name)| name.as_str());
+    SetAmqpPermissionsRequest {
+        principal: principal_of(&permission.user),
+        configure: permission.configure.clone(),
+        write: permission.write.clone(),
+        read: permission.read.clone(),
+        topics: topics
+            .map(|one| AmqpTopicPermission {
+                exchange: one.exchange.clone(),
+                write: one.write.clone(),
+                read: one.read.clone(),
+            })
+            .collect(),
+        names: BUILT_IN.into_iter().chain(names).take(NAMES_MAX).map(str::to_owned).collect(),
+        ..SetAmqpPermissionsRequest::default()
+    }
+}
+
+/// The grant `view`, for a user with a tag of the management API.
+fn view_of(file: &Definitions, name: &str, namespace: &NamespaceName) -> Option<Grant> {
+    let user = file.users.iter().find(|user| user.name == name)?;
+    let principal = Principal::parse(&principal_of(name)).ok()?;
+    let grant = Grant { principal, role: Role::View, scope: Scope::Namespace(namespace.clone()) };
+    user.tags().iter().any(|tag| VIEWING_TAGS.contains(tag)).then_some(grant)
+}
+
+pub(super) async fn import_permissions(
+    admin: &Admin,
+    file: &Definitions,
+    (host, namespace): (&str, &NamespaceName),
+    options: Options,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let validate_only = options.is_dry_run || !options.has_users;
+    let has_one_host = file.hosts(None, Some(host)).is_ok_and(|all| all.len() == 1);
+    let (mut notes, mut are_new) = (Vec::new(), Vec::new());
+    for permission in file.permissions.iter().filter(|one| is_in(one.vhost.as_deref(), host)) {
+        let note = |why: String| Note::new("permission", &permission.user, why);
+        let request = SetAmqpPermissionsRequest {
+            namespace: namespace.to_string(),
+            validate_only,
+            ..request_of(file, permission, host)
+        };
+        let answer = if permission.vhost.is_some() || has_one_host {
+            refusal(admin.set_amqp_permissions(request).await)?
+        } else {
+            Err("it does not name its virtual host: add the field `vhost`".to_owned())
+        };
+        let mut set = match answer {
+            Ok(set) => set,
+            Err(why) => {
+                notes.push(Note { is_failure: options.has_users, ..note(why) });
+                continue;
+            }
+        };
+        if let Some(view) = view_of(file, &permission.user, namespace) {
+            if !validate_only {
+                admin.add_grant(&view).await?;
+            }
+            set.grants.push((&view).into());
+        }
+        for grant in set.grants {
+            if options.has_users {
+                report.grants.push(
+                    json!({"principal": grant.principal, "role": grant.role, "scope": grant.scope}),
+                );
+            } else {
+                let who = quoted(&grant.principal);
+                notes.push(note(format!(
+                    "run: geminga grant add {who} {} '{}'",
+                    grant.role, grant.scope
+                )));
+            }
+        }
+        notes.extend(set.allows_less.into_iter().map(note));
+        are_new.push(set.created);
+    }
+    if options.has_users {
+        report.count(Some((host, namespace)), "permission", &are_new);
+    }
+    report.notes.extend(notes.into_iter().map(|note| (Some(host.to_owned()), note)));
+    Ok(())
+}
+
+/// None for a user without a password.
+pub(super) fn credential_of(user: &User) -> Result<Option<NewCredential>, String> {
+    let Some(hash) = user.password_hash.as_deref().filter(|hash| !hash.is_empty()) else {
+        let password = user.password.as_deref().filter(|password| !password.is_empty());
+        return Ok(password.map(|password| NewCredential::new(CredentialKind::Password, password)));
+    };
+    // Without that field it was a setting of the server. The lengths in Base64 differ.
+    let by_length = match hash.len() {
+        28 => "md5",
+        92 => "sha512",
+        _ => "sha256",
+    };
+    let algorithm = user.hashing_algorithm.as_deref().unwrap_or(by_length);
+    NewCredential::rabbitmq(algorithm, hash).map(Some).map_err(|why| why.to_string())
+}
+
+/// Where a user is not as it was in RabbitMQ.
+fn differences(user: &User, who: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for (tag, grant) in [
+        ("administrator", "admin /"),
+        ("monitoring", "view /"),
+        ("policymaker", "manage TENANT/NS"),
+    ] {
+        if user.tags().contains(&tag) {
+            all.push(format!(
+                "the tag {tag} only shows it its virtual hosts; for more, grant {who} {grant}"
+            ));
+        }
+    }
+    if !user.limits.is_empty() {
+        all.push(
+            "a user has no limits of its own: set its tenant's with `geminga policy set`"
+                .to_owned(),
+        );
+    }
+    if matches!(credential_of(user), Ok(None)) {
+        all.push(format!("it has no password; run: geminga token create {who}"));
+    }
+    all
+}
+
+/// Returns whether the user is new, or why it is refused.
+async fn import_user(
+    admin: &Admin,
+    user: &User,
+    home: Option<&NamespaceName>,
+    is_dry_run: bool,
+    notes: &mut Vec<Note>,
+) -> Result<Result<bool, String>, Failure> {
+    let name = principal_of(&user.name);
+    let (principal, credential) =
+        match (Principal::parse(&name).map_err(|why| why.to_string()), credential_of(user)) {
+            (Ok(principal), Ok(credential)) => (principal, credential),
+            (Err(why), _) | (_, Err(why)) => return Ok(Err(why)),
+        };
+    let note = |why: String| Note::new("user", &user.name, why);
+    notes.extend(differences(user, &quoted(&name)).into_iter().map(note));
+    let grants =
+        refusal(admin.grants(Some(&principal), &Scope::Cluster).await)?.unwrap_or_default();
+    let is_amqp = |scope: &str| Scope::parse(scope).is_ok_and(|scope| scope.is_amqp());
+    if grants.iter().any(|grant| grant.role != Role::View.as_str() && !is_amqp(&grant.scope)) {
+        notes.push(note(format!(
+            "it keeps other grants that it has here; see: geminga grant ls --principal {}",
+            quoted(&name)
+        )));
+    }
+    if is_dry_run {
+        return refusal(admin.principals(Some(&principal)).await.map(|found| found.is_empty()));
+    }
+    let request = SetUserRequest {
+        login_name: (name != format!("user:{}", user.name)).then(|| user.name.clone()),
+        name,
+        credentials: credential.into_iter().collect(),
+        home_namespace: home.map(ToString::to_string),
+        tags: Some(UserTags { tags: user.tags().into_iter().map(str::to_owned).collect() }),
+        ..SetUserRequest::default()
+    };
+    refusal(admin.set_user(request).await.map(|set| set.created))
+}
+
+/// If `hosts` are only some of the file's, their users are imported. `target` is the namespace that was chosen for the only one.
+pub(super) async fn import_users(
+    admin: &Admin,
+    file: &Definitions,
+    (hosts, target): (&[&str], Option<&NamespaceName>),
+    options: Options,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let is_whole = file.hosts(None, Some("/")).is_ok_and(|all| all.len() == hosts.len());
+    let (mut notes, mut are_new) = (Vec::new(), Vec::new());
+    for user in &file.users {
+        let uses = |host: &str| {
+            file.permissions
+                .iter()
+                .any(|one| one.user == user.name && is_in(one.vhost.as_deref(), host))
+        };
+        if !options.has_users {
+            notes.push(Note::new(
+                "user",
+                &user.name,
+                "to keep its password and permissions, import with --users",
+            ));
+        } else if user.name == "guest" {
+            let why = "by default RabbitMQ accepts it only from localhost; to accept it from anywhere, see: geminga user --help";
+            notes.push(Note::new("user", &user.name, why));
+        } else if is_whole || hosts.iter().copied().any(uses) {
+            // Its clients go on asking for the virtual host `/`.
+            let home = target.filter(|_| hosts.contains(&"/") && uses("/"));
+            let imported =
+                Box::pin(import_user(admin, user, home, options.is_dry_run, &mut notes)).await?;
+            match imported {
+                Ok(is_new) => are_new.push(is_new),
+                Err(why) => notes.push(Note::failure("user", &user.name, why)),
+            }
+        }
+    }
+    if options.has_users {
+        report.count(None, "user", &are_new);
+    }
+    report.notes.extend(notes.into_iter().map(|note| (None, note)));
+    Ok(())
+}
