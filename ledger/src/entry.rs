@@ -16,8 +16,8 @@ use geminga_runtime::telemetry::TraceContext;
 
 /// Bytes in front of the payload.
 pub const ENTRY_HEADER_BYTES: usize = 40;
-/// The largest payload of an entry, in bytes: 11.5 MiB. One more entry still fits into a frame after the 4 MiB of a READ answer.
-pub const ENTRY_PAYLOAD_BYTES_MAX: usize = 23 << 19;
+/// The largest payload of an entry, in bytes: 17.5 MiB.
+pub const ENTRY_PAYLOAD_BYTES_MAX: usize = 35 << 19;
 
 /// A payload in two parts, so that a layer can put a header in front without copying what it got.
 #[derive(Clone, Debug, Default)]

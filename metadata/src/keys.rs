@@ -58,7 +58,7 @@ pub enum ParsedKey {
     KafkaGroup(NamespaceName, String),
     /// `amqp/routers`
     AmqpRouters,
-    /// `amqp/<tenant>/<namespace>/<exchanges, queues or bindings>/<name>`
+    /// `amqp/<tenant>/<namespace>/<exchanges, queues, bindings, policies or host>/<name>`
     Amqp(NamespaceName, AmqpEntry, String),
     /// `draining/brokers/<broker id>`
     DrainingBroker(String),
@@ -104,16 +104,21 @@ pub enum AmqpEntry {
     Exchange,
     Queue,
     Binding,
+    Policy,
+    /// The settings of the virtual host.
+    Host,
 }
 
 impl AmqpEntry {
-    const ALL: [Self; 3] = [Self::Exchange, Self::Queue, Self::Binding];
+    const ALL: [Self; 5] = [Self::Exchange, Self::Queue, Self::Binding, Self::Policy, Self::Host];
 
     fn as_str(self) -> &'static str {
         match self {
             Self::Exchange => "exchanges",
             Self::Queue => "queues",
             Self::Binding => "bindings",
+            Self::Policy => "policies",
+            Self::Host => "host",
         }
     }
 }

@@ -130,7 +130,7 @@ impl Memory {
         limits.memory_bytes = self.0;
         limits.objects_bytes_max = self.0 / 2;
         limits.broker_bytes_max = self.share(8, 24, 2048);
-        limits.connection_bytes_max = self.share(16, 16, 64);
+        limits.connection_bytes_max = self.share(16, 18, 64);
         limits.publish_window_bytes = self.share(32, 8, 32);
         limits.dispatch_bytes_max = self.share(8, 24, 2048);
         limits.segments_bytes_max = self.part(parts.segments);

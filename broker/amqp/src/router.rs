@@ -110,8 +110,9 @@ impl Router {
         if self.drops_frames {
             return Ok(());
         }
-        let limits = &self.client.amqp.core.config().limits;
-        let (bytes_max, incomplete_max) = (limits.message_bytes_max, limits.connection_bytes_max);
+        let config = self.client.amqp.core.config();
+        let (bytes_max, incomplete_max) =
+            (config.amqp.message_bytes, config.limits.connection_bytes_max);
         let Some(route) = self.routes.get_mut(&id) else {
             return Ok(self.of_closed_channel(id, frame)?);
         };
@@ -139,7 +140,9 @@ impl Router {
                 }
             }
             Step::TooLarge(bytes) => {
-                let why = format!("message size {bytes} is larger than max size {bytes_max}");
+                let why = format!(
+                    "message size {bytes} is larger than max size {bytes_max} (amqp.message_bytes)"
+                );
                 let failure = Failure::new(PRECONDITION_FAILED, why).at(BasicPublish::ID);
                 self.send(id, Command::Fail(failure), 0);
             }

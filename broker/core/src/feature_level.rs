@@ -32,6 +32,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The level from which every owner serves a worker's feeds.
 const WORKERS_SINCE: u32 = 17;
 
+/// The level from which every node reads policies of queues, delaying exchanges, and entries above 11.5 MiB.
+const QUEUE_POLICIES_SINCE: u32 = 17;
+
 /// Pause between two checks while the level is lower than this version's.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -40,6 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 pub(crate) enum Feature<'a> {
     Kafka,
     Pulsar,
+    QueuePolicies,
     Queues,
     Schemas,
     Splits,
@@ -60,6 +64,10 @@ impl Feature<'_> {
             Self::Pulsar => (
                 PULSAR_SINCE,
                 "Pulsar clients and their settings are not available until every node is upgraded",
+            ),
+            Self::QueuePolicies => (
+                QUEUE_POLICIES_SINCE,
+                "AMQP policies, virtual host settings, delayed exchanges and messages above 11 MiB are not available until every node is upgraded",
             ),
             Self::Queues => (
                 QUEUES_SINCE,

@@ -1,7 +1,7 @@
 //! A queue's declaration: its checks, its equivalence to another, and the subscription settings that its arguments stand for. Pure.
 
 use bytes::Bytes;
-use geminga_core::Refusal;
+use geminga_core::{NewQueue, Refusal};
 use geminga_proto::{
     index::{PRIORITY_MAX, TTL_MS_MAX},
     storage::v1::AmqpDeclaration,
@@ -17,15 +17,15 @@ use crate::{
 };
 
 /// The size limit of the arguments, and of the policy, of one exchange, queue or binding.
-const ARGUMENTS_BYTES_MAX: usize = 16 << 10;
+pub(crate) const ARGUMENTS_BYTES_MAX: usize = 16 << 10;
 /// RabbitMQ's defaults.
-const CONSUMER_TIMEOUT_MS: u64 = 30 * 60_000;
+pub(crate) const CONSUMER_TIMEOUT_MS: u64 = 30 * 60_000;
 const DELIVERY_LIMIT: u64 = 20;
 const QUORUM_PRIORITY: u8 = 4;
-/// A week: the longest lease.
-const CONSUMER_TIMEOUT_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
-const TYPE: &str = "x-queue-type";
+const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+const OVERFLOW: &str = "x-overflow";
+pub(crate) const TYPE: &str = "x-queue-type";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_KEY: &str = "x-dead-letter-routing-key";
 const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
@@ -49,11 +49,11 @@ const KNOWN: [(&str, Allowed); 13] = [
     ("x-expires", Allowed::Integer(1, TTL_MS_MAX as i64)),
     ("x-max-length", Allowed::Integer(0, i64::MAX)),
     ("x-max-length-bytes", Allowed::Integer(0, i64::MAX)),
-    ("x-overflow", Allowed::OneOf(&["drop-head", "reject-publish"])),
+    (OVERFLOW, Allowed::OneOf(&["drop-head", "reject-publish"])),
     ("x-max-priority", Allowed::Integer(0, 255)),
     ("x-single-active-consumer", Allowed::Flag),
     ("x-delivery-limit", Allowed::Integer(i64::MIN, i64::MAX)),
-    ("x-consumer-timeout", Allowed::Integer(1, i64::MAX)),
+    (CONSUMER_TIMEOUT, Allowed::Integer(1, i64::MAX)),
 ];
 
 impl Allowed {
@@ -74,6 +74,16 @@ impl Allowed {
                 .then(|| words.join(" or ")),
         }
     }
+}
+
+/// The requirement of an argument that this value does not meet.
+pub(crate) fn unmet(argument: &str, value: &Value) -> Option<String> {
+    KNOWN.iter().find(|(name, _)| *name == argument)?.1.unmet(value)
+}
+
+/// A number as a limit. A negative one means no limit.
+pub(crate) fn as_limit(value: &Value) -> Option<u64> {
+    value.as_integer().map(|number| u64::try_from(number).unwrap_or(u64::MAX))
 }
 
 /// A table as it is stored.
@@ -109,6 +119,10 @@ pub(crate) struct Definition {
     pub declared: QueueDeclaration,
     /// Arguments that apply too, but that declarations need not repeat.
     pub policy: Table,
+    /// The arguments that it has from stored policies. Each replaces the same one of `policy`.
+    pub applied: Table,
+    /// The broker's ack timeout; 0 for [`CONSUMER_TIMEOUT_MS`].
+    pub default_timeout_ms: u64,
 }
 
 impl Definition {
@@ -120,7 +134,12 @@ impl Definition {
             auto_delete: stored.auto_delete,
             arguments: Table::of_stored(&stored.arguments),
         };
-        Self { declared, policy: Table::of_stored(&stored.policy) }
+        Self {
+            declared,
+            policy: Table::of_stored(&stored.policy),
+            applied: Table::of_stored(&stored.applied),
+            default_timeout_ms: stored.default_timeout_ms,
+        }
     }
 
     /// From the attributes of a subscription. None for one that another protocol created.
@@ -130,6 +149,34 @@ impl Definition {
         Some(Self::of_stored(&stored, false))
     }
 
+    /// Its subscription, or its inbox.
+    pub(crate) fn to_queue(&self) -> NewQueue {
+        let (settings, queue) = self.settings();
+        let stored = AmqpDeclaration {
+            applied: self.applied.to_stored(),
+            default_timeout_ms: self.default_timeout_ms,
+            ..self.to_stored()
+        };
+        NewQueue {
+            settings,
+            queue,
+            attributes: stored.encode_to_vec().into(),
+            routes_dead_letters: self.dead_letter_exchange().is_some(),
+        }
+    }
+
+    /// Gives a new queue its virtual host's default type, if it names none and can have that one.
+    pub(crate) fn take_default_type(&mut self, default: &str) {
+        if default == "quorum" && self.get(TYPE).is_none() && self.can_be_quorum() {
+            self.policy.set(TYPE, Value::text(default));
+        }
+    }
+
+    fn can_be_quorum(&self) -> bool {
+        self.declared.durable && !self.declared.exclusive && !self.declared.auto_delete
+    }
+
+    /// Without what follows from stored policies and the broker's settings.
     pub(crate) fn to_stored(&self) -> AmqpDeclaration {
         AmqpDeclaration {
             name: self.declared.name.clone(),
@@ -137,6 +184,7 @@ impl Definition {
             auto_delete: self.declared.auto_delete,
             arguments: self.declared.arguments.to_stored(),
             policy: self.policy.to_stored(),
+            ..AmqpDeclaration::default()
         }
     }
 
@@ -160,7 +208,7 @@ impl Definition {
         {
             return Err(queue.invalid(DEAD_LETTER_KEY, "it needs x-dead-letter-exchange"));
         }
-        if self.is_quorum() && (!declared.durable || declared.exclusive || declared.auto_delete) {
+        if self.is_quorum() && !self.can_be_quorum() {
             return Err(queue.invalid(
                 TYPE,
                 "a quorum queue must be durable, and neither exclusive nor auto-delete",
@@ -181,7 +229,8 @@ impl Definition {
         }
         queue.same_flag("auto_delete", asked.auto_delete, current.auto_delete)?;
         let classic = Value::text("classic");
-        for (name, _) in KNOWN {
+        // As in RabbitMQ, a queue keeps its first timeout.
+        for (name, _) in KNOWN.into_iter().filter(|(name, _)| *name != CONSUMER_TIMEOUT) {
             let absent = (name == TYPE).then_some(&classic);
             // A policy can give the type, as the default type of a virtual host does.
             let implied = absent.map(|absent| self.policy.get(TYPE).unwrap_or(absent));
@@ -195,18 +244,21 @@ impl Definition {
     }
 
     fn get(&self, name: &str) -> Option<&Value> {
-        self.declared.arguments.get(name).or_else(|| self.policy.get(name))
+        self.declared.arguments.get(name).or_else(|| self.of_policy(name))
+    }
+
+    fn of_policy(&self, name: &str) -> Option<&Value> {
+        self.applied.get(name).or_else(|| self.policy.get(name))
     }
 
     fn text(&self, name: &str) -> Option<&str> {
         self.get(name)?.as_str()
     }
 
-    /// The smaller of the argument and the policy's value. A negative one means no limit.
+    /// The smaller of the argument and the policy's value.
     fn limit(&self, name: &str) -> Option<u64> {
-        let both =
-            [&self.declared.arguments, &self.policy].map(|table| table.get(name)?.as_integer());
-        both.into_iter().flatten().map(|number| u64::try_from(number).unwrap_or(u64::MAX)).min()
+        let both = [self.declared.arguments.get(name), self.of_policy(name)];
+        both.into_iter().flatten().filter_map(as_limit).min()
     }
 
     pub(crate) fn is_quorum(&self) -> bool {
@@ -215,6 +267,12 @@ impl Definition {
 
     pub(crate) fn dead_letter_exchange(&self) -> Option<&str> {
         self.text(DEAD_LETTER_EXCHANGE)
+    }
+
+    /// Whether a stored policy has chosen its dead-letter exchange, and not its declarer.
+    pub(crate) fn has_exchange_of_policy(&self) -> bool {
+        self.declared.arguments.get(DEAD_LETTER_EXCHANGE).is_none()
+            && self.applied.get(DEAD_LETTER_EXCHANGE).is_some()
     }
 
     pub(crate) fn dead_letter_key(&self) -> Option<&str> {
@@ -230,7 +288,9 @@ impl Definition {
     }
 
     fn rejects_publishes(&self) -> bool {
-        self.text("x-overflow") == Some("reject-publish")
+        // The one key for which RabbitMQ prefers the policy to the argument.
+        let preferred = self.applied.get(OVERFLOW).filter(|_| self.is_quorum());
+        preferred.or_else(|| self.get(OVERFLOW)).and_then(Value::as_str) == Some("reject-publish")
     }
 
     /// The priority of a message that has none.
@@ -251,9 +311,10 @@ impl Definition {
                 ..RetryPolicy::default()
             }),
             lease_ms: self
-                .limit("x-consumer-timeout")
+                .limit(CONSUMER_TIMEOUT)
+                .or((self.default_timeout_ms > 0).then_some(self.default_timeout_ms))
                 .unwrap_or(CONSUMER_TIMEOUT_MS)
-                .min(CONSUMER_TIMEOUT_MS_MAX),
+                .min(TTL_MS_MAX),
         };
         let priority_max = match self.limit("x-max-priority") {
             _ if self.is_quorum() => PRIORITY_MAX,

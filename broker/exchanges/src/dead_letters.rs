@@ -28,7 +28,8 @@ fn reason_of(text: &str) -> &'static str {
     }
 }
 
-/// The letters wait while the caller that declared the queue may not publish to the exchange (S1).
+/// The letters wait while the caller that declared the queue may not publish to the exchange (S1). An exchange that a policy names
+/// was authorized with that policy.
 pub(crate) async fn route(shared: &SharedContext, letters: Letters) -> Result<Routes, Refusal> {
     let topic = letters.topic.clone();
     let (routes, dropped) = choose_queues(shared, letters).await?;
@@ -47,12 +48,13 @@ pub(crate) async fn choose_queues(
     let Letters { topic, subscription, letters, .. } = letters;
     let definition = Definition::of_attributes(&subscription.attributes).unwrap_or_default();
     let Some(exchange) = definition.dead_letter_exchange() else { return Ok((Vec::new(), 0)) };
-    let declarer = Declarer::of(&subscription)?;
+    let declarer = Declarer::of(&subscription)?.filter(|_| !definition.has_exchange_of_policy());
     // The attributes of an inbox were fixed before it had its address.
     let (named, generated) = (definition.declared.name.as_str(), generated_name(&topic));
     let (namespace, queue) =
         (topic.namespace(), if named.is_empty() { generated.as_str() } else { named });
-    let time_s = shared.core.handle().now_ms() / 1_000;
+    let now_ms = shared.core.handle().now_ms();
+    let time_s = now_ms / 1_000;
     let (mut routes, mut dropped) = (BTreeMap::<TopicName, Vec<RoutedLetter>>::new(), 0);
     for letter in letters {
         // AMQP has no null and no milliseconds, which another protocol's message keeps.
@@ -68,8 +70,10 @@ pub(crate) async fn choose_queues(
             key.clone_into(&mut message.routing_key);
             copies = Copies { passed: copies.passed, ..Copies::default() };
         }
-        let (mut queues, lease) = read_under(shared, namespace, |topology| {
-            Ok(topology.route(&message, &copies, |key| unlisted(shared, namespace, key)))
+        let ((delay, mut queues), lease) = read_under(shared, namespace, |topology| {
+            let unlisted = |key: &str| unlisted(shared, namespace, key);
+            let queues = topology.route(&message, &copies, unlisted);
+            Ok((topology.delay((&message, &copies), &queues, unlisted), queues))
         })
         .await?;
         if queues.is_empty() && lease == Lease::Brokers {
@@ -87,11 +91,26 @@ pub(crate) async fn choose_queues(
             check_publish(shared, declarer.caller(), (namespace, exchange), &queues)?;
         }
         dropped += u64::from(queues.is_empty());
-        let mut record = message.record(&copies);
-        record.value.take_if(|_| is_null);
-        record.event_time_ms = event_time_ms;
+        let record_of = |message: &Message| {
+            let mut record = message.record(&copies);
+            record.value.take_if(|_| is_null);
+            record.event_time_ms = event_time_ms;
+            record
+        };
+        let plain = record_of(&message);
+        let delayed = delay.map(|delay| (record_of(&delay.marked(&message)), delay));
+        // A length limit can remove a message before its time.
+        let own_ms = letter.schedule.deliver_at_ms;
+        let own_ms = if own_ms > now_ms { own_ms } else { 0 };
         for to in queues.iter().map(Arc::as_ref) {
+            let (record, deliver_at_ms) = match &delayed {
+                Some((marked, delay)) if delay.except.binary_search(&to.topic).is_err() => {
+                    (marked, delay.due_ms(now_ms).max(own_ms))
+                }
+                _ => (&plain, own_ms),
+            };
             let schedule = Schedule {
+                deliver_at_ms,
                 priority: to.priority_of(message.properties.priority),
                 ..Schedule::default()
             };

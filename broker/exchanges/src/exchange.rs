@@ -3,15 +3,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
-use bytes::Bytes;
 use geminga_proto::{key_hash::key_hash, storage::v1::AmqpExchange};
 
 use crate::table::{Table, Value};
 
 pub(crate) const ALTERNATE: &str = "alternate-exchange";
+/// The type that delays messages, and its argument with the type by which it routes them.
+pub(crate) const DELAYED: &str = "x-delayed-message";
+pub(crate) const DELAYED_TYPE: &str = "x-delayed-type";
 pub(crate) const MATCH: &str = "x-match";
 pub(crate) const MATCH_MODES: [&str; 4] = ["all", "any", "all-with-x", "any-with-x"];
 
@@ -57,7 +59,9 @@ impl Kind {
         ("x-modulus-hash", Self::ModulusHash),
     ];
 
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// How an exchange with this type and these arguments routes.
+    pub(crate) fn of(kind: &str, arguments: &Table) -> Option<Self> {
+        let text = if kind == DELAYED { arguments.get(DELAYED_TYPE)?.as_str()? } else { kind };
         Self::NAMES.iter().find(|(name, _)| *name == text).map(|(_, kind)| *kind)
     }
 }
@@ -72,7 +76,8 @@ pub(crate) fn alternate_in(table: &Table) -> Option<&str> {
 pub(crate) struct Exchange {
     pub stored: AmqpExchange,
     pub(crate) kind: Kind,
-    pub(crate) alternate: Option<String>,
+    /// Resolved at its first use after a change of the policies.
+    pub(crate) alternate: OnceLock<Option<String>>,
     /// The bindings by their routing keys, then by their ids. A topic exchange has each word of a key with a dot behind it, so
     /// that the keys with the same first words are neighbours, and the map serves as a trie.
     bindings: BTreeMap<String, BTreeMap<String, Arc<Binding>>>,
@@ -81,11 +86,9 @@ pub(crate) struct Exchange {
 impl Exchange {
     /// None for a type that this version does not know.
     pub(crate) fn new(stored: AmqpExchange) -> Option<Self> {
-        let named = |table: &Bytes| alternate_in(&Table::of_stored(table)).map(str::to_owned);
-        let alternate = named(&stored.arguments).or_else(|| named(&stored.policy));
         Some(Self {
-            kind: Kind::parse(&stored.r#type)?,
-            alternate,
+            kind: Kind::of(&stored.r#type, &Table::of_stored(&stored.arguments))?,
+            alternate: OnceLock::new(),
             stored,
             bindings: BTreeMap::new(),
         })

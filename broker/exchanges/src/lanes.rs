@@ -24,6 +24,7 @@ use geminga_proto::{
     index::Schedule,
     key_hash::key_hash,
     reason::Reason,
+    records::BATCH_BYTES_MAX as OLDER_BYTES_MAX,
     v1::{Batch, PayloadFormat, RecordBatch, RecordIndex},
 };
 use geminga_runtime::telemetry::TraceContext;
@@ -36,9 +37,10 @@ use tokio::{
 use crate::{
     context::SharedContext,
     eviction::until_gone,
-    pending::{Confirm, Outcome, Pending, Refused},
+    pending::{Confirm, DelayedCopy, Outcome, Pending, Refused},
     record::{Copies, Message},
     replica::Lease,
+    routing::Delay,
     spread::ChosenSegments,
     topology::Destination,
 };
@@ -57,6 +59,9 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sender<'a>(pub &'a Session, pub &'a PublishQuota, pub &'a Arc<ChosenSegments>);
 
+/// The queues of a message, its delay in them, and the lease under which it was routed.
+pub(crate) type Routed = (Vec<Arc<Destination>>, Option<Delay>, Lease);
+
 /// Waits for memory, then puts a message into the lanes of its queues. Cancel-safe.
 ///
 /// # Errors
@@ -65,7 +70,7 @@ pub(crate) async fn enqueue(
     shared: &SharedContext,
     Sender(session, quota, segments): Sender<'_>,
     (message, copies, is_answered): (&Message, &Copies, bool),
-    (queues, lease): (Vec<Arc<Destination>>, Lease),
+    (queues, delay, lease): Routed,
 ) -> Result<Confirm, Refusal> {
     let (ttl_ms, record) = (message.ttl_ms()?, message.record(copies));
     let trace = record.headers.get(TraceContext::HEADER);
@@ -74,13 +79,27 @@ pub(crate) async fn enqueue(
         .cloned();
     // A copy: a slice would keep the frame that it came in.
     let key = record.key.as_deref().map(Bytes::copy_from_slice);
-    let payload = Bytes::from(RecordBatch { records: vec![record] }.encode_to_vec());
-    let (bytes, most) = (payload.len() as u64, shared.core.config().limits.message_bytes_max);
-    if bytes > most {
-        let text =
-            format!("message size {bytes}, with its properties, is larger than max size {most}");
+    let (size, most) = (message.body.len() as u64, shared.core.config().amqp.message_bytes);
+    if size > most {
+        let text = format!("message size {size} is larger than max size {most}");
         return Err(Refusal::new(Reason::MessageTooLarge, text).with("message_bytes_max", most));
     }
+    let encode = |record| Bytes::from(RecordBatch { records: vec![record] }.encode_to_vec());
+    let delayed = delay.map(|delay| {
+        Box::new(DelayedCopy {
+            payload: encode(delay.marked(message).record(copies)),
+            due_ms: delay.due_ms(shared.core.handle().now_ms()),
+            except: delay.except,
+        })
+    });
+    let (payload, payloads) = match &delayed {
+        Some(copy) if copy.except.is_empty() => (copy.payload.clone(), 1),
+        other => (encode(record), 1 + u64::from(other.is_some())),
+    };
+    if payload.len() > OLDER_BYTES_MAX {
+        shared.core.require_policies().await?;
+    }
+    let bytes = payloads * payload.len() as u64;
     if queues.is_empty() {
         shared.metrics.count_routed("unroutable", 1);
         let outcome = match lease {
@@ -93,9 +112,13 @@ pub(crate) async fn enqueue(
     let key_bytes = key.as_ref().map_or(0, |key| key.len() as u64);
     let held = bytes + key_bytes + MESSAGE_BYTES + PLACE_BYTES * queues.len() as u64;
     let memory = quota.reserve(session, held).await;
+    if delayed.is_some() {
+        shared.metrics.delayed.inc();
+    }
     let (answer, confirm) = oneshot::channel();
     let pending = Arc::new(Pending {
         payload,
+        delayed,
         key,
         segments: Arc::clone(segments),
         priority: message.properties.priority,
@@ -394,10 +417,13 @@ fn batch_of(
     layout_epoch: u64,
 ) -> Batch {
     let payload: Bytes = match messages {
-        [only] => only.payload.clone(),
-        _ => {
-            messages.iter().map(|message| &message.payload[..]).collect::<Vec<_>>().concat().into()
-        }
+        [only] => only.copy_for(&queue.topic).0.clone(),
+        _ => messages
+            .iter()
+            .map(|message| &message.copy_for(&queue.topic).0[..])
+            .collect::<Vec<_>>()
+            .concat()
+            .into(),
     };
     let keys =
         || messages.iter().map(|message| message.key.as_deref().filter(|_| layout_epoch != 0));
@@ -407,7 +433,7 @@ fn batch_of(
         index.has_key = keys().map(|key| key.is_some()).collect();
     }
     index.set_schedules(messages.iter().map(|message| Schedule {
-        deliver_at_ms: 0,
+        deliver_at_ms: message.copy_for(&queue.topic).1,
         priority: queue.priority_of(message.priority),
         ttl_ms: message.ttl_ms,
     }));

@@ -4,6 +4,7 @@
 //! ```text
 //! declare, bind ─► plans ─► changes ─► metadata store ─► replica, on every broker ─► answer
 //! publish ─► replica: is it current? ─► routing ─► record ─► lanes ─► the queues' owners ─► confirm
+//! policy ─► changes ─► enforce ─► the subscriptions of the queues that it matches
 //! dead letter ─► dead_letters: deaths, routing ─► the queues' owners
 //! ```
 //! A broker that AMQP has never used runs none of this; it only counts the stored topology at its start.
@@ -12,12 +13,14 @@
 
 // The layers, from the bottom up. A module may use only modules of lower layers, which `broker/core/src/layers.rs` checks.
 
+mod pattern;
 mod spread;
 
 mod metrics;
 mod pending;
 mod table;
 
+mod delay;
 mod exchange;
 mod json;
 mod names;
@@ -29,6 +32,8 @@ mod record;
 
 mod arguments;
 mod deaths;
+
+mod policy;
 
 mod topology;
 
@@ -49,11 +54,16 @@ mod membership;
 mod lanes;
 mod queues;
 
+mod enforce;
+
 mod dead_letters;
 mod host;
 mod maintain;
 
 mod service;
+
+#[cfg(test)]
+mod policy_tests;
 
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ use tokio::{
 use crate::{
     changes::change,
     context::{SharedContext, lease},
+    enforce::SWEPT_PER_S,
     eviction::evict,
     names::subscription,
     plans::Plan,
@@ -23,8 +24,6 @@ use crate::{
 
 /// The void bindings that one round deletes in a namespace, beside those that each transaction takes along.
 const VOID_AT_ONCE: usize = 50;
-/// A sweep visits every queue, so a pause of one second for this many follows it.
-const SWEPT_PER_S: usize = 5_000;
 
 /// The last complete sweep.
 #[derive(Clone, Copy)]
@@ -65,11 +64,7 @@ async fn round(shared: &SharedContext, swept: &mut Option<Sweep>) -> Result<(), 
     }
     let (is_first, version) = {
         let state = replica.state.read();
-        let first = state.routers.iter().find(|router| !router.evicted);
-        (
-            first.is_some_and(|router| router.instance == replica.instance),
-            state.version.map(|(version, _)| version),
-        )
+        (state.is_first_router(&replica.instance), state.version.map(|(version, _)| version))
     };
     let (topics, subscriptions) = shared.core.cache_versions();
     let versions = (version, topics, subscriptions);

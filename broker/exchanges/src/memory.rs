@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use geminga_metadata::{
     RangeRequest, StoreError,
-    keys::{self, ParsedKey},
+    keys::{self, AmqpEntry, ParsedKey},
 };
 use geminga_proto::names::TenantName;
 use tokio::{task::yield_now, time::sleep};
@@ -45,6 +45,10 @@ async fn count_stored(shared: &SharedContext) -> Result<BTreeMap<TenantName, u64
         after = page.items.last().map(|item| item.key.clone());
         for item in page.items {
             if let Some(ParsedKey::Amqp(namespace, entry, name)) = keys::parse(&item.key) {
+                if entry == AmqpEntry::Host {
+                    // A crash may have interrupted a change of a policy, which must not wait for a client.
+                    shared.start_routing();
+                }
                 let edit = Edit { entry, name, value: Some(item.value) };
                 *bytes.entry(namespace.tenant().clone()).or_default() += edit.memory_bytes();
             }

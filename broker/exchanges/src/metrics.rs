@@ -17,6 +17,9 @@ geminga_runtime::metrics! {
         pub(crate) entries: Gauge = "geminga_broker_amqp_topology_entries",
             "Exchanges, queues and bindings in this broker's copy of the AMQP topology";
         pub(crate) changes: Counter = "geminga_broker_amqp_topology_changes", "Changes of the AMQP topology that this broker stored";
+        pub(crate) policy_updates: Counter = "geminga_broker_amqp_policy_updates",
+            "Times that this broker changed an AMQP queue's settings to follow a policy or amqp.consumer_timeout_ms";
+        pub(crate) delayed: Counter = "geminga_broker_amqp_delayed_messages", "Published AMQP messages that an x-delayed-message exchange delayed";
         pub(crate) leases_awaited: Counter = "geminga_broker_amqp_topology_leases_awaited",
             "Times that a change of the AMQP topology waited out the lease of a broker that did not answer";
     }

@@ -75,11 +75,21 @@ impl Future for Confirm {
     }
 }
 
+/// A message as the queues behind an `x-delayed-message` exchange get it.
+#[derive(Debug)]
+pub(crate) struct DelayedCopy {
+    pub payload: Bytes,
+    pub due_ms: u64,
+    /// Its other queues, in order.
+    pub except: Vec<TopicName>,
+}
+
 /// A message on its way. Its lanes share it, and the last one to drop it sends the outcome.
 #[derive(Debug)]
 pub(crate) struct Pending {
     /// A payload of this one record.
     pub payload: Bytes,
+    pub delayed: Option<Box<DelayedCopy>>,
     pub key: Option<Bytes>,
     /// Of its connection.
     pub segments: Arc<ChosenSegments>,
@@ -100,6 +110,16 @@ pub(crate) struct Pending {
     pub is_strict: AtomicBool,
     pub answer: Option<oneshot::Sender<Answer>>,
     pub memory: PublishMemory,
+}
+
+impl Pending {
+    /// Its payload and its delivery time in a queue.
+    pub(crate) fn copy_for(&self, queue: &TopicName) -> (&Bytes, u64) {
+        match &self.delayed {
+            Some(copy) if copy.except.binary_search(queue).is_err() => (&copy.payload, copy.due_ms),
+            _ => (&self.payload, 0),
+        }
+    }
 }
 
 impl Drop for Pending {

@@ -3,14 +3,20 @@
 
 use geminga_core::Refusal;
 use geminga_metadata::keys::AmqpEntry as Entry;
-use geminga_proto::storage::v1::{AmqpBinding, AmqpExchange, AmqpQueue};
+use geminga_proto::storage::v1::{
+    AmqpBinding, AmqpExchange, AmqpHost, AmqpQueue, AmqpStoredPolicy,
+};
 use prost::Message;
 
 use crate::{
     arguments::stored,
     errors::{Named, forbidden},
-    exchange::{ALTERNATE, Binding, Exchange, ExchangeDeclaration, Kind, MATCH, MATCH_MODES},
+    exchange::{
+        ALTERNATE, Binding, DELAYED, DELAYED_TYPE, Exchange, ExchangeDeclaration, Kind, MATCH,
+        MATCH_MODES,
+    },
     names::{RESERVED, check_short, hash},
+    policy::key_of,
     table::{Table, Value},
     topology::{Edit, FORMAT, Topology},
 };
@@ -18,6 +24,8 @@ use crate::{
 /// The limits of a namespace's topology. Every broker that serves AMQP has all of them in memory.
 const ENTRIES_MAX: usize = 100_000;
 const BYTES_MAX: usize = 32 << 20;
+/// Each declaration of a queue tries all of them.
+const POLICIES_MAX: usize = 1_000;
 
 pub(crate) type Plan = Result<Vec<Edit>, Refusal>;
 
@@ -57,10 +65,13 @@ impl Topology {
     ) -> Plan {
         not_default(&asked.name)?;
         let exchange = Named::exchange(&asked.name, host);
-        if Kind::parse(&asked.kind).is_none() {
+        if Kind::of(&asked.kind, &asked.arguments).is_none() {
             let known = Kind::NAMES.map(|(name, _)| name).join(", ");
+            if asked.kind == DELAYED {
+                return Err(exchange.invalid(DELAYED_TYPE, &format!("it must be one of {known}")));
+            }
             return Err(Refusal::request(format!(
-                "unknown exchange type '{}': use one of {known}",
+                "unknown exchange type '{}': use one of {known}, {DELAYED}",
                 asked.kind
             )));
         }
@@ -122,6 +133,34 @@ impl Topology {
             Some(found) if if_unused && found.is_bound() => Err(exchange.in_use()),
             Some(_) => Ok(vec![Edit::delete(Entry::Exchange, name)]),
         }
+    }
+
+    pub(crate) fn set_host(&self, new: &AmqpHost) -> Vec<Edit> {
+        let new = AmqpHost { format: FORMAT, ..new.clone() };
+        let differs = self.host.as_ref() != Some(&new);
+        differs.then(|| Edit::put(Entry::Host, "settings", &new)).into_iter().collect()
+    }
+
+    pub(crate) fn set_policy(&self, new: &AmqpStoredPolicy, host: &str) -> Plan {
+        let key = key_of(&new.name, new.operator_policy);
+        match self.policies.0.get(&key) {
+            Some(is) if is.stored == *new => return Ok(Vec::new()),
+            Some(_) => {}
+            None if self.policies.0.len() >= POLICIES_MAX => {
+                return Err(Refusal::request(format!(
+                    "vhost '{host}' is at its limit of {POLICIES_MAX} policies: delete unused ones"
+                )));
+            }
+            None => self.check_capacity(host)?,
+        }
+        // That key outlasts the policy, and tells a starting broker that queues may have yet to follow a change.
+        let mut edits = self.set_host(&self.host.clone().unwrap_or_default());
+        edits.push(Edit::put(Entry::Policy, &key, new));
+        Ok(edits)
+    }
+
+    pub(crate) fn delete_policy(&self, key: &str) -> Vec<Edit> {
+        self.policies.0.get(key).map(|_| Edit::delete(Entry::Policy, key)).into_iter().collect()
     }
 
     /// Makes `new` the entry of a queue. It keeps the id, and so the bindings, of an entry for the same queue.

@@ -56,6 +56,8 @@ pub(crate) struct Replica {
     changed: watch::Sender<()>,
     /// Counts the times that this broker was evicted, and lost its exclusive queues.
     evictions: watch::Sender<u64>,
+    /// Changes with the policies of any namespace.
+    pub(crate) policies_changed: watch::Sender<()>,
     is_started: AtomicBool,
     /// Serializes this broker's writes, since they all compare one key. True while the outcome of the last one is unknown.
     pub(crate) writing: tokio::sync::Mutex<bool>,
@@ -80,6 +82,8 @@ pub(crate) struct State {
     pub applied: Revision,
     /// The broker is stopping, and routes no more.
     pub has_left: bool,
+    /// The changes that are being applied include a policy.
+    pub has_new_policies: bool,
 }
 
 impl State {
@@ -89,6 +93,12 @@ impl State {
 
     pub(crate) fn is_router(&self, instance: &[u8]) -> bool {
         self.routers.iter().any(|router| router.instance == instance && !router.evicted)
+    }
+
+    /// Whether this is the router that does the work of which one is enough.
+    pub(crate) fn is_first_router(&self, instance: &[u8]) -> bool {
+        let first = self.routers.iter().find(|router| !router.evicted);
+        first.is_some_and(|router| router.instance == instance)
     }
 
     pub(crate) fn topology(&self, namespace: &NamespaceName) -> Result<&Topology, Refusal> {
@@ -119,6 +129,7 @@ impl State {
 
     fn edit(&mut self, key: &Key, value: Option<Bytes>) {
         let Some(ParsedKey::Amqp(namespace, entry, name)) = keys::parse(key) else { return };
+        self.has_new_policies |= entry == AmqpEntry::Policy;
         let topology = self.topologies.entry(namespace.clone()).or_default();
         topology.apply(&namespace, Edit { entry, name, value });
         if topology.size().0 == 0 {
@@ -130,7 +141,7 @@ impl State {
         match seen {
             Seen::All(all, _) => {
                 let (version, has_left) = (Some((Revision(0), Instant::now())), self.has_left);
-                *self = Self { version, has_left, ..Self::default() };
+                *self = Self { version, has_left, has_new_policies: true, ..Self::default() };
                 let (bindings, ends): (Vec<_>, Vec<_>) = all.iter().partition(|item| {
                     matches!(
                         keys::parse(&item.key),
@@ -159,6 +170,7 @@ impl Replica {
             state: RwLock::default(),
             changed: watch::Sender::new(()),
             evictions: watch::Sender::new(0),
+            policies_changed: watch::Sender::new(()),
             is_started: AtomicBool::new(false),
             writing: tokio::sync::Mutex::default(),
             ended: Mutex::default(),
@@ -178,7 +190,11 @@ impl Replica {
         state.apply(seen);
         let is_evicted = was_router && !state.is_router(&self.instance) && !state.has_left;
         let entries = state.topologies.values().map(|topology| topology.size().0).sum();
+        let has_new_policies = std::mem::take(&mut state.has_new_policies);
         drop(state);
+        if has_new_policies {
+            self.policies_changed.send_replace(());
+        }
         if is_evicted {
             tracing::warn!(
                 "this broker was evicted from the AMQP routers, and has lost its exclusive queues"

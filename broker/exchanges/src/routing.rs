@@ -2,10 +2,38 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use bytes::Bytes;
+use geminga_proto::names::TopicName;
+
 use crate::{
+    delay,
+    exchange::{DELAYED, Exchange, alternate_in},
     record::{Copies, Message},
+    table::Table,
     topology::{Destination, Topology},
 };
+
+/// The delay of a message that passes an `x-delayed-message` exchange.
+#[derive(Debug)]
+pub(crate) struct Delay {
+    ms: u64,
+    /// The queues that it also reaches without passing one, in order.
+    pub except: Vec<TopicName>,
+}
+
+impl Delay {
+    /// The message as the other queues get it.
+    pub(crate) fn marked(&self, message: &Message) -> Message {
+        let mut message = message.clone();
+        delay::mark_served(message.properties.headers.get_or_insert_default(), self.ms);
+        message
+    }
+
+    /// `now_ms` is rounded down, which must not make the message early.
+    pub(crate) fn due_ms(&self, now_ms: u64) -> u64 {
+        now_ms + self.ms + 1
+    }
+}
 
 impl Topology {
     /// The queues that a message reaches, each once. Exchanges may be bound in a circle, and each is visited once. An exchange
@@ -17,6 +45,41 @@ impl Topology {
         message: &Message,
         copies: &Copies,
         unlisted: impl Fn(&str) -> Option<Destination>,
+    ) -> Vec<Arc<Destination>> {
+        self.reach(message, copies, &unlisted, true)
+    }
+
+    /// The delay of a message that [`Self::route`] gave these queues.
+    pub(crate) fn delay(
+        &self,
+        (message, copies): (&Message, &Copies),
+        queues: &[Arc<Destination>],
+        unlisted: impl Fn(&str) -> Option<Destination>,
+    ) -> Option<Delay> {
+        let ms = delay::asked_ms(message.properties.headers.as_ref())?;
+        let at_once = self.reach(message, copies, &unlisted, false);
+        let except: Vec<TopicName> = at_once.iter().map(|queue| queue.topic.clone()).collect();
+        let is_delayed = queues.iter().any(|queue| except.binary_search(&queue.topic).is_err());
+        is_delayed.then_some(Delay { ms, except })
+    }
+
+    /// An argument comes before a policy.
+    fn alternate<'a>(&self, name: &str, exchange: &'a Exchange) -> Option<&'a str> {
+        let named = |table: &Bytes| alternate_in(&Table::of_stored(table)).map(str::to_owned);
+        let resolve = || {
+            named(&exchange.stored.arguments)
+                .or_else(|| self.policies.alternate_of(name).map(str::to_owned))
+                .or_else(|| named(&exchange.stored.policy))
+        };
+        exchange.alternate.get_or_init(resolve).as_deref()
+    }
+
+    fn reach(
+        &self,
+        message: &Message,
+        copies: &Copies,
+        unlisted: &dyn Fn(&str) -> Option<Destination>,
+        passes_delays: bool,
     ) -> Vec<Arc<Destination>> {
         let others = copies.cc.iter().chain(&copies.bcc);
         let mut keys: Vec<&str> =
@@ -33,10 +96,12 @@ impl Topology {
                     keys.iter()
                         .filter_map(|key| listed(key).or_else(|| unlisted(key).map(Arc::new))),
                 );
-            } else if let Some(exchange) = self.exchanges.get(name) {
+            } else if let Some(exchange) = self.exchanges.get(name)
+                && (passes_delays || exchange.stored.r#type != DELAYED)
+            {
                 let matching = exchange.matching(&keys, message.properties.headers.as_ref());
                 if matching.is_empty() {
-                    open.extend(exchange.alternate.as_deref());
+                    open.extend(self.alternate(name, exchange));
                 }
                 for binding in matching {
                     match binding.to_exchange {

@@ -17,7 +17,7 @@ use crate::{
     arguments::Definition,
     changes,
     context::{Context, SharedContext},
-    dead_letters,
+    dead_letters, enforce,
     host::{ExchangesAdmin, VirtualHost},
     maintain, membership, memory,
     metrics::ExchangeMetrics,
@@ -71,6 +71,7 @@ fn spawn_tasks(shared: &SharedContext) {
     core.spawn("AMQP topology watch", watch);
     core.spawn("AMQP routing lease", membership::keep_lease(Arc::clone(shared)));
     core.spawn("AMQP routing pause", membership::leave_while_aside(Arc::clone(shared)));
+    core.spawn("AMQP policy enforcement", enforce::run(Arc::clone(shared)));
     core.spawn("AMQP topology maintenance", maintain::run(Arc::clone(shared)));
 }
 

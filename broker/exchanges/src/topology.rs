@@ -5,24 +5,26 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
-use geminga_metadata::keys::AmqpEntry as Entry;
+use geminga_metadata::{Revision, keys::AmqpEntry as Entry};
 use geminga_proto::{
     ids::TopicId,
     inbox::InboxAddress,
     index::PRIORITY_MAX,
     names::{NamespaceName, TopicName},
-    storage::v1::{AmqpBinding, AmqpExchange, AmqpQueue},
+    storage::v1::{AmqpBinding, AmqpExchange, AmqpHost, AmqpQueue, AmqpStoredPolicy},
 };
+use parking_lot::Mutex;
 use prost::Message;
 
 use crate::{
     arguments::Definition,
     exchange::{Binding, Exchange},
     names::topic_of,
+    policy::{Policies, Policy},
     table::Table,
 };
 
@@ -32,6 +34,8 @@ pub(crate) const FORMAT: u32 = 1;
 /// The memory of a queue or an exchange, and of a binding, without their text.
 const END_BYTES: usize = 640;
 const BINDING_BYTES: usize = 1024;
+/// An estimate for a policy, most of it for its compiled pattern.
+const POLICY_BYTES: usize = 32 << 10;
 const TEXT_COPIES: usize = 3;
 /// A decoded table of tiny fields is this many times larger than its encoding.
 const TABLE_GROWTH: usize = 32;
@@ -66,7 +70,8 @@ impl Edit {
     pub(crate) fn memory_bytes(&self) -> u64 {
         let Some(value) = &self.value else { return 0 };
         let decoded = match self.entry {
-            Entry::Queue | Entry::Exchange => END_BYTES,
+            Entry::Queue | Entry::Exchange | Entry::Host => END_BYTES,
+            Entry::Policy => POLICY_BYTES + TABLE_GROWTH * value.len(),
             Entry::Binding => {
                 let arguments = AmqpBinding::decode(&value[..]).unwrap_or_default().arguments;
                 BINDING_BYTES + TABLE_GROWTH * arguments.len()
@@ -95,18 +100,23 @@ impl Destination {
 }
 
 /// A queue that was declared or bound.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct QueueEntry {
     pub stored: AmqpQueue,
     pub destination: Arc<Destination>,
     /// The address of an exclusive queue.
     pub inbox: Option<InboxAddress>,
+    /// Its subscription at this revision was seen to follow these policies, and this default ack timeout.
+    pub follows: Mutex<(Revision, Weak<Policies>, u64)>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Topology {
     pub exchanges: BTreeMap<String, Exchange>,
     pub queues: BTreeMap<String, Arc<QueueEntry>>,
+    /// Replaced at each change.
+    pub policies: Arc<Policies>,
+    pub host: Option<AmqpHost>,
     /// The bindings whose ends exist, by id.
     pub bindings: BTreeMap<String, Arc<Binding>>,
     /// Their ids, by whether their destination is an exchange, and its name.
@@ -136,6 +146,8 @@ impl Default for Topology {
         Self {
             exchanges: built_in.collect(),
             queues: BTreeMap::new(),
+            policies: Arc::default(),
+            host: None,
             bindings: BTreeMap::new(),
             inbound: BTreeMap::new(),
             void: BTreeSet::new(),
@@ -212,6 +224,15 @@ impl Topology {
             (Entry::Exchange, Some(value)) => self.put_exchange(&name, &value),
             (Entry::Queue, Some(value)) => self.put_queue(namespace, &name, &value),
             (Entry::Binding, Some(value)) => self.put_binding(&name, &value),
+            (Entry::Policy, value) => self.put_policy(&name, value),
+            (Entry::Host, Some(value)) => {
+                self.host = AmqpHost::decode(value).ok().filter(|stored| stored.format == FORMAT);
+                self.host.is_some().then_some(())
+            }
+            (Entry::Host, None) => {
+                self.host = None;
+                Some(())
+            }
             (entry, None) => {
                 self.delete(entry, &name);
                 Some(())
@@ -220,6 +241,20 @@ impl Topology {
         if applied.is_none() {
             self.unreadable = Some(name);
         }
+    }
+
+    fn put_policy(&mut self, key: &str, value: Option<Bytes>) -> Option<()> {
+        let policies = &mut Arc::make_mut(&mut self.policies).0;
+        policies.remove(key);
+        if let Some(value) = value {
+            let stored =
+                AmqpStoredPolicy::decode(value).ok().filter(|stored| stored.format == FORMAT)?;
+            policies.insert(key.to_owned(), Arc::new(Policy::new(stored).ok()?));
+        }
+        for exchange in self.exchanges.values_mut() {
+            exchange.alternate.take();
+        }
+        Some(())
     }
 
     fn put_exchange(&mut self, name: &str, value: &[u8]) -> Option<()> {
@@ -257,7 +292,12 @@ impl Topology {
         }
         self.queues.insert(
             name.to_owned(),
-            Arc::new(QueueEntry { stored, destination: Arc::new(destination), inbox }),
+            Arc::new(QueueEntry {
+                stored,
+                destination: Arc::new(destination),
+                inbox,
+                follows: Mutex::default(),
+            }),
         );
         Some(())
     }

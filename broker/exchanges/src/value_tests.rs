@@ -215,7 +215,7 @@ fn defined(arguments: &str, policy: &str) -> Definition {
         arguments: table(arguments),
         ..QueueDeclaration::default()
     };
-    Definition { declared, policy: table(policy) }
+    Definition { declared, policy: table(policy), ..Definition::default() }
 }
 
 #[test]

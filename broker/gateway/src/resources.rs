@@ -145,6 +145,13 @@ resources! {
     GET "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" list_bindings("geminga.admin.v1" ListBindingsRequest) -> ListBindingsResponse [OF_NAMESPACE] in exchanges;
     POST "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" declare_binding("geminga.admin.v1" DeclareBindingRequest) -> DeclareResponse [OF_NAMESPACE] in exchanges;
     DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/bindings" delete_binding("geminga.admin.v1" DeleteBindingRequest) -> DeleteResponse [OF_NAMESPACE] in exchanges;
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/exchange" describe_exchange("geminga.admin.v1" DescribeExchangeRequest) -> Exchange [OF_NAMESPACE] in exchanges;
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/queue" describe_queue("geminga.admin.v1" DescribeQueueRequest) -> Queue [OF_NAMESPACE] in exchanges;
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/policies" list_amqp_policies("geminga.admin.v1" ListAmqpPoliciesRequest) -> ListAmqpPoliciesResponse [OF_NAMESPACE] in exchanges;
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/policies" set_amqp_policy("geminga.admin.v1" SetAmqpPolicyRequest) -> SetAmqpPolicyResponse [OF_NAMESPACE] in exchanges;
+    DELETE "/v1/namespaces/{tenant}/{namespace}/amqp/policies" delete_amqp_policy("geminga.admin.v1" DeleteAmqpPolicyRequest) -> DeleteResponse [OF_NAMESPACE] in exchanges;
+    GET "/v1/namespaces/{tenant}/{namespace}/amqp/settings" get_virtual_host_settings("geminga.admin.v1" GetVirtualHostSettingsRequest) -> VirtualHostSettings [OF_NAMESPACE] in exchanges;
+    POST "/v1/namespaces/{tenant}/{namespace}/amqp/settings" set_virtual_host_settings("geminga.admin.v1" SetVirtualHostSettingsRequest) -> VirtualHostSettings [OF_NAMESPACE] in exchanges;
     GET "/v1/amqp/virtual-host" describe_virtual_host("geminga.admin.v1" DescribeVirtualHostRequest) -> VirtualHost [] in exchanges;
     GET "/v1/policies" get_policies("geminga.admin.v1" GetPoliciesRequest) -> PoliciesResponse [];
     PATCH "/v1/policies" set_policies("geminga.admin.v1" SetPoliciesRequest) -> PoliciesResponse [];

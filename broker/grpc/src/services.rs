@@ -305,6 +305,13 @@ service! {
         list_bindings(ListBindingsRequest) -> ListBindingsResponse;
         declare_binding(DeclareBindingRequest) -> DeclareResponse;
         delete_binding(DeleteBindingRequest) -> DeleteResponse;
+        describe_exchange(DescribeExchangeRequest) -> Exchange;
+        describe_queue(DescribeQueueRequest) -> Queue;
+        list_amqp_policies(ListAmqpPoliciesRequest) -> ListAmqpPoliciesResponse;
+        set_amqp_policy(SetAmqpPolicyRequest) -> SetAmqpPolicyResponse;
+        delete_amqp_policy(DeleteAmqpPolicyRequest) -> DeleteResponse;
+        get_virtual_host_settings(GetVirtualHostSettingsRequest) -> VirtualHostSettings;
+        set_virtual_host_settings(SetVirtualHostSettingsRequest) -> VirtualHostSettings;
     }
 }
 

@@ -23,6 +23,9 @@ pub const PREFIX_BYTES: usize = 5;
 pub const HEADER_BYTES_MAX: usize = 1024 * 1024;
 /// The largest entry below [`LARGE_ENTRIES_SINCE`], in bytes. Earlier bookies treat a larger one as damaged.
 pub const BYTES_MAX_BEFORE: usize = 6 * 1024 * 1024;
+/// The largest entry from then until this feature level.
+const LARGE_BYTES_MAX: usize = 23 << 19;
+const LARGEST_ENTRIES_SINCE: u32 = 17;
 /// A `traceparent` of the version known here, bytes.
 const TRACEPARENT_BYTES: usize = 55;
 /// `control` of a header.
@@ -61,8 +64,13 @@ pub fn check(header: &EntryHeader, payload_bytes: usize, level: u32) -> Result<(
     let rewritten = written - index + 2 * (records as usize + RUNS_BYTES);
     let header_bytes = written.max(rewritten);
     let bytes = PREFIX_BYTES + header_bytes + payload_bytes;
-    let most =
-        if level >= LARGE_ENTRIES_SINCE { ENTRY_PAYLOAD_BYTES_MAX } else { BYTES_MAX_BEFORE };
+    let most = if level >= LARGEST_ENTRIES_SINCE {
+        ENTRY_PAYLOAD_BYTES_MAX
+    } else if level >= LARGE_ENTRIES_SINCE {
+        LARGE_BYTES_MAX
+    } else {
+        BYTES_MAX_BEFORE
+    };
     let fits = header_bytes <= HEADER_BYTES_MAX && bytes <= most;
     if fits { Ok(()) } else { Err(TooLarge { bytes }) }
 }

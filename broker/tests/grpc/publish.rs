@@ -94,11 +94,11 @@ async fn an_oversized_batch_is_refused_and_an_oversized_frame_ends_the_stream_wi
         }
     }
     producer.publish(2, vec![0; 1_900]).await;
-    producer.raw.send(publish_frame::Frame::Batch(batch(2, 1, vec![0; 12 << 20]))).await;
+    producer.raw.send(publish_frame::Frame::Batch(batch(2, 1, vec![0; 18 << 20]))).await;
     assert_eq!(reason(&producer.raw.reply().await.expect_err("refused")), Reason::MessageTooLarge);
     let request = PublishRequest {
         topic: TOPIC.into(),
-        batch: Some(batch(0, 1, vec![0; 12 << 20])),
+        batch: Some(batch(0, 1, vec![0; 18 << 20])),
         ..PublishRequest::default()
     };
     assert_eq!(refused(client.publisher().publish(request).await), Reason::MessageTooLarge);

@@ -1,9 +1,10 @@
-//! `geminga amqp`: lists and deletes exchanges and queues, and imports RabbitMQ's definitions.
+//! `geminga amqp`: lists and deletes exchanges and queues, sets policies, and imports RabbitMQ's definitions.
 
 mod definitions;
 mod import;
 mod plan;
 mod policies;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -11,7 +12,8 @@ mod users;
 use clap::{Subcommand, ValueEnum};
 use geminga_client::{Admin, NamespaceName};
 use geminga_proto::admin::v1::{
-    Binding, DeleteExchangeRequest, DeleteQueueRequest, Exchange, Queue,
+    AmqpPolicy, Binding, DeleteAmqpPolicyRequest, DeleteExchangeRequest, DeleteQueueRequest,
+    Exchange, Queue,
 };
 use serde_json::{Value, json};
 
@@ -25,7 +27,11 @@ pub enum AmqpCommand {
     ///
     /// With --users also its users and permissions. No object is deleted, and a second run changes nothing.
     Import(import::ImportArgs),
-    /// List the queues, exchanges or bindings of a virtual host.
+    /// Create or replace a policy. It applies to the existing and the later queues and exchanges that it matches.
+    SetPolicy(settings::PolicyArgs),
+    /// Show the settings of a virtual host, or set its default queue type.
+    Vhost(settings::VhostArgs),
+    /// List the queues, exchanges, bindings or policies of a virtual host.
     #[command(visible_alias = "list")]
     Ls {
         /// The kind of objects to list.
@@ -34,7 +40,7 @@ pub enum AmqpCommand {
         #[command(flatten)]
         host: Host,
     },
-    /// Delete a queue with its messages, or an exchange. Their bindings go with them.
+    /// Delete a queue with its messages and bindings, an exchange with its bindings, or a policy.
     Delete {
         /// The kind of object to delete.
         #[arg(value_enum)]
@@ -61,17 +67,22 @@ pub enum Listed {
     Queues,
     Exchanges,
     Bindings,
+    Policies,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Deleted {
     Queue,
     Exchange,
+    Policy,
+    OperatorPolicy,
 }
 
 pub(crate) async fn run(command: AmqpCommand, global: &Global) -> Result<(), Failure> {
     match command {
         AmqpCommand::Import(args) => import::run(args, global).await,
+        AmqpCommand::SetPolicy(args) => settings::set_policy(args, global).await,
+        AmqpCommand::Vhost(args) => settings::vhost(args, global).await,
         AmqpCommand::Ls { what, host } => {
             let admin = global.client().await?.admin();
             let namespace = admin.virtual_host(&host.virtual_host).await?;
@@ -93,13 +104,26 @@ async fn list(
 ) -> Result<(), Failure> {
     let (columns, mut rows): (&[&str], Vec<Value>) = match what {
         Listed::Queues => (
-            &["name", "ready", "unacked", "consumers", "bindings", "flags", "arguments", "policy"]
-                [..],
+            &[
+                "name",
+                "ready",
+                "unacked",
+                "consumers",
+                "bindings",
+                "flags",
+                "arguments",
+                "policy",
+                "policy_name",
+            ][..],
             admin.queues(namespace).await?.iter().map(queue_row).collect(),
         ),
         Listed::Exchanges => (
-            &["name", "type", "bindings", "flags", "arguments", "policy"][..],
+            &["name", "type", "bindings", "flags", "arguments", "policy", "policy_name"][..],
             admin.exchanges(namespace).await?.iter().map(exchange_row).collect(),
+        ),
+        Listed::Policies => (
+            &["name", "kind", "pattern", "apply_to", "priority", "definition", "ignored_keys"][..],
+            admin.amqp_policies(namespace).await?.iter().map(policy_row).collect(),
         ),
         Listed::Bindings => (
             &["source", "routing_key", "destination_type", "destination", "arguments"][..],
@@ -131,9 +155,11 @@ async fn delete(
     name: String,
     yes: bool,
 ) -> Result<(), Failure> {
-    let (kind, with) = match what {
-        Deleted::Queue => ("queue", "messages"),
-        Deleted::Exchange => ("exchange", "bindings"),
+    let (kind, with, listed) = match what {
+        Deleted::Queue => ("queue", "messages", "queues"),
+        Deleted::Exchange => ("exchange", "bindings", "exchanges"),
+        Deleted::Policy => ("policy", "effect on queues and exchanges", "policies"),
+        Deleted::OperatorPolicy => ("operator-policy", "effect on queues", "policies"),
     };
     let (shown, host) =
         (format!("{kind} {name} in {namespace}"), format!("--namespace {namespace}"));
@@ -141,6 +167,12 @@ async fn delete(
     confirm(yes, &format!("Delete the {shown}, with its {with}?"), &next)?;
     let namespace = namespace.to_string();
     let existed = match what {
+        Deleted::Policy | Deleted::OperatorPolicy => {
+            let operator_policy = matches!(what, Deleted::OperatorPolicy);
+            admin
+                .delete_amqp_policy(DeleteAmqpPolicyRequest { namespace, name, operator_policy })
+                .await?
+        }
         Deleted::Queue => {
             admin.delete_queue(DeleteQueueRequest { namespace, name, ..Default::default() }).await?
         }
@@ -151,7 +183,7 @@ async fn delete(
         }
     };
     if !existed {
-        let next = format!("geminga amqp ls {kind}s {host}");
+        let next = format!("geminga amqp ls {listed} {host}");
         return Err(Failure::new(Code::NotFound, format!("there is no {shown}"), next));
     }
     output::note(&format!("the {shown} is deleted"));
@@ -183,6 +215,10 @@ fn queue_row(of: &Queue) -> Value {
         "flags": flags,
         "arguments": table(&of.arguments),
         "policy": table(&of.policy),
+        "type": of.r#type,
+        "policy_name": of.policy_name,
+        "operator_policy_name": of.operator_policy_name,
+        "effective_definition": table(&of.effective_definition),
     })
 }
 
@@ -199,6 +235,21 @@ fn exchange_row(of: &Exchange) -> Value {
         "flags": flags,
         "arguments": table(&of.arguments),
         "policy": table(&of.policy),
+        "policy_name": of.policy_name,
+        "effective_definition": table(&of.effective_definition),
+    })
+}
+
+fn policy_row(of: &AmqpPolicy) -> Value {
+    let kind = if of.operator_policy { "operator-policy" } else { "policy" };
+    json!({
+        "name": of.name,
+        "kind": kind,
+        "pattern": of.pattern,
+        "apply_to": of.apply_to,
+        "priority": of.priority,
+        "definition": table(&of.definition),
+        "ignored_keys": of.ignored_keys,
     })
 }
 

@@ -40,6 +40,76 @@ impl Admin {
         )
     }
 
+    /// One AMQP queue, with its policies and its numbers of messages and consumers.
+    pub async fn queue(&self, namespace: &NamespaceName, name: &str) -> Result<pb::Queue, Error> {
+        let request =
+            pb::DescribeQueueRequest { namespace: namespace.to_string(), name: name.to_owned() };
+        call!(self.amqp, describe_queue, request)
+    }
+
+    /// One exchange, with its policy.
+    pub async fn exchange(
+        &self,
+        namespace: &NamespaceName,
+        name: &str,
+    ) -> Result<pb::Exchange, Error> {
+        let request =
+            pb::DescribeExchangeRequest { namespace: namespace.to_string(), name: name.to_owned() };
+        call!(self.amqp, describe_exchange, request)
+    }
+
+    /// All policies and operator policies of a virtual host.
+    pub async fn amqp_policies(
+        &self,
+        namespace: &NamespaceName,
+    ) -> Result<Vec<pb::AmqpPolicy>, Error> {
+        listing!(
+            self.amqp,
+            list_amqp_policies,
+            policies,
+            ListAmqpPoliciesRequest { namespace: namespace.to_string() }
+        )
+    }
+
+    /// Creates or replaces a policy. It applies to existing and to later queues and exchanges.
+    pub async fn set_amqp_policy(
+        &self,
+        request: pb::SetAmqpPolicyRequest,
+    ) -> Result<pb::SetAmqpPolicyResponse, Error> {
+        call!(self.amqp, set_amqp_policy, request)
+    }
+
+    /// Returns whether the policy existed.
+    pub async fn delete_amqp_policy(
+        &self,
+        request: pb::DeleteAmqpPolicyRequest,
+    ) -> Result<bool, Error> {
+        Ok(call!(self.amqp, delete_amqp_policy, request)?.deleted)
+    }
+
+    /// The default queue type, the description and the tags of a virtual host.
+    pub async fn virtual_host_settings(
+        &self,
+        namespace: &NamespaceName,
+    ) -> Result<pb::VirtualHostSettings, Error> {
+        let request = pb::GetVirtualHostSettingsRequest { namespace: namespace.to_string() };
+        call!(self.amqp, get_virtual_host_settings, request)
+    }
+
+    /// Replaces all settings of a virtual host.
+    pub async fn set_virtual_host_settings(
+        &self,
+        namespace: &NamespaceName,
+        settings: pb::VirtualHostSettings,
+    ) -> Result<(), Error> {
+        let request = pb::SetVirtualHostSettingsRequest {
+            namespace: namespace.to_string(),
+            settings: Some(settings),
+        };
+        call!(self.amqp, set_virtual_host_settings, request)?;
+        Ok(())
+    }
+
     /// All bindings of a namespace.
     pub async fn bindings(&self, namespace: &NamespaceName) -> Result<Vec<pb::Binding>, Error> {
         listing!(

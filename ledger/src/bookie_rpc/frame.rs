@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// Bytes in front of the header.
 pub const PRELUDE_BYTES: usize = 16;
 /// The largest frame with its prelude, bytes. Checked before anything is allocated for it.
-pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const FRAME_BYTES_MAX: usize = 22 * 1024 * 1024;
 /// The largest header, bytes: a LIST answer of about two million runs.
 pub const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The version of the prelude. The protocol version, which the handshake negotiates, decides the kinds that may be sent.

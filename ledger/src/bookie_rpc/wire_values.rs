@@ -6,7 +6,7 @@ use prost::encoding::{decode_varint, encode_varint};
 
 use super::{
     EntryAnswer, EntrySet, ReadAnswer, Unknown,
-    frame::{FRAME_BYTES_MAX, FrameError, HEADER_BYTES_MAX},
+    frame::{FrameError, HEADER_BYTES_MAX},
 };
 use crate::entry::{ENTRY_HEADER_BYTES, Entry};
 
@@ -106,6 +106,9 @@ pub(super) struct Verdicts<'a> {
     pub(super) held_bytes: usize,
 }
 
+/// The largest frame with several entries. Versions below feature level 17 take no larger frame.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+
 /// Encodes verdicts as varints: a code, followed by length and text if it has a text; or [`HELD`] and more for an entry, whose
 /// bytes are in the payload. Stops early when the frame is full, but never before the first verdict.
 pub(super) fn encode_verdicts(answer: &ReadAnswer) -> Verdicts<'_> {
@@ -114,7 +117,7 @@ pub(super) fn encode_verdicts(answer: &ReadAnswer) -> Verdicts<'_> {
     let mut bytes = 0;
     for entry in answer.entries.iter().take(VERDICTS_MAX) {
         if let EntryAnswer::Held(entry) = entry {
-            let full = bytes + entry.encoded_len() > FRAME_BYTES_MAX - HEADER_BYTES_MAX;
+            let full = bytes + entry.encoded_len() > ANSWER_BYTES_MAX - HEADER_BYTES_MAX;
             if full && !held.is_empty() {
                 break;
             }

@@ -51,7 +51,7 @@ fn any_key() -> impl Strategy<Value = (Key, ParsedKey)> {
             let name = NamespaceName::parse(&format!("{a}/{b}")).expect("valid");
             (kafka_group(&name, &id), ParsedKey::KafkaGroup(name, id))
         }),
-        (name(), name(), 0..3usize, any::<String>()).prop_map(|(a, b, entry, id)| {
+        (name(), name(), 0..5usize, any::<String>()).prop_map(|(a, b, entry, id)| {
             let name = NamespaceName::parse(&format!("{a}/{b}")).expect("valid");
             let entry = AmqpEntry::ALL[entry];
             (amqp_entry(&name, entry, &id), ParsedKey::Amqp(name, entry, id))

@@ -202,8 +202,8 @@ impl Consumer {
     pub(crate) fn settle(&mut self, place: Place, verb: Verb) {
         self.unacked -= 1;
         let verb = match verb {
-            Verb::Reject if !self.queue.dead_letters => Verb::Accept,
-            Verb::Requeue if self.queue.requeues_to_back => Verb::RequeueToBack,
+            Verb::Reject if !self.queue.dead_letters() => Verb::Accept,
+            Verb::Requeue if self.queue.requeues_to_back() => Verb::RequeueToBack,
             verb => verb,
         };
         self.feeds[place.segment].held.settle(place.offset, verb);

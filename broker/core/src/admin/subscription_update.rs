@@ -104,6 +104,9 @@ fn merged(
         if asked.r#type == 0 {
             asked.r#type = stored.r#type;
         }
+        if asked.lease_ms == stored.lease_ms {
+            return catalog::settings_with_any_lease(&asked);
+        }
         catalog::settings(&asked)
     });
     Ok((settings.transpose()?, queue))

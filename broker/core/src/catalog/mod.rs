@@ -61,7 +61,7 @@ pub(crate) use policy_cache::{Hint, PolicyCache};
 pub(crate) use records::Record;
 pub(crate) use retention::has_storage_policy;
 pub use retention::{LOG_RETENTION_MS, default_retention_ms};
-pub(crate) use settings::{lease, settings, start_of, with_defaults};
+pub(crate) use settings::{lease, settings, settings_with_any_lease, start_of, with_defaults};
 pub(crate) use subscriptions::{Beginning, Flags, Start};
 pub use subscriptions::{State, Subscription};
 pub(crate) use tenants::{Namespace, Tenant};

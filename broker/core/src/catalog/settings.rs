@@ -58,6 +58,16 @@ pub(crate) fn settings(asked: &SubscriptionSettings) -> Result<SubscriptionSetti
     Ok(with_defaults(asked))
 }
 
+/// As [`settings`], for a queue whose consumers cannot extend a lease, so that it may be longer than a week.
+///
+/// # Errors
+/// As [`settings`].
+pub(crate) fn settings_with_any_lease(
+    asked: &SubscriptionSettings,
+) -> Result<SubscriptionSettings, Refusal> {
+    settings(&SubscriptionSettings { lease_ms: 0, ..asked.clone() }).map(|_| with_defaults(asked))
+}
+
 /// Fills in the defaults without validating the settings: a newer version may have stored them.
 pub(crate) fn with_defaults(settings: &SubscriptionSettings) -> SubscriptionSettings {
     let retry = settings.retry.clone().unwrap_or_default();

@@ -30,6 +30,31 @@ impl CoreAccess {
         self.0.shared.require(Feature::Queues).await
     }
 
+    /// Checks that the feature level allows policies, delaying exchanges and the largest messages (U2).
+    ///
+    /// # Errors
+    /// As [`Self::require_queues`].
+    #[boxed]
+    pub async fn require_policies(&self) -> Result<(), Refusal> {
+        self.0.shared.require(Feature::QueuePolicies).await
+    }
+
+    /// As [`Self::require_policies`], by the level that this broker knows.
+    #[must_use]
+    pub fn allows_policies(&self) -> bool {
+        self.0.shared.feature_level.get() >= Feature::QueuePolicies.requirement().0
+    }
+
+    /// Changes a subscription by compare-and-swap, and tells its dispatchers. `edit` may run more than once.
+    pub fn edit_subscription<'a>(
+        &'a self,
+        topic: &'a Topic,
+        name: &'a SubscriptionName,
+        edit: &'a (dyn Fn(&mut Subscription) -> Result<(), Refusal> + Sync),
+    ) -> Call<'a, Subscription> {
+        Box::pin(lifecycle::update_subscription(&self.0.shared, topic, name, edit))
+    }
+
     /// One attempt to store a batch on any broker. After an error it may be stored, so a retry must keep its sequences.
     pub fn forward<'a>(&'a self, writer: &'a QueueWriter<'a>, batch: Batch) -> Call<'a, ()> {
         Box::pin(writer.store(&self.0.shared, batch))
@@ -80,6 +105,6 @@ impl CoreAccess {
             found.flags.is_temporary = is_temporary;
             Ok(())
         };
-        lifecycle::update_subscription(&self.0.shared, topic, name, edit).await.map(drop)
+        self.edit_subscription(topic, name, &edit).await.map(drop)
     }
 }

@@ -6,7 +6,7 @@ use geminga_proto::{
     internal::v1::TransactionRef,
     payload,
     reason::Reason,
-    records::{BATCH_BYTES_MAX, Damaged},
+    records::{Damaged, PAYLOAD_BYTES_MAX},
     v1::{Batch, Codec, PayloadFormat, RecordIndex},
 };
 use geminga_records::{Payload, native, pulsar};
@@ -48,9 +48,9 @@ pub(super) enum Of {
 pub(super) fn check(batch: &Batch, of: Of, limits: &Limits) -> Result<(), Refusal> {
     if of == Of::Client {
         check_size(batch, limits)?;
-    } else if batch.payload.len() > BATCH_BYTES_MAX {
+    } else if batch.payload.len() > PAYLOAD_BYTES_MAX {
         let message =
-            format!("the copy is larger than the {BATCH_BYTES_MAX} bytes that consumers decode");
+            format!("the copy is larger than the {PAYLOAD_BYTES_MAX} bytes that consumers decode");
         return Err(Refusal::new(Reason::MessageTooLarge, message));
     }
     if batch.count == 0 || batch.count > limits.batch_records_max {

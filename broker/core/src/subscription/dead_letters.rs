@@ -9,11 +9,13 @@ use std::sync::{
 
 use futures::future::BoxFuture;
 use geminga_managed_ledger::StoredBatch;
+use geminga_metadata::Revision;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     index::Schedule,
     names::{SubscriptionName, TopicName, part},
     reason::Reason,
+    records,
     v1::{Batch, PublishRequest, SubscriptionSettings},
 };
 use parking_lot::Mutex;
@@ -52,6 +54,8 @@ pub(super) struct DeadLetters {
     subscription: SubscriptionName,
     /// The subscription at the dispatcher's start, if it has a router.
     routed: Option<Arc<Subscription>>,
+    /// Of the settings that the dispatcher follows.
+    revision: Arc<Mutex<Revision>>,
     kept: Arc<Mutex<Option<Kept>>>,
     /// Letters in a batch: 1 after an invalid letter, and twice as many after each routed batch.
     batch_max: Arc<AtomicUsize>,
@@ -84,15 +88,17 @@ impl DeadLetters {
             id: subscription.id,
             subscription: subscription.name.clone(),
             routed: subscription.flags.routes_dead_letters.then(|| Arc::new(subscription.clone())),
+            revision: Arc::default(),
             kept: Arc::default(),
             batch_max: Arc::new(AtomicUsize::new(usize::MAX)),
         };
-        this.settings(&subscription.settings);
+        this.settings(&subscription.settings, subscription.revision);
         this
     }
 
     /// Takes changed settings; a copy that could not be stored goes to the new topic at its next try.
-    pub(super) fn settings(&self, settings: &SubscriptionSettings) {
+    pub(super) fn settings(&self, settings: &SubscriptionSettings, revision: Revision) {
+        *self.revision.lock() = revision;
         let named = settings.retry.as_ref().map(|retry| retry.dead_letter_topic.clone());
         let named = named.filter(|name| !name.is_empty());
         *self.topic.lock() = named.unwrap_or_else(|| self.default_topic.clone());
@@ -233,11 +239,20 @@ impl DeadLetters {
     }
 
     /// The subscription as last seen, if its dead letters go to the router.
-    fn routed(&self, shared: &SharedContext, segment: &Segment) -> Option<Subscription> {
-        let cached = shared.metadata_cache.subscription(segment.id().topic, &self.subscription);
+    async fn routed(
+        &self,
+        shared: &SharedContext,
+        segment: &Segment,
+    ) -> Result<Option<Subscription>, Refusal> {
+        let (topic, revision) = (segment.id().topic, *self.revision.lock());
+        let mut cached = shared.metadata_cache.subscription(topic, &self.subscription);
+        // The change that caused these letters may also have given them a route.
+        if cached.as_ref().is_some_and(|it| !it.attributes.is_empty() && it.revision < revision) {
+            cached = shared.catalog.subscription_of(topic, &self.subscription).await?;
+        }
         let cached = cached.filter(|cached| cached.id == self.id);
         let known = cached.into_iter().chain(self.routed.as_deref().cloned());
-        known.max_by_key(|one| one.revision).filter(|one| one.flags.routes_dead_letters)
+        Ok(known.max_by_key(|one| one.revision).filter(|one| one.flags.routes_dead_letters))
     }
 
     /// As [`Self::try_publish`], through the router.
@@ -279,7 +294,7 @@ impl DeadLetters {
         (prev, extent): (u64, &Extent),
     ) -> Result<u64, Refusal> {
         let mut invalid = None;
-        if let Some(subscription) = self.routed(shared, segment) {
+        if let Some(subscription) = self.routed(shared, segment).await? {
             match Box::pin(self.try_route(shared, segment, subscription, (letters, extent))).await {
                 Err(refusal) if refusal.reason == Reason::SchemaViolation => {
                     shared.metrics.refuse(refusal.reason);
@@ -314,11 +329,18 @@ impl DeadLetters {
         }
         let topic = dead_letter_topic::prepare(shared, &name, namer.as_ref()).await?;
         let segments = topic.segments_without_splits();
+        let value_bytes = all[0].record.value.as_ref().map_or(0, |value| value.len());
         // With its TTL or delay a copy would expire or wait again.
         let copies = all.into_iter().map(|Copy { record, hash, schedule, .. }| {
             (record, hash, Schedule { priority: schedule.priority, ..Schedule::default() })
         });
         let batch = Batch { prev_sequence: prev, ..copies::batch(copies.collect(), (first, last)) };
+        if extent.less().is_some()
+            && (value_bytes..batch.payload.len()).contains(&records::BATCH_BYTES_MAX)
+        {
+            let message = "its headers make the copy larger than what every consumer decodes";
+            return Err(Refusal::new(Reason::MessageTooLarge, message));
+        }
         let request = PublishRequest {
             topic: name.to_string(),
             // A producer's sequences make a chain on one segment (DD5), so all copies of a segment go to the same one.

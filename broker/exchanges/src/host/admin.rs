@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    sync::Arc,
     time::Duration,
 };
 
@@ -22,14 +23,20 @@ use geminga_proto::{
     names::NamespaceName,
     reason::Reason,
 };
-use tokio::time::{Instant, timeout, timeout_at};
+use geminga_runtime::boxed;
+use tokio::{
+    task::yield_now,
+    time::{Instant, timeout, timeout_at},
+};
 
 use super::{VirtualHost, exchanges::cleaned, queues::Found};
 use crate::{
     arguments::{Definition, QueueDeclaration},
     context::SharedContext,
-    exchange::{Binding, ExchangeDeclaration},
+    errors::Named,
+    exchange::{Binding, Exchange, ExchangeDeclaration},
     names,
+    policy::{Policies, Policy},
     table::Table,
     topology::{QueueEntry, Topology},
 };
@@ -43,7 +50,7 @@ const EXCLUSIVE_COUNTS_WITHIN: Duration = Duration::from_secs(2);
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// One page of a map, and the token of the next. A token is the last key behind a colon, since a key may be empty.
-fn page_of<V, T: prost::Message>(
+pub(super) fn page_of<V, T: prost::Message>(
     map: &BTreeMap<String, V>,
     (size, token): (usize, &str),
     show: impl Fn(&str, &V) -> Option<T>,
@@ -74,7 +81,7 @@ fn show_queue(topology: &Topology, name: &str, entry: &QueueEntry) -> pb::Queue 
     let definition =
         entry.stored.declaration.as_ref().map(|stored| Definition::of_stored(stored, exclusive));
     let is_declared = definition.is_some();
-    let Definition { declared, policy } = definition.unwrap_or_default();
+    let Definition { declared, policy, .. } = definition.unwrap_or_default();
     pb::Queue {
         name: name.to_owned(),
         topic: if exclusive { String::new() } else { entry.destination.topic.to_string() },
@@ -86,6 +93,54 @@ fn show_queue(topology: &Topology, name: &str, entry: &QueueEntry) -> pb::Queue 
         bindings: topology.bindings_to_queue(name) as u64,
         ..pb::Queue::default()
     }
+}
+
+/// Adds what follows from the policies. Patterns are tried outside the lock of the topology.
+fn show_policies(queue: &mut pb::Queue, entry: &QueueEntry, policies: &Policies) {
+    let definition = entry
+        .stored
+        .declaration
+        .as_ref()
+        .map(|stored| Definition::of_stored(stored, queue.exclusive));
+    let is_quorum = definition.as_ref().is_some_and(Definition::is_quorum);
+    queue.r#type = String::from(if is_quorum { "quorum" } else { "classic" });
+    let Some(definition) = definition else { return };
+    let matched = policies.of_queue(&definition);
+    let name = |of: Option<&Policy>| of.map(|it| it.stored.name.clone()).unwrap_or_default();
+    queue.policy_name = name(matched.policy);
+    queue.operator_policy_name = name(matched.of_operator);
+    queue.effective_definition = matched.definition().to_json();
+    let (settings, _) = Definition { applied: matched.arguments(), ..definition }.settings();
+    queue.delivery_limit = settings.retry.and_then(|retry| retry.attempts_max.checked_sub(1));
+}
+
+fn show_exchange(name: &str, exchange: &Exchange) -> pb::Exchange {
+    let stored = &exchange.stored;
+    pb::Exchange {
+        name: name.to_owned(),
+        r#type: stored.r#type.clone(),
+        durable: stored.durable,
+        auto_delete: stored.auto_delete,
+        internal: stored.internal,
+        arguments: Table::of_stored(&stored.arguments).to_json(),
+        policy: Table::of_stored(&stored.policy).to_json(),
+        built_in: exchange.is_built_in(),
+        bindings: exchange.bindings().count() as u64,
+        ..pb::Exchange::default()
+    }
+}
+
+fn show_policy(exchange: &mut pb::Exchange, policies: &Policies) {
+    if let Some(policy) = policies.of_exchange(&exchange.name) {
+        exchange.policy_name.clone_from(&policy.stored.name);
+        exchange.effective_definition = policy.definition.to_json();
+    }
+}
+
+/// A page size at which the effective definitions, which are added later, stay within the size of a page.
+fn size_with(policies: &Policies, size: usize) -> usize {
+    let largest = policies.0.values().map(|it| it.stored.definition.len()).max().unwrap_or(0);
+    size.min(PAGE_BYTES_MAX / (2 * largest + 1))
 }
 
 macro_rules! binding_of {
@@ -110,7 +165,7 @@ pub struct ExchangesAdmin {
 }
 
 impl ExchangesAdmin {
-    fn host_of(&self, namespace: &str) -> Result<VirtualHost, Refusal> {
+    pub(super) fn host_of(&self, namespace: &str) -> Result<VirtualHost, Refusal> {
         Ok(VirtualHost::new(
             &self.shared,
             &self.session,
@@ -120,7 +175,7 @@ impl ExchangesAdmin {
     }
 
     /// Authorizes a call as a whole: unlike a client's declaration, it needs its permissions even if it changes nothing.
-    async fn admit_to(
+    pub(super) async fn admit_to(
         &self,
         host: &VirtualHost,
         needs: Vec<(Action, Scope)>,
@@ -168,24 +223,38 @@ impl ExchangesAdmin {
     ) -> Call<'_, pb::ListExchangesResponse> {
         Box::pin(async move {
             let size = self.shared.core.page_size(request.page_size);
-            let list = |topology: &Topology| {
-                page_of(&topology.exchanges, (size, &request.page_token), |name, exchange| {
-                    let stored = &exchange.stored;
-                    Some(pb::Exchange {
-                        name: name.to_owned(),
-                        r#type: stored.r#type.clone(),
-                        durable: stored.durable,
-                        auto_delete: stored.auto_delete,
-                        internal: stored.internal,
-                        arguments: Table::of_stored(&stored.arguments).to_json(),
-                        policy: Table::of_stored(&stored.policy).to_json(),
-                        built_in: exchange.is_built_in(),
-                        bindings: exchange.bindings().count() as u64,
-                    })
-                })
+            let list = |topology: &Topology| -> Result<_, Refusal> {
+                let at = (size_with(&topology.policies, size), request.page_token.as_str());
+                let page =
+                    page_of(&topology.exchanges, at, |name, it| Some(show_exchange(name, it)))?;
+                Ok((page, Arc::clone(&topology.policies)))
             };
-            let (exchanges, next_page_token) = self.list_in(&request.namespace, list).await?;
+            let ((mut exchanges, next_page_token), policies) =
+                self.list_in(&request.namespace, list).await?;
+            for exchange in &mut exchanges {
+                show_policy(exchange, &policies);
+                if !policies.0.is_empty() {
+                    yield_now().await;
+                }
+            }
             Ok(pb::ListExchangesResponse { exchanges, next_page_token })
+        })
+    }
+
+    pub fn describe_exchange(
+        &self,
+        request: pb::DescribeExchangeRequest,
+    ) -> Call<'_, pb::Exchange> {
+        Box::pin(async move {
+            let (host, name) = (self.host_of(&request.namespace)?, names::cleaned(&request.name)?);
+            self.admit_to(&host, vec![host.on(Action::Describe, &name)], true).await?;
+            let find = |topology: &Topology| -> Result<_, Refusal> {
+                let found = topology.exchange(&name, &request.namespace)?;
+                Ok((show_exchange(&name, found), Arc::clone(&topology.policies)))
+            };
+            let (mut exchange, policies) = self.shared.counted(host.read(find).await)?;
+            show_policy(&mut exchange, &policies);
+            Ok(exchange)
         })
     }
 
@@ -233,34 +302,73 @@ impl ExchangesAdmin {
         Box::pin(async move {
             let size = self.shared.core.page_size(request.page_size);
             let list = |topology: &Topology| -> Result<_, Refusal> {
+                let size = size_with(&topology.policies, size);
                 let (queues, token) =
                     page_of(&topology.queues, (size, &request.page_token), |name, entry| {
                         Some(show_queue(topology, name, entry))
                     })?;
-                let inbox = |queue: &pb::Queue| topology.queues.get(&queue.name)?.inbox.clone();
-                let inboxes: Vec<_> = queues.iter().map(inbox).collect();
-                Ok((queues, inboxes, token))
+                let entry = |queue: &pb::Queue| topology.queues.get(&queue.name).cloned();
+                let entries: Vec<_> = queues.iter().filter_map(entry).collect();
+                Ok((queues, entries, Arc::clone(&topology.policies), token))
             };
-            let (mut queues, inboxes, next_page_token) =
+            let (queues, entries, policies, next_page_token) =
                 self.list_in(&request.namespace, list).await?;
-            let mut brokers = BTreeSet::new();
-            for (queue, inbox) in queues.iter_mut().zip(inboxes) {
-                let Some(inbox) = inbox else { continue };
-                if self.shared.replica.instance[..] != inbox.instance() {
-                    brokers.extend(self.shared.core.address_of(inbox.instance()));
-                } else if let Some(QueueCounts { messages, held, consumers }) =
-                    self.shared.core.count_inbox(&inbox)
-                {
-                    (queue.ready, queue.unacked, queue.consumers) =
-                        (Some(messages), held, consumers);
-                }
-            }
-            // Another broker asks only for the counts of this one's exclusive queues.
-            if !self.session.is_relayed() {
-                queues = Box::pin(self.with_other_counts(queues, brokers, &request)).await;
-            }
+            let queues = self.completed(queues, entries, policies, request).await;
             Ok(pb::ListQueuesResponse { queues, next_page_token })
         })
+    }
+
+    pub fn describe_queue(&self, request: pb::DescribeQueueRequest) -> Call<'_, pb::Queue> {
+        Box::pin(async move {
+            let (host, name) = (self.host_of(&request.namespace)?, names::cleaned(&request.name)?);
+            self.admit_to(&host, vec![host.on(Action::Describe, &name)], true).await?;
+            let missing = || Named::queue(&name, &request.namespace).not_found();
+            let find = |topology: &Topology| -> Result<_, Refusal> {
+                let entry = topology.queues.get(&name).ok_or_else(missing)?;
+                let earlier = (Bound::Unbounded, Bound::Excluded(name.as_str()));
+                let before = topology.queues.range::<str, _>(earlier).next_back();
+                let page = pb::ListQueuesRequest {
+                    namespace: request.namespace.clone(),
+                    page_size: 1,
+                    page_token: before.map(|(last, _)| format!(":{last}")).unwrap_or_default(),
+                };
+                let queue = show_queue(topology, &name, entry);
+                Ok((queue, Arc::clone(entry), Arc::clone(&topology.policies), page))
+            };
+            let (queue, entry, policies, page) = self.shared.counted(host.read(find).await)?;
+            self.completed(vec![queue], vec![entry], policies, page).await.pop().ok_or_else(missing)
+        })
+    }
+
+    /// Adds the policies and the counts to the page of queues that `request` asks for.
+    #[boxed]
+    async fn completed(
+        &self,
+        mut queues: Vec<pb::Queue>,
+        entries: Vec<Arc<QueueEntry>>,
+        policies: Arc<Policies>,
+        request: pb::ListQueuesRequest,
+    ) -> Vec<pb::Queue> {
+        let mut brokers = BTreeSet::new();
+        for (queue, entry) in queues.iter_mut().zip(entries) {
+            show_policies(queue, &entry, &policies);
+            if !policies.0.is_empty() {
+                yield_now().await;
+            }
+            let Some(inbox) = &entry.inbox else { continue };
+            if self.shared.replica.instance[..] != inbox.instance() {
+                brokers.extend(self.shared.core.address_of(inbox.instance()));
+            } else if let Some(QueueCounts { messages, held, consumers }) =
+                self.shared.core.count_inbox(inbox)
+            {
+                (queue.ready, queue.unacked, queue.consumers) = (Some(messages), held, consumers);
+            }
+        }
+        // Another broker asks only for the counts of this one's exclusive queues.
+        if !self.session.is_relayed() {
+            queues = Box::pin(self.with_other_counts(queues, brokers, &request)).await;
+        }
+        queues
     }
 
     /// Adds the counts of the stored queues, and those of the exclusive queues on the brokers at these addresses.

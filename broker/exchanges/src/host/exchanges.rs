@@ -40,8 +40,12 @@ impl VirtualHost {
             let Some(asked) = kept.filter(|_| !is_new) else { return Ok(()) };
             let name = names::cleaned(&asked.name)?;
             // Other arguments have no effect, and may be large.
-            let alternate = asked.arguments.0.iter().find(|(name, _)| name == exchange::ALTERNATE);
-            let arguments = Table(alternate.cloned().into_iter().collect());
+            let mut arguments = Table::default();
+            for name in [exchange::ALTERNATE, exchange::DELAYED_TYPE] {
+                if let Some(value) = asked.arguments.get(name) {
+                    arguments.set(name, value.clone());
+                }
+            }
             let mut redeclared = self.0.redeclared.lock();
             redeclared.insert(name, (Instant::now(), ExchangeDeclaration { arguments, ..asked }));
             if redeclared.len() > REDECLARED_MAX
@@ -90,6 +94,9 @@ impl VirtualHost {
             self.read(|topology| Ok(topology.exchanges.contains_key(&asked.name))).await?;
         if self.is_so(plan).await? {
             return Ok(false);
+        }
+        if asked.kind == exchange::DELAYED {
+            self.0.shared.core.require_policies().await?;
         }
         let mut needs = vec![self.on(Action::Create, &asked.name)];
         // Otherwise declaring an exchange would be a way to read it, and to publish to any other.

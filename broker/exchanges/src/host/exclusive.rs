@@ -17,12 +17,14 @@ use geminga_core::{
     extension::{Caller, Loss, Needs, administer},
 };
 use geminga_proto::{inbox::InboxAddress, reason::Reason, storage::v1::AmqpQueue};
-use tokio::time::{sleep, timeout};
+use geminga_runtime::watch;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Host, VirtualHost, queues::new_queue};
+use super::{Host, VirtualHost};
 use crate::{
-    arguments::Definition, changes, context::SharedContext, names, queues, topology::Topology,
+    arguments::Definition, changes, context::SharedContext, enforce, names, queues,
+    topology::Topology,
 };
 
 /// The shortest pause between two checks of an idle time.
@@ -35,18 +37,39 @@ const DEADLOCK_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Exclusive {
     pub inbox: Inbox,
+    /// As it was declared, without policies.
     pub definition: Definition,
     shared: SharedContext,
     /// The number of this broker's evictions before it was created.
     evictions: u64,
     /// Set before its entry is written.
     is_registered: AtomicBool,
-    _expiry: DropGuard,
+    _task: DropGuard,
 }
 
 impl Exclusive {
     pub(super) fn name(&self) -> &str {
         &self.definition.declared.name
+    }
+
+    /// Gives its inbox the settings of the current policies, and returns its expiry time.
+    fn follow_policies(&self) -> Option<Duration> {
+        let namespace = self.inbox.address().topic().namespace();
+        let policies = self
+            .shared
+            .replica
+            .state
+            .read()
+            .topologies
+            .get(namespace)
+            .map(|it| Arc::clone(&it.policies));
+        let new = enforce::resolved(&self.shared, &policies.unwrap_or_default(), &self.definition)
+            .to_queue();
+        let expires_ms = new.queue.expires_ms;
+        if let Err(refusal) = self.inbox.update(new) {
+            tracing::warn!(%namespace, %refusal, "failed to apply a policy to an exclusive queue");
+        }
+        (expires_ms > 0).then(|| Duration::from_millis(expires_ms))
     }
 
     /// Its name and address, if it may have an entry.
@@ -72,7 +95,7 @@ impl VirtualHost {
 
     /// Waits until the dead letters of this connection's exclusive queues are stored, so that a `basic.get` finds them as in RabbitMQ.
     pub fn await_dead_letters(&self) -> BoxFuture<'_, ()> {
-        let routes = |queue: &&Arc<Exclusive>| queue.definition.dead_letter_exchange().is_some();
+        let routes = |queue: &&Arc<Exclusive>| queue.inbox.routes_dead_letters();
         let queues: Vec<_> = self.0.exclusive.lock().values().filter(routes).cloned().collect();
         let routed = async move {
             for queue in queues {
@@ -91,19 +114,21 @@ impl VirtualHost {
         self.read(|_| Ok(())).await?;
         let evictions = *shared.replica.evictions().borrow();
         let is_named = !definition.declared.name.is_empty();
-        let inbox = session.open_inbox(&self.0.namespace, new_queue(&definition)).await?;
+        let inbox = session.open_inbox(&self.0.namespace, definition.to_queue()).await?;
         if !is_named {
             definition.declared.name = names::generated_name(inbox.address().topic());
         }
-        let (expires_ms, expiry) = (definition.settings().1.expires_ms, CancellationToken::new());
+        let (changed, ended) =
+            (shared.replica.policies_changed.subscribe(), CancellationToken::new());
         let queue = Arc::new(Exclusive {
             inbox,
             definition,
             shared: Arc::clone(shared),
             evictions,
             is_registered: AtomicBool::new(false),
-            _expiry: expiry.clone().drop_guard(),
+            _task: ended.clone().drop_guard(),
         });
+        let expires = queue.follow_policies();
         if is_named {
             self.register_exclusive(&queue).await?;
             changes::until_applied(shared).await;
@@ -114,16 +139,10 @@ impl VirtualHost {
             self.0.exclusive.lock().remove(queue.name());
             return Err(evicted());
         }
-        if expires_ms > 0 {
-            let expire = expire(
-                Arc::downgrade(&self.0),
-                Arc::downgrade(&queue),
-                Duration::from_millis(expires_ms),
-            );
-            shared.core.spawn("AMQP queue expiry", async move {
-                expiry.run_until_cancelled(expire).await;
-            });
-        }
+        let keep = keep(Arc::downgrade(&self.0), Arc::downgrade(&queue), expires, changed);
+        shared.core.spawn("AMQP exclusive queue", async move {
+            ended.run_until_cancelled(keep).await;
+        });
         Ok(queue)
     }
 
@@ -269,20 +288,38 @@ fn evicted() -> Refusal {
     Refusal::new(Reason::MetadataUnavailable, message)
 }
 
-/// Deletes a queue that nobody has used for this long, once its dead letters are stored.
-async fn expire(host: Weak<Host>, queue: Weak<Exclusive>, after: Duration) {
+/// Makes a queue follow the policies. Deletes it when nobody has used it for as long as it `expires` in, once its dead letters are stored.
+async fn keep(
+    host: Weak<Host>,
+    queue: Weak<Exclusive>,
+    mut expires: Option<Duration>,
+    mut policies: watch::Receiver<()>,
+) {
+    // A new expiry time counts from its change.
+    let (mut since, mut left) = (Instant::now(), expires);
     loop {
+        let changed = match left {
+            Some(left) => timeout(left.max(LOOK_PAUSE), policies.changed()).await.ok(),
+            None => Some(policies.changed().await),
+        };
         let Some(queue) = queue.upgrade() else { return };
-        let left = after.saturating_sub(queue.inbox.idle_for().unwrap_or_default());
-        if left.is_zero() && !queue.inbox.has_dead_letters_due() {
+        if changed.is_some() {
+            let new = queue.follow_policies();
+            if new != expires {
+                (expires, since) = (new, Instant::now());
+            }
+        }
+        let idle = queue.inbox.idle_for().unwrap_or_default().min(since.elapsed());
+        left = expires.map(|after| after.saturating_sub(idle));
+        if let Some(after) = expires
+            && idle >= after
+            && !queue.inbox.has_dead_letters_due()
+        {
             let Some(host) = host.upgrade().map(VirtualHost) else { return };
             // After an error its name is freed in the background.
             if Box::pin(host.delete_if_idle(queue, after)).await != Ok(false) {
                 return;
             }
-        } else {
-            drop(queue);
         }
-        sleep(left.max(LOOK_PAUSE)).await;
     }
 }

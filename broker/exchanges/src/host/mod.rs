@@ -6,6 +6,7 @@
 mod admin;
 mod exchanges;
 mod exclusive;
+mod policies;
 mod publish;
 mod queue_names;
 mod queues;

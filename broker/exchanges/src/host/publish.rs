@@ -1,19 +1,15 @@
 //! Publishes a message to an exchange.
 
-use std::sync::Arc;
-
 use geminga_core::{Activity, Refusal, Session, extension::Caller};
 
 use super::VirtualHost;
 use crate::{
     context,
     errors::{self, Named},
-    lanes::{self, Sender},
+    lanes::{self, Routed, Sender},
     pending::Confirm,
     queues,
     record::{Copies, Message},
-    replica::Lease,
-    topology::Destination,
 };
 
 impl VirtualHost {
@@ -51,7 +47,7 @@ impl VirtualHost {
         &self,
         session: &Session,
         message: &Message,
-    ) -> Result<(Copies, (Vec<Arc<Destination>>, Lease)), Refusal> {
+    ) -> Result<(Copies, Routed), Refusal> {
         loop {
             let refusal = match self.try_route(session, message).await {
                 Err(refusal) => refusal,
@@ -67,7 +63,7 @@ impl VirtualHost {
         &self,
         session: &Session,
         message: &Message,
-    ) -> Result<(Copies, (Vec<Arc<Destination>>, Lease)), Refusal> {
+    ) -> Result<(Copies, Routed), Refusal> {
         let (shared, namespace, host) = (&self.0.shared, &self.0.namespace, self.0.name.as_str());
         let (caller, to) = (Caller::of(session), (namespace, message.exchange.as_str()));
         queues::check_publish(shared, caller, to, &[])?;
@@ -77,12 +73,14 @@ impl VirtualHost {
                 let exchange = Named::exchange(&message.exchange, host);
                 return Err(errors::forbidden(format!("cannot publish to internal {exchange}")));
             }
-            Ok(topology.route(message, &copies, |key| queues::unlisted(shared, namespace, key)))
+            let unlisted = |key: &str| queues::unlisted(shared, namespace, key);
+            let queues = topology.route(message, &copies, unlisted);
+            Ok((topology.delay((message, &copies), &queues, unlisted), queues))
         });
-        let (queues, lease) = routed.await?;
+        let ((delay, queues), lease) = routed.await?;
         if message.exchange.is_empty() {
             queues::check_publish(shared, caller, to, &queues)?;
         }
-        Ok((copies, (queues, lease)))
+        Ok((copies, (queues, delay, lease)))
     }
 }

@@ -1,6 +1,9 @@
 //! Declares, finds, purges and deletes queues.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures::{
@@ -9,6 +12,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use geminga_core::{Call, Inbox, NewQueue, QueueCounts, Refusal, Subscription, Topic};
+use geminga_metadata::Revision;
 use geminga_proto::{
     access::Action,
     admin::v1::{DeleteSubscriptionRequest, PurgeSubscriptionRequest},
@@ -19,13 +23,14 @@ use geminga_proto::{
     v1::{SubscriptionSettings, SubscriptionType},
 };
 use geminga_runtime::boxed;
-use prost::Message;
 use tokio::time::timeout;
 
 use super::{VirtualHost, exclusive::Exclusive};
 use crate::{
-    arguments::{Definition, QueueDeclaration},
+    arguments::{Definition, QueueDeclaration, TYPE},
     changes,
+    context::SharedContext,
+    enforce,
     errors::Named,
     names::{self, GENERATED, REPLY_TO, RESERVED},
     queues::{self, Stored},
@@ -62,22 +67,71 @@ pub struct Queue {
     pub subscription: SubscriptionName,
     pub segments: u32,
     pub kind: SubscriptionType,
-    /// A rejected message becomes a dead letter. Otherwise it must be accepted, which drops it.
-    pub dead_letters: bool,
     /// A redelivered message gets the header `x-delivery-count`.
     pub counts_deliveries: bool,
-    /// A message that a consumer requeues goes to the back, as on a quorum queue without a delivery limit.
-    pub requeues_to_back: bool,
     /// A higher priority does not displace the single active consumer, as on a classic queue.
     pub keeps_active_consumer: bool,
     auto_delete: bool,
+    source: Source,
     /// None for an inbox.
     topic_id: Option<TopicId>,
     /// The inbox of direct reply-to, which no other value keeps.
     _replies: Option<Arc<Inbox>>,
 }
 
+/// Where to find the settings that a policy can change under a running consumer.
+#[derive(Clone, Debug)]
+enum Source {
+    Inbox(Weak<Exclusive>),
+    /// The cache, if that is newer than the revision at which the queue was found.
+    Subscription(SharedContext, Revision, Settling),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Settling {
+    dead_letters: bool,
+    has_delivery_limit: bool,
+}
+
+impl Settling {
+    fn of(found: &Subscription) -> Self {
+        Self {
+            // Another protocol's subscription has a dead-letter topic.
+            dead_letters: found.flags.routes_dead_letters
+                || Definition::of_attributes(&found.attributes).is_none(),
+            has_delivery_limit: found.settings.retry.as_ref().is_some_and(|it| it.attempts_max > 0),
+        }
+    }
+}
+
 impl Queue {
+    /// Whether a rejected message becomes a dead letter. Otherwise it must be accepted, which drops it.
+    #[must_use]
+    pub fn dead_letters(&self) -> bool {
+        self.settling().dead_letters
+    }
+
+    /// Whether a message that a consumer requeues goes to the back, as on a quorum queue without a delivery limit.
+    #[must_use]
+    pub fn requeues_to_back(&self) -> bool {
+        self.counts_deliveries && !self.settling().has_delivery_limit
+    }
+
+    fn settling(&self) -> Settling {
+        match &self.source {
+            Source::Inbox(own) => Settling {
+                dead_letters: own.upgrade().is_some_and(|own| own.inbox.routes_dead_letters()),
+                has_delivery_limit: false,
+            },
+            Source::Subscription(shared, revision, first) => {
+                let cached = self
+                    .topic_id
+                    .and_then(|id| shared.core.cached_subscription(id, &self.subscription));
+                cached.filter(|it| it.revision > *revision).map_or(*first, |it| Settling::of(&it))
+            }
+        }
+    }
+
     fn of_inbox(name: String, inbox: &Inbox, definition: &Definition) -> Self {
         Self {
             name,
@@ -86,29 +140,34 @@ impl Queue {
             segments: 1,
             topic_id: None,
             kind: SubscriptionType::Shared,
-            dead_letters: definition.dead_letter_exchange().is_some(),
+            source: Source::Inbox(Weak::new()),
             counts_deliveries: false,
-            requeues_to_back: false,
             keeps_active_consumer: definition.settings().1.keeps_active,
             auto_delete: definition.declared.auto_delete,
             _replies: None,
         }
     }
 
-    fn of_subscription(name: &str, topic: Topic, subscription: Subscription) -> Self {
+    fn of_subscription(
+        shared: &SharedContext,
+        name: &str,
+        topic: Topic,
+        subscription: Subscription,
+    ) -> Self {
         let definition = Definition::of_attributes(&subscription.attributes);
         let is_quorum = definition.as_ref().is_some_and(Definition::is_quorum);
-        let has_limit = subscription.settings.retry.as_ref().is_some_and(|it| it.attempts_max > 0);
         Self {
             name: name.to_owned(),
             segments: topic.segments.len() as u32,
             topic_id: Some(topic.id),
             topic: topic.name,
             kind: subscription.settings.r#type(),
-            // Another protocol's subscription has a dead-letter topic.
-            dead_letters: definition.is_none() || subscription.flags.routes_dead_letters,
+            source: Source::Subscription(
+                Arc::clone(shared),
+                subscription.revision,
+                Settling::of(&subscription),
+            ),
             counts_deliveries: is_quorum,
-            requeues_to_back: is_quorum && !has_limit,
             keeps_active_consumer: !is_quorum && subscription.queue.keeps_active,
             auto_delete: definition.is_some_and(|definition| definition.declared.auto_delete),
             subscription: subscription.name,
@@ -122,16 +181,6 @@ impl Queue {
 pub(super) enum Found {
     Own(Arc<Exclusive>),
     Stored(Box<Stored>),
-}
-
-pub(super) fn new_queue(definition: &Definition) -> NewQueue {
-    let (settings, queue) = definition.settings();
-    NewQueue {
-        settings,
-        queue,
-        attributes: definition.to_stored().encode_to_vec().into(),
-        routes_dead_letters: definition.dead_letter_exchange().is_some(),
-    }
 }
 
 fn is_gone(refusal: &Refusal) -> bool {
@@ -235,12 +284,19 @@ impl VirtualHost {
         if is_address || declared.name.starts_with(RESERVED) {
             return Err(Named::queue(&declared.name, &self.0.name).reserved());
         }
-        let definition = Definition { declared, policy: policy.cloned().unwrap_or_default() };
+        let definition = Definition {
+            declared,
+            policy: policy.cloned().unwrap_or_default(),
+            ..Definition::default()
+        };
         definition.check(&self.0.name).map(|()| definition)
     }
 
     /// The broker publishes dead letters in the name of the caller that declares the queue (S1).
     fn check_dead_letters(&self, definition: &Definition) -> Result<(), Refusal> {
+        if definition.has_exchange_of_policy() {
+            return Ok(());
+        }
         let Some(exchange) = definition.dead_letter_exchange() else { return Ok(()) };
         let stored = (!definition.declared.exclusive).then_some(definition.declared.name.as_str());
         let needs = self.permissions(&self.session()).dead_letters(
@@ -308,18 +364,26 @@ impl VirtualHost {
             Some(Found::Own(_)) => return Err(Named::queue(name, host).locked()),
             Some(Found::Stored(stored)) if stored.subscription.is_some() => (stored, false),
             _ => {
-                self.check_dead_letters(asked)?;
+                let new = self.with_host_settings(asked).await?;
+                self.check_dead_letters(&new)?;
                 let (topic, found) =
-                    session.create_queue(&topic, &subscription, new_queue(asked)).await?;
+                    session.create_queue(&topic, &subscription, new.to_queue()).await?;
                 (Box::new(Stored { topic, subscription: Some(found) }), true)
             }
         };
         if let Some(mut current) = stored.definition() {
             current.agrees(&asked.declared, host)?;
-            if let Some(policy) = policy.filter(|policy| **policy != current.policy) {
-                current.policy = policy.clone();
+            let mut policy = policy.cloned();
+            // A queue keeps its type, unless the new policy names one.
+            if let Some(policy) = &mut policy
+                && let (None, Some(kind)) = (policy.get(TYPE), current.policy.get(TYPE))
+            {
+                policy.set(TYPE, kind.clone());
+            }
+            if let Some(policy) = policy.filter(|policy| *policy != current.policy) {
+                current.policy = policy;
                 self.check_dead_letters(&current)?;
-                let new = new_queue(&current);
+                let new = current.to_queue();
                 stored
                     .subscription
                     .iter_mut()
@@ -329,6 +393,11 @@ impl VirtualHost {
         }
         queues::register(&self.0.shared, name, &stored, host).await?;
         changes::until_applied(&self.0.shared).await;
+        // A change of a policy may have missed the new entry. An existing queue is also updated in the background.
+        let updated = enforce::update_queue(&self.0.shared, &stored).await;
+        if is_new {
+            updated?;
+        }
         // Only the admin API gives a policy.
         if policy.is_none() {
             session.note_producer(&stored.topic);
@@ -342,6 +411,20 @@ impl VirtualHost {
             self.renew(&topic).await?;
         }
         Ok((Declared::new(name, counts), is_new))
+    }
+
+    /// A new queue with its virtual host's default type and policies.
+    #[boxed]
+    async fn with_host_settings(&self, asked: &Definition) -> Result<Definition, Refusal> {
+        let mut new = asked.clone();
+        let look = |topology: &Topology| {
+            if let Some(host) = &topology.host {
+                new.take_default_type(&host.default_queue_type);
+            }
+            Ok(Arc::clone(&topology.policies))
+        };
+        let policies = self.read(look).await?;
+        Ok(enforce::resolved(&self.0.shared, &policies, &new))
     }
 
     /// Makes an auto-delete queue whose last consumer has left wait for its first one again. The deletion compares the same record.
@@ -499,10 +582,13 @@ impl VirtualHost {
                 return Ok(queue);
             }
             match self.existing(&name).await? {
-                Found::Own(own) => Ok(Queue::of_inbox(name, &own.inbox, &own.definition)),
+                Found::Own(own) => Ok(Queue {
+                    source: Source::Inbox(Arc::downgrade(&own)),
+                    ..Queue::of_inbox(name, &own.inbox, &own.definition)
+                }),
                 Found::Stored(stored) => match *stored {
                     Stored { topic, subscription: Some(found) } => {
-                        Ok(Queue::of_subscription(&name, topic, found))
+                        Ok(Queue::of_subscription(&self.0.shared, &name, topic, found))
                     }
                     Stored { subscription: None, .. } => {
                         let mut missing = Named::queue(&name, &self.0.name).not_found();
@@ -521,7 +607,7 @@ impl VirtualHost {
         }
         let entry = self.read(|topology| Ok(topology.queues.get(name).cloned())).await?;
         let found = entry.and_then(|entry| queues::cached(&self.0.shared.core, &entry));
-        Ok(found.map(|(topic, found)| Queue::of_subscription(name, topic, found)))
+        Ok(found.map(|(topic, found)| Queue::of_subscription(&self.0.shared, name, topic, found)))
     }
 
     /// The subscription that `TOPIC:SUBSCRIPTION` names, unless a queue has that name.
@@ -542,7 +628,7 @@ impl VirtualHost {
         let found = core.subscription_of(topic.id, &subscription).await?;
         Ok(found.map(|found| Queue {
             auto_delete: false,
-            ..Queue::of_subscription(name, topic, found)
+            ..Queue::of_subscription(&self.0.shared, name, topic, found)
         }))
     }
 

@@ -22,7 +22,7 @@ pub(crate) const VERSION: u16 = 1;
 /// A block is closed at this many bytes of entries at the latest; the last entry in it may exceed them.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 /// The largest block, bytes of entries: [`BLOCK_BYTES`] and one entry of the largest size.
-pub(crate) const BLOCK_BYTES_MAX: usize = 13 << 20;
+pub(crate) const BLOCK_BYTES_MAX: usize = 19 << 20;
 /// The most rows of an index.
 pub(crate) const ROWS_MAX: usize = 64 * 1024;
 

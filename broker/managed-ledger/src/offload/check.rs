@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The most memory that a check holds, bytes: one read, which may exceed its size by one entry.
-pub(crate) const CHECK_MEMORY_BYTES: u64 = UPLOAD_READ_BYTES as u64 + (12 << 20);
+pub(crate) const CHECK_MEMORY_BYTES: u64 = UPLOAD_READ_BYTES as u64 + (18 << 20);
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -133,7 +133,7 @@ async fn batches_pipelined_behind_a_refusal_are_refused_until_it_is_resent() {
     let log = world.node().load().await;
     let producer = Producer::named(&log, "p", 1).await;
     let mut large = producer.batch(0, 1, 1);
-    large.payload = vec![0; 12 << 20].into();
+    large.payload = vec![0; 18 << 20].into();
     let outcomes = [
         log.publish(large),
         log.publish(producer.batch(1, 2, 2)),

@@ -143,7 +143,7 @@ async fn nothing_is_accepted_that_could_not_be_read_back() {
     batch.index = RecordIndex { key_hash: vec![1; 300_000], ..RecordIndex::default() };
     assert!(matches!(log.publish(batch).await, Err(PublishError::TooLarge { .. })));
     let mut batch = producer.batch(0, 1, 1);
-    batch.payload = vec![0; 12 << 20].into();
+    batch.payload = vec![0; 18 << 20].into();
     assert!(matches!(log.publish(batch).await, Err(PublishError::TooLarge { .. })));
     let mut batch = producer.batch(0, 1, 1);
     batch.count = 0;

@@ -138,6 +138,7 @@ impl Adapter for Amqp {
 
     fn configure(config: &mut BrokerConfig) {
         listens(config);
+        config.amqp.message_bytes = config.limits.message_bytes_max;
     }
 
     async fn prepare(cluster: &Cluster) {

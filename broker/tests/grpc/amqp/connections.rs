@@ -128,7 +128,7 @@ async fn a_violation_of_the_protocol_closes_the_connection_with_rabbitmqs_code()
 async fn a_failed_channel_drops_the_frames_that_cross_its_close_and_the_connection_goes_on() {
     let cluster = Cluster::start_with(|config| {
         listens(config);
-        config.limits.message_bytes_max = 20_000;
+        config.amqp.message_bytes = 20_000;
     })
     .await;
     let mut wire = Wire::to(cluster.broker()).await;

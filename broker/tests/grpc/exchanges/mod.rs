@@ -2,10 +2,13 @@
 
 mod admin;
 mod brokers;
+mod delays;
+mod large;
 mod letters;
 mod lifetimes;
 mod memory;
 mod policies;
+mod stored_policies;
 mod unloaded;
 
 use std::time::Duration;

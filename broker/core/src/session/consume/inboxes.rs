@@ -15,6 +15,23 @@ use crate::{
     subscription::inboxes::{self, NewInbox},
 };
 
+impl Inbox {
+    /// Replaces the settings of an inbox that was opened with attributes. Its type and its filter must stay.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST.
+    pub fn update(&self, new: NewQueue) -> Result<(), Refusal> {
+        let NewQueue { settings, queue, attributes, routes_dead_letters } = new;
+        self.replace_settings(NewInbox {
+            settings,
+            queue,
+            attributes,
+            routes_dead_letters,
+            spills: true,
+        })
+    }
+}
+
 impl Session {
     /// Opens an inbox, which is shared unless its settings name a type. The caller must be allowed to publish or consume something
     /// in the namespace. It is not deleted for being idle or temporary. Messages that do not fit into its memory go to the spill file.

@@ -42,7 +42,7 @@ impl NewQueue {
         pass: &Pass,
     ) -> Result<(Self, Vec<String>), Refusal> {
         shared.require(Feature::Queues).await?;
-        self.settings = catalog::settings(&self.settings)?;
+        self.settings = catalog::settings_with_any_lease(&self.settings)?;
         lifecycle::check_queue(shared, Some(&self.queue), self.settings.r#type()).await?;
         if self.settings.retry.as_ref().is_some_and(|retry| !retry.dead_letter_topic.is_empty()) {
             return Err(Refusal::request(

@@ -76,7 +76,7 @@ impl Route {
     /// Routes the first of these letters, and returns the number of the last one that is done. A failure is retried until the
     /// inbox ends. Beyond that, letters wait `letter_timeout` for a queue's rate or schema check, and have as long again to be set aside.
     pub(super) async fn send(&self, shared: &SharedContext, inbox: &Inbox, dead: Dead) -> u64 {
-        let letters = match self.first_letters(&dead).await {
+        let mut letters = match self.first_letters(&dead).await {
             Ok(letters) => letters,
             Err((number, error)) => {
                 inbox.queue.lock().note_unreadable(&error);
@@ -88,6 +88,7 @@ impl Route {
             (letters.letters.last().map_or(0, |letter| letter.number), BACKOFF);
         let timeout = shared.config.limits.letter_timeout;
         loop {
+            letters.subscription.attributes = inbox.queue.lock().attributes.clone();
             let waited = self.waits_since.get().map(Instant::elapsed);
             let overdue = waited.is_some_and(|waited| waited >= timeout);
             let Err(refusal) = router::route(shared, letters.clone(), overdue).await else {

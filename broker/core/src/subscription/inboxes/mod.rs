@@ -176,6 +176,15 @@ impl Opened {
         QueueCounts { messages, held, consumers }
     }
 
+    pub(crate) fn replace_settings(&self, new: NewInbox) -> Result<(), Refusal> {
+        self.inbox.change(|queue| queue.replace_settings(new))
+    }
+
+    #[must_use]
+    pub fn routes_dead_letters(&self) -> bool {
+        self.inbox.queue.lock().routes_dead_letters
+    }
+
     /// Drops the messages that no consumer holds, and returns their number.
     pub fn purge(&self) -> u64 {
         self.inbox.change(|queue| queue.core.purge().map_or(0, |(purged, _)| purged))
@@ -254,7 +263,12 @@ pub(crate) async fn open(
     if new.settings.r#type == 0 {
         new.settings.r#type = SubscriptionType::Shared.into();
     }
-    new.settings = catalog::settings(&new.settings)?;
+    // The extension's queues can change their settings later.
+    let is_declared = !new.attributes.is_empty();
+    new.settings = match is_declared {
+        true => catalog::settings_with_any_lease(&new.settings)?,
+        false => catalog::settings(&new.settings)?,
+    };
     catalog::queue_settings::check(&new.queue, new.settings.r#type())?;
     if new.settings.retry.as_ref().is_some_and(|retry| !retry.dead_letter_topic.is_empty()) {
         return Err(Refusal::request("an inbox has no dead-letter topic: leave it out"));
@@ -263,7 +277,7 @@ pub(crate) async fn open(
     secret.copy_from_slice(&key[..16]);
     instance.copy_from_slice(&shared.ownership.instance());
     let address = InboxAddress::new(namespace, instance, secret);
-    let route = new.routes_dead_letters.then(|| {
+    let route = (is_declared || new.routes_dead_letters).then(|| {
         let by = lifecycle::letters_by(shared, owner.pass());
         Route::new(&address, &new, by, shared.random.u64())
     });

@@ -29,6 +29,7 @@ use super::{
     spill::Extent,
 };
 use crate::{
+    catalog,
     context::SharedContext,
     dispatchers::{policy, rules},
     errors::Refusal,
@@ -93,7 +94,9 @@ pub(super) struct Queue {
     pub(super) loss: Option<Loss>,
     /// The time at which its task wakes.
     alarm: Instant,
-    routes_dead_letters: bool,
+    pub(super) routes_dead_letters: bool,
+    /// The last attributes with which it routed dead letters, so that those that are decided keep a destination.
+    pub(super) attributes: Bytes,
     dead: Dead,
     /// Whether dead letters are on their way to their queues, in their first attempt.
     pub(super) is_routing: watch::Sender<bool>,
@@ -163,9 +166,24 @@ impl Queue {
             loss: None,
             alarm: now,
             routes_dead_letters: new.routes_dead_letters,
+            attributes: new.attributes,
             dead: Vec::new(),
             is_routing: watch::Sender::new(false),
         })
+    }
+
+    /// Its type and its filter must stay.
+    pub(super) fn replace_settings(&mut self, new: NewInbox) -> Result<(), Refusal> {
+        let settings = catalog::settings_with_any_lease(&new.settings)?;
+        self.marks = Marks::of(&new.queue)?;
+        self.core.on_policy(policy(&settings)?);
+        self.core.on_rules(rules(&new.queue, false));
+        (self.settings, self.rules) = (settings, new.queue);
+        self.routes_dead_letters = new.routes_dead_letters;
+        if new.routes_dead_letters {
+            self.attributes = new.attributes;
+        }
+        Ok(())
     }
 
     /// A batch that has been checked, as it would be stored now.

@@ -432,14 +432,14 @@ impl Dispatcher {
     }
 
     fn take_settings(&mut self) -> Option<Over> {
-        let (_, settings, queue, filters_on_demand) = self.settings_updates.borrow().clone();
+        let (revision, settings, queue, filters_on_demand) = self.settings_updates.borrow().clone();
         if settings.r#type != self.settings.r#type {
             return Some(Over::OtherType);
         }
         if let Ok(policy) = policy(&settings) {
             self.core.on_policy(policy);
         }
-        self.dead_letters.settings(&settings);
+        self.dead_letters.settings(&settings, revision);
         self.settings = settings;
         self.take_rules(queue, filters_on_demand).err().map(Over::Ended)
     }

@@ -1,0 +1,79 @@
+//! Exchanges of the type `x-delayed-message`.
+
+use std::time::Duration;
+
+use geminga_broker::amqp::{Binding, ExchangeDeclaration, Outcome, Table, Value, VirtualHost};
+use tokio::time::Instant;
+
+use super::{binding, bodies, code, connect, direct, durable, message, receive};
+use crate::harness::Cluster;
+
+const HOUR_MS: i32 = 3_600_000;
+
+/// Declares the exchange `later`, and binds a queue `q` with these arguments.
+async fn declare(host: &VirtualHost, of_queue: &[(&str, Value)]) {
+    let mut later = ExchangeDeclaration { kind: "x-delayed-message".into(), ..direct("later") };
+    assert_eq!(code(host.declare_exchange(later.clone()).await), 406);
+    later.arguments.set("x-delayed-type", Value::text("topic"));
+    host.declare_exchange(later).await.expect("declared");
+    host.declare_queue(durable("q", of_queue)).await.expect("declared");
+    host.bind(binding("later", "q", "#")).await.expect("bound");
+}
+
+/// The body is the delay.
+async fn publish(host: &VirtualHost, exchange: &str, delay_ms: i32) {
+    let mut message = message(exchange, "other", &delay_ms.to_string());
+    message.properties.headers = Some(Table(vec![("x-delay".to_owned(), Value::I32(delay_ms))]));
+    assert_eq!(host.publish(&message, true).await.expect("accepted").await, Outcome::Stored);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_waits_through_a_crash_but_only_in_the_queues_behind_the_delaying_exchange() {
+    let mut cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    declare(&host, &[]).await;
+    host.declare_queue(durable("now", &[])).await.expect("declared");
+    host.bind(binding("amq.fanout", "now", "")).await.expect("bound");
+    host.bind(Binding { to_exchange: true, ..binding("amq.fanout", "later", "") })
+        .await
+        .expect("bound");
+    publish(&host, "amq.fanout", HOUR_MS).await;
+    let now = receive(&host, "now", 1).await.remove(0).message.expect("a message");
+    assert_eq!(now.headers["x-delay"], "3600000");
+    let began = Instant::now();
+    publish(&host, "later", 1_000).await;
+    drop(host);
+    cluster.kill().await;
+    cluster.start_broker(|_| {}).await;
+
+    let mut received = receive(&connect(cluster.broker()).await, "q", 1).await;
+    assert!(began.elapsed() >= Duration::from_secs(1));
+    assert_eq!(bodies(&received), ["1000"]);
+    assert_eq!(received.remove(0).message.expect("a message").headers["x-delay"], "-1000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_ttl_nor_a_length_limit_makes_a_message_early_as_a_dead_letter() {
+    for limit in ["x-message-ttl", "x-max-length"] {
+        let cluster = Cluster::start().await;
+        let host = connect(cluster.broker()).await;
+        declare(&host, &[(limit, Value::U8(0)), ("x-dead-letter-exchange", Value::text(""))]).await;
+        host.declare_queue(durable("other", &[])).await.expect("declared");
+        publish(&host, "later", HOUR_MS).await;
+        publish(&host, "later", 100).await;
+        assert_eq!(bodies(&receive(&host, "other", 1).await), ["100"], "{limit}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_is_delayed_by_its_exchange() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    declare(&host, &[]).await;
+    let expiring =
+        [("x-message-ttl", Value::U8(0)), ("x-dead-letter-exchange", Value::text("later"))];
+    host.declare_queue(durable("other", &expiring)).await.expect("declared");
+    publish(&host, "", HOUR_MS).await;
+    publish(&host, "", 100).await;
+    assert_eq!(bodies(&receive(&host, "q", 1).await), ["100"]);
+}

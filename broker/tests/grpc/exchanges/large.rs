@@ -1,0 +1,29 @@
+//! Messages of the largest size that `amqp.message_bytes` allows.
+
+use geminga_broker::amqp::{Message, Outcome, QueueDeclaration, Value};
+
+use super::{binding, code, connect, durable, message, receive};
+use crate::harness::Pair;
+
+const BYTES: usize = 16 << 20;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_message_is_stored_dead_lettered_and_read_through_either_broker() {
+    let pair = Pair::start(|config| config.amqp.message_bytes = BYTES as u64).await;
+    let hosts = [connect(pair.cluster.broker()).await, connect(&pair.other).await];
+    let expiring =
+        [("x-message-ttl", Value::U8(0)), ("x-dead-letter-exchange", Value::text("amq.fanout"))];
+    let private = QueueDeclaration { exclusive: true, ..durable("private", &expiring) };
+    for queue in [durable("stored", &expiring), private, durable("dead", &[])] {
+        hosts[0].declare_queue(queue).await.expect("declared");
+    }
+    hosts[0].bind(binding("amq.fanout", "dead", "")).await.expect("bound");
+    for (host, queue) in [(&hosts[0], "stored"), (&hosts[1], "stored"), (&hosts[1], "private")] {
+        let of = |bytes: usize| Message { body: vec![7; bytes].into(), ..message("", queue, "") };
+        assert_eq!(code(host.publish(&of(BYTES + 1), true).await), 406);
+        let sent = of(BYTES);
+        assert_eq!(host.publish(&sent, true).await.expect("accepted").await, Outcome::Stored);
+        let received = receive(host, "dead", 1).await.remove(0).message.expect("a message");
+        assert!(received.value == Some(sent.body), "{queue}");
+    }
+}
