@@ -1,6 +1,6 @@
 //! The pattern of a policy: a regular expression over bytes, as in RabbitMQ, with bounded memory and time. Pure.
 
-use fancy_regex::{BytesMode, Expr, Regex, RegexBuilder};
+use fancy_regex::{Assertion, BytesMode, Expr, Regex, RegexBuilder};
 
 const TEXT_BYTES_MAX: usize = 1_024;
 /// Its parts, with counted repetitions written out.
@@ -27,6 +27,25 @@ pub(crate) fn compile(text: &str) -> Result<Regex, String> {
         .delegate_dfa_size_limit(CACHE_BYTES_MAX)
         .build()
         .map_err(|error| error.to_string())
+}
+
+/// False if it is certain to be matched in one pass over a name.
+pub(crate) fn may_backtrack(text: &str) -> bool {
+    let is_hard = |expr: &Expr| {
+        !matches!(
+            expr,
+            Expr::Empty
+                | Expr::Any { .. }
+                | Expr::Literal { .. }
+                | Expr::Delegate { .. }
+                | Expr::Concat(_)
+                | Expr::Alt(_)
+                | Expr::Group(_)
+                | Expr::Repeat { .. }
+                | Expr::Assertion(Assertion::StartText | Assertion::EndText)
+        )
+    };
+    Expr::parse_tree(text).is_ok_and(|tree| tree.expr.has_descendant_or_self(is_hard))
 }
 
 fn parts(expr: &Expr) -> usize {

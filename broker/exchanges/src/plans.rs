@@ -16,6 +16,7 @@ use crate::{
         MATCH_MODES,
     },
     names::{RESERVED, check_short, hash},
+    pattern::may_backtrack,
     policy::key_of,
     table::{Table, Value},
     topology::{Edit, FORMAT, Topology},
@@ -26,6 +27,7 @@ const ENTRIES_MAX: usize = 100_000;
 const BYTES_MAX: usize = 32 << 20;
 /// Each declaration of a queue tries all of them.
 const POLICIES_MAX: usize = 1_000;
+const BACKTRACKING_MAX: usize = 32;
 
 pub(crate) type Plan = Result<Vec<Edit>, Refusal>;
 
@@ -152,6 +154,13 @@ impl Topology {
                 )));
             }
             None => self.check_capacity(host)?,
+        }
+        let others =
+            self.policies.0.iter().filter(|(other, it)| it.may_backtrack && **other != key);
+        if others.count() >= BACKTRACKING_MAX && may_backtrack(&new.pattern) {
+            return Err(Refusal::request(format!(
+                "vhost '{host}' is at its limit of {BACKTRACKING_MAX} policies with lookarounds, word boundaries or backreferences: simplify the pattern"
+            )));
         }
         // That key outlasts the policy, and tells a starting broker that queues may have yet to follow a change.
         let mut edits = self.set_host(&self.host.clone().unwrap_or_default());

@@ -46,6 +46,7 @@ enum Object {
 pub(crate) struct Policy {
     pub stored: AmqpStoredPolicy,
     pub definition: Table,
+    pub may_backtrack: bool,
     /// Compiled at its first use, so that loading a topology stays cheap.
     pattern: OnceLock<Result<Regex, String>>,
 }
@@ -64,7 +65,8 @@ impl Policy {
             return Err(Refusal::request(message));
         }
         let definition = Table::of_json("definition", &stored.definition)?;
-        Ok(Self { stored, definition, pattern: OnceLock::new() })
+        let may_backtrack = pattern::may_backtrack(&stored.pattern);
+        Ok(Self { stored, definition, may_backtrack, pattern: OnceLock::new() })
     }
 
     fn pattern(&self) -> Result<&Regex, &String> {

@@ -90,6 +90,7 @@ fn a_pattern_is_bounded_in_size_and_in_steps() {
         let compiled = pattern::compile(usual).expect(usual);
         assert!(compiled.is_match("orders").expect(usual), "{usual}");
     }
+    assert_eq!([r"^(a|b)\.\w+.*$", "^(?!a)"].map(pattern::may_backtrack), [false, true]);
     let long = "a".repeat(2_000);
     for wrong in ["(", "((?=a){9999}){9999}", "(a{999}){999}", r"(a\g<1>?)", long.as_str()] {
         assert!(pattern::compile(wrong).is_err(), "{wrong}");
