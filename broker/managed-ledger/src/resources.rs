@@ -38,8 +38,8 @@ pub(crate) const UPLOAD_READ_BYTES: usize = 4 << 20;
 /// An upper bound for the memory of an upload with entries of the largest size, in bytes.
 pub(crate) fn upload_memory_bytes(cold: &ColdStorage) -> u64 {
     // An answer may exceed what was asked for by one entry of the largest size.
-    let read = 2 * (UPLOAD_READ_BYTES + (12 << 20));
-    (read + (26 << 20) + 2 * cold.config().part_bytes) as u64
+    let read = 2 * (UPLOAD_READ_BYTES + (18 << 20));
+    (read + (38 << 20) + 2 * cold.config().part_bytes) as u64
 }
 
 /// The dependencies of managed ledgers.
