@@ -81,7 +81,7 @@ async fn serve(gateway: &Gateway, request: Request) -> Answer {
     };
     let mut parts = Vec::new();
     // Split first: a name may contain %2F. Empty parts stay, so that the following ones keep their meaning.
-    for part in path.strip_suffix('/').unwrap_or(path).split('/') {
+    for part in path.trim_end_matches('/').split('/') {
         let part = percent::decode(part.as_bytes());
         parts.push(part.map_err(|wrong| Failure::bad_request(wrong.to_string()))?);
     }
