@@ -66,6 +66,8 @@ pub struct AuthConfig {
     /// The keys of JWTs from `pulsar tokens create`, whose subjects are login names.
     pub pulsar_secret_key_files: Vec<PathBuf>,
     pub pulsar_public_key_files: Vec<PathBuf>,
+    /// The audience that such a JWT must have, if it has any.
+    pub audience: String,
     /// The keys that encrypt users' secret keys in the store.
     pub encryption_key_file: Option<PathBuf>,
     /// An admin and its password, created in a cluster that has never had a principal or a grant.
