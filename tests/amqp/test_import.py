@@ -10,7 +10,7 @@ import pika
 from connections import bodies, connect, next_of
 from machine import run
 from rabbitmq import RabbitMQ
-from standalone import Standalone
+from standalone import Standalone, geminga
 
 HOST = "imported"
 
@@ -48,12 +48,12 @@ def test_an_export_is_imported_repeatably_and_routes_as_before(reference: Rabbit
     def created(report: Any) -> list[int]:
         return [row["new"] for row in report["imported"]]
 
-    assert created(amqp("import", file, "--dry-run")) == [1, 2, 3, 3]
+    assert created(amqp("import", file, "--dry-run")) == [1, 2, 3, 3, 2]
     report = amqp("import", file)
-    assert created(report) == [1, 2, 3, 3], "the dry run has changed nothing"
+    assert created(report) == [1, 2, 3, 3, 2], "the dry run has changed nothing"
     assert {"permission", "user"} <= {row["kind"] for row in report["not_imported"]}
     report = amqp("import", file)
-    assert (created(report), report["changed_policies"]) == ([0, 0, 0, 0], [])
+    assert (created(report), report["changed_policies"]) == ([0, 0, 0, 0, 0], [])
 
     for address in (reference.amqp, server.amqp):
         with connect(address, HOST) as connection:
@@ -73,9 +73,26 @@ def test_an_export_is_imported_repeatably_and_routes_as_before(reference: Rabbit
     report = amqp("import", file, status=4)
     lengths = [(row["name"], row["from"]["x-max-length"], row["to"]["x-max-length"]) for row in report["changed_policies"]]
     assert lengths == [("large", 9, 8)]
-    assert created(report) == [0, 0, 1, 0]
+    assert created(report) == [0, 0, 1, 0, 0]
     assert [row["name"] for row in report["not_imported"] if row["failed"]] == ["log"]
 
     amqp("delete", "exchange", "by-size")
     amqp("delete", "exchange", "by-size", status=3)
     assert [(row["source"], row["destination"]) for row in amqp("ls", "bindings")] == [("shop/orders", "billing ü")]
+
+
+def test_the_default_queue_type_is_for_later_queues_and_a_dry_run_names_each_queue_that_a_policy_reaches(server: Standalone, tmp_path: Path) -> None:
+    file = tmp_path / "definitions.json"
+
+    def imported(policies: list[object], *flags: str) -> Any:
+        host = {"name": "typed", "metadata": {"default_queue_type": "quorum"}}
+        file.write_text(json.dumps({"vhosts": [host], "queues": [{"name": "old", "type": "classic"}], "policies": policies}))
+        return json.loads("".join(geminga("--server", server.url, "-o", "json", "amqp", "import", file, *flags)))
+
+    imported([])
+    with connect(server.amqp, "typed") as connection:
+        connection.channel().queue_declare("later", durable=True)
+    policy = {"name": "short", "pattern": "", "apply-to": "quorum_queues", "definition": {"max-length": 1}}
+    for flags in (["--dry-run"], []):
+        assert [(row["name"], row["to"]) for row in imported([policy], *flags)["changed_policies"]] == [("later", {"x-max-length": 1})]
+    assert imported([])["changed_policies"] == [], "a policy that has left the file stays"

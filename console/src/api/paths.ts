@@ -33,6 +33,8 @@ export function scopePath(scope: string): string {
   const [topic = '', subscription] = scope.split(':');
   if (subscription) return subscriptionPath(topic, subscription);
   if (scope === '/') return '/topics';
-  if (scope.endsWith('*')) return withQuery('/topics', { q: scope.slice(0, -1) });
+  const [tenant, namespace, , pattern] = scope.split('/');
+  if (pattern) return withQuery('/topics', { q: `${tenant}/${namespace}/` });
+  if (/[*?]/.test(scope)) return withQuery('/topics', { q: scope.replace(/[*?].*/, '') });
   return scope.split('/').length === 3 ? topicPath(scope) : withQuery('/topics', { q: `${scope}/` });
 }

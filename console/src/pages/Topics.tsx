@@ -96,7 +96,7 @@ function CreateTopic() {
       ? 'public/default/'
       : managed.split('/').length < 3
         ? `${managed}/`
-        : managed.replace('*', '');
+        : managed.replaceAll(/[*?]/g, '');
   async function create(form: Form) {
     const typed = form.text('name').trim();
     const name = typed.includes('/') ? typed : `public/default/${typed}`;
