@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DIR/lock           one process at a time
+//! DIR/encryption-key of users' secret keys
 //! DIR/admin-token    of local:admin, once names are asked for
 //! DIR/asks-for-auth  see `exposure.rs`
 //! DIR/dev-container  the same

@@ -99,9 +99,9 @@ pub enum PrincipalCommand {
     Disable(Named),
     /// Enable a disabled principal.
     Enable(Named),
-    /// Invalidate all tokens and certificates issued to a principal until now.
+    /// Invalidate all tokens, passwords, secret keys and certificates issued to a principal until now.
     Void(Named),
-    /// Delete a principal with its tokens and grants.
+    /// Delete a principal with its credentials and grants.
     #[command(alias = "delete")]
     Rm(Named),
 }
@@ -128,7 +128,11 @@ fn principal_row(principal: &pb::Principal) -> Value {
 }
 
 /// Fails if nothing was removed, so that a mistyped name does not look like a successful revocation.
-fn removed(existed: bool, kind: &str, name: impl std::fmt::Display) -> Result<(), Failure> {
+pub(crate) fn removed(
+    existed: bool,
+    kind: &str,
+    name: impl std::fmt::Display,
+) -> Result<(), Failure> {
     if !existed {
         return Err(Failure::new(
             Code::NotFound,
@@ -147,7 +151,7 @@ pub(crate) async fn auth(command: AuthCommand, global: &Global) -> Result<(), Fa
             let me = admin.who_am_i().await?;
             let (grants, expires): (Vec<_>, _) =
                 (me.grants.iter().map(grant_row).collect(), output::time_or_none(me.expires_at_ms));
-            let page = json!({"principal": me.principal, "groups": me.groups, "expires": expires, "mode": me.mode, "problem": me.problem, "grants": grants});
+            let page = json!({"principal": me.principal, "groups": me.groups, "expires": expires, "mode": me.mode, "home": me.home_namespace, "problem": me.problem, "grants": grants});
             output::page(global.output, &["principal", "groups", "expires", "mode"], &page)?;
             if global.output == Format::Table && !grants.is_empty() {
                 output::list(global.output, &GRANT_COLUMNS, grants)?;

@@ -45,6 +45,7 @@ mod tier;
 mod tls;
 mod top;
 mod txn;
+pub mod user;
 
 use clap::Subcommand;
 use futures::future::LocalBoxFuture;
@@ -125,6 +126,9 @@ pub enum Command {
     /// Manage the static tokens of users.
     #[command(subcommand)]
     Token(access::TokenCommand),
+    /// Manage users: passwords, RocketMQ secret keys, home namespaces and login names.
+    #[command(subcommand)]
+    User(user::UserCommand),
     /// List, disable, enable and delete principals.
     #[command(subcommand)]
     Principal(access::PrincipalCommand),
@@ -178,6 +182,7 @@ async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Auth(command) => Box::pin(access::auth(command, global)).await,
         Command::Grant(command) => Box::pin(access::grant(command, global)).await,
         Command::Token(command) => Box::pin(access::token(command, global)).await,
+        Command::User(command) => Box::pin(user::run(command, global)).await,
         Command::Principal(command) => Box::pin(access::principal(command, global)).await,
         Command::Tls(command) => tls::run(command, global),
         Command::Top(args) => Box::pin(top::run(args, global)).await,

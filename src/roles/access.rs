@@ -5,7 +5,11 @@ use geminga_broker::{
     config::{AuthConfig, IssuerConfig, IssuerKind, Mode, WEIGHT_MAX, check_keys_url},
 };
 use geminga_proto::{access::Principal, names::TenantName};
-use geminga_runtime::tls::{Links, Member, ServerFiles, ServerTls};
+use geminga_runtime::{
+    reread::read_text,
+    secret::Secret,
+    tls::{Links, Member, ServerFiles, ServerTls},
+};
 
 use crate::settings::{Effective, SettingsError};
 
@@ -86,6 +90,17 @@ pub(crate) fn configure_access(
         admin_token_file: settings.path("auth.admin_token_file"),
         admin_token_from_afar: false,
         issuers: issuers(settings)?,
+        pulsar_secret_key_files: settings
+            .list("auth.pulsar_secret_key_files")
+            .map(Into::into)
+            .collect(),
+        pulsar_public_key_files: settings
+            .list("auth.pulsar_public_key_files")
+            .map(Into::into)
+            .collect(),
+        audience: settings.text("auth.audience").unwrap_or_default().to_owned(),
+        encryption_key_file: settings.path("auth.encryption_key_file"),
+        default_user: default_user(settings)?,
         audit_file: settings.path("audit.file"),
         audit_access: settings.parse("audit.access")?,
     };
@@ -102,6 +117,32 @@ pub(crate) fn configure_access(
         settings.list("shares.weights").map(weight).collect::<Option<_>>().ok_or_else(wrong)?;
     config.limits.pipelined_bytes = settings.bytes("shares.pipelined_bytes")?;
     Ok(())
+}
+
+/// The password is no setting, since settings are shown and can be flags.
+fn default_user(settings: &Effective) -> Result<Option<(Principal, Secret)>, SettingsError> {
+    const USER: &str = "auth.default_user";
+    const FILE: &str = "auth.default_password_file";
+    let password = match settings.path(FILE) {
+        Some(file) => read_text(&file).map_err(|error| settings.invalid(FILE, error.why))?,
+        None => std::env::var("GEMINGA_DEFAULT_PASSWORD").unwrap_or_default(),
+    };
+    let name = match settings.text(USER) {
+        Some(name) => Principal::parse(&format!("user:{}", name.trim_start_matches("user:"))),
+        None if password.is_empty() => return Ok(None),
+        None => return Err(settings.invalid(USER, "the default password needs a user")),
+    };
+    let name = name.map_err(|error| settings.invalid(USER, error.to_string()))?;
+    if name.tenant().is_some() {
+        return Err(settings.invalid(USER, "a tenant's user cannot be an admin of the cluster"));
+    }
+    let password = geminga_cli::user::secret_of(&password).map_err(|why| {
+        settings.invalid(
+            FILE,
+            format!("{USER} needs a password in this file or in GEMINGA_DEFAULT_PASSWORD: {why}"),
+        )
+    })?;
+    Ok(Some((name, password)))
 }
 
 /// Checks that some administrator does not depend on the store, as users and group members do.

@@ -195,7 +195,9 @@ fn missing(settings: &Effective, error: StartError) -> Missing {
         StartError::Cluster(ClusterError::Store(
             error @ (StoreError::Unavailable(_) | StoreError::Unknown(_)),
         )) => Missing::NotYet(error.to_string()),
-        StartError::Lease => Missing::NotYet(StartError::Lease.to_string()),
+        late @ (StartError::Lease | StartError::DefaultUser(_)) => {
+            Missing::NotYet(late.to_string())
+        }
         StartError::Listen { protocol, source, .. } => {
             let key = settings.spelling(&format!("{protocol}.listen"));
             Missing::Never(cannot_listen(settings, key, &source))

@@ -2,13 +2,18 @@
 //! that an earlier release served is exempt, because that release never asked for this choice. A development container is open
 //! by default, but only on data that no other kind of standalone has served.
 
-use std::{fs, io, path::Path};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use geminga_broker::{BrokerConfig, config::Mode};
+use geminga_runtime::secret::{Secret, unguessable};
 
 use super::StartError;
 
 const ADMIN_TOKEN: &str = "admin-token";
+const ENCRYPTION_KEY: &str = "encryption-key";
 const MARK: &str = "asks-for-auth";
 const DEV_MARK: &str = "dev-container";
 
@@ -42,6 +47,12 @@ pub(super) fn settle(
             "this data directory was used with --auth before; without it, grants are not enforced"
         );
     }
+    if auth.encryption_key_file.is_none() {
+        auth.encryption_key_file = encryption_key(directory);
+    }
+    if auth.default_user.is_some() && auth.mode != Mode::On {
+        tracing::warn!("auth.default_user is set, but clients need no password without --auth on");
+    }
     // In a container, even the owner's connections do not come from loopback.
     auth.admin_token_from_afar = true;
     if auth.mode != Mode::Open {
@@ -57,6 +68,16 @@ pub(super) fn settle(
         );
     }
     set_mark(&directory.join(DEV_MARK), is_open_container).map_err(unusable)
+}
+
+/// A full disk must not keep a standalone from starting.
+fn encryption_key(directory: &Path) -> Option<PathBuf> {
+    let file = directory.join(ENCRYPTION_KEY);
+    if !file.exists() {
+        let key = Secret::new(unguessable().map(|byte| format!("{byte:02x}")).concat());
+        key.save(&file).inspect_err(|error| tracing::warn!(%error, "users cannot have secret keys until the next start")).ok()?;
+    }
+    Some(file)
 }
 
 fn set_mark(mark: &Path, is_set: bool) -> io::Result<()> {

@@ -190,3 +190,25 @@ fn settings_that_would_lock_everybody_out_or_leave_tls_off_are_refused() {
         );
     }
 }
+
+#[test]
+fn a_user_gets_its_secrets_from_files_and_no_answer_repeats_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let server =
+        Standalone::try_start_at(&directory.path().join("data"), 1, "127.0.0.1:0", &[]).unwrap();
+    let file = directory.path().join("secret").display().to_string();
+    let user = |args: &[&str]| {
+        let answer = server.ok(&[&["user"], args, &["-o", "json"]].concat());
+        assert!(!answer.contains("sesame"), "{answer}");
+        serde_json::from_str::<serde_json::Value>(&answer).unwrap()
+    };
+    fs::write(&file, "sesame").unwrap();
+    let first = user(&["set", "ann", "--password-file", &file, "--secret-key-file", &file]);
+    fs::write(&file, "\u{feff}sesame\r\n").unwrap();
+    assert_eq!(user(&["set", "user:ann", "--password-file", &file]), first);
+    fs::write(&file, "sesame 2").unwrap();
+    assert_eq!(user(&["set", "ann", "--password-file", &file, "--keep-old"])["passwords"], 2);
+    let last = user(&["revoke", "ann", first["credentials"][0]["id"].as_str().unwrap()]);
+    assert_eq!([&last["passwords"], &last["secret_keys"]], [1, 1]);
+    assert_eq!(user(&["describe", "ann"]), last);
+}

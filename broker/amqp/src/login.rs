@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
-use geminga_core::{Accepted, Credentials, Session, Socket, config::Mode};
+use geminga_core::{Accepted, Credentials, Refusal, Session, Socket, config::Mode};
 use geminga_exchanges::{RABBITMQ_VERSION, Table, Value};
 use geminga_runtime::secret::Secret;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -70,12 +70,13 @@ impl Handshake<'_> {
         };
         let library = library(&start.client_properties);
         introduce(self.accepted, &start.client_properties);
-        let (user, token, session) = match authenticate(self.accepted, &start).await {
+        let (user, session) = match authenticate(self.accepted, &start).await {
             Ok(known) => known,
-            Err(failure) if library.reads_refused_login => {
-                return Err(failure.at(ConnectionStartOk::ID).into());
+            // Clients treat ACCESS_REFUSED as final, and reconnect after a lost connection.
+            Err(refusal) if library.reads_refused_login && !refusal.retry_safe() => {
+                return Err(Failure::of(ACCESS_REFUSED, &refusal).at(ConnectionStartOk::ID).into());
             }
-            Err(failure) => return Err(refused(failure.text)),
+            Err(refusal) => return Err(refused(refusal.message)),
         };
         self.send(&OFFER).await?;
         let Method::ConnectionTuneOk(tune) = self.next().await? else { return Err(out_of_turn()) };
@@ -86,7 +87,7 @@ impl Handshake<'_> {
         let host = self.amqp.exchanges.virtual_host(&session, &open.virtual_host).await;
         let host = host.map_err(not_allowed)?;
         // Only now is the tenant known that the connection counts for.
-        let session = self.accepted.log_in(credentials(token.as_deref()), host.namespace()).await;
+        let session = self.accepted.log_in(Credentials::Of(&session), host.namespace()).await;
         let session = session.map_err(not_allowed)?;
         let user_names = user_names(&session, user);
         host.set_session(session);
@@ -164,17 +165,19 @@ impl Handshake<'_> {
     }
 }
 
-/// Returns the user name and the token that the client gave, and their session.
+/// Returns the user name that the client gave, and its session.
 async fn authenticate(
     accepted: &Accepted,
     start: &ConnectionStartOk,
-) -> Result<(String, Option<String>, Session), Failure> {
-    let access_refused = |refusal| Failure::of(ACCESS_REFUSED, &refusal);
+) -> Result<(String, Session), Refusal> {
     let given = user_and_password(&start.mechanism, &start.response);
-    let (user, password) = given.map_err(|why| access_refused(accepted.failed(why.to_owned())))?;
-    let token = Some(password).filter(|password| !password.is_empty());
-    let session = accepted.authenticate(credentials(token.as_deref())).await;
-    Ok((user, token, session.map_err(access_refused)?))
+    let (user, password) = given.map_err(|why| accepted.failed(why.to_owned()))?;
+    let credentials = if password.is_empty() {
+        Credentials::Certificate
+    } else {
+        Credentials::Password { user: user.clone(), password: Secret::new(password) }
+    };
+    Ok((user, accepted.authenticate(credentials).await?))
 }
 
 fn out_of_turn() -> End {
@@ -224,22 +227,17 @@ fn user_and_password(mechanism: &str, response: &[u8]) -> Result<(String, String
             both.ok_or("the response to AMQPLAIN must have LOGIN and PASSWORD")
         }
         "EXTERNAL" | "ANONYMOUS" => Ok((String::new(), String::new())),
-        _ => Err(
-            "the mechanism is not supported; use PLAIN with a token as the password, or EXTERNAL",
-        ),
+        _ => Err("the mechanism is not supported; use PLAIN, AMQPLAIN or EXTERNAL"),
     }
 }
 
-fn credentials(token: Option<&str>) -> Credentials<'static> {
-    token.map_or(Credentials::Certificate, |token| Credentials::Token(Secret::new(token.trim())))
-}
-
-/// With access control the user name of the login proves nothing, so only the principal's counts.
+/// A token works under any user name, so with access control only the principal's own names count.
 fn user_names(session: &Session, given: String) -> Vec<String> {
     let principal = session.principal().as_str();
     let mut names = vec![principal.to_owned()];
     names.extend(principal.strip_prefix("user:").map(str::to_owned));
-    names.extend((session.config().auth.mode != Mode::On).then_some(given));
+    let is_own = session.user_named(&given).is_ok_and(|user| user == *session.principal());
+    names.extend((is_own || session.config().auth.mode != Mode::On).then_some(given));
     names
 }
 
@@ -261,8 +259,8 @@ fn tuned(asked: &ConnectionTuneOk) -> Result<(usize, Tuning), Failure> {
 /// Replaces the connection's token. Its streams get the new one when the core asks them to reopen, before the old one expires.
 pub(crate) async fn renew(client: &Client, secret: &[u8]) -> Result<(), Failure> {
     let not_allowed = |refusal| Failure::of(NOT_ALLOWED, &refusal).at(ConnectionUpdateSecret::ID);
-    let token = String::from_utf8_lossy(secret);
-    let session = client.accepted.log_in(credentials(Some(&*token)), client.host.namespace()).await;
+    let token = Secret::new(String::from_utf8_lossy(secret));
+    let session = client.accepted.log_in(Credentials::Token(token), client.host.namespace()).await;
     let session = session.map_err(not_allowed)?;
     if session.principal() != client.host.session().principal() {
         let why = "a renewed token cannot change the principal";

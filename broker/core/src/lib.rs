@@ -96,10 +96,12 @@ mod start;
 mod storage_errors;
 mod store_watch;
 mod subscription;
+mod threads;
 mod tier;
 mod transactions;
 mod unloading;
 mod usage;
+mod users;
 mod work;
 
 pub use self::{

@@ -288,7 +288,43 @@ pub(crate) async fn edit_principal(
         {
             return Err(Refusal::new(Reason::AlreadyExists, format!("{other} has the same token")));
         }
+        check_login_names(rights, name, &value.login_name)?;
         Ok(vec![Op::put(keys::principal(name), value.encode_to_vec())])
     };
     change(context, Some(by), plan).await
+}
+
+/// No two users log in under one name. A user that has only grants counts too, since a JWT can name it.
+fn check_login_names(rights: &Rights, name: &Principal, given: &str) -> Result<(), Refusal> {
+    for login in name.as_str().strip_prefix("user:").into_iter().chain([given]) {
+        if let Ok(other) = rights.user_named(login)
+            && other != *name
+            && (rights.principals.contains_key(&other) || rights.grants_of(&other).next().is_some())
+        {
+            let why = format!(
+                "{other} already logs in as {login}: choose another name, or change that user"
+            );
+            return Err(Refusal::new(Reason::AlreadyExists, why));
+        }
+    }
+    Ok(())
+}
+
+/// Stores a user with the role admin on the cluster, unless a principal or a grant has ever been stored.
+pub(crate) async fn add_first_admin(
+    context: &Context,
+    name: &Principal,
+    user: &PrincipalValue,
+) -> Result<bool, Refusal> {
+    let grant = Grant::parse(name.as_str(), "admin", "/")?;
+    let plan = |rights: &Rights| {
+        if rights.version > 1 {
+            return Ok(Vec::new());
+        }
+        Ok(vec![
+            Op::put(keys::principal(name), user.encode_to_vec()),
+            Op::put(keys::grant(&grant), GrantValue { format: FORMAT }.encode_to_vec()),
+        ])
+    };
+    change(context, None, plan).await
 }

@@ -86,6 +86,9 @@ pub enum StartError {
     /// The metadata store gave no lease in time.
     #[error("the metadata store granted no lease within {LEASE_DEADLINE:?}")]
     Lease,
+    /// The metadata store did not store `auth.default_user`.
+    #[error("cannot create auth.default_user: {0}")]
+    DefaultUser(String),
     /// A token file, a key file or the audit file cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
@@ -272,6 +275,14 @@ impl Core {
             extension: Default::default(),
             config,
         });
+        match timeout(LEASE_DEADLINE, crate::users::create_default(&shared)).await {
+            Ok(created) => created.map_err(|refusal| StartError::DefaultUser(refusal.message))?,
+            Err(_) => {
+                return Err(StartError::DefaultUser(
+                    "the metadata store did not answer".to_owned(),
+                ));
+            }
+        }
         let (timers, segments) = (shared.timers.clone(), shared.ownership.memory().clone());
         metrics.memory.tenants.read_from(move || {
             let timers =

@@ -186,6 +186,7 @@ resources! {
     DELETE "/v1/grants" remove_grant("geminga.admin.v1" RemoveGrantRequest) -> RemoveGrantResponse [];
     POST "/v1/tokens" create_token("geminga.admin.v1" CreateTokenRequest) -> CreateTokenResponse [];
     DELETE "/v1/tokens" revoke_token("geminga.admin.v1" RevokeTokenRequest) -> RevokeTokenResponse [];
+    POST "/v1/users" set_user("geminga.admin.v1" SetUserRequest) -> SetUserResponse [];
     GET "/v1/principals" list_principals("geminga.admin.v1" ListPrincipalsRequest) -> ListPrincipalsResponse [];
     PATCH "/v1/principals" update_principal("geminga.admin.v1" UpdatePrincipalRequest) -> Principal [];
     DELETE "/v1/principals" delete_principal("geminga.admin.v1" DeletePrincipalRequest) -> DeletePrincipalResponse [];

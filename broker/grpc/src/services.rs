@@ -284,6 +284,7 @@ service! {
         delete_amqp_permissions(DeleteAmqpPermissionsRequest) -> DeleteAmqpPermissionsResponse;
         list_grants(ListGrantsRequest) -> ListGrantsResponse;
         create_token(CreateTokenRequest) -> CreateTokenResponse;
+        set_user(SetUserRequest) -> SetUserResponse;
         revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
         update_principal(UpdatePrincipalRequest) -> Principal;
         delete_principal(DeletePrincipalRequest) -> DeletePrincipalResponse;

@@ -34,6 +34,7 @@ mod requests;
 mod share;
 mod topics;
 mod transactions;
+mod users;
 
 use std::{collections::BTreeSet, sync::Arc};
 

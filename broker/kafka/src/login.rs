@@ -63,8 +63,10 @@ impl Login {
         credentials: Credentials<'_>,
         namespace: Option<NamespaceName>,
     ) -> Result<Client, Refusal> {
+        let known = self.accepted.authenticate(credentials).await?;
+        let namespace = namespace.or_else(|| known.home_namespace());
         let namespace = namespace.unwrap_or_else(|| self.kafka.config().namespace.clone());
-        let session = self.accepted.log_in(credentials, &namespace).await?;
+        let session = self.accepted.log_in(Credentials::Of(&known), &namespace).await?;
         let (share, fetches) = self
             .client
             .as_ref()
@@ -126,7 +128,7 @@ impl Login {
     async fn step(&mut self, bytes: &[u8]) -> Result<Bytes, Refusal> {
         let mut exchange =
             self.exchange.take().ok_or_else(|| unauthenticated("SaslHandshake must come first"))?;
-        match exchange.step(bytes)? {
+        match Box::pin(exchange.step(bytes)).await? {
             SaslStep::Challenge(challenge) => {
                 self.exchange = Some(exchange);
                 Ok(challenge)

@@ -10,7 +10,7 @@ use geminga_runtime::budget::Permit;
 
 use super::{
     acls, client::Client, configs, fetch, groups, list_offsets, log_dirs, metadata, share, topics,
-    transactions,
+    transactions, users,
 };
 
 /// The body of an answer, and what that holds of a budget until it is written.
@@ -89,6 +89,8 @@ pub(super) fn answer<'a>(
         Kind::DescribeAcls => by!(acls::describe),
         Kind::CreateAcls => by!(acls::create),
         Kind::DeleteAcls => by!(acls::delete),
+        Kind::DescribeUserScramCredentials => by!(users::describe),
+        Kind::AlterUserScramCredentials => by!(users::alter),
         Kind::DescribeConfigs => by!(configs::describe),
         Kind::AlterConfigs => by!(configs::replace),
         Kind::IncrementalAlterConfigs => by!(configs::change),

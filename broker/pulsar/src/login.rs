@@ -178,14 +178,16 @@ async fn log_in(
     data: &[u8],
 ) -> Result<Session, Refusal> {
     let text = String::from_utf8_lossy(data);
-    let token = |text: &str| Credentials::Token(Secret::new(text.trim()));
     let credentials = match (method, text.split_once(':')) {
-        ("token", _) => token(&text),
-        ("basic", Some((_user, password))) => token(password),
+        ("token", _) => Credentials::Token(Secret::new(text.trim())),
+        ("basic", Some((user, password))) => {
+            Credentials::Password { user: user.to_owned(), password: Secret::new(password) }
+        }
         ("" | "none" | "tls", _) => Credentials::Certificate,
         _ if pulsar.core.config().auth.mode != Mode::On => Credentials::Certificate,
         _ => {
-            let why = "the authentication method is not supported; use token, OAuth 2, tls, or basic with a token as the password";
+            let why =
+                "the authentication method is not supported; use token, OAuth 2, tls or basic";
             return Err(accepted.failed(why.to_owned()));
         }
     };

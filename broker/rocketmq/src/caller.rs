@@ -53,7 +53,7 @@ impl Caller {
     }
 
     pub(crate) fn topic(&self, topic: Option<&Resource>) -> Result<TopicName, Failure> {
-        names::topic(topic, self.header("x-mq-namespace"))
+        names::topic(topic, self.header("x-mq-namespace"), self.session.home_namespace().as_ref())
     }
 
     pub(crate) fn group(

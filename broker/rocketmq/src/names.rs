@@ -1,7 +1,7 @@
 //! Maps RocketMQ's names to ours. Pure.
 
 use geminga_core::escape;
-use geminga_proto::names::{SubscriptionName, TopicName};
+use geminga_proto::names::{NamespaceName, SubscriptionName, TopicName};
 
 use crate::{
     failure::Failure,
@@ -39,12 +39,18 @@ impl Group {
     }
 }
 
-/// `of_client` is the namespace in the request's headers, for a resource without one.
-pub(crate) fn topic(resource: Option<&Resource>, of_client: &str) -> Result<TopicName, Failure> {
+/// `of_client` is the namespace in the request's headers, for a resource without one. The user's `home` supplies what both leave out.
+pub(crate) fn topic(
+    resource: Option<&Resource>,
+    of_client: &str,
+    home: Option<&NamespaceName>,
+) -> Result<TopicName, Failure> {
     let (own, name) = resource.map_or(("", ""), |topic| (&*topic.namespace, &*topic.name));
+    let home = home.map(ToString::to_string).unwrap_or_default();
+    let default = home.split_once('/').unwrap_or(("public", "default"));
     let (tenant, namespace) = match if own.is_empty() { of_client } else { own } {
-        "" => ("public", "default"),
-        given => given.split_once('/').unwrap_or(("public", given)),
+        "" => default,
+        given => given.split_once('/').unwrap_or((default.0, given)),
     };
     let (name, ending) =
         name.strip_prefix(DEAD_LETTERS_OF).map_or((name, ""), |group| (group, DEAD_LETTERS_ENDING));
@@ -63,7 +69,7 @@ mod tests {
     #[test]
     fn a_namespace_is_the_default_one_in_the_public_tenant_or_a_full_name() {
         let named = |own, name, of_client| {
-            topic(Some(&resource(own, name)), of_client).ok().map(|name| name.to_string())
+            topic(Some(&resource(own, name)), of_client, None).ok().map(|name| name.to_string())
         };
         assert_eq!(named("", "t", "").as_deref(), Some("public/default/t"));
         assert_eq!(named("", "a%b", "shop").as_deref(), Some("public/shop/a~25b"));
@@ -77,7 +83,7 @@ mod tests {
     #[test]
     fn a_group_has_one_dead_letter_topic_and_never_feeds_it_from_itself() {
         let of = |name| {
-            let topic = topic(Some(&resource("", name)), "").unwrap();
+            let topic = topic(Some(&resource("", name)), "", None).unwrap();
             Group::on(topic, Some(&resource("", "g%1"))).unwrap()
         };
         let letters = of("%DLQ%g%1");

@@ -103,6 +103,14 @@ impl Admin {
         Ok(call!(self.access, revoke_token, request)?.existed)
     }
 
+    /// Creates or changes a user: its passwords, secret keys, home namespace and login name.
+    pub async fn set_user(
+        &self,
+        request: pb::SetUserRequest,
+    ) -> Result<pb::SetUserResponse, Error> {
+        call!(self.access, set_user, request)
+    }
+
     /// Changes the fields that the request sets.
     pub async fn update_principal(
         &self,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 pub(crate) struct Caller {
     pub principal: Principal,
     pub groups: Vec<Principal>,
-    /// The static token that it presented.
+    /// The hash of the static token that it presented, or the id of its password or secret key.
     pub token: Option<TokenHash>,
     /// The public key of its JWT. For a relayed stream the relay watches that.
     pub signed_by: Option<Arc<str>>,

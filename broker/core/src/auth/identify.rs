@@ -15,14 +15,20 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 
 use super::{
-    Authorizer, BROKER_SIGNATURES_SINCE, Caller, Pass, audit::Event, basic::access_key, relayed,
+    Authorizer, BROKER_SIGNATURES_SINCE, Caller, Evidence, Pass,
+    audit::Event,
+    basic::{access_key, basic_credentials, signature},
+    pulsar_tokens::is_jwt,
+    relayed,
+    sasl::split_user,
     unauthenticated,
 };
 use crate::{config::Mode, errors::Refusal};
 
-const NEWS_MAX: Duration = Duration::from_secs(1);
+pub(super) const NEWS_MAX: Duration = Duration::from_secs(1);
 /// The limit on groups without a grant that are relayed and stored, in case they get one later.
 const IDLE_GROUPS_MAX: usize = 32;
+const UNKNOWN_TOKEN: &str = "the token is not known: it was revoked, or belongs to another cluster";
 const NO_ALT_NAME: &str = "the client certificate has no DNS name or URI as a subject alternative name, and its common name is not used: issue it again with subjectAltName=DNS:NAME";
 
 impl Authorizer {
@@ -41,16 +47,7 @@ impl Authorizer {
         }
         let is_broker = *peer == Peer::Member(Member::Broker)
             || (!self.links.members_need_tls && self.relay_key.has_signed(headers));
-        if *peer == Peer::Plain {
-            self.metrics.plain_requests.inc();
-            if self.links.clients_need_tls && !is_broker {
-                return Err(self.authentication_failed(
-                    address,
-                    unauthenticated("this server takes TLS only: its address begins with https://"),
-                    true,
-                ));
-            }
-        }
+        self.check_tls(peer, is_broker, address)?;
         if relayed::is_relayed(headers) {
             return match relayed::on_behalf(headers).filter(|_| is_broker) {
                 Some(pass) => {
@@ -80,7 +77,12 @@ impl Authorizer {
         // RocketMQ's Python client signs its requests even without credentials.
         let header = header.filter(|header| access_key(header) != Some(""));
         let shown = match (header, peer) {
-            (Some(header), _) => self.bearer(header, address).await,
+            (Some(header), _) => match header.split_once(' ') {
+                Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+                    self.bearer(token, address).await
+                }
+                _ => self.other_scheme(header, headers, address).await,
+            },
             _ if is_broker => Ok(Caller::named(Principal::broker())),
             (None, Peer::Member(_)) => Ok(Caller::named(Principal::bookie())),
             (None, Peer::Client { name, issued_at_ms }) => Principal::vouched("cert", name)
@@ -91,6 +93,31 @@ impl Authorizer {
             }
             (None, Peer::WithoutAltName) => self.nobody(NO_ALT_NAME),
         };
+        self.pass_for(shown, address)
+    }
+
+    pub(super) fn check_tls(
+        &self,
+        peer: &Peer,
+        is_broker: bool,
+        address: SocketAddr,
+    ) -> Result<(), Refusal> {
+        if *peer == Peer::Plain {
+            self.metrics.plain_requests.inc();
+            if self.links.clients_need_tls && !is_broker {
+                let why = "this server takes TLS only: its address begins with https://";
+                return Err(self.authentication_failed(address, unauthenticated(why), true));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the mode to the result of an authentication.
+    pub(super) fn pass_for(
+        &self,
+        shown: Result<Caller, Refusal>,
+        address: SocketAddr,
+    ) -> Result<Pass, Refusal> {
         match (shown.and_then(|caller| self.stands(&caller).map(|()| caller)), self.mode()) {
             (Ok(caller), _) => Ok(Pass::new(caller, address)),
             (Err(refusal), Mode::On) => Err(self.authentication_failed(address, refusal, true)),
@@ -121,17 +148,61 @@ impl Authorizer {
         Ok(Caller::named(nobody))
     }
 
-    async fn bearer(&self, header: &str, address: SocketAddr) -> Result<Caller, Refusal> {
-        let basic = super::basic_credentials(header);
-        let token = match header.split_once(' ') {
-            Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Some(token),
-            _ => basic.as_ref().map(|(_, password)| password.as_str()).or(access_key(header)),
-        };
-        let token = token.ok_or_else(|| {
-            unauthenticated(
-                "expected the header authorization: Bearer TOKEN, or Basic with the token as the password",
-            )
-        })?;
+    #[boxed]
+    async fn other_scheme(
+        &self,
+        header: &str,
+        headers: &MetadataMap,
+        address: SocketAddr,
+    ) -> Result<Caller, Refusal> {
+        if let Some(key) = access_key(header) {
+            let signed =
+                headers.get("x-mq-date-time").map_or(&[][..], |time| time.as_encoded_bytes());
+            let signature = signature(header).unwrap_or_default();
+            let evidence = Evidence::Signature { signed, signature: &signature };
+            return self.token_or_login(key, key, evidence, address).await;
+        }
+        let why = "expected the header authorization: Bearer TOKEN, or Basic with a user and its password";
+        let (user, password) = basic_credentials(header).ok_or_else(|| unauthenticated(why))?;
+        let token = password.rsplit(':').next().unwrap_or_default();
+        let (login, _namespace) = split_user(&user);
+        self.token_or_login(token, login, Evidence::Password(&password), address).await
+    }
+
+    /// `token` is the field in which this protocol's clients may send a token instead, under any name.
+    pub(super) async fn token_or_login(
+        &self,
+        token: &str,
+        login: &str,
+        evidence: Evidence<'_>,
+        address: SocketAddr,
+    ) -> Result<Caller, Refusal> {
+        let (token, hash) = (token.trim(), TokenHash::of(token.trim()));
+        let is_known =
+            self.is_admin_token(&hash) || self.rights().users.contains_key(hash.as_str());
+        if is_known || is_jwt(token) {
+            return self.bearer(token, address).await;
+        }
+        let by_login = async { self.holder_of(&self.verify(login, evidence, address).await?.id) };
+        if !token.starts_with(TOKEN_PREFIX) {
+            return by_login.await;
+        }
+        // A token that this broker has not heard of yet, or a password that looks like one.
+        tokio::select! {
+            biased;
+            Ok(caller) = self.bearer(token, address) => Ok(caller),
+            Ok(caller) = by_login => Ok(caller),
+            else => Err(unauthenticated(UNKNOWN_TOKEN)),
+        }
+    }
+
+    /// The caller that has shown the token with this hash, or the credential with this id.
+    pub(super) fn holder_of(&self, id: &str) -> Result<Caller, Refusal> {
+        let caller = TokenHash::parse(id).ok().and_then(|id| self.rights().user(id));
+        caller.ok_or_else(|| unauthenticated("the credential was revoked"))
+    }
+
+    pub(super) async fn bearer(&self, token: &str, address: SocketAddr) -> Result<Caller, Refusal> {
         let token = Secret::token(token).map_err(unauthenticated)?;
         // Only hashes are compared, so the time that this takes tells nothing of a token.
         let hash = TokenHash::of(token.reveal());
@@ -149,10 +220,11 @@ impl Authorizer {
         let user = self.rights().user(hash.clone());
         match user {
             Some(user) => Ok(user),
-            None if token.reveal().starts_with(TOKEN_PREFIX) => Err(unauthenticated(
-                "the token is not known: it was revoked, or belongs to another cluster",
-            )),
-            None => self.issuers.verify(token.reveal(), hash, self.clock.now().0).await,
+            None if token.reveal().starts_with(TOKEN_PREFIX) => Err(unauthenticated(UNKNOWN_TOKEN)),
+            None => match self.pulsar_token(token.reveal()) {
+                Some(caller) => caller,
+                None => self.issuers.verify(token.reveal(), hash, self.clock.now().0).await,
+            },
         }
     }
 
@@ -184,7 +256,11 @@ impl Authorizer {
         let why = match stored {
             _ if caller.expires_at_ms.is_some_and(|at| at <= self.clock.now().0) => "has expired",
             _ if !caller.token.as_ref().is_none_or(is_known) => "was revoked",
-            _ if caller.signed_by.as_ref().is_some_and(|key| !self.issuers.have(key)) => {
+            _ if caller.signed_by.as_ref().is_some_and(|key| {
+                !self.issuers.have(key)
+                    && self.pulsar_keys.iter().all(|known| known.get().id != *key)
+            }) =>
+            {
                 "is signed by a key that was withdrawn"
             }
             Some(stored) if stored.disabled => {

@@ -118,6 +118,11 @@ impl Issuers {
         let claimed = insecure_decode::<Value>(token).map_err(|_| {
             unauthenticated("the token is neither a known static token nor a signed JWT")
         })?;
+        if claimed.claims["iss"].is_null() {
+            return Err(unauthenticated(
+                "the token names no issuer, and no key in auth.pulsar_secret_key_files or auth.pulsar_public_key_files has signed it",
+            ));
+        }
         let named =
             |issuer: &&Arc<Issuer>| issuer.name().is_some_and(|name| claimed.claims["iss"] == name);
         let issuer = self

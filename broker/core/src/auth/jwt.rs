@@ -10,7 +10,7 @@ use super::Caller;
 use crate::config::{IssuerConfig, IssuerKind};
 
 /// The tolerance for an issuer's clock that is ahead.
-const AHEAD_MS: u64 = 60_000;
+pub(super) const AHEAD_MS: u64 = 60_000;
 const KEYS_MAX: usize = 100;
 
 /// The keys of one issuer.
@@ -171,7 +171,7 @@ fn check_purpose(header: &Header, claims: &Value, config: &IssuerConfig) -> Resu
     Ok(())
 }
 
-fn one_or_many(claim: &Value) -> &[Value] {
+pub(super) fn one_or_many(claim: &Value) -> &[Value] {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice)
 }
 

@@ -2,39 +2,14 @@
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
-use geminga_proto::access::{Action, Principal, Scope, TokenHash};
+use geminga_proto::access::{Action, Scope};
 use geminga_runtime::{boxed, tls::Peer};
 use tonic::metadata::MetadataMap;
 
-use super::{
-    Authorizer, Pass,
-    sasl::{self, SaslCredentials},
-    unauthenticated,
-};
+use super::{Authorizer, Evidence, Pass, sasl::SaslCredentials};
 use crate::{config::Mode, errors::Refusal};
 
-const USER: &str = "user:";
-
-/// The keys that let a user log in with SCRAM, using this token as the password.
-pub(crate) fn scram_keys(user: &Principal, token: &str) -> Bytes {
-    sasl::scram_keys(user.as_str().trim_start_matches(USER), token).into()
-}
-
 impl Authorizer {
-    /// The SCRAM keys for each token of the named user.
-    pub(crate) fn scram_keys_of(&self, user: &str) -> Vec<Bytes> {
-        let rights = self.rights();
-        let stored = Principal::parse(&format!("{USER}{user}"))
-            .ok()
-            .and_then(|name| rights.principals.get(&name));
-        stored
-            .iter()
-            .flat_map(|stored| &stored.tokens)
-            .map(|token| token.scram_keys.clone())
-            .collect()
-    }
-
     /// As [`Self::identify`]. Without credentials the client is identified by its certificate, or is anonymous.
     ///
     /// # Errors
@@ -46,33 +21,19 @@ impl Authorizer {
         peer: &Peer,
         address: SocketAddr,
     ) -> Result<Pass, Refusal> {
-        let refused = |why| self.authentication_failed(address, unauthenticated(why), true);
-        let mut headers = MetadataMap::new();
-        match sasl_credentials {
-            None => {}
-            Some(SaslCredentials::Token(token)) => {
-                let header = format!("Bearer {token}")
-                    .parse()
-                    .map_err(|_| refused("a token must contain only printable characters"))?;
-                headers.insert("authorization", header);
+        let Some(sasl_credentials) = sasl_credentials else {
+            return self.identify(&MetadataMap::new(), peer, address).await;
+        };
+        self.check_tls(peer, false, address)?;
+        let shown = match sasl_credentials {
+            SaslCredentials::Token(token) => self.bearer(token.reveal(), address).await,
+            SaslCredentials::Password { user, password } => {
+                let password = password.reveal();
+                self.token_or_login(password, &user, Evidence::Password(password), address).await
             }
-            Some(SaslCredentials::Scram { user, keys }) => {
-                let rights = self.rights();
-                let stored = Principal::parse(&format!("{USER}{user}"))
-                    .ok()
-                    .and_then(|name| rights.principals.get(&name));
-                let token = stored
-                    .and_then(|stored| stored.tokens.iter().find(|token| token.scram_keys == keys));
-                let caller =
-                    token.and_then(|token| rights.user(TokenHash::parse(&token.hash).ok()?));
-                drop(rights);
-                let caller = caller.ok_or_else(|| refused("the token was revoked"))?;
-                self.stands(&caller)
-                    .map_err(|why| self.authentication_failed(address, why, true))?;
-                return Ok(Pass::new(caller, address));
-            }
-        }
-        self.identify(&headers, peer, address).await
+            SaslCredentials::Verified(id) => self.holder_of(&id),
+        };
+        self.pass_for(shown, address)
     }
 
     /// Checks that a connection's credentials are still valid.

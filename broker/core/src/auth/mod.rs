@@ -1,7 +1,8 @@
 //! Authentication and authorization. One authorizer checks every request, and one table lists the permissions that each needs (S1).
 //!
 //! ```text
-//! request ─► identify   a token (rights, issuers and jwt), a certificate, or a relaying broker's headers (relayed)
+//! request ─► identify   a token (rights, issuers, jwt, pulsar_tokens), a password or a signature (verify, throttle, credentials),
+//!                       a certificate, or a relaying broker's headers (relayed)
 //!         ─► decide     the request's row of the table against the caller's grants (rights, kept by follow)
 //!         ─► audit      what was refused or changed, and on request who logged in and read (accesses)
 //! ```
@@ -11,18 +12,25 @@ mod amqp_permissions;
 mod audit;
 mod basic;
 mod caller;
+pub(crate) mod credentials;
+#[cfg(test)]
+mod credentials_tests;
 mod decide;
+mod encryption;
 mod follow;
 mod identify;
 mod issuers;
 mod jwt;
 pub mod kafka_acl;
 mod login;
+mod pulsar_tokens;
 mod relayed;
 mod reservations;
 mod rights;
 pub(crate) mod sasl;
 mod table;
+mod throttle;
+mod verify;
 
 use std::{
     path::Path,
@@ -45,7 +53,6 @@ pub(crate) use self::{
     amqp_permissions::{Translation, translate},
     caller::{Caller, Pass},
     decide::{Allowed, Change},
-    login::scram_keys,
     relayed::{BROKER_SIGNATURES_SINCE, RelayKey, calling_broker},
     reservations::{CachedAcls, is_unenforced},
     rights::{FORMAT, Rights},
@@ -53,8 +60,12 @@ pub(crate) use self::{
         ChangeSchemas, CreateQueue, DeleteRecords, EndForeignTransaction, ReadMetrics, SetKafkaAcl,
         scope_or_cluster,
     },
+    verify::Evidence,
 };
-use self::{audit::Audit, issuers::Issuers};
+use self::{
+    audit::Audit, encryption::EncryptionKeys, issuers::Issuers, pulsar_tokens::PulsarKey,
+    verify::Logins,
+};
 pub use self::{
     basic::basic_credentials,
     table::{Authorized, Needs},
@@ -72,6 +83,9 @@ pub(crate) struct Authorizer {
     rights: watch::Receiver<Rights>,
     acls: OnceLock<Box<dyn CachedAcls>>,
     issuers: Issuers,
+    pulsar_keys: Vec<Reread<PulsarKey>>,
+    encryption_keys: Option<Reread<EncryptionKeys>>,
+    logins: Logins,
     admin_token: Option<Reread<Secret>>,
     relay_key: RelayKey,
     feature_level: Arc<AtomicU32>,
@@ -112,6 +126,9 @@ impl Authorizer {
         let audit =
             (asks || config.audit_file.is_some() || config.audit_access).then(audit).transpose()?;
         let admin_token = config.admin_token_file.as_deref().map(admin_token).transpose()?;
+        let pulsar_keys = PulsarKey::follow_all(&config)?;
+        let encryption_keys =
+            config.encryption_key_file.as_deref().map(EncryptionKeys::follow).transpose()?;
         let issuers = Issuers::start(&config.issuers, &metrics, tasks)?;
         let (updates, rights) = watch::channel(Rights::default());
         tasks.spawn("rights", follow::follow(store, updates, asks.then(|| metrics.clone())));
@@ -121,6 +138,9 @@ impl Authorizer {
             rights,
             acls: OnceLock::new(),
             issuers,
+            pulsar_keys,
+            encryption_keys,
+            logins: Logins::new(),
             admin_token,
             relay_key,
             feature_level,

@@ -14,6 +14,7 @@ use geminga_proto::{
 use prost::Message;
 
 use super::Caller;
+use crate::errors::Refusal;
 
 pub(crate) const FORMAT: u32 = 1;
 
@@ -24,8 +25,10 @@ pub(crate) struct Rights {
     /// Those of them that reserve groups or transactional ids.
     reservations: BTreeMap<NamespaceName, BTreeSet<Grant>>,
     pub amqp_permissions: BTreeMap<(Principal, NamespaceName), AmqpPermissionsValue>,
-    /// Users by the hashes of their tokens.
+    /// Users by the hashes of their tokens, and by the ids of their other credentials.
     pub users: BTreeMap<String, Principal>,
+    /// Users by the login names that they were given.
+    pub login_names: BTreeMap<String, Principal>,
     /// The counter of changes.
     pub version: u64,
 }
@@ -33,6 +36,11 @@ pub(crate) struct Rights {
 /// A missing counter has the value 1.
 pub(super) fn version_of(value: Option<&[u8]>) -> u64 {
     value.and_then(|value| value.try_into().ok()).map_or(1, u64::from_be_bytes)
+}
+
+fn credential_ids(user: &PrincipalValue) -> impl Iterator<Item = &String> {
+    let others = user.credentials.iter().map(|credential| &credential.id);
+    user.tokens.iter().map(|token| &token.hash).chain(others)
 }
 
 impl Rights {
@@ -60,9 +68,11 @@ impl Rights {
                 }
             }
             Some(ParsedKey::Principal(name)) => {
-                for token in self.principals.remove(&name).unwrap_or_default().tokens {
-                    self.users.remove(&token.hash);
+                let before = self.principals.remove(&name).unwrap_or_default();
+                for id in credential_ids(&before) {
+                    self.users.remove(id);
                 }
+                self.login_names.remove(&before.login_name);
                 let Some(value) = value else { return };
                 let value =
                     PrincipalValue::decode(value).ok().filter(|value| value.format == FORMAT);
@@ -70,26 +80,39 @@ impl Rights {
                     disabled: true,
                     ..PrincipalValue::default()
                 });
-                self.users
-                    .extend(value.tokens.iter().map(|token| (token.hash.clone(), name.clone())));
+                self.users.extend(credential_ids(&value).map(|id| (id.clone(), name.clone())));
+                if !value.login_name.is_empty() {
+                    self.login_names.insert(value.login_name.clone(), name.clone());
+                }
                 self.principals.insert(name, value);
             }
             _ => {}
         }
     }
 
-    /// The user that has this static token.
+    /// The user that has the static token with this hash, or the credential with this id.
     pub(super) fn user(&self, hash: TokenHash) -> Option<Caller> {
         let name = self.users.get(hash.as_str())?;
-        let token =
-            self.principals.get(name)?.tokens.iter().find(|token| token.hash == hash.as_str())?;
-        let expires_at_ms = Some(token.expires_at_ms).filter(|at| *at > 0);
+        let (user, id) = (self.principals.get(name)?, hash.as_str());
+        let (issued_at_ms, expires_at_ms) = match user.tokens.iter().find(|token| token.hash == id)
+        {
+            Some(token) => (token.created_at_ms, Some(token.expires_at_ms).filter(|at| *at > 0)),
+            None => (user.credentials.iter().find(|other| other.id == id)?.created_at_ms, None),
+        };
         Some(Caller {
             token: Some(hash),
-            issued_at_ms: token.created_at_ms,
+            issued_at_ms,
             expires_at_ms,
             ..Caller::named(name.clone())
         })
+    }
+
+    /// The user that logs in under this name, whether it exists or not.
+    pub(crate) fn user_named(&self, login: &str) -> Result<Principal, Refusal> {
+        match self.login_names.get(login) {
+            Some(user) => Ok(user.clone()),
+            None => Ok(Principal::parse(&format!("user:{login}"))?),
+        }
     }
 
     /// A grant on `*` allows every name, and reserves none.

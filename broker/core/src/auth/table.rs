@@ -19,9 +19,9 @@ use geminga_proto::{
         ListSubscriptionsRequest, ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest,
         LocateTopicRequest, OffloadTopicRequest, PreviewSeekRequest, PurgeSubscriptionRequest,
         RemoveGrantRequest, ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest,
-        SetAmqpPermissionsRequest, SetPoliciesRequest, SkipBarrierRequest, SplitSegmentRequest,
-        TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest,
-        VerifyTierRequest, WhoAmIRequest,
+        SetAmqpPermissionsRequest, SetPoliciesRequest, SetUserRequest, SkipBarrierRequest,
+        SplitSegmentRequest, TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest,
+        UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
     },
     internal::v1::{
         AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest, WatchEndsRequest,
@@ -401,6 +401,20 @@ impl Authorized for UpdatePrincipalRequest {
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let hashes = &self.add_token_hashes;
         Ok(granting(principal(&self.name, hashes)?, !hashes.is_empty()))
+    }
+}
+
+impl Authorized for SetUserRequest {
+    fn is_change(&self) -> bool {
+        true
+    }
+
+    /// Login names are unique in the cluster: a tenant that could take any would receive the passwords and grants meant for others.
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        Ok(granting(
+            principal(&self.name, &self.remove_credentials)?,
+            !self.login_name().is_empty(),
+        ))
     }
 }
 

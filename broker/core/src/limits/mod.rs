@@ -2,7 +2,7 @@
 //!
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `rates`: throttles producers and consumers;
 //! - `producers`: how many producers a segment has; `totals`: what each tenant uses in the whole cluster;
-//! - `large_reads`: how many large batches the whole broker reads at once; `threads`: for work that takes long;
+//! - `large_reads`: how many large batches the whole broker reads at once;
 //! - `remote_waits`: how many of its requests wait at other brokers;
 //! - `shares`: divides the broker among tenants; `requests`: the memory of the requests that it reads.
 //!
@@ -15,9 +15,9 @@ mod remote_waits;
 mod requests;
 mod segment;
 mod shares;
-mod threads;
 mod totals;
 
+pub(crate) use crate::threads::{TenantThreads, Threads};
 pub(crate) use large_reads::{BatchReader, LargeReads, is_large};
 pub(crate) use producers::{ProducerSlot, Producers};
 pub(crate) use rates::{
@@ -28,5 +28,4 @@ pub use requests::{RequestBudget, RequestKind, RequestMemory};
 pub(crate) use segment::{SegmentLimits, limits_of};
 pub(crate) use shares::{ALARM_TICK, Object, Pool, Shares, Tenant};
 pub use shares::{ByteCharge, Charge, GroupMemory, OBJECTS_BYTES_MAX, Share};
-pub(crate) use threads::{TenantThreads, Threads};
 pub(crate) use totals::{TenantConnection, Totals};

@@ -27,7 +27,9 @@ geminga_runtime::metrics! {
             "Requests without a grant, by principal (the first 200), action and verdict (refused, observed)";
         named: Arc<Mutex<BTreeSet<Principal>>>;
         pub failed_proofs: Counter = "geminga_broker_auth_failed_proofs",
-            "Failed authentications: invalid tokens, certificates and TLS handshakes";
+            "Failed authentications: invalid tokens, passwords, signatures, certificates and TLS handshakes";
+        pub password_hashes: Counter = "geminga_broker_auth_password_hashes", "Logins whose password was not cached and had to be hashed";
+        pub logins_throttled: Counter = "geminga_broker_auth_logins_throttled", "Logins refused with BUSY because too many were waiting";
         pub plain_requests: Counter = "geminga_broker_plain_requests", "Calls and streams that came without TLS";
         pub key_fetch_failures: Counter = "geminga_broker_auth_key_fetch_failures", "Failed fetches of an issuer's keys";
         pub audit_lost: Counter = "geminga_broker_audit_lost", "Audit log lines that could not be written";

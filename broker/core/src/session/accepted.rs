@@ -1,4 +1,4 @@
-//! Authentication for every protocol: HTTP headers, client certificates, tokens and SASL.
+//! Authentication for every protocol: HTTP headers, client certificates, tokens, passwords and SASL.
 
 use std::{future::pending, net::SocketAddr, sync::Arc};
 
@@ -17,7 +17,7 @@ use tonic::metadata::MetadataMap;
 use super::Session;
 use crate::{
     auth::{
-        Pass, calling_broker,
+        Evidence, Pass, calling_broker,
         sasl::{Exchange, MECHANISMS, SaslCredentials, Step},
         unauthenticated,
     },
@@ -35,6 +35,10 @@ pub enum Credentials<'a> {
     Headers(&'a MetadataMap),
     /// A token that the protocol carries in a field of its own.
     Token(Secret),
+    /// A login name and its password, or any name and a token.
+    Password { user: String, password: Secret },
+    /// Those that [`Accepted::authenticate`] has accepted on this connection.
+    Of(&'a Session),
     /// The result of a SASL exchange.
     Sasl(SaslCredentials),
 }
@@ -199,8 +203,16 @@ impl Accepted {
                 Box::pin(authorizer.identify_by(None, peer, self.peer())).await
             }
             Credentials::Token(token) => {
-                let token = SaslCredentials::Token(token.reveal().to_owned());
+                let token = SaslCredentials::Token(token);
                 Box::pin(authorizer.identify_by(Some(token), peer, self.peer())).await
+            }
+            Credentials::Password { user, password } => {
+                let login = SaslCredentials::Password { user, password };
+                Box::pin(authorizer.identify_by(Some(login), peer, self.peer())).await
+            }
+            Credentials::Of(session) => {
+                let pass = session.connection.pass();
+                authorizer.still_valid(pass).map(|()| pass.fork())
             }
             Credentials::Sasl(sasl_credentials) => {
                 Box::pin(authorizer.identify_by(Some(sasl_credentials), peer, self.peer())).await
@@ -216,8 +228,11 @@ impl Accepted {
     /// Counts and audits a failed authentication.
     #[must_use]
     pub fn failed(&self, why: String) -> Refusal {
-        let refusal =
-            self.shared.authorizer.authentication_failed(self.peer(), unauthenticated(why), true);
+        self.refused(unauthenticated(why))
+    }
+
+    fn refused(&self, refusal: Refusal) -> Refusal {
+        let refusal = self.shared.authorizer.authentication_failed(self.peer(), refusal, true);
         self.shared.count_refusal(&refusal);
         refusal
     }
@@ -250,17 +265,25 @@ impl Sasl {
     /// Takes the client's next message. After an error the exchange is over.
     ///
     /// # Errors
-    /// UNAUTHENTICATED; INVALID_NAME for the namespace that the client named.
-    pub fn step(&mut self, message: &[u8]) -> Result<SaslStep, Refusal> {
-        let authorizer = &self.accepted.shared.authorizer;
-        let step = self.exchange.step(message, |user| authorizer.scram_keys_of(user));
-        Ok(match step.map_err(|why| self.accepted.failed(why.to_string()))? {
-            Step::Challenge(challenge) => SaslStep::Challenge(challenge),
-            Step::Done { sasl_credentials, namespace, answer } => SaslStep::Done {
-                credentials: Credentials::Sasl(sasl_credentials),
-                namespace: namespace.as_deref().map(NamespaceName::parse).transpose()?,
-                answer,
-            },
-        })
+    /// UNAUTHENTICATED; INVALID_NAME for the namespace that the client named; BUSY if too many logins are waiting.
+    pub async fn step(&mut self, message: &[u8]) -> Result<SaslStep, Refusal> {
+        let (accepted, authorizer) = (&self.accepted, &self.accepted.shared.authorizer);
+        let step = self.exchange.step(message, &|user, hash| authorizer.scram_salt_of(user, hash));
+        let (shown, namespace, answer) =
+            match step.map_err(|why| accepted.failed(why.to_string()))? {
+                Step::Challenge(challenge) => return Ok(SaslStep::Challenge(challenge)),
+                Step::Done { sasl_credentials, namespace } => {
+                    (sasl_credentials, namespace, Bytes::new())
+                }
+                Step::Scram(response) => {
+                    let verified = authorizer
+                        .verify(&response.user, Evidence::Scram(&response), accepted.peer())
+                        .await;
+                    let verified = verified.map_err(|refusal| accepted.refused(refusal))?;
+                    (SaslCredentials::Verified(verified.id), response.namespace, verified.answer)
+                }
+            };
+        let namespace = namespace.as_deref().map(NamespaceName::parse).transpose()?;
+        Ok(SaslStep::Done { credentials: Credentials::Sasl(shown), namespace, answer })
     }
 }

@@ -211,8 +211,7 @@ impl ExchangesAdmin {
         request: pb::DescribeVirtualHostRequest,
     ) -> Call<'_, pb::VirtualHost> {
         administer(&self.session, &Needs(Vec::new()), async move {
-            let namespace =
-                names::namespace_of(&request.name, &self.shared.core.config().amqp.namespace)?;
+            let namespace = super::namespace_of(&self.session, &request.name)?;
             Ok(pb::VirtualHost { namespace: namespace.to_string() })
         })
     }

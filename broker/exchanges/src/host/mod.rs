@@ -79,6 +79,13 @@ impl Authorized for ChangeTopology {
     }
 }
 
+/// A user's home namespace takes the place of `amqp.namespace`.
+fn namespace_of(session: &Session, name: &str) -> Result<NamespaceName, Refusal> {
+    let default =
+        session.home_namespace().unwrap_or_else(|| session.config().amqp.namespace.clone());
+    names::namespace_of(name, &default)
+}
+
 impl VirtualHost {
     pub(crate) async fn open(
         shared: &SharedContext,
@@ -86,7 +93,7 @@ impl VirtualHost {
         name: &str,
     ) -> Result<Self, Refusal> {
         let core = &shared.core;
-        let namespace = shared.counted(names::namespace_of(name, &core.config().amqp.namespace))?;
+        let namespace = shared.counted(namespace_of(session, name))?;
         let needs = core.any_within(Caller::of(session), &namespace, &[Action::Lookup]);
         let exists = async {
             core.require_queues().await?;

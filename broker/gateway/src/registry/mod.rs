@@ -97,7 +97,8 @@ async fn serve(gateway: &Gateway, request: Request) -> Answer {
         ["registry", tenant, namespace, rest @ ..] => (format!("{tenant}/{namespace}"), rest),
         path => {
             let default = || gateway.core.config().kafka.namespace.to_string();
-            (namespace_of_login(headers).unwrap_or_else(default), path)
+            let home = || taken.session.home_namespace().map(|home| home.to_string());
+            (namespace_of_login(headers).or_else(home).unwrap_or_else(default), path)
         }
     };
     NamespaceName::parse(&namespace).map_err(|wrong| Failure::new(400, wrong))?;

@@ -94,6 +94,8 @@ kinds! {
     DeleteGroups            42, 0..=2,  2,     DeleteGroupsRequest, DeleteGroupsResponse;
     IncrementalAlterConfigs 44, 0..=1,  1,     IncrementalAlterConfigsRequest, AlterConfigsResponse;
     OffsetDelete            47, 0..=0,  NEVER, OffsetDeleteRequest, OffsetDeleteResponse;
+    DescribeUserScramCredentials 50, 0..=0, 0, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
+    AlterUserScramCredentials 51, 0..=0, 0,    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
     DescribeCluster         60, 0..=1,  0,     DescribeClusterRequest, DescribeClusterResponse;
     DescribeProducers       61, 0..=0,  0,     DescribeProducersRequest, DescribeProducersResponse;
     DescribeTransactions    65, 0..=0,  0,     DescribeTransactionsRequest, DescribeTransactionsResponse;

@@ -13,14 +13,14 @@ use geminga_kafka_protocol::{
     },
 };
 use geminga_proto::{
-    access::{Action, Scope},
+    access::{Action, Principal, Scope},
     admin::v1::{self as pb, AddGrantRequest, RemoveGrantRequest},
     reason::Reason,
 };
 
 use self::mapping::Stored;
 use super::{client::Client, failure::Failure};
-use geminga_core::{Refusal, config::Mode};
+use geminga_core::{Refusal, config::Mode, kafka_acl::kafka_principal};
 
 /// Each filter is compared with every entry.
 const FILTERS_MAX: usize = 1_000;
@@ -33,7 +33,7 @@ pub(super) async fn describe(
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,
         pattern_type_filter: request.pattern_type_filter,
-        principal_filter: request.principal_filter,
+        principal_filter: request.principal_filter.map(|name| by_login_name(client, name)),
         host_filter: request.host_filter,
         operation: request.operation,
         permission_type: request.permission_type,
@@ -62,7 +62,10 @@ pub(super) async fn describe(
 
 pub(super) async fn create(client: &Client, request: CreateAclsRequest) -> CreateAclsResponse {
     let mut results = Vec::with_capacity(request.creations.len());
-    for acl in request.creations {
+    for mut acl in request.creations {
+        if let Some(user) = user_of(client, &acl.principal) {
+            acl.principal = kafka_principal(&user);
+        }
         let created = async {
             check_admin(client)?;
             let stored = mapping::to_stored(&acl, &client.namespace)
@@ -85,7 +88,8 @@ pub(super) async fn delete(client: &Client, request: DeleteAclsRequest) -> Delet
         )),
     };
     let mut filter_results = Vec::with_capacity(request.filters.len());
-    for filter in request.filters {
+    for mut filter in request.filters {
+        filter.principal_filter = filter.principal_filter.map(|name| by_login_name(client, name));
         let mut result = DeletedAcls::default();
         let matching = match &mut entries {
             Ok(all) => all.extract_if(.., |(acl, _)| mapping::matches(&filter, acl)).collect(),
@@ -136,7 +140,22 @@ async fn entries(client: &Client) -> Result<Vec<(AclCreation, Stored)>, Failure>
     let namespace = &client.namespace;
     let (grants, others) = client.session.administered_acls(namespace).await.map_err(failure)?;
     let all = grants.into_iter().map(Stored::Grant).chain(others.into_iter().map(Stored::Entry));
-    Ok(all.filter_map(|stored| Some((mapping::to_acl(&stored, namespace)?, stored))).collect())
+    let entry = |stored: Stored| {
+        let mut acl = mapping::to_acl(&stored, namespace)?;
+        acl.principal = by_login_name(client, acl.principal);
+        Some((acl, stored))
+    };
+    Ok(all.filter_map(entry).collect())
+}
+
+/// In `User:NAME`, the name is the one that a client logs in with.
+fn user_of(client: &Client, principal: &str) -> Option<Principal> {
+    client.session.user_named(principal.strip_prefix("User:")?).ok()
+}
+
+fn by_login_name(client: &Client, principal: String) -> String {
+    let login = user_of(client, &principal).and_then(|user| client.session.login_name_of(&user));
+    login.map_or(principal, |login| format!("User:{login}"))
 }
 
 /// Adds or removes an entry, with the checks and the audit of the native calls.

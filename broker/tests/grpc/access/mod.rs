@@ -4,6 +4,7 @@ mod grants;
 mod issuers;
 mod matrix;
 mod open_streams;
+mod passwords;
 mod relays;
 mod scopes;
 mod tenants;

@@ -3,19 +3,21 @@
 //! An exchange ends with the client's credentials, which the caller must still match to a principal. A user is `NAME` or
 //! `NAME@TENANT/NAMESPACE`.
 
-mod scram;
+pub(super) mod scram;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
 use bytes::Bytes;
+use geminga_proto::storage::v1::principal_value::Salt;
+use geminga_runtime::secret::Secret;
 
-use self::scram::{Challenged, Hash};
+use self::scram::{Challenged, Hash, ScramResponse};
 
 pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
-/// Large enough for an identity provider's token. SCRAM keeps its first message, and hashes it once for each token of the user.
+/// Large enough for an identity provider's token. SCRAM keeps its first message, and hashes it once for each credential of the user.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// The reason why an exchange failed. No message repeats anything that the client sent.
@@ -27,30 +29,19 @@ pub(crate) enum Refused {
     ActsAsAnother,
     #[error("SCRAM channel binding and mandatory extensions are not supported")]
     Unsupported,
-    #[error("the user or the password is wrong")]
-    Wrong,
     #[error("the SASL exchange is over")]
     Over,
 }
 
 /// The credentials that a client presented.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SaslCredentials {
     /// The token as it was sent; it still has to be checked.
-    Token(String),
-    /// The client knows the password behind `keys`, which are among those supplied for `user`.
-    Scram { user: String, keys: Bytes },
-}
-
-impl fmt::Debug for SaslCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Token(_) => f.debug_tuple("Token").finish_non_exhaustive(),
-            Self::Scram { user, .. } => {
-                f.debug_struct("Scram").field("user", user).finish_non_exhaustive()
-            }
-        }
-    }
+    Token(Secret),
+    /// The same for a password, which may be a token too.
+    Password { user: String, password: Secret },
+    /// SCRAM has verified the token with this hash, or the password with this id.
+    Verified(String),
 }
 
 /// The server's next step after a client message.
@@ -58,19 +49,21 @@ impl fmt::Debug for SaslCredentials {
 pub(crate) enum Step {
     /// Send this, and wait for another.
     Challenge(Bytes),
-    /// Send `answer` if the credentials are valid.
-    Done { sasl_credentials: SaslCredentials, namespace: Option<String>, answer: Bytes },
+    Scram(ScramResponse),
+    Done {
+        sasl_credentials: SaslCredentials,
+        namespace: Option<String>,
+    },
 }
 
 impl fmt::Debug for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Challenge(_) => f.debug_tuple("Challenge").finish_non_exhaustive(),
-            Self::Done { sasl_credentials, namespace, .. } => f
-                .debug_struct("Done")
-                .field("proof", sasl_credentials)
-                .field("namespace", namespace)
-                .finish_non_exhaustive(),
+            Self::Challenge(_) => f.write_str("Challenge"),
+            Self::Scram(_) => f.write_str("Scram"),
+            Self::Done { sasl_credentials, namespace } => {
+                f.debug_tuple("Done").field(sasl_credentials).field(namespace).finish()
+            }
         }
     }
 }
@@ -105,14 +98,14 @@ impl Exchange {
         }))
     }
 
-    /// Takes the client's next message. `keys_of` gives the [`scram_keys`] of each token of a user; only SCRAM's last step asks.
+    /// Takes the client's next message. `salt_of` gives what SCRAM challenges a user with.
     ///
     /// # Errors
     /// [`Refused`], after which the exchange is over.
     pub(crate) fn step(
         &mut self,
         bytes: &[u8],
-        keys_of: impl FnOnce(&str) -> Vec<Bytes>,
+        salt_of: &dyn Fn(&str, Hash) -> Salt,
     ) -> Result<Step, Refused> {
         let awaits = std::mem::replace(&mut self.0, Awaits::Nothing);
         if bytes.len() > MESSAGE_BYTES_MAX {
@@ -123,28 +116,19 @@ impl Exchange {
             Awaits::Plain => plain(text),
             Awaits::Bearer => bearer(text),
             Awaits::ScramFirst { hash, nonce } => {
-                let challenged = Challenged::new(hash, text, &nonce, scram::salt)?;
+                let challenged = Challenged::new(hash, text, &nonce, salt_of)?;
                 let challenge = challenged.challenge();
                 self.0 = Awaits::ScramFinal(challenged);
                 Ok(Step::Challenge(challenge))
             }
-            Awaits::ScramFinal(challenged) => challenged.finish(text, &keys_of(challenged.user())),
+            Awaits::ScramFinal(challenged) => challenged.finish(text).map(Step::Scram),
             Awaits::Nothing => Err(Refused::Over),
         }
     }
 }
 
-/// The stored SCRAM keys: StoredKey and ServerKey for SHA-256, then for SHA-512.
-///
-/// The salt depends only on the name. So one challenge fits all of a user's tokens, and does not reveal whether the user exists.
-/// That is safe only because a password is 256 random bits.
-#[must_use]
-pub(crate) fn scram_keys(user: &str, password: &str) -> Vec<u8> {
-    scram::keys(password, &scram::salt(user))
-}
-
 /// Splits a user into name and namespace. An email address is treated as a name.
-fn split_user(user: &str) -> (&str, Option<String>) {
+pub(super) fn split_user(user: &str) -> (&str, Option<String>) {
     match user.rsplit_once('@') {
         Some((name, namespace)) if namespace.contains('/') => (name, Some(namespace.to_owned())),
         _ => (user, None),
@@ -167,9 +151,11 @@ fn plain(text: &str) -> Result<Step, Refused> {
         return Err(Refused::ActsAsAnother);
     }
     Ok(Step::Done {
-        sasl_credentials: SaslCredentials::Token(password.to_owned()),
+        sasl_credentials: SaslCredentials::Password {
+            user: name.to_owned(),
+            password: Secret::new(password),
+        },
         namespace,
-        answer: Bytes::new(),
     })
 }
 
@@ -202,8 +188,7 @@ fn bearer(text: &str) -> Result<Step, Refused> {
         .filter(|token| !token.is_empty())
         .ok_or(Refused::Malformed("it has no bearer token"))?;
     Ok(Step::Done {
-        sasl_credentials: SaslCredentials::Token(token.to_owned()),
+        sasl_credentials: SaslCredentials::Token(Secret::new(token)),
         namespace: namespace.map(str::to_owned),
-        answer: Bytes::new(),
     })
 }

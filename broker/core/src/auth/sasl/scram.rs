@@ -1,79 +1,86 @@
 //! SCRAM's two rounds, and its keys. Names and passwords are taken as they are, without SASLprep, as Kafka does.
 
-use std::{hint::black_box, ops::Range};
+use std::num::NonZeroU32;
 
+use aws_lc_rs::{constant_time::verify_slices_are_equal, digest, hmac, pbkdf2};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::{Digest, Sha256, Sha512};
+use geminga_proto::storage::v1::principal_value::Salt;
 
-use super::{Refused, SaslCredentials, Step, split_user};
+use super::{Refused, split_user};
 
-/// The lowest count that Kafka clients accept.
-const ITERATIONS: u32 = 4_096;
-const KEYS_BYTES: usize = 2 * (32 + 64);
+/// The counts that Kafka accepts.
+pub(crate) const ITERATIONS_MIN: u32 = 4_096;
+pub(crate) const ITERATIONS_MAX: u32 = 16_384;
 
-#[derive(Clone, Copy)]
-pub(super) enum Hash {
+/// Its number is its place in a user's stored salts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hash {
     Sha256,
     Sha512,
 }
 
 impl Hash {
-    /// The byte ranges of its StoredKey and ServerKey in the stored keys.
-    fn places(self) -> (Range<usize>, Range<usize>) {
+    pub(crate) const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
+
+    fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
         match self {
-            Self::Sha256 => (0..32, 32..64),
-            Self::Sha512 => (64..128, 128..KEYS_BYTES),
+            Self::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+            Self::Sha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
         }
     }
 
-    fn digest(self, bytes: &[u8]) -> Vec<u8> {
-        match self {
-            Self::Sha256 => Sha256::digest(bytes).to_vec(),
-            Self::Sha512 => Sha512::digest(bytes).to_vec(),
-        }
+    pub(crate) fn bytes(self) -> usize {
+        self.algorithms().0.digest_algorithm().output_len()
     }
 
-    fn hmac(self, key: &[u8], bytes: &[u8]) -> Vec<u8> {
-        fn with<M: Mac + KeyInit>(key: &[u8], bytes: &[u8]) -> Vec<u8> {
-            M::new_from_slice(key)
-                .expect("HMAC takes keys of any length")
-                .chain_update(bytes)
-                .finalize()
-                .into_bytes()
-                .to_vec()
-        }
-        match self {
-            Self::Sha256 => with::<Hmac<Sha256>>(key, bytes),
-            Self::Sha512 => with::<Hmac<Sha512>>(key, bytes),
-        }
+    pub(crate) fn digest(self, bytes: &[u8]) -> Vec<u8> {
+        digest::digest(self.algorithms().0.digest_algorithm(), bytes).as_ref().to_vec()
     }
 
-    fn salted(self, password: &[u8], salt: &[u8]) -> Vec<u8> {
-        match self {
-            Self::Sha256 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, ITERATIONS).to_vec()
-            }
-            Self::Sha512 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, ITERATIONS).to_vec()
-            }
-        }
+    pub(crate) fn hmac(self, key: &[u8], bytes: &[u8]) -> Vec<u8> {
+        hmac::sign(&hmac::Key::new(self.algorithms().0, key), bytes).as_ref().to_vec()
+    }
+
+    /// StoredKey, then ServerKey. Slow on purpose.
+    pub(crate) fn keys(self, password: &[u8], salt: &Salt) -> Vec<u8> {
+        let iterations = NonZeroU32::new(salt.iterations).unwrap_or(NonZeroU32::MIN);
+        let mut salted = vec![0; self.bytes()];
+        pbkdf2::derive(self.algorithms().1, iterations, &salt.salt, password, &mut salted);
+        self.keys_of_salted(&salted)
+    }
+
+    pub(crate) fn keys_of_salted(self, salted: &[u8]) -> Vec<u8> {
+        [self.digest(&self.hmac(salted, b"Client Key")), self.hmac(salted, b"Server Key")].concat()
     }
 }
 
-/// Stored keys depend on this function, so it must never change.
-pub(super) fn salt(user: &str) -> Vec<u8> {
-    Sha256::new().chain_update("geminga scram salt\0").chain_update(user).finalize()[..16].to_vec()
+/// The salt of a user that has stored none. Stored keys depend on this function, so it must never change.
+pub(crate) fn salt_of_name(user: &str) -> Salt {
+    let hash = Hash::Sha256.digest(format!("geminga scram salt\0{user}").as_bytes());
+    Salt { salt: Bytes::copy_from_slice(&hash[..16]), iterations: ITERATIONS_MIN }
 }
 
-pub(super) fn keys(password: &str, salt: &[u8]) -> Vec<u8> {
-    let of = |hash: Hash| {
-        let salted = hash.salted(password.as_bytes(), salt);
-        [hash.digest(&hash.hmac(&salted, b"Client Key")), hash.hmac(&salted, b"Server Key")]
-            .concat()
-    };
-    [of(Hash::Sha256), of(Hash::Sha512)].concat()
+/// A client's last message, which is still to be verified.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct ScramResponse {
+    pub hash: Hash,
+    pub user: String,
+    pub namespace: Option<String>,
+    signed: String,
+    client_proof: Vec<u8>,
+}
+
+impl ScramResponse {
+    /// The server's last message, if the client knows the password behind these [keys](Hash::keys).
+    pub(crate) fn verify(&self, keys: &[u8]) -> Option<Bytes> {
+        let (hash, signed) = (self.hash, self.signed.as_bytes());
+        let (stored, server) = keys.split_at_checked(hash.bytes())?;
+        let mask = hash.hmac(stored, signed);
+        let client_key: Vec<u8> = mask.iter().zip(&self.client_proof).map(|(a, b)| a ^ b).collect();
+        verify_slices_are_equal(&hash.digest(&client_key), stored).ok()?;
+        Some(format!("v={}", BASE64_STANDARD.encode(hash.hmac(server, signed))).into())
+    }
 }
 
 /// An exchange between its rounds.
@@ -96,7 +103,7 @@ impl Challenged {
         hash: Hash,
         first: &str,
         server_nonce: &str,
-        salt_of: fn(&str) -> Vec<u8>,
+        salt_of: &dyn Fn(&str, Hash) -> Salt,
     ) -> Result<Self, Refused> {
         let mut parts = first.splitn(3, ',');
         let (Some(flag), Some(acts_as), Some(bare)) = (parts.next(), parts.next(), parts.next())
@@ -126,6 +133,7 @@ impl Challenged {
             }
         }
         let nonce = format!("{client_nonce}{server_nonce}");
+        let Salt { salt, iterations } = salt_of(user, hash);
         Ok(Self {
             hash,
             user: user.to_owned(),
@@ -135,24 +143,17 @@ impl Challenged {
                 .map(|acts_as| BASE64_STANDARD.encode(format!("{flag},{acts_as},"))),
             client_nonce: client_nonce.to_owned(),
             first_bare: bare.to_owned(),
-            challenge: format!(
-                "r={nonce},s={},i={ITERATIONS}",
-                BASE64_STANDARD.encode(salt_of(user))
-            ),
+            challenge: format!("r={nonce},s={},i={iterations}", BASE64_STANDARD.encode(salt)),
             nonce,
         })
-    }
-
-    pub(super) fn user(&self) -> &str {
-        &self.user
     }
 
     pub(super) fn challenge(&self) -> Bytes {
         self.challenge.clone().into()
     }
 
-    /// Reads `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and checks the `ClientProof` against all keys.
-    pub(super) fn finish(&self, last: &str, keys_of_user: &[Bytes]) -> Result<Step, Refused> {
+    /// Reads `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`.
+    pub(super) fn finish(self, last: &str) -> Result<ScramResponse, Refused> {
         let (without_proof, client_proof) =
             last.rsplit_once(",p=").ok_or(Refused::Malformed("it has no p= attribute"))?;
         let mut attributes = without_proof.split(',');
@@ -167,44 +168,16 @@ impl Challenged {
         if !before_nonce.is_some_and(|before| before.is_empty() || before == self.client_nonce) {
             return Err(Refused::Malformed("its nonce is not that of the challenge"));
         }
-        let (stored_at, server_at) = self.hash.places();
         let client_proof = BASE64_STANDARD
             .decode(client_proof)
             .ok()
-            .filter(|client_proof| client_proof.len() == stored_at.len());
+            .filter(|client_proof| client_proof.len() == self.hash.bytes());
         let client_proof = client_proof
             .ok_or(Refused::Malformed("its p= attribute is not a base64-encoded hash"))?;
 
         let signed = [&self.first_bare, &self.challenge, without_proof].join(",");
-        let fits = |keys: &[u8]| {
-            let stored = &keys[stored_at.clone()];
-            let client_key: Vec<u8> = self
-                .hash
-                .hmac(stored, signed.as_bytes())
-                .iter()
-                .zip(&client_proof)
-                .map(|(a, b)| a ^ b)
-                .collect();
-            are_equal(&self.hash.digest(&client_key), stored)
-        };
-        let usable: Vec<_> = keys_of_user.iter().filter(|keys| keys.len() == KEYS_BYTES).collect();
-        if usable.is_empty() {
-            // An unknown user takes as long as one with a token.
-            black_box(fits(&[0; KEYS_BYTES]));
-        }
-        let keys = usable
-            .into_iter()
-            .fold(None, |found, keys| if fits(keys) { Some(keys) } else { found })
-            .ok_or(Refused::Wrong)?;
-        let signature = BASE64_STANDARD.encode(self.hash.hmac(&keys[server_at], signed.as_bytes()));
-        Ok(Step::Done {
-            sasl_credentials: SaslCredentials::Scram {
-                user: self.user.clone(),
-                keys: keys.clone(),
-            },
-            namespace: self.namespace.clone(),
-            answer: format!("v={signature}").into(),
-        })
+        let Self { hash, user, namespace, .. } = self;
+        Ok(ScramResponse { hash, user, namespace, signed, client_proof })
     }
 }
 
@@ -219,9 +192,4 @@ fn unescaped(name: &str) -> Result<String, Refused> {
         return Err(Refused::Malformed("a name is not escaped as in RFC 5802"));
     }
     Ok(name.replace("=2C", ",").replace("=3D", "="))
-}
-
-/// Compares in constant time.
-fn are_equal(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |differ, (a, b)| black_box(differ | (a ^ b))) == 0
 }

@@ -10,15 +10,24 @@ fn exchange(mechanism: &str) -> Exchange {
     Exchange::new(mechanism, "ours".into()).expect("it is offered")
 }
 
+fn salt(user: &str, _: Hash) -> Salt {
+    scram::salt_of_name(user)
+}
+
+fn password(user: &str, password: &str, namespace: Option<&str>) -> Result<Step, Refused> {
+    let sasl_credentials =
+        SaslCredentials::Password { user: user.into(), password: Secret::new(password) };
+    Ok(Step::Done { sasl_credentials, namespace: namespace.map(Into::into) })
+}
+
 fn first_step(mechanism: &str, message: &str) -> Result<Step, Refused> {
-    exchange(mechanism).step(message.as_bytes(), |_| unreachable!("no first step asks for keys"))
+    exchange(mechanism).step(message.as_bytes(), &salt)
 }
 
 fn token(token: &str, namespace: Option<&str>) -> Result<Step, Refused> {
     Ok(Step::Done {
-        sasl_credentials: SaslCredentials::Token(token.into()),
+        sasl_credentials: SaslCredentials::Token(Secret::new(token)),
         namespace: namespace.map(Into::into),
-        answer: Bytes::new(),
     })
 }
 
@@ -60,17 +69,17 @@ impl Client {
         }
     }
 
-    /// Logs in where `name` has these keys, and checks the server's signature.
+    /// Logs in where `name` has this password, and checks the server's signature.
     fn log_in(
         &self,
         name: &str,
-        keys: &[Bytes],
-    ) -> Result<(SaslCredentials, Option<String>), Refused> {
+        expected: &str,
+    ) -> Result<Option<(String, Option<String>)>, Refused> {
         let xor = |a: &[u8], b: &[u8]| a.iter().zip(b).map(|(a, b)| a ^ b).collect::<Vec<u8>>();
         let mut exchange = exchange(self.mechanism);
         let bare = format!("n={},r=theirs,tokenauth=false", self.user);
         let Step::Challenge(challenge) =
-            exchange.step(format!("{}{bare}", self.header).as_bytes(), |_| vec![])?
+            exchange.step(format!("{}{bare}", self.header).as_bytes(), &salt)?
         else {
             panic!("too soon")
         };
@@ -101,11 +110,12 @@ impl Client {
             "{last},p={}",
             BASE64_STANDARD.encode(xor(&client_key, &self.hmac(&stored, signed.as_bytes())))
         );
-        let step = exchange
-            .step(last.as_bytes(), |asked| if asked == name { keys.to_vec() } else { vec![] });
-        assert_eq!(exchange.step(last.as_bytes(), |_| keys.to_vec()), Err(Refused::Over));
-        let Step::Done { sasl_credentials, namespace, answer } = step? else {
-            panic!("a third round")
+        let step = exchange.step(last.as_bytes(), &self::salt);
+        assert_eq!(exchange.step(last.as_bytes(), &self::salt), Err(Refused::Over));
+        let Step::Scram(response) = step? else { panic!("a third round") };
+        assert_eq!(response.verify(b"short"), None);
+        let Some(answer) = response.verify(&keys(response.hash, name, expected)) else {
+            return Ok(None);
         };
         assert_eq!(
             answer,
@@ -115,12 +125,12 @@ impl Client {
                     .encode(self.hmac(&self.hmac(&salted, b"Server Key"), signed.as_bytes()))
             )
         );
-        Ok((sasl_credentials, namespace))
+        Ok(Some((response.user, response.namespace)))
     }
 }
 
-fn keys(user: &str, password: &str) -> Bytes {
-    scram_keys(user, password).into()
+fn keys(hash: Hash, user: &str, password: &str) -> Vec<u8> {
+    hash.keys(password.as_bytes(), &salt(user, hash))
 }
 
 #[test]
@@ -137,9 +147,12 @@ fn the_mechanisms_that_are_offered_begin_and_no_others() {
 
 #[test]
 fn plain_reads_the_examples_of_rfc_4616() {
-    assert_eq!(first_step("PLAIN", "\0tim\0tanstaaftanstaaf"), token("tanstaaftanstaaf", None));
+    assert_eq!(
+        first_step("PLAIN", "\0tim\0tanstaaftanstaaf"),
+        password("tim", "tanstaaftanstaaf", None)
+    );
     assert_eq!(first_step("PLAIN", "Ursel\0Kurt\0xipj3plmq"), Err(Refused::ActsAsAnother));
-    assert_eq!(first_step("PLAIN", "tim\0tim\0word"), token("word", None));
+    assert_eq!(first_step("PLAIN", "tim\0tim\0word"), password("tim", "word", None));
     for bad in ["", "tim\0word", "\0tim\0", "\0\0word", "\0tim\0word\0"] {
         assert!(matches!(first_step("PLAIN", bad), Err(Refused::Malformed(_))), "{bad:?}");
     }
@@ -153,7 +166,11 @@ fn a_namespace_follows_the_last_at_and_has_a_slash() {
         ("a@b.com@shop/eu", Some("shop/eu")),
         ("a@b/c@d", None),
     ] {
-        assert_eq!(first_step("PLAIN", &format!("\0{user}\0word")), token("word", namespace));
+        let name = user.trim_end_matches("@shop/eu");
+        assert_eq!(
+            first_step("PLAIN", &format!("\0{user}\0word")),
+            password(name, "word", namespace)
+        );
     }
 }
 
@@ -187,82 +204,59 @@ fn oauthbearer_reads_the_example_of_rfc_7628_and_the_namespace() {
 
 #[test]
 fn scram_answers_as_in_rfc_7677() {
-    let salt = |_: &str| BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
+    let salt = BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
+    let salt = Salt { salt: salt.into(), iterations: 4_096 };
     let challenged = Challenged::new(
         Hash::Sha256,
         "n,,n=user,r=rOprNGfwEbeRWgbNEkqO",
         "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
-        salt,
+        &|_, _| salt.clone(),
     )
     .expect("valid");
     let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     assert_eq!(challenged.challenge(), format!("{nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"));
     let last = format!("c=biws,{nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
-    let Ok(Step::Done { answer, .. }) =
-        challenged.finish(&last, &[scram::keys("pencil", &salt("")).into()])
-    else {
-        panic!("refused")
-    };
+    let response = challenged.finish(&last).expect("well-formed");
+    let answer = response.verify(&Hash::Sha256.keys(b"pencil", &salt)).expect("verified");
     assert_eq!(answer, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
 }
 
 #[test]
 fn stored_keys_never_change() {
     assert_eq!(
-        BASE64_STANDARD.encode(Sha256::digest(scram_keys("alice", "secret"))),
+        BASE64_STANDARD
+            .encode(Sha256::digest(Hash::ALL.map(|hash| keys(hash, "alice", "secret")).concat())),
         "SdHocbtJXv+40seIpz8RAbhm7f6suXjS0uINHeeiJo4="
     );
 }
 
 #[test]
-fn scram_finds_the_token_among_those_of_the_user() {
-    let all = [
-        Bytes::new(),
-        keys("a,b=2C", "other"),
-        keys("a,b=2C", "secret"),
-        Bytes::from_static(b"short"),
-    ];
+fn scram_verifies_only_the_password_of_the_named_user() {
     for mechanism in SCRAMS {
-        let shown =
-            Client { mechanism, user: "a=2Cb=3D2C@shop/eu", ..ALICE }.log_in("a,b=2C", &all);
-        assert_eq!(
-            shown,
-            Ok((
-                SaslCredentials::Scram { user: "a,b=2C".into(), keys: all[2].clone() },
-                Some("shop/eu".into())
-            ))
-        );
-    }
-}
-
-#[test]
-fn a_wrong_password_and_an_unknown_user_look_the_same() {
-    for mechanism in SCRAMS {
-        for stored in
-            [vec![keys("alice", "other")], vec![keys("bob", "secret")], vec![Bytes::new()], vec![]]
-        {
-            assert_eq!(Client { mechanism, ..ALICE }.log_in("alice", &stored), Err(Refused::Wrong));
-        }
+        let client = Client { mechanism, user: "a=2Cb=3D2C@shop/eu", ..ALICE };
+        let named = ("a,b=2C".to_owned(), Some("shop/eu".to_owned()));
+        assert_eq!(client.log_in("a,b=2C", "secret"), Ok(Some(named)));
+        assert_eq!(client.log_in("a,b=2C", "other"), Ok(None));
+        assert_eq!(client.log_in("bob", "secret"), Ok(None));
     }
 }
 
 #[test]
 fn scram_takes_the_habits_of_clients_but_no_other_nonce_or_header() {
-    let stored = [keys("alice", "secret")];
     for client in [
         Client { nonce: |nonce| format!("theirs{nonce}"), ..ALICE },
         Client { header: "n,a=alice,", binding: "n,a=alice,", ..ALICE },
         Client { header: "n,a=alice,", ..ALICE },
         Client { header: "y,,", binding: "y,,", ..ALICE },
     ] {
-        assert!(client.log_in("alice", &stored).is_ok());
+        assert!(matches!(client.log_in("alice", "secret"), Ok(Some(_))));
     }
     for client in [
         Client { nonce: |nonce| format!("other{nonce}"), ..ALICE },
         Client { nonce: |_| "theirsolder".into(), ..ALICE },
         Client { binding: "y,,", ..ALICE },
     ] {
-        assert!(matches!(client.log_in("alice", &stored), Err(Refused::Malformed(_))));
+        assert!(matches!(client.log_in("alice", "secret"), Err(Refused::Malformed(_))));
     }
 }
 
@@ -304,8 +298,8 @@ proptest::proptest! {
         which in 0..MECHANISMS.len(),
         edits in [edits(), edits()],
     ) {
-        static KEYS: std::sync::LazyLock<[bytes::Bytes; 2]> =
-            std::sync::LazyLock::new(|| [bytes::Bytes::new(), scram_keys("user", "secret").into()]);
+        static KEYS: std::sync::LazyLock<[Vec<u8>; 2]> =
+            std::sync::LazyLock::new(|| Hash::ALL.map(|hash| self::keys(hash, "user", "secret")));
         let first = || "n,a=user,n=user@shop/eu,r=theirs,tokenauth=true".to_owned();
         let last = |sasl_credentials: String| format!("c=biws,r=theirsours,p={sasl_credentials}");
         let talks = [
@@ -324,24 +318,16 @@ proptest::proptest! {
             sent_bytes += message.len() as u64;
             let mut step = None;
             let allocated =
-                allocation_counter::measure(|| step = Some(exchange.step(&message, |_| keys.to_vec())));
+                allocation_counter::measure(|| step = Some(exchange.step(&message, &salt)));
             assert!(allocated.bytes_max <= 4_096 + 72 * sent_bytes);
-            assert!(!matches!(step, Some(Ok(Step::Done { sasl_credentials: SaslCredentials::Scram { .. }, .. }))));
+            assert!(!matches!(step, Some(Ok(Step::Scram(last))) if last.verify(&keys[last.hash as usize]).is_some()));
         }
     }
 }
 
 #[test]
 fn nothing_that_is_printed_holds_a_secret() {
-    let scram = Step::Done {
-        sasl_credentials: SaslCredentials::Scram { user: "a".into(), keys: "secret".into() },
-        namespace: None,
-        answer: "secret".into(),
-    };
-    let printed = format!(
-        "{scram:?} {:?} {:?}",
-        first_step("PLAIN", "\0a\0secret"),
-        first_step("PLAIN", "secret")
-    );
+    let printed =
+        format!("{:?} {:?}", first_step("PLAIN", "\0a\0secret"), first_step("PLAIN", "secret"));
     assert!(!printed.contains("secret"), "{printed}");
 }

@@ -1,26 +1,23 @@
 //! Grants, tokens and principals. Each method is the RPC of its name in the service `Access`, which documents it.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use geminga_proto::{
     access::{Action, Grant, Principal, TokenHash, token_of},
     admin::v1 as pb,
-    names::TenantName,
+    names::NamespaceName,
     storage::v1::{PrincipalValue, principal_value::Token},
 };
 use geminga_runtime::secret::unguessable;
 use tokio::time::sleep;
 
 use crate::{
-    auth::{Allowed, Caller, scope_or_cluster},
+    auth::{Allowed, Caller, credentials, scope_or_cluster},
     errors::Refusal,
-    limits::Threads,
     rights,
     session::{Call, Session, admin::page},
+    users,
 };
-
-/// Threads that derive a new token's SCRAM keys with PBKDF2.
-static KEY_DERIVATION: LazyLock<Threads> = LazyLock::new(|| Threads::new("scram"));
 
 fn named(text: &str) -> Result<Option<Principal>, Refusal> {
     Ok((!text.is_empty()).then(|| Principal::parse(text)).transpose()?)
@@ -31,12 +28,19 @@ fn token(Token { hash, created_at_ms, expires_at_ms, .. }: Token) -> pb::Token {
 }
 
 fn principal(name: &Principal, value: PrincipalValue) -> pb::Principal {
-    let PrincipalValue { disabled, tokens_after_ms, tokens, .. } = value;
+    let credentials = credentials::describe(name, &value);
+    let PrincipalValue {
+        disabled, tokens_after_ms, tokens, home_namespace, login_name, tags, ..
+    } = value;
     pb::Principal {
         name: name.to_string(),
         disabled,
         tokens_after_ms,
         tokens: tokens.into_iter().map(token).collect(),
+        credentials,
+        home_namespace,
+        login_name,
+        tags,
     }
 }
 
@@ -96,26 +100,9 @@ impl Session {
             let (secret, now) = (token_of(unguessable()), s.catalog.now_ms());
             let expires_at_ms = if r.valid_ms == 0 { 0 } else { now.saturating_add(r.valid_ms) };
             let principal = Principal::parse(&r.principal)?;
-            if let Some(tenant) = principal.tenant() {
-                s.catalog.tenant(&TenantName::parse(tenant)?).await?;
-            }
-            let (user, password) = (principal.clone(), secret.clone());
-            let derive = move || crate::auth::scram_keys(&user, &password);
-            let new = Token {
-                scram_keys: KEY_DERIVATION.run_or_unwind(derive).await,
-                hash: TokenHash::of(&secret).as_str().to_owned(),
-                created_at_ms: now,
-                expires_at_ms,
-            };
-            let add = |value: &mut PrincipalValue| {
-                value
-                    .tokens
-                    .retain(|old| old.hash != new.hash && !(1..=now).contains(&old.expires_at_ms));
-                value
-                    .tokens
-                    .push(Token { created_at_ms: now.max(value.tokens_after_ms), ..new.clone() });
-            };
-            rights::edit_principal(&s, connection.pass(), &principal, true, add).await?;
+            let hash = TokenHash::of(&secret).as_str().to_owned();
+            let new = Token { hash, created_at_ms: now, expires_at_ms, ..Token::default() };
+            users::add_token(&s, connection.pass(), &principal, &secret, &new).await?;
             Ok(pb::CreateTokenResponse { token: secret, stored: Some(token(new)) })
         })
     }
@@ -134,6 +121,40 @@ impl Session {
                     .await?,
             })
         })
+    }
+
+    pub fn set_user(&self, request: pb::SetUserRequest) -> Call<'_, pb::SetUserResponse> {
+        self.call_with(request, |s, connection, r| async move {
+            let name = Principal::parse(&r.name)?;
+            let (user, created) = users::set(&s, connection.pass(), &name, &r).await?;
+            Ok(pb::SetUserResponse { user: Some(principal(&name, user)), created })
+        })
+    }
+
+    /// The user that logs in under this name, whether it exists or not.
+    ///
+    /// # Errors
+    /// INVALID_NAME if no user was given this login name, and none can have it as its own.
+    pub fn user_named(&self, login: &str) -> Result<Principal, Refusal> {
+        self.shared.authorizer.rights().user_named(login)
+    }
+
+    /// The login name that a user was given, if any.
+    #[must_use]
+    pub fn login_name_of(&self, user: &Principal) -> Option<String> {
+        let rights = self.shared.authorizer.rights();
+        Some(rights.principals.get(user)?.login_name.clone()).filter(|name| !name.is_empty())
+    }
+
+    /// The namespace that applies wherever the caller names none, if it has one.
+    #[must_use]
+    pub fn home_namespace(&self) -> Option<NamespaceName> {
+        let rights = self.shared.authorizer.rights();
+        let user = rights
+            .principals
+            .get(self.principal())
+            .filter(|user| !user.home_namespace.is_empty())?;
+        NamespaceName::parse(&user.home_namespace).ok()
     }
 
     pub fn update_principal(&self, request: pb::UpdatePrincipalRequest) -> Call<'_, pb::Principal> {
@@ -226,7 +247,12 @@ impl Session {
         self.call_with(request, |s, connection, _| async move {
             let (caller, rights) = (&connection.pass().caller, s.authorizer.rights());
             let grants = caller.names().flat_map(|name| rights.grants_of(name));
+            let PrincipalValue { home_namespace, login_name, tags, .. } =
+                rights.principals.get(&caller.principal).cloned().unwrap_or_default();
             Ok(pb::WhoAmIResponse {
+                home_namespace,
+                login_name,
+                tags,
                 principal: caller.principal.to_string(),
                 groups: caller.groups.iter().map(ToString::to_string).collect(),
                 expires_at_ms: caller.expires_at_ms.unwrap_or(0),

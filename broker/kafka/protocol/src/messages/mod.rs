@@ -8,7 +8,9 @@ mod groups;
 mod offsets;
 mod share;
 mod transactions;
+mod users;
 
 pub use self::{
     acls::*, admin::*, cluster::*, data::*, groups::*, offsets::*, share::*, transactions::*,
+    users::*,
 };

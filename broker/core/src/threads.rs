@@ -24,6 +24,11 @@ impl Threads {
         Self::with_count(name, cores())
     }
 
+    /// For work that unauthenticated clients cause.
+    pub(crate) fn on_half_the_cores(name: &str) -> Self {
+        Self::with_count(name, cores().div_ceil(2))
+    }
+
     fn with_count(name: &str, count: usize) -> Self {
         Self { threads: Io::threads(name, count), idle: Semaphore::new(count) }
     }
