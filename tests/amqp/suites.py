@@ -12,13 +12,14 @@ SUITES: dict[str, Suite] = {
     "applications": ours("spring etcd", "test_applications.py"),
     "python": ours("rabbitmq", "test_pika.py", "test_aio_pika.py", "test_differential.py", "test_workers.py", "test_import.py"),
     "permissions": ours("rabbitmq", "test_permissions.py"),
+    "policies": ours("rabbitmq", "test_policies.py", "test_settings.py"),
     "amqp091-go": partial(upstream.amqp091_go, standalone),
     "kombu": partial(upstream.kombu, standalone),
     "amqp091-go-channels": partial(upstream.amqp091_go_channels, standalone),
     "amqp091-go-reference": partial(upstream.amqp091_go, rabbitmq),
     "kombu-reference": partial(upstream.kombu, rabbitmq),
 }
-SETS = {"quick": ["applications", "python", "permissions", "amqp091-go", "kombu"], "all": list(SUITES)}
+SETS = {"quick": ["applications", "python", "policies", "permissions", "amqp091-go", "kombu"], "all": list(SUITES)}
 
 if __name__ == "__main__":
     sys.exit(main(SUITES, SETS, sys.argv[1:]))

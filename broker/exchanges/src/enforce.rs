@@ -41,6 +41,12 @@ pub(crate) async fn policies_of(
     read(shared, namespace, |topology| Ok(Arc::clone(&topology.policies))).await
 }
 
+/// The policies in this broker's copy. Unlike the cache of subscriptions, it has a change when that is answered.
+pub(crate) fn known_policies(shared: &SharedContext, namespace: &NamespaceName) -> Arc<Policies> {
+    let state = shared.replica.state.read();
+    state.topologies.get(namespace).map(|it| Arc::clone(&it.policies)).unwrap_or_default()
+}
+
 fn default_timeout_ms(shared: &SharedContext) -> u64 {
     let ms =
         u64::try_from(shared.core.config().amqp.consumer_timeout.as_millis()).unwrap_or(u64::MAX);
@@ -58,6 +64,13 @@ pub(crate) fn resolved(
         default_timeout_ms: default_timeout_ms(shared),
         ..queue.clone()
     }
+}
+
+/// As [`resolved`], for a queue that exists. Only the first router changes its default timeout, since brokers differ during a roll.
+fn updated_to(shared: &SharedContext, policies: &Policies, queue: &Definition) -> Definition {
+    let new = resolved(shared, policies, queue);
+    let is_first = shared.replica.state.read().is_first_router(&shared.replica.instance);
+    if is_first { new } else { Definition { default_timeout_ms: queue.default_timeout_ms, ..new } }
 }
 
 /// Writes only the settings that differ between the two, so others keep what `UpdateSubscription` gave them.
@@ -102,7 +115,7 @@ pub(crate) async fn update_queue(shared: &SharedContext, queue: &Stored) -> Resu
     let edit = |found: &mut Subscription| -> Result<(), Refusal> {
         let policies = current()?;
         if let Some(old) = Definition::of_attributes(&found.attributes) {
-            write_changes(found, &old.to_queue(), resolved(shared, &policies, &old).to_queue());
+            write_changes(found, &old.to_queue(), updated_to(shared, &policies, &old).to_queue());
         }
         Ok(())
     };
@@ -110,7 +123,7 @@ pub(crate) async fn update_queue(shared: &SharedContext, queue: &Stored) -> Resu
     loop {
         let policies = policies_of(shared, namespace).await?;
         let Some(is) = definition else { return Ok(()) };
-        let should = resolved(shared, &policies, &is);
+        let should = updated_to(shared, &policies, &is);
         if should == is {
             return Ok(());
         }
@@ -180,9 +193,9 @@ async fn update_all(
         }
         let Some(is) = Definition::of_attributes(&found.attributes) else { continue };
         // The cache may lag, so a queue that the change concerns is read from the store (MD2).
-        let follows = |policies: &Policies| resolved(shared, policies, &is) == is;
+        let follows = |policies: &Policies| updated_to(shared, policies, &is) == is;
         if follows(&policies) && before.is_none_or(follows) {
-            *entry.follows.lock() = (found.revision, now, timeout_ms);
+            *entry.follows.lock() = (found.revision, now, is.default_timeout_ms);
         } else {
             behind.push(entry.destination.queue.clone());
         }

@@ -167,6 +167,12 @@ impl Policies {
         alternate_in(&self.of_exchange(exchange)?.definition)
     }
 
+    pub(crate) fn give_dead_letter_exchange(&self, queue: &str, is_quorum: bool) -> bool {
+        let object = if is_quorum { Object::Quorum } else { Object::Classic };
+        self.best(queue, object, false)
+            .is_some_and(|it| it.definition.get("dead-letter-exchange").is_some())
+    }
+
     pub(crate) fn of_queue(&self, queue: &Definition) -> Matched<'_> {
         let object = if queue.is_quorum() { Object::Quorum } else { Object::Classic };
         let name = &queue.declared.name;

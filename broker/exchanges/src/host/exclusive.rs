@@ -44,6 +44,7 @@ pub(super) struct Exclusive {
     evictions: u64,
     /// Set before its entry is written.
     is_registered: AtomicBool,
+    updating: parking_lot::Mutex<()>,
     _task: DropGuard,
 }
 
@@ -53,18 +54,10 @@ impl Exclusive {
     }
 
     /// Gives its inbox the settings of the current policies, and returns its expiry time.
-    fn follow_policies(&self) -> Option<Duration> {
-        let namespace = self.inbox.address().topic().namespace();
-        let policies = self
-            .shared
-            .replica
-            .state
-            .read()
-            .topologies
-            .get(namespace)
-            .map(|it| Arc::clone(&it.policies));
-        let new = enforce::resolved(&self.shared, &policies.unwrap_or_default(), &self.definition)
-            .to_queue();
+    pub(super) fn follow_policies(&self) -> Option<Duration> {
+        let (_turn, namespace) = (self.updating.lock(), self.inbox.address().topic().namespace());
+        let policies = enforce::known_policies(&self.shared, namespace);
+        let new = enforce::resolved(&self.shared, &policies, &self.definition).to_queue();
         let expires_ms = new.queue.expires_ms;
         if let Err(refusal) = self.inbox.update(new) {
             tracing::warn!(%namespace, %refusal, "failed to apply a policy to an exclusive queue");
@@ -126,6 +119,7 @@ impl VirtualHost {
             shared: Arc::clone(shared),
             evictions,
             is_registered: AtomicBool::new(false),
+            updating: parking_lot::Mutex::default(),
             _task: ended.clone().drop_guard(),
         });
         let expires = queue.follow_policies();

@@ -108,7 +108,18 @@ impl Queue {
     /// Whether a rejected message becomes a dead letter. Otherwise it must be accepted, which drops it.
     #[must_use]
     pub fn dead_letters(&self) -> bool {
+        // A policy that was just set may not have reached the cache or the inbox.
         self.settling().dead_letters
+            || match &self.source {
+                Source::Inbox(own) => own.upgrade().is_some_and(|own| {
+                    own.follow_policies();
+                    own.inbox.routes_dead_letters()
+                }),
+                Source::Subscription(shared, ..) => {
+                    enforce::known_policies(shared, self.topic.namespace())
+                        .give_dead_letter_exchange(&self.name, self.counts_deliveries)
+                }
+            }
     }
 
     /// Whether a message that a consumer requeues goes to the back, as on a quorum queue without a delivery limit.

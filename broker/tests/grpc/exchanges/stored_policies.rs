@@ -69,9 +69,9 @@ async fn a_policy_reaches_earlier_and_later_queues_and_running_consumers_at_anot
         let consumed = host.queue(&earlier.name).await.expect("found");
         publish_numbers(&host, &earlier.name, 3).await;
         let set = admin.set_amqp_policy(policy("^q", EXPIRING)).await.expect("set");
+        assert!(consumed.dead_letters());
         assert_eq!((set.created, set.ignored_keys), (true, vec!["ha-mode".to_owned()]));
         assert_eq!(bodies(&receive(&host, "dead", 3).await), numbers(3));
-        eventually("rejects are routed", async || consumed.dead_letters()).await;
         host.declare_queue(earlier).await.expect("only its arguments are compared");
 
         let name = host.declare_queue(later).await.expect("declared").name;
