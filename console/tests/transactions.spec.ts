@@ -52,7 +52,7 @@ test('a viewer sees a transaction, and is not offered to abort it', async ({ pag
 test('the limits of transactions are set on the namespace and the tenant of a topic', async ({ page, server }) => {
   const topic = await server.topic('limited/shop/orders');
   await page.goto(server.page(`/topics/${topic}/policies`));
-  await expect(row(page, 'Transactions', 'transaction_timeout_ms_max')).toContainText('1 h');
+  await expect(row(page, 'Transactions', 'transaction_timeout_ms_max')).toContainText('3 h');
   await change(page, 'Set transaction_timeout_ms_max', { Value: '5m' });
   await expect(row(page, 'Transactions', 'transaction_timeout_ms_max')).toContainText(/5 min.*namespace/);
   await change(page, 'Set transactions_max', { Value: '7' });

@@ -120,6 +120,12 @@ impl Question {
         for messages in [&mut found, &mut recorded] {
             messages.sort_by_key(|message| self.place(message));
         }
+        // This default was an hour before 0.4.0.
+        for row in recorded.iter_mut().filter_map(Value::as_array_mut).flatten() {
+            if row["policy"] == "transaction_timeout_ms_max" && row["source"] == "default" {
+                row["effective"] = 10_800_000.into();
+            }
+        }
         // A later version may know more policies, and shows the deletion that a storage policy implied before 0.4.0.
         if let ([Value::Array(found)], [Value::Array(recorded)]) = (&mut found[..], &recorded[..]) {
             let is_known = |name: &Value| recorded.iter().any(|row| row["policy"] == *name);

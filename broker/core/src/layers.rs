@@ -14,6 +14,7 @@ const ORDER: &[&str] = &[
     "errors",
     "retry",
     "escapes",
+    "traffic",
     "metrics",
     "config",
     "followers",

@@ -98,6 +98,7 @@ mod store_watch;
 mod subscription;
 mod threads;
 mod tier;
+mod traffic;
 mod transactions;
 mod unloading;
 mod usage;
@@ -107,8 +108,8 @@ mod work;
 pub use self::{
     auth::{basic_credentials, kafka_acl},
     catalog::{
-        Coverage, LOG_RETENTION_MS, NewTopic, State, Subscription, Topic, default_retention_ms,
-        inheriting,
+        AutoCreation, Coverage, LOG_RETENTION_MS, NewTopic, ScopeChange, ScopeSettings, State,
+        Subscription, Topic, default_retention_ms, inheriting,
     },
     console::Announced,
     dispatchers::offset_ranges,
@@ -126,6 +127,7 @@ pub use self::{
     schemas::{PulsarReader, SchemaReader, value_subject},
     session::*,
     start::{BrokerParts, Connections, Core, Held, StartError},
+    traffic::TrafficMeter,
 };
 
 pub use geminga_schemas::{KEY_HEADER, VALUE_HEADER, pulsar_type, pulsar_type_name};

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! persistent://T/NS/x-partition-3     segment 3 of the topic T/NS/x; if that has no such partition, the topic T/NS/x-partition-3
+//! non-persistent://T/NS/x             the topic T/NS/x~non-persistent, which keeps nothing but a short backlog of connected consumers
 //! message id (ledger, entry)          the topic's time of creation; the first offset of a Pulsar batch, or else the message's offset
 //! ```
 
@@ -12,12 +13,12 @@ use geminga_proto::{
     ids::TopicId,
     names::{SubscriptionName, TopicName},
     reason::Reason,
-    v1::{Located, QueueSettings, ReadFrom, SubscriptionStart, read_from},
+    v1::{BacklogAction, Located, Policies, QueueSettings, ReadFrom, SubscriptionStart, read_from},
 };
 use geminga_runtime::boxed;
 
 use crate::{
-    catalog::{NewTopic, Topic},
+    catalog::{self, NewTopic, Topic},
     config::{Addressing, PULSAR},
     errors::Refusal,
     session::{CoreHandle, Session},
@@ -35,6 +36,11 @@ pub const DEFAULT_NAMESPACE: &str = "public/default";
 const COORDINATORS_TOPIC: &str = "pulsar/system/transaction_coordinator_assign";
 /// They see one, behind which the broker chooses among its own.
 pub const COORDINATOR_PARTITIONS: u32 = 1;
+/// The ending of a non-persistent topic's native name.
+const NON_PERSISTENT: &str = "~non-persistent";
+/// On each partition of a non-persistent topic, a consumer that is further behind loses the oldest messages.
+const NON_PERSISTENT_BACKLOG_BYTES: u64 = 16 << 20;
+const NON_PERSISTENT_BACKLOG_MS: u64 = 60_000;
 
 /// A topic, or one of its partitions, as Pulsar's clients name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,26 +50,28 @@ pub struct PulsarTopic {
 }
 
 impl PulsarTopic {
-    /// Takes `x`, `T/NS/x` or `persistent://T/NS/x`, each with or without a partition.
+    /// Takes `x`, `T/NS/x` or `DOMAIN://T/NS/x`, each with or without a partition.
     ///
     /// # Errors
-    /// INVALID_NAME; INVALID_REQUEST for another domain than `persistent`.
+    /// INVALID_NAME; INVALID_REQUEST for an unknown domain.
     fn parse(text: &str) -> Result<Self, Refusal> {
-        let path = match text.split_once("://") {
-            None => text,
-            Some(("persistent", path)) => path,
-            Some(_) => {
+        let (domain, path) = text.split_once("://").unwrap_or(("persistent", text));
+        let (namespace, local) = path.rsplit_once('/').unwrap_or((DEFAULT_NAMESPACE, path));
+        let topic = TopicName::parse(&format!("{namespace}/{}", escape(local)))?;
+        let (topic, partition) = match topic.as_partition() {
+            Some((topic, partition)) => (topic, Some(partition)),
+            None => (topic, None),
+        };
+        let topic = match domain {
+            "persistent" => topic,
+            "non-persistent" => TopicName::parse(&format!("{topic}{NON_PERSISTENT}"))?,
+            _ => {
                 return Err(Refusal::request(
-                    "only persistent:// topics are supported; instead of a non-persistent topic, use one with a short message TTL",
+                    "a topic's domain must be persistent:// or non-persistent://",
                 ));
             }
         };
-        let (namespace, local) = path.rsplit_once('/').unwrap_or((DEFAULT_NAMESPACE, path));
-        let topic = TopicName::parse(&format!("{namespace}/{}", escape(local)))?;
-        Ok(match topic.as_partition() {
-            Some((topic, partition)) => Self { topic, partition: Some(partition) },
-            None => Self { topic, partition: None },
-        })
+        Ok(Self { topic, partition })
     }
 
     #[must_use]
@@ -92,9 +100,24 @@ impl PulsarTopic {
 
 impl fmt::Display for PulsarTopic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "persistent://{}/{}", self.topic.namespace(), unescape(self.topic.topic()))?;
+        let (domain, local) = match self.topic.topic().strip_suffix(NON_PERSISTENT) {
+            Some(local) => ("non-persistent", local),
+            None => ("persistent", self.topic.topic()),
+        };
+        write!(f, "{domain}://{}/{}", self.topic.namespace(), unescape(local))?;
         self.partition.map_or(Ok(()), |partition| write!(f, "-partition-{partition}"))
     }
+}
+
+#[must_use]
+pub fn is_persistent(topic: &TopicName) -> bool {
+    !topic.topic().ends_with(NON_PERSISTENT)
+}
+
+/// Whether a subscription with these settings gets partly settled batches as single messages. Its own expiry concerns no message.
+#[must_use]
+pub fn splits_batches(queue: &QueueSettings) -> bool {
+    *queue != QueueSettings { expires_ms: queue.expires_ms, ..QueueSettings::default() }
 }
 
 /// 0 for a topic that is not partitioned.
@@ -107,6 +130,13 @@ pub fn partitions_of(topic: &Topic) -> u32 {
 #[must_use]
 pub fn ledger_of(topic: &Topic) -> u64 {
     topic.created_at_ms
+}
+
+/// The ensemble, the write quorum and the ack quorum of this broker's new ledgers.
+#[must_use]
+pub fn ledger_quorum(core: &CoreHandle) -> [usize; 3] {
+    let quorum = core.shared.ownership.managed().quorum();
+    [quorum.ensemble(), quorum.write(), quorum.ack()]
 }
 
 /// The position of a client's (ledger, entry) in the topic with this ledger.
@@ -132,7 +162,7 @@ pub fn means_next_batch(
 ) -> bool {
     let cache = &core.shared.metadata_cache;
     let splits = |name: &SubscriptionName| {
-        cache.subscription(topic, name).is_some_and(|it| it.queue != QueueSettings::default())
+        cache.subscription(topic, name).is_some_and(|it| splits_batches(&it.queue))
     };
     let (base, end) = (batch.base_offset, batch.base_offset + u64::from(batch.count));
     offset > base
@@ -172,11 +202,11 @@ fn urls_of(core: &CoreHandle, session: &Session, wanted: &str) -> Option<(String
     Some((format!("pulsar://{endpoint}"), format!("pulsar+ssl://{endpoint}")))
 }
 
-/// The topic or the partition that a client means by `x`, `T/NS/x` or `persistent://T/NS/x`. Other protocols may create a topic
+/// The topic or the partition that a client means by `x`, `T/NS/x` or `DOMAIN://T/NS/x`. Other protocols may create a topic
 /// `x-partition-3`, and the name means that one unless `x` has such a partition.
 ///
 /// # Errors
-/// INVALID_NAME; INVALID_REQUEST for another domain than `persistent`; an error of the metadata store.
+/// INVALID_NAME; INVALID_REQUEST for an unknown domain; an error of the metadata store.
 #[boxed]
 pub async fn resolve_topic(session: &Session, text: &str) -> Result<PulsarTopic, Refusal> {
     let name = PulsarTopic::parse(text)?;
@@ -213,9 +243,58 @@ pub async fn create_topic(
     name: &TopicName,
     partitions: u32,
 ) -> Result<Topic, Refusal> {
-    let topic = session.create_topic_as(name, NewTopic::of_pulsar(partitions)).await?;
+    let policies = (!is_persistent(name)).then(|| Policies {
+        retention_ms: Some(0),
+        retention_bytes: Some(0),
+        backlog_quota_bytes: Some(NON_PERSISTENT_BACKLOG_BYTES),
+        backlog_quota_ms: Some(NON_PERSISTENT_BACKLOG_MS),
+        backlog_action: Some(BacklogAction::EvictOldest.into()),
+        ..Policies::default()
+    });
+    let new = NewTopic { policies, ..NewTopic::of_pulsar(partitions) };
+    let topic = session.create_topic_as(name, new).await?;
     session.until_cached(&topic).await;
     Ok(topic)
+}
+
+/// The partitions that a missing topic gets on its first use. None if the broker or the namespace does not allow its creation.
+async fn first_partitions(session: &Session, name: &PulsarTopic) -> Result<Option<u32>, Refusal> {
+    if name.partition.is_some() || !session.may_auto_create(&name.topic).await? {
+        return Ok(None);
+    }
+    let namespace = catalog::Scope::Namespace(name.topic.namespace().clone());
+    Ok(Some(session.shared.catalog.scope_settings(&namespace).await?.auto_creation.partitions))
+}
+
+/// Creates a missing topic as its namespace says. None if that is not allowed.
+///
+/// # Errors
+/// As [`Session::create_topic`].
+#[boxed]
+pub async fn create_on_first_use(
+    session: &Session,
+    name: &PulsarTopic,
+) -> Result<Option<Topic>, Refusal> {
+    let Some(partitions) = first_partitions(session, name).await? else { return Ok(None) };
+    match create_topic(session, &name.topic, partitions).await {
+        Err(refusal) if refusal.reason == Reason::AlreadyExists => {
+            session.stored_topic(&name.topic).await.map(Some)
+        }
+        created => created.map(Some),
+    }
+}
+
+/// The partitions of a missing topic, for a client that is about to use it. A partitioned topic is created now, because the client
+/// will name only its partitions.
+///
+/// # Errors
+/// As [`Session::create_topic`].
+#[boxed]
+pub async fn partitions_of_missing(session: &Session, name: &PulsarTopic) -> Result<u32, Refusal> {
+    if first_partitions(session, name).await?.unwrap_or(0) == 0 {
+        return Ok(0);
+    }
+    Ok(create_on_first_use(session, name).await?.as_ref().map_or(0, partitions_of))
 }
 
 #[cfg(test)]
@@ -227,6 +306,11 @@ mod tests {
         for (text, topic, full) in [
             ("x", "public/default/x", "persistent://public/default/x"),
             ("a/b/x-partition-3", "a/b/x", "persistent://a/b/x-partition-3"),
+            (
+                "non-persistent://a/b/x-partition-3",
+                "a/b/x~non-persistent",
+                "non-persistent://a/b/x-partition-3",
+            ),
             ("persistent://a/b/k=v", "a/b/k~3Dv", "persistent://a/b/k=v"),
             (
                 "a/b/x-partition-0-DLQ",
@@ -237,7 +321,9 @@ mod tests {
             let parsed = PulsarTopic::parse(text).expect("valid");
             assert_eq!([parsed.topic.to_string(), parsed.to_string()], [topic, full]);
         }
-        for text in ["", "b/x", "persistent://a/cluster/b/x", "non-persistent://a/b/x"] {
+        for text in
+            ["", "b/x", "persistent://a/cluster/b/x", "other://a/b/x", "non-persistent://a/b/"]
+        {
             assert!(PulsarTopic::parse(text).is_err(), "{text}");
         }
     }

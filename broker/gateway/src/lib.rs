@@ -86,6 +86,9 @@ pub fn refused(refusal: Refusal) -> axum::response::Response {
 #[must_use]
 pub fn refused_at(path: &str, refusal: Refusal) -> axum::response::Response {
     use axum::response::IntoResponse;
+    if path.starts_with("/ws/") {
+        return pulsar::websocket();
+    }
     if registry::has_path(path) {
         return registry::Failure::from(refusal).into_response();
     }

@@ -105,6 +105,12 @@ impl ManagedLedgers {
         self.0.client.probe_bookies(within).await
     }
 
+    /// The quorum of new ledgers.
+    #[must_use]
+    pub fn quorum(&self) -> geminga_ledger::Quorum {
+        self.0.config.quorum
+    }
+
     /// The number of ledgers so far that were fenced while this broker wrote to them.
     #[must_use]
     pub fn fenced_writers(&self) -> u64 {

@@ -33,23 +33,14 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
-    /// Finds it. If the client `creates` and the namespace allows that, a missing topic is created, without partitions.
+    /// Finds it. If the client `creates` and the namespace allows that, a missing topic is created.
     /// After a split the plain name still means segment 0, so that running producers can reconnect.
     pub(crate) async fn find(client: &Client, name: &str, creates: bool) -> Result<Self, Refusal> {
         let session = client.session();
         let name = pulsar::resolve_topic(&session, name).await?;
         let topic = match session.lookup(&name.topic, name.segment()).await {
-            Err(missing) if missing.reason == Reason::TopicNotFound => {
-                let is_wanted = creates && name.partition.is_none();
-                if !is_wanted || !session.may_auto_create(&name.topic).await? {
-                    return Err(missing);
-                }
-                match pulsar::create_topic(&session, &name.topic, 0).await {
-                    Err(refusal) if refusal.reason == Reason::AlreadyExists => {
-                        session.stored_topic(&name.topic).await?
-                    }
-                    created => created?,
-                }
+            Err(missing) if creates && missing.reason == Reason::TopicNotFound => {
+                pulsar::create_on_first_use(&session, &name).await?.ok_or(missing)?
             }
             found => found?,
         };
@@ -123,7 +114,10 @@ async fn count_partitions(client: &Client, request: &pb::Partitions) -> Result<u
         false => {
             let found = client.session().stored_topic(&name.topic).await;
             let topic = if request.auto_creation() { if_exists(found)? } else { Some(found?) };
-            topic.as_ref().map_or(0, partitions_of)
+            match topic {
+                Some(topic) => partitions_of(&topic),
+                None => pulsar::partitions_of_missing(&client.session(), &name).await?,
+            }
         }
     };
     Ok(if name.partition.is_some() { 0 } else { partitions })
@@ -182,15 +176,16 @@ pub(crate) fn list(client: &Client, request: &pb::Topics) {
 fn names(client: &Client, request: &pb::Topics) -> Result<Vec<String>, Refusal> {
     let (session, namespace) = (client.session(), NamespaceName::parse(&request.namespace)?);
     let (mut names, mut bytes) = (Vec::new(), 0);
-    if request.mode() == Mode::NonPersistent {
-        return Ok(names);
-    }
+    let is_of_mode = |topic: &Topic| match request.mode() {
+        Mode::All => true,
+        mode => pulsar::is_persistent(&topic.name) == (mode == Mode::Persistent),
+    };
     let (now_ms, mut listed) = (client.pulsar.core.now_ms(), Vec::new());
     // As for Kafka and native consumers, only a pattern with a tilde matches dead-letter topics.
     let is_meant = |topic: &Topic| request.pattern().contains('~') || !topic.holds_dead_letters();
     let topics = session.visible_topics(&namespace).filter(is_meant);
     let topics = topics.inspect(|topic| listed.push((topic.id, topic.created_at_ms)));
-    for name in topics.flat_map(|topic| PulsarTopic::all_of(&topic)) {
+    for name in topics.filter(is_of_mode).flat_map(|topic| PulsarTopic::all_of(&topic)) {
         let name = name.to_string();
         bytes += name.len() + 3; // its tag and length
         if bytes > client.pulsar.message_bytes {

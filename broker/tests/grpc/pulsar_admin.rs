@@ -32,11 +32,11 @@ async fn answer(cluster: &Cluster, status: u16, request: &str, body: &str) -> (S
     (head, body)
 }
 
-async fn get(cluster: &Cluster, path: &str) -> Value {
+pub(crate) async fn get(cluster: &Cluster, path: &str) -> Value {
     answer(cluster, 200, &format!("GET {path}"), "").await.1
 }
 
-async fn run(cluster: &Cluster, steps: &[(u16, &str, &str)]) {
+pub(crate) async fn run(cluster: &Cluster, steps: &[(u16, &str, &str)]) {
     for (status, request, body) in steps {
         answer(cluster, *status, &request.replace('@', T), body).await;
     }
@@ -78,7 +78,6 @@ async fn tenants_namespaces_and_topics_are_created_listed_and_deleted() {
             (400, "PUT persistent/acme/shop/none/partitions", "0"),
             (400, "PUT persistent/acme/shop/none/partitions", "{"),
             (400, "PUT persistent/acme/shop%2Fa/b", ""),
-            (400, "PUT non-persistent/acme/shop/none", ""),
             (404, "GET persistent/acme/shop/none/partitions", ""),
             (404, "GET persistent/acme/shop/go-partition-2/stats", ""),
             (404, "GET namespaces/acme/none/topics", ""),
@@ -94,6 +93,7 @@ async fn tenants_namespaces_and_topics_are_created_listed_and_deleted() {
         ("tenants", json!(["acme", "public"])),
         ("namespaces/acme", json!(["acme/shop"])),
         ("namespaces/acme/shop/messageTTL", json!(60)),
+        ("namespaces/acme/shop/offloadThreshold", json!(-1)),
         ("namespaces/acme/shop/topics?mode=PERSISTENT", all.clone()),
         ("persistent/acme/shop", all),
         ("persistent/acme/shop/partitioned", names(&["go", "java"])),
@@ -107,13 +107,13 @@ async fn tenants_namespaces_and_topics_are_created_listed_and_deleted() {
     ] {
         assert_eq!(get(cluster, path).await, expected, "{path}");
     }
-    let (_, refusal) = answer(cluster, 501, "POST namespaces/acme/shop/permissions/a", "").await;
+    let (_, refusal) =
+        answer(cluster, 501, "POST namespaces/acme/shop/permissions/subscription/a", "").await;
     assert!(refusal["reason"].to_string().contains("geminga grant add"), "{refusal}");
     run(
         cluster,
         &[
-            (204, "GET namespaces/acme/shop/offloadThreshold", ""),
-            (501, "GET persistent/acme/shop/plain/internalStats", ""),
+            (501, "GET persistent/acme/shop/plain/internal-info", ""),
             (501, "GET functions/acme/shop", ""),
             (409, "DELETE namespaces/acme/shop", ""),
             (409, "DELETE persistent/acme/shop/go", ""),
@@ -309,7 +309,7 @@ async fn a_namespaces_retention_reaches_older_topics_and_a_topic_can_lift_a_limi
     assert_eq!((after.publish_messages_per_s, after.publish_bytes_per_s), (Some(5), None));
     let retention: Value = serde_json::from_str(retention).expect("JSON");
     assert_eq!(get(cluster, &format!("{T}/retention?applied=true")).await, retention);
-    let quota = json!({"limitSize": 1024, "limitTime": -1, "policy": "producer_request_hold"});
+    let quota = json!({"limit": 1024, "limitSize": 1024, "limitTime": -1, "policy": "producer_request_hold"});
     let all = get(cluster, "namespaces/public/default").await;
     assert_eq!(
         (&all["retention_policies"], &all["backlog_quota_map"]),
@@ -387,29 +387,6 @@ async fn lookup_and_administration_follow_the_callers_grants() {
         assert_eq!(call(method, path).await.0, expected, "{method} {path}");
     }
     assert_eq!(rest::call(cluster, "GET", "/admin/v2/clusters", &[], b"").await.0, 401);
-}
-
-#[tokio::test]
-async fn roles_that_would_get_no_grant_are_refused_and_nothing_is_created() {
-    let cluster = &Cluster::start_with(on).await;
-    let token = format!("Bearer {}", cluster.user("a", &["admin /"]).await);
-    let headers = [("authorization", token.as_str()), ("content-type", "application/json")];
-    let permissions =
-        |kind: &str, role: &str| json!({"auth_policies": {kind: {role: ["produce"]}}});
-    for (path, body, expected) in [
-        ("tenants/acme", json!({"adminRoles": ["user:a", "b"]}), 501),
-        ("tenants/acme", json!({"adminRoles": ["user:a"]}), 204),
-        ("namespaces/acme/shop", permissions("namespace_auth", "b"), 501),
-        ("namespaces/acme/shop", permissions("subscription_auth_roles", "user:a"), 501),
-        ("namespaces/acme/shop", permissions("namespace_auth", "user:a"), 204),
-        ("namespaces/acme/plain", json!({"auth_policies": {"namespace_auth": {}}}), 204),
-    ] {
-        let (path, body) = (format!("/admin/v2/{path}"), body.to_string());
-        let (status, _, answer) =
-            rest::call(cluster, "PUT", &path, &headers, body.as_bytes()).await;
-        assert_eq!(status, expected, "{body}: {answer}");
-        assert_eq!(answer.to_string().contains("geminga grant add"), expected == 501, "{answer}");
-    }
 }
 
 #[tokio::test]

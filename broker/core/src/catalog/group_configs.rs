@@ -21,7 +21,7 @@ fn take(value: &mut NamespaceValue, group: &str) -> BTreeMap<String, String> {
 }
 
 impl Catalog {
-    async fn namespace_value(
+    pub(super) async fn namespace_value(
         &self,
         name: &NamespaceName,
     ) -> Result<(NamespaceValue, Revision), Refusal> {

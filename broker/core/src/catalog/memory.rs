@@ -49,7 +49,7 @@ impl MetadataCost {
         let namespace = topic.name.namespace();
         let name = [namespace.tenant().as_str(), namespace.namespace(), topic.name.topic()];
         let text = name.map(str::len).iter().sum::<usize>() + topic.kafka.encoded_len();
-        let settings = CONFIG_BYTES * topic.kafka.configs.len()
+        let settings = CONFIG_BYTES * (topic.kafka.configs.len() + topic.kafka.annotations.len())
             + topic.policies.as_ref().map_or(0, |_| size_of::<Policies>());
         Self::on_each_broker(TOPIC_BYTES + (2 * text + settings) as u64)
             .plus(Self::of_segments(topic.segments.len() as u64, subscriptions))

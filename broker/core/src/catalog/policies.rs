@@ -64,8 +64,8 @@ pub(crate) const BUILT_IN: Policies = Policies {
     tenant_deliver_bytes_per_s: None,
 };
 
-/// Flink asks for an hour.
-pub(crate) const TRANSACTION_TIMEOUT_MS_MAX: u64 = 3_600 * 1_000;
+/// Flink's sink asks for an hour with Kafka, and for three with Pulsar.
+pub(crate) const TRANSACTION_TIMEOUT_MS_MAX: u64 = 3 * 3_600 * 1_000;
 pub(crate) const TRANSACTIONS_MAX: u64 = 10_000;
 
 /// Time from an upload to the deletion of the ledger on its bookies (X3).

@@ -389,7 +389,7 @@ impl Catalog {
                 return Err(topic_not_found(&topic.name));
             };
             let (id, txn) = self.next_id(SUBSCRIPTIONS).await?;
-            let subscription = Subscription {
+            let mut subscription = Subscription {
                 id: SubscriptionId(id),
                 topic: topic.id,
                 name: name.clone(),
@@ -409,6 +409,7 @@ impl Catalog {
                 coverage: coverage.clone(),
                 revision: Revision(0),
             };
+            let txn = self.with_expiry_of(topic.name.namespace(), &mut subscription, txn).await?;
             let txn = txn
                 .when(Compare::Absent(key.clone()))
                 .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))

@@ -274,6 +274,6 @@ impl Namespace {
     }
 }
 
-fn tenant_not_found(name: &TenantName) -> Refusal {
+pub(super) fn tenant_not_found(name: &TenantName) -> Refusal {
     Refusal::new(Reason::TenantNotFound, format!("tenant {name} does not exist"))
 }

@@ -8,6 +8,8 @@ use geminga_proto::{
 };
 use parking_lot::Mutex;
 
+use crate::traffic::TrafficMeter;
+
 /// The clients of one topic that a broker reports.
 const REPORTED_MAX: usize = 1_000;
 /// A client's name and version are cut to this size.
@@ -24,12 +26,14 @@ pub(crate) struct Clients(Arc<Mutex<State>>);
 struct State {
     announced: u64,
     /// By topic, then in the order of their arrival.
-    all: BTreeMap<(TopicId, u64), AttachedClient>,
+    all: BTreeMap<(TopicId, u64), (AttachedClient, TrafficMeter)>,
 }
 
 /// A client that is listed in its topic's statistics until this is dropped.
 #[derive(Debug)]
 pub struct Announced {
+    /// The protocol counts the client's messages here.
+    pub traffic: TrafficMeter,
     clients: Clients,
     key: (TopicId, u64),
 }
@@ -54,14 +58,21 @@ impl Clients {
         let mut state = self.0.lock();
         state.announced += 1;
         let key = (id.topic, state.announced);
-        state.all.insert(key, client);
-        Announced { clients: self.clone(), key }
+        let traffic = TrafficMeter::default();
+        state.all.insert(key, (client, traffic.clone()));
+        Announced { traffic, clients: self.clone(), key }
     }
 
-    pub(super) fn of(&self, topic: TopicId) -> Vec<AttachedClient> {
+    pub(super) fn of(&self, topic: TopicId, now_ms: u64) -> Vec<AttachedClient> {
         let state = self.0.lock();
         let found = state.all.range((topic, 0)..=(topic, u64::MAX));
-        found.take(REPORTED_MAX).map(|(_, client)| client.clone()).collect()
+        found
+            .take(REPORTED_MAX)
+            .map(|(_, (client, meter))| AttachedClient {
+                traffic: Some(meter.read(now_ms)),
+                ..client.clone()
+            })
+            .collect()
     }
 }
 
@@ -85,11 +96,11 @@ mod tests {
             ..AttachedClient::default()
         };
         let announced = clients.announce(SegmentId { topic: TopicId(2), segment: 3 }, client);
-        assert!(clients.of(TopicId(1)).is_empty() && clients.of(TopicId(3)).is_empty());
-        let listed = clients.of(TopicId(2)).remove(0);
+        assert!(clients.of(TopicId(1), 0).is_empty() && clients.of(TopicId(3), 0).is_empty());
+        let listed = clients.of(TopicId(2), 0).remove(0);
         assert_eq!((listed.segment, listed.name.len()), (3, 255));
         assert_eq!(listed.properties.keys().collect::<Vec<_>>(), ["small"]);
         drop(announced);
-        assert!(clients.of(TopicId(2)).is_empty());
+        assert!(clients.of(TopicId(2), 0).is_empty());
     }
 }

@@ -71,7 +71,7 @@ impl Tracker {
     pub(crate) async fn report(&self, context: &Context, request: &ReportRequest) -> ReportReply {
         let mut reply = ReportReply::default();
         if let Some(topic) = request.clients_of {
-            reply.clients = context.services.clients.of(TopicId(topic));
+            reply.clients = context.services.clients.of(TopicId(topic), context.catalog.now_ms());
             return reply;
         }
         for of in &request.courses {
@@ -105,10 +105,19 @@ impl Tracker {
             cursor.settled_messages_per_s =
                 tracked.and_then(|of| of.cursor(id)).map_or(0.0, |of| of.settled_per_s);
             cursor.consumers = segment.dispatchers().seen(id).map_or(0, |seen| seen.consumers);
+            if let Some((next, holes)) = segment.ledger().position(id) {
+                (cursor.mark_delete_next, cursor.holes) =
+                    (next.0, u32::try_from(holes).unwrap_or(u32::MAX));
+            }
+            cursor.is_temporary = segment.is_temporary(id);
+            cursor.delivered = segment.dispatchers().delivered(id).map(|meter| meter.read(now_ms));
+            cursor.expired =
+                segment.ledger().evicted(id) + segment.dispatchers().removed(id).expired;
         }
         let compaction = segment.ledger().compaction();
         ReportedSegment {
             is_unloaded: false,
+            published: Some(segment.published.read(now_ms)),
             compacting: compaction.is_running,
             compaction_error: compaction.last_error,
             published_messages_per_s: tracked.map_or(0.0, |of| of.messages_per_s),
@@ -194,6 +203,8 @@ fn reported(id: SegmentId, summary: &SegmentSummary, now_ms: u64) -> ReportedSeg
         subscription: cursor.subscription,
         lag: Some(behind(cursor).at(now_ms)),
         dead_letters: cursor.dead_letters,
+        mark_delete_next: cursor.mark_delete_next,
+        holes: cursor.holes,
         ..ReportedCursor::default()
     };
     ReportedSegment {
@@ -201,6 +212,7 @@ fn reported(id: SegmentId, summary: &SegmentSummary, now_ms: u64) -> ReportedSeg
         segment: id.segment,
         epoch: summary.epoch,
         is_unloaded: true,
+        next_offset: summary.next_offset,
         compacted_to: summary.compacted_to,
         stored_messages: summary.next_offset.saturating_sub(summary.first_offset),
         stored_bytes: summary.stored_bytes,

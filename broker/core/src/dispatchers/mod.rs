@@ -38,6 +38,7 @@ use crate::{
     catalog::Subscription,
     errors::Refusal,
     listener::{Life, Outbox},
+    traffic::TrafficMeter,
 };
 use geminga_dispatcher::{Blocker, Redelivery};
 pub(crate) use timer_budget::{TimerBudget, TimerShare};
@@ -258,6 +259,7 @@ pub(crate) struct Dispatchers {
     external_consumers: Arc<Mutex<BTreeMap<SubscriptionId, Attending>>>,
     /// These outlive the dispatchers.
     removed: Arc<Mutex<BTreeMap<SubscriptionId, Removed>>>,
+    delivered: Arc<Mutex<BTreeMap<SubscriptionId, TrafficMeter>>>,
     /// On segment 0. The deletion of an unused subscription holds it from its check until the subscription is marked, and uses share
     /// it. So a use either prevents the deletion, or finds the subscription among the `marked`.
     decision: Arc<RwLock<()>>,
@@ -505,6 +507,15 @@ impl Dispatchers {
         self.removed.lock().get(&id).copied().unwrap_or_default()
     }
 
+    /// None if no dispatcher has run since the segment was loaded.
+    pub(crate) fn delivered(&self, id: SubscriptionId) -> Option<TrafficMeter> {
+        self.delivered.lock().get(&id).cloned()
+    }
+
+    pub(crate) fn meter_deliveries(&self, id: SubscriptionId) -> TrafficMeter {
+        self.delivered.lock().entry(id).or_default().clone()
+    }
+
     pub(crate) fn count_removed(&self, id: SubscriptionId, more: Removed) {
         let mut all = self.removed.lock();
         let sum = all.entry(id).or_default();
@@ -521,6 +532,7 @@ impl Dispatchers {
     /// Ends the dispatcher of a deleted subscription, with its consumers.
     pub(crate) fn end(&self, id: SubscriptionId) {
         self.removed.lock().remove(&id);
+        self.delivered.lock().remove(&id);
         self.marked.lock().remove(&id);
         if let Some(entry) = self.entries.lock().remove(&id) {
             entry.deleted.cancel();

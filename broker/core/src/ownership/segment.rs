@@ -33,6 +33,7 @@ use crate::{
     dispatchers::Dispatchers,
     errors::Refusal,
     limits::{ProducerSlot, Producers, RateLimits, SegmentLimits, SegmentRates},
+    traffic::TrafficMeter,
 };
 
 /// A loaded segment. It serves until it is fenced or ended; streams on it end then.
@@ -45,6 +46,7 @@ pub(crate) struct Segment {
     idle_at_load: Mutex<BTreeMap<SubscriptionId, Duration>>,
     policy_version: Mutex<PolicyVersion>,
     pub(crate) memory: Option<MemoryCharge>,
+    pub(crate) published: TrafficMeter,
     dispatchers: Dispatchers,
     subscriptions: Mutex<BTreeMap<SubscriptionId, Known>>,
     /// Those among them that are deleted when they have no consumers.
@@ -146,6 +148,7 @@ impl Segment {
             idle_at_load: Mutex::new(idle.collect()),
             policy_version: Mutex::default(),
             memory,
+            published: TrafficMeter::default(),
             ledger,
             dispatchers: Dispatchers::default(),
             subscriptions: Mutex::new(BTreeMap::new()),
@@ -306,6 +309,10 @@ impl Segment {
             .filter(is_unused)
             .filter_map(|id| self.subscription_name(id))
             .collect()
+    }
+
+    pub(crate) fn is_temporary(&self, id: SubscriptionId) -> bool {
+        self.temporary.lock().contains(&id)
     }
 
     /// Remembers a subscription with a cursor here and applies its length limit, unless a later revision is known.

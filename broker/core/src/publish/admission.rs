@@ -20,6 +20,7 @@ use crate::{
     metrics::Metrics,
     ownership::Segment,
     spans,
+    traffic::TrafficMeter,
 };
 
 /// Memory that a batch needs beside its payload and index.
@@ -76,6 +77,7 @@ pub(crate) struct Publishing {
     payload_bytes: u64,
     /// False for the hidden topics of half messages: a message counts as published when it is committed.
     is_counted: bool,
+    published: TrafficMeter,
     began: Instant,
     span: Option<MessageSpan>,
 }
@@ -292,6 +294,7 @@ impl Reserved {
             _of_held: self.of_held,
             payload_bytes: self.payload_bytes,
             is_counted: segment.id().topic.owner_of_half_log().is_none(),
+            published: segment.published.clone(),
             began: Instant::now(),
             span: spans::publish(traceparent, segment, self.messages),
         };
@@ -321,6 +324,9 @@ impl Publishing {
                 } else {
                     metrics.publish_messages.inc_by(u64::from(stored.count));
                     metrics.publish_bytes.inc_by(self.payload_bytes);
+                    if let Some(time_ms) = stored.publish_time_ms {
+                        self.published.count(stored.count.into(), self.payload_bytes, time_ms);
+                    }
                 }
             }
             Err(error) => {

@@ -7,11 +7,15 @@ mod cluster;
 mod entries;
 mod left_out;
 mod namespaces;
+mod permissions;
 mod policies;
+mod properties;
 mod schemas;
 mod stats;
 mod subscriptions;
 mod topics;
+
+use std::collections::BTreeMap;
 
 use axum::{
     Json, Router,
@@ -20,7 +24,8 @@ use axum::{
     response::{IntoResponse, Response},
     routing::any,
 };
-use geminga_core::{CoreHandle, Session};
+use geminga_core::{CoreHandle, ScopeChange, Session};
+use geminga_proto::access::Scope;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -32,6 +37,9 @@ const CLUSTER: &str = "geminga";
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 type Answer = Result<Response, Refused>;
+type Annotations = BTreeMap<String, String>;
+/// A name, and its new text if it is to have one.
+type Annotation = (String, Option<String>);
 
 /// A request, without its path.
 struct Asked<'a> {
@@ -48,7 +56,16 @@ pub(crate) fn routes(gateway: &Gateway) -> Router {
         let answer = Box::pin(serve(&gateway, request)).await;
         answer.map_err(|refused| refused.with_body(|message| json!({"reason": message})))
     });
-    Router::new().route("/admin/{*rest}", handler.clone()).route("/lookup/{*rest}", handler)
+    Router::new()
+        .route("/admin/{*rest}", handler.clone())
+        .route("/lookup/{*rest}", handler)
+        .route("/ws/{*rest}", any(async || websocket()))
+}
+
+/// The answer to Pulsar's WebSocket API, with or without credentials.
+pub(crate) fn websocket() -> Response {
+    let reason = "Geminga does not implement Pulsar's WebSocket API: use its REST API under /v1/topics (docs/clients/rest.md), or a Pulsar client";
+    (StatusCode::NOT_IMPLEMENTED, Json(json!({"reason": reason}))).into_response()
 }
 
 async fn serve(gateway: &Gateway, request: Request) -> Answer {
@@ -104,6 +121,15 @@ impl Asked<'_> {
             1..=BODY_BYTES_MAX => self.parse(),
             _ => Err(Refused::request(format!("the body has more than {BODY_BYTES_MAX} bytes"))),
         }
+    }
+
+    /// Keeps the form in which something was sent. During an upgrade it is left out, and the request has its effect all the same.
+    async fn annotate(&self, scope: &Scope, annotations: Vec<Annotation>) -> Result<(), Refused> {
+        if !annotations.is_empty() && self.session.stores_annotations() {
+            let change = ScopeChange { annotations, ..ScopeChange::default() };
+            self.session.change_scope_settings(scope.to_string(), change).await?;
+        }
+        Ok(())
     }
 
     fn parse<T: DeserializeOwned>(&self) -> Result<T, Refused> {

@@ -1,22 +1,27 @@
 //! Tenants and namespaces.
 
-use geminga_core::{Refusal, config::Mode};
+use geminga_core::{Refusal, escape};
 use geminga_proto::{
-    access::{Action, Scope},
+    access::Scope,
     admin::v1::{
         CreateNamespaceRequest, CreateTenantRequest, DeleteNamespaceRequest, DeleteTenantRequest,
         DescribeNamespaceRequest, DescribeTenantRequest, ListNamespacesRequest, ListTenantsRequest,
+        ListTopicsRequest,
     },
-    names::{NamespaceName, TenantName},
+    names::{NamespaceName, TenantName, TopicName},
 };
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Asked, CLUSTER, done, exists, found, left_out,
+    Answer, Asked, CLUSTER, done, exists, found, left_out, permissions,
     policies::{self, Level},
-    topics,
+    subscriptions,
+    topics::{self, Target},
 };
 use crate::answer::Refused;
+
+/// The annotation with a tenant's clusters. Each of them stands for this one.
+const ALLOWED_CLUSTERS: &str = "pulsar/allowedClusters";
 
 pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
     let (session, name) = (asked.session, path.first().copied().unwrap_or_default().to_owned());
@@ -33,27 +38,46 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
             }
         }
         ("GET", [_]) => {
-            session.describe_tenant(DescribeTenantRequest { name }).await?;
-            found(json!({"adminRoles": [], "allowedClusters": [CLUSTER]}))
+            let scope = Scope::Tenant(TenantName::parse(&name).map_err(Refusal::from)?);
+            let stored = session.scope_settings(name).await?.annotations;
+            let clusters = stored.get(ALLOWED_CLUSTERS).and_then(|text| text.parse::<Value>().ok());
+            let clusters = clusters.unwrap_or_else(|| json!([CLUSTER]));
+            let roles: Vec<String> =
+                permissions::read_if_allowed(asked, &scope).await?.into_keys().collect();
+            found(json!({"adminRoles": roles, "allowedClusters": clusters}))
         }
-        ("PUT", [_]) => {
+        ("PUT" | "POST", [_]) => {
             let scope = Scope::Tenant(TenantName::parse(&name).map_err(Refusal::from)?);
             let body = asked.json()?;
-            for role in body["adminRoles"].as_array().into_iter().flatten() {
-                check_role(asked, role.as_str().unwrap_or_default(), Action::Grant, &scope)?;
-            }
-            if session.describe_tenant(DescribeTenantRequest { name: name.clone() }).await.is_ok() {
+            let admins = permissions::admins(asked, &scope, &body["adminRoles"])?;
+            let clusters = permissions::strings(&body["allowedClusters"], "allowedClusters")?;
+            let clusters = (!clusters.is_empty()).then(|| Value::from(clusters).to_string());
+            let clusters = vec![(ALLOWED_CLUSTERS.to_owned(), clusters)];
+            let described =
+                session.describe_tenant(DescribeTenantRequest { name: name.clone() }).await;
+            if asked.method == "POST" {
+                described?;
+                if !body.is_object() {
+                    return Err(Refused::request(
+                        "the body must have adminRoles and allowedClusters",
+                    ));
+                }
+                asked.annotate(&scope, clusters).await?;
+                permissions::replace_admins(asked, &scope, admins).await?;
+            } else if described.is_ok() {
                 return Err(exists(format!("tenant {name}")));
+            } else {
+                session.create_tenant(CreateTenantRequest { name }).await?;
+                asked.annotate(&scope, clusters).await?;
+                permissions::set(asked, &scope, admins).await?;
             }
-            session.create_tenant(CreateTenantRequest { name }).await?;
             done()
         }
         ("DELETE", [_]) => {
             session.delete_tenant(DeleteTenantRequest { name }).await?;
             done()
         }
-        // An update can change only the admin roles and the clusters.
-        _ => Err(left_out::refusal(&["permissions"])),
+        _ => Err(left_out::refusal(&[])),
     }
 }
 
@@ -66,10 +90,10 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
     };
     let (level, name) = (Level::Namespace(&namespace), namespace.to_string());
     match (asked.method, rest) {
-        ("GET", []) => policies::describe(asked, level).await,
+        ("GET", []) => policies::describe(asked, &namespace).await,
         ("PUT", []) => {
             let body = asked.json()?;
-            check_permissions(asked, &body["auth_policies"], &namespace)?;
+            let roles = permissions::initial(asked, &level.scope(), &body["auth_policies"])?;
             let initial = policies::initial(&body)?;
             let described = DescribeNamespaceRequest { name: name.clone() };
             if session.describe_namespace(described).await.is_ok() {
@@ -79,43 +103,62 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
             session
                 .create_namespace(CreateNamespaceRequest { name, auto_create_topics: Some(true) })
                 .await?;
-            initial.apply(asked, level).await
+            permissions::set(asked, &level.scope(), roles).await?;
+            policies::apply_initial(asked, level, initial).await
         }
         ("DELETE", []) => {
+            let stored = session.scope_settings(name.clone()).await?.annotations;
+            permissions::check_revocable(asked, &level.scope(), &stored)?;
             session.delete_namespace(DeleteNamespaceRequest { name }).await?;
+            permissions::revoke_all(asked, &level.scope(), &stored).await?;
             done()
         }
         ("GET", ["topics"]) => {
-            let is_persistent = asked.parameter("mode") != Some("NON_PERSISTENT");
-            topics::list(asked, &namespace, is_persistent, false).await
+            let persistent = match asked.parameter("mode") {
+                Some("ALL") => None,
+                mode => Some(mode != Some("NON_PERSISTENT")),
+            };
+            topics::list(asked, &namespace, persistent, false).await
         }
-        ("GET", ["replication"]) => found([CLUSTER]),
+        ("PUT", ["unload"]) | ("POST", ["clearBacklog"] | ["clearBacklog" | "unsubscribe", _]) => {
+            Box::pin(on_each_topic(asked, name, rest)).await
+        }
         _ => policies::serve(asked, level, rest).await,
     }
 }
 
-/// Roles become no grants. So a request that gives one a right is refused, unless it has that right already: because authentication is
-/// off, or because it names the caller.
-fn check_role(asked: &Asked<'_>, role: &str, action: Action, scope: &Scope) -> Result<(), Refused> {
-    let session = asked.session;
-    let is_own = role == session.principal().as_str() && session.may(action, scope);
-    if is_own || session.config().auth.mode == Mode::Open {
-        return Ok(());
-    }
-    Err(left_out::refusal(&["permissions"]))
-}
-
-fn check_permissions(asked: &Asked<'_>, all: &Value, name: &NamespaceName) -> Result<(), Refused> {
-    let scope = Scope::Namespace(name.clone());
-    for (kind, entries) in all.as_object().into_iter().flatten() {
-        for (key, _) in entries.as_object().into_iter().flatten() {
-            // The other kinds are keyed by topic or by subscription.
-            let role = if kind == "namespace_auth" { key.as_str() } else { "" };
-            check_role(asked, role, Action::Publish, &scope)?;
-            check_role(asked, role, Action::Consume, &scope)?;
+/// Leaves out the broker's dead-letter topics, which Pulsar's tools do not list.
+async fn on_each_topic(asked: &Asked<'_>, namespace: String, path: &[&str]) -> Answer {
+    let mut request = ListTopicsRequest { namespace, ..Default::default() };
+    let only = path.get(1).copied().map(escape);
+    loop {
+        let page = asked.session.list_topics(request.clone()).await?;
+        for listed in page.topics {
+            let name = TopicName::parse(&listed.name).map_err(Refusal::from)?;
+            let target =
+                &Target { topic: asked.session.stored_topic(&name).await?, partition: None };
+            if path == ["unload"] {
+                asked.session.unload_topic(&target.topic, None).await?;
+            } else if !target.topic.holds_dead_letters() {
+                for one in subscriptions::list(asked, target).await? {
+                    match path {
+                        _ if only.as_ref().is_some_and(|only| *only != one.name) => {}
+                        ["unsubscribe", _] => {
+                            subscriptions::delete(asked, target, one.name).await?
+                        }
+                        _ => {
+                            subscriptions::seek(asked, target, &one.name, subscriptions::LATEST)
+                                .await?
+                        }
+                    }
+                }
+            }
         }
+        if page.next_page_token.is_empty() {
+            return done();
+        }
+        request.page_token = page.next_page_token;
     }
-    Ok(())
 }
 
 pub(super) fn name_of(tenant: &str, namespace: &str) -> Result<NamespaceName, Refused> {

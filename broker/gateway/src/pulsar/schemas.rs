@@ -205,6 +205,39 @@ pub(super) async fn strategy(asked: &Asked<'_>, level: Level<'_>) -> Answer {
     }
 }
 
+/// The strategy under its older name. As in Pulsar, it applies unless the newer one has been set.
+pub(super) async fn older_strategy(asked: &Asked<'_>, level: Level<'_>) -> Answer {
+    const ANNOTATION: &str = "pulsar/policy/schemaAutoUpdateCompatibilityStrategy";
+    let named = |older: &str| {
+        STRATEGIES.into_iter().find(|(name, _)| name.replace('_', "").eq_ignore_ascii_case(older))
+    };
+    let (scope, own) = (level.scope(), strategy_name(settings(asked, level).await?.own));
+    let sent =
+        asked.session.scope_settings(scope.to_string()).await?.annotations.remove(ANNOTATION);
+    if asked.method == "GET" {
+        return found_if_set(own.and(sent).map(Value::from));
+    }
+    let older: String = asked.parse()?;
+    let (_, compatibility) = named(&older).ok_or_else(|| match older.as_str() {
+        "AutoUpdateDisabled" => left_out::refusal(&["ALWAYS_INCOMPATIBLE"]),
+        _ => Refused::request("the body must be a strategy in quotes, such as \"Full\""),
+    })?;
+    if own.is_none() || own == sent.as_deref().and_then(named).map(|(name, _)| name) {
+        let settings = SchemaSettings { compatibility: compatibility.into(), ..Default::default() };
+        configure(asked, level, settings, Vec::new()).await?;
+    }
+    asked.annotate(&scope, vec![(ANNOTATION.to_owned(), Some(older))]).await?;
+    done()
+}
+
+/// The settings among a namespace's policies.
+pub(super) async fn listed(asked: &Asked<'_>, level: Level<'_>) -> Result<Value, Refused> {
+    let SchemaSettingsResponse { own, effective } = settings(asked, level).await?;
+    let strategy = strategy_name(own).unwrap_or("UNDEFINED");
+    let is_open = !effective.unwrap_or_default().restricted();
+    Ok(json!({"schema_compatibility_strategy": strategy, "is_allow_auto_update_schema": is_open}))
+}
+
 /// Whether producers may add versions, or only those who manage the topic.
 pub(super) async fn auto_update(asked: &Asked<'_>, level: Level<'_>) -> Answer {
     if asked.method == "GET" {

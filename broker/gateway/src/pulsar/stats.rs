@@ -1,14 +1,16 @@
 //! A topic's statistics under Pulsar's names. Fields that Geminga does not measure are left out.
 
-use geminga_core::pulsar::{PulsarTopic, partitions_of, unescape};
+use geminga_core::pulsar::{PulsarTopic, ledger_of, partitions_of, unescape};
 use geminga_proto::{
     admin::v1::{GetPoliciesRequest, Lag, Subscription},
     internal::v1::{
-        AttachedClient,
+        AttachedClient, Traffic,
         report_reply::{Cursor, Segment},
     },
-    v1::{ConsumerState, ExplainRequest, SegmentExplained, SubscriptionType},
+    policies::{BYTES_MAX, TIME_MAX_MS},
+    v1::{ConsumerState, ExplainRequest, Policies, SegmentExplained, SubscriptionType},
 };
+use geminga_runtime::boxed;
 use serde_json::{Map, Value, json};
 
 use super::{Answer, Asked, date, found, subscriptions, topics::Target};
@@ -22,26 +24,24 @@ struct Facts {
     /// Each with the segments' lists of consumers, if it has any.
     subscriptions: Vec<(Subscription, Vec<SegmentExplained>)>,
     clients: Vec<AttachedClient>,
-    deduplicates: bool,
+    policies: Policies,
     created_at_ms: u64,
 }
 
+#[boxed]
 pub(super) async fn describe(asked: &Asked<'_>, target: &Target, per_partition: bool) -> Answer {
     let (session, topic) = (asked.session, &target.topic);
     let segments = session.segment_statistics(topic, target.partition).await?;
     let listed = subscriptions::list(asked, target).await?;
-    if per_partition && segments.len() * listed.len() > CURSORS_MAX {
-        let message = format!(
-            "the partitions have more than {CURSORS_MAX} subscriptions together: ask for one partition"
-        );
-        return Err(Refused::request(message));
+    if per_partition {
+        check_size(&segments, &listed)?;
     }
     let policies =
         session.get_policies(GetPoliciesRequest { scope: topic.name.to_string() }).await?;
     let mut facts = Facts {
         subscriptions: Vec::new(),
         clients: session.clients_of(topic).await?,
-        deduplicates: policies.effective.and_then(|policies| policies.deduplication) == Some(1),
+        policies: policies.effective.unwrap_or_default(),
         created_at_ms: topic.created_at_ms,
     };
     for subscription in listed {
@@ -69,6 +69,61 @@ pub(super) async fn describe(asked: &Asked<'_>, target: &Target, per_partition: 
     found(stats)
 }
 
+fn check_size(segments: &[Segment], subscriptions: &[Subscription]) -> Result<(), Refused> {
+    if segments.len() * subscriptions.len() > CURSORS_MAX {
+        let message = format!(
+            "the partitions have more than {CURSORS_MAX} subscriptions together: ask for one partition"
+        );
+        return Err(Refused::request(message));
+    }
+    Ok(())
+}
+
+/// The log of one partition or of each, in the terms of message ids: one open ledger, with an entry for each offset.
+#[boxed]
+pub(super) async fn internal(asked: &Asked<'_>, target: &Target) -> Answer {
+    let topic = &target.topic;
+    let segments = asked.session.segment_statistics(topic, target.partition).await?;
+    let listed = subscriptions::list(asked, target).await?;
+    check_size(&segments, &listed)?;
+    if segments.iter().any(|one| one.published.is_none()) {
+        return Err(Refused::request(
+            "internal statistics are not available until every broker is upgraded",
+        ));
+    }
+    if let [one] = segments.as_slice()
+        && target.segment().is_ok()
+    {
+        return found(log(ledger_of(topic), one, &listed));
+    }
+    let partition = |one: &Segment| {
+        let name = PulsarTopic { topic: topic.name.clone(), partition: Some(one.segment) };
+        (name.to_string(), log(ledger_of(topic), one, &listed))
+    };
+    let partitions: Value = segments.iter().map(partition).collect();
+    found(json!({"metadata": {"partitions": partitions_of(topic)}, "partitions": partitions}))
+}
+
+fn log(ledger: u64, segment: &Segment, subscriptions: &[Subscription]) -> Value {
+    let before = |offset: u64| format!("{ledger}:{}", offset.cast_signed() - 1);
+    let position = |subscription: &Subscription| {
+        let cursor = cursors(std::slice::from_ref(segment), subscription.id).pop()?;
+        let is_active = cursor.consumers > 0;
+        let stats = json!({
+            "markDeletePosition": before(cursor.mark_delete_next), "totalNonContiguousDeletedMessagesRange": cursor.holes,
+            "active": is_active, "properties": {},
+        });
+        Some((unescape(&subscription.name), stats))
+    };
+    let positions: Value = subscriptions.iter().filter_map(position).collect();
+    let Segment { next_offset, stored_messages, stored_bytes, .. } = *segment;
+    json!({
+        "entriesAddedCounter": segment.published.unwrap_or_default().messages, "numberOfEntries": stored_messages, "totalSize": stored_bytes,
+        "currentLedgerEntries": next_offset, "currentLedgerSize": stored_bytes, "lastConfirmedEntry": before(next_offset),
+        "ledgers": [{"ledgerId": ledger, "entries": next_offset, "size": stored_bytes}], "cursors": positions,
+    })
+}
+
 fn cursors(segments: &[Segment], subscription: u64) -> Vec<&Cursor> {
     let all = segments.iter().filter_map(|segment| {
         let at = segment.cursors.binary_search_by_key(&subscription, |cursor| cursor.subscription);
@@ -88,13 +143,10 @@ fn lag(cursor: &Cursor) -> Lag {
 impl Facts {
     /// The sum over these segments.
     fn topic(&self, segments: &[Segment]) -> Value {
-        let rate: f64 = segments.iter().map(|one| one.published_messages_per_s).sum();
-        let throughput: f64 = segments.iter().map(|one| one.published_bytes_per_s).sum();
-        let settled: f64 = segments
-            .iter()
-            .flat_map(|one| &one.cursors)
-            .map(|cursor| cursor.settled_messages_per_s)
-            .sum();
+        let published = total(&mut segments.iter().map(published));
+        let all = || segments.iter().flat_map(|one| &one.cursors);
+        let holes: u64 = all().map(|cursor| u64::from(cursor.holes)).sum();
+        let oldest_ms = all().map(lag).filter(|lag| lag.messages > 0).map(|lag| lag.age_ms).max();
         let slowest = |one: &Segment| one.cursors.iter().map(|cursor| lag(cursor).bytes).max();
         let backlog: u64 = segments.iter().filter_map(slowest).sum();
         let stored: u64 = segments.iter().map(|one| one.stored_bytes).sum();
@@ -112,13 +164,19 @@ impl Facts {
             (unescape(&subscription.name), self.subscription(subscription, explained, segments))
         });
         let subscriptions: Map<String, Value> = subscriptions.collect();
-        let average = if rate > 0.0 { throughput / rate } else { 0.0 };
-        let deduplication = if self.deduplicates { "Enabled" } else { "Disabled" };
-        json!({
-            "msgRateIn": rate, "msgThroughputIn": throughput, "averageMsgSize": average, "msgRateOut": settled,
+        let deduplication =
+            if self.policies.deduplication == Some(1) { "Enabled" } else { "Disabled" };
+        let quota_bytes = self.policies.backlog_quota_bytes.filter(|bytes| *bytes < BYTES_MAX);
+        let quota_ms = self.policies.backlog_quota_ms.filter(|ms| *ms < TIME_MAX_MS);
+        let seconds = |ms: Option<u64>| ms.map_or(-1, |ms| (ms / 1_000).cast_signed());
+        let stats = json!({
+            "msgInCounter": published.messages, "bytesInCounter": published.bytes,
             "storageSize": stored, "backlogSize": backlog, "publishers": publishers, "subscriptions": subscriptions,
+            "backlogQuotaLimitSize": quota_bytes.map_or(-1, u64::cast_signed), "backlogQuotaLimitTime": seconds(quota_ms),
+            "oldestBacklogMessageAgeSeconds": seconds(oldest_ms), "nonContiguousDeletedMessagesRanges": holes,
             "replication": {}, "deduplicationStatus": deduplication, "topicCreationTimeStamp": self.created_at_ms,
-        })
+        });
+        with_outgoing(with_incoming(stats, published), total(&mut all().map(delivered)))
     }
 
     fn subscription(
@@ -155,11 +213,16 @@ impl Facts {
                 consumers.push(consumer);
             }
         }
-        json!({
+        let is_durable = cursors.iter().all(|cursor| !cursor.is_temporary);
+        let expired: u64 = cursors.iter().map(|cursor| cursor.expired).sum();
+        let holes: u64 = cursors.iter().map(|cursor| u64::from(cursor.holes)).sum();
+        let stats = json!({
             "type": kind, "msgBacklog": backlog, "msgDelayed": delayed, "msgBacklogNoDelayed": backlog.saturating_sub(delayed),
-            "backlogSize": bytes, "unackedMessages": held, "msgRateOut": settled, "messageAckRate": settled,
+            "backlogSize": bytes, "unackedMessages": held, "messageAckRate": settled, "totalMsgExpired": expired,
+            "isDurable": is_durable, "durable": is_durable, "isReplicated": false, "nonContiguousDeletedMessagesRanges": holes,
             "activeConsumerName": active, "consumers": consumers,
-        })
+        });
+        with_consumption(stats, total(&mut cursors.iter().copied().map(delivered)))
     }
 }
 
@@ -189,5 +252,57 @@ fn described(mut stats: Value, client: &AttachedClient) -> Value {
     stats["address"] = json!(client.address);
     stats["connectedSince"] = json!(date(client.since_ms));
     stats["metadata"] = json!(client.properties);
+    let traffic = client.traffic.unwrap_or_default();
+    if client.is_producer {
+        with_incoming(stats, traffic)
+    } else {
+        with_consumption(stats, traffic)
+    }
+}
+
+/// An owner of an earlier version reports only the rates.
+fn published(segment: &Segment) -> Traffic {
+    let (messages_per_s, bytes_per_s) =
+        (segment.published_messages_per_s, segment.published_bytes_per_s);
+    segment.published.unwrap_or(Traffic { messages_per_s, bytes_per_s, ..Traffic::default() })
+}
+
+/// Kafka's groups fetch without a dispatcher, so their rate is that of their commits.
+fn delivered(cursor: &Cursor) -> Traffic {
+    let committed = Traffic { messages_per_s: cursor.settled_messages_per_s, ..Traffic::default() };
+    cursor.delivered.filter(|traffic| traffic.messages > 0).unwrap_or(committed)
+}
+
+fn total(parts: &mut dyn Iterator<Item = Traffic>) -> Traffic {
+    parts.fold(Traffic::default(), |sum, part| Traffic {
+        messages: sum.messages + part.messages,
+        bytes: sum.bytes + part.bytes,
+        messages_per_s: sum.messages_per_s + part.messages_per_s,
+        bytes_per_s: sum.bytes_per_s + part.bytes_per_s,
+        last_message_ms: sum.last_message_ms.max(part.last_message_ms),
+        last_ack_ms: sum.last_ack_ms.max(part.last_ack_ms),
+    })
+}
+
+fn with_incoming(mut stats: Value, traffic: Traffic) -> Value {
+    let Traffic { messages_per_s, bytes_per_s, .. } = traffic;
+    let average = if messages_per_s > 0.0 { bytes_per_s / messages_per_s } else { 0.0 };
+    stats["msgRateIn"] = messages_per_s.into();
+    stats["msgThroughputIn"] = bytes_per_s.into();
+    stats["averageMsgSize"] = average.into();
     stats
+}
+
+fn with_outgoing(mut stats: Value, traffic: Traffic) -> Value {
+    stats["msgRateOut"] = traffic.messages_per_s.into();
+    stats["msgThroughputOut"] = traffic.bytes_per_s.into();
+    stats["msgOutCounter"] = traffic.messages.into();
+    stats["bytesOutCounter"] = traffic.bytes.into();
+    stats
+}
+
+fn with_consumption(mut stats: Value, traffic: Traffic) -> Value {
+    stats["lastConsumedTimestamp"] = traffic.last_message_ms.into();
+    stats["lastAckedTimestamp"] = traffic.last_ack_ms.into();
+    with_outgoing(stats, traffic)
 }

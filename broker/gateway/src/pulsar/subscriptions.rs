@@ -14,6 +14,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{OffsetRange, ReadFrom, SeekRequest, SubscriptionStart, read_from::From as Place},
 };
+use geminga_runtime::boxed;
 use serde_json::Value;
 
 use super::{
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::answer::Refused;
 
-const LATEST: Place = Place::At(SubscriptionStart::Latest as i32);
+pub(super) const LATEST: Place = Place::At(SubscriptionStart::Latest as i32);
 /// The highest place of a backlog that can be peeked at. Each entry before it costs a read.
 const POSITION_MAX: u32 = 1_000;
 
@@ -108,13 +109,18 @@ pub(super) async fn list(asked: &Asked<'_>, target: &Target) -> Result<Vec<Subsc
 
 /// Creates the subscription on the partitions that do not have it. Its first consumer chooses the type. A missing topic is created if a consumer would create it.
 pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -> Answer {
+    if !pulsar::is_persistent(&topic.topic) {
+        return Err(Refused::request(
+            "on a non-persistent topic, a subscription exists only while it has consumers",
+        ));
+    }
     let (session, body, escaped) = (asked.session, asked.json()?, escape(name));
     let is_missing = session
         .stored_topic(&topic.topic)
         .await
         .is_err_and(|refusal| refusal.reason == Reason::TopicNotFound);
-    if is_missing && topic.partition.is_none() && session.may_auto_create(&topic.topic).await? {
-        pulsar::create_topic(session, &topic.topic, 0).await?;
+    if is_missing {
+        pulsar::create_on_first_use(session, topic).await?;
     }
     let target = &Target::find(asked, topic).await?;
     let request =
@@ -148,7 +154,12 @@ pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -
     done()
 }
 
-async fn delete(asked: &Asked<'_>, target: &Target, name: String) -> Result<(), Refused> {
+#[boxed]
+pub(super) async fn delete(
+    asked: &Asked<'_>,
+    target: &Target,
+    name: String,
+) -> Result<(), Refused> {
     let is_forced = asked.is_set("force");
     if !is_forced || target.partition.is_some() {
         let mut cursors = describe(asked, target, &name).await?.cursors;
@@ -198,7 +209,12 @@ async fn entry_at(
     Ok(Place::Offset(if is_passed { entries::end_of(&entry) } else { entry.base_offset }))
 }
 
-async fn seek(asked: &Asked<'_>, target: &Target, name: &str, place: Place) -> Result<(), Refused> {
+pub(super) async fn seek(
+    asked: &Asked<'_>,
+    target: &Target,
+    name: &str,
+    place: Place,
+) -> Result<(), Refused> {
     let request = SeekRequest {
         topic: target.topic.name.to_string(),
         segment: target.partition,

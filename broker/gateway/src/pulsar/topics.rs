@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{
-    Answer, Asked, done, entries, exists, found, left_out, namespaces, number,
+    Answer, Asked, done, entries, exists, found, left_out, namespaces, number, permissions,
     policies::{self, Level},
-    refusal, schemas, stats, subscriptions,
+    properties, refusal, schemas, stats, subscriptions,
 };
 use crate::answer::Refused;
 
@@ -82,7 +82,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
     let (name, rest) = match (asked.method, path) {
         ("GET", [domain, tenant, namespace] | [domain, tenant, namespace, "partitioned"]) => {
             let namespace = namespaces::name_of(tenant, namespace)?;
-            return list(asked, &namespace, *domain == "persistent", path.len() == 4).await;
+            return list(asked, &namespace, Some(*domain == "persistent"), path.len() == 4).await;
         }
         (_, [domain, tenant, namespace, topic, rest @ ..]) => {
             (name_of(asked, [*domain, *tenant, *namespace, *topic]).await?, rest)
@@ -90,8 +90,11 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
         _ => return Err(left_out::refusal(&[])),
     };
     match (asked.method, rest) {
-        ("PUT", []) => create(asked, &name, 0).await,
-        ("PUT", ["partitions"]) => create(asked, &name, partition_count(&asked.json()?)?).await,
+        ("PUT", []) => create(asked, &name, 0, &asked.json()?).await,
+        ("PUT", ["partitions"]) => {
+            let body = asked.json()?;
+            create(asked, &name, partition_count(&body)?, &body["properties"]).await
+        }
         ("GET", ["partitions"]) => found(json!({"partitions": partitions(asked, &name).await?})),
         ("PUT", ["subscription", subscription]) => {
             Box::pin(subscriptions::create(asked, &name, subscription)).await
@@ -126,6 +129,14 @@ async fn serve_existing(asked: &Asked<'_>, target: &Target, path: &[&str]) -> An
             check_partitioned(target, true)?;
             stats::describe(asked, target, asked.parameter("perPartition") != Some("false")).await
         }
+        ("GET", ["internalStats"]) => {
+            target.segment()?;
+            stats::internal(asked, target).await
+        }
+        ("GET", ["partitioned-internalStats"]) => {
+            check_partitioned(target, true)?;
+            stats::internal(asked, target).await
+        }
         ("GET", ["lastMessageId"]) => entries::last_id(asked, target).await,
         ("GET", ["messageid", time]) => entries::id_at(asked, target, number(time)?).await,
         ("GET", ["ledger", ledger, "entry", entry]) => {
@@ -144,14 +155,13 @@ async fn serve_existing(asked: &Asked<'_>, target: &Target, path: &[&str]) -> An
 pub(super) async fn list(
     asked: &Asked<'_>,
     namespace: &NamespaceName,
-    is_persistent: bool,
+    persistent: Option<bool>,
     only_partitioned: bool,
 ) -> Answer {
     let described = DescribeNamespaceRequest { name: namespace.to_string() };
     match asked.session.describe_namespace(described).await {
         // A consumer with a pattern may have grants on topics only.
         Err(refusal) if refusal.reason != Reason::PermissionDenied => return Err(refusal.into()),
-        _ if !is_persistent => return found(json!([])),
         _ => {}
     }
     let mut names = Vec::new();
@@ -159,6 +169,7 @@ pub(super) async fn list(
         .session
         .visible_topics(namespace)
         .filter(|topic| !topic.deleting && !topic.holds_dead_letters())
+        .filter(|topic| persistent.is_none_or(|asked| asked == pulsar::is_persistent(&topic.name)))
     {
         if !only_partitioned {
             names.extend(PulsarTopic::all_of(&topic).iter().map(ToString::to_string));
@@ -182,7 +193,8 @@ fn partition_count(body: &Value) -> Result<u32, Refused> {
     count.ok_or_else(|| Refused::request("the body must be the number of partitions, at least 1"))
 }
 
-async fn create(asked: &Asked<'_>, name: &PulsarTopic, partitions: u32) -> Answer {
+async fn create(asked: &Asked<'_>, name: &PulsarTopic, partitions: u32, given: &Value) -> Answer {
+    let properties = if given.is_object() { properties::annotations(given)? } else { Vec::new() };
     if Target::find(asked, name).await.is_ok() {
         return Err(exists(name));
     }
@@ -194,6 +206,7 @@ async fn create(asked: &Asked<'_>, name: &PulsarTopic, partitions: u32) -> Answe
         return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
     }
     pulsar::create_topic(asked.session, &name.topic, partitions).await?;
+    asked.annotate(&Level::Topic(&name.topic).scope(), properties).await?;
     done()
 }
 
@@ -206,7 +219,10 @@ async fn partitions(asked: &Asked<'_>, name: &PulsarTopic) -> Result<u32, Refuse
                 let is_to_come = refusal.reason == Reason::TopicNotFound
                     && asked.is_set("checkAllowAutoCreation")
                     && asked.session.may_auto_create(&name.topic).await?;
-                return if is_to_come { Ok(0) } else { Err(refusal.into()) };
+                if !is_to_come {
+                    return Err(refusal.into());
+                }
+                pulsar::partitions_of_missing(asked.session, name).await?
             }
         },
     };
@@ -243,7 +259,10 @@ async fn delete(asked: &Asked<'_>, target: &Target, is_partitioned: bool) -> Ans
             return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
         }
     }
+    let (scope, stored) = (Level::Topic(&topic.name).scope(), &topic.kafka.annotations);
+    permissions::check_revocable(asked, &scope, stored)?;
     session.delete_topic(DeleteTopicRequest { name: topic.name.to_string() }).await?;
+    permissions::revoke_all(asked, &scope, stored).await?;
     session.until_cached(&Topic { deleting: true, ..topic.clone() }).await;
     // As in Pulsar, the next topic of this name may have any schema. A subject that others refer to stays as it is.
     if let Ok(Some(_)) = pulsar::find_schema(session, &topic.name, None).await {

@@ -317,6 +317,14 @@ impl ManagedLedger {
         Some((cursor.mark_delete_next(), cursor.settled_above().clone()))
     }
 
+    /// As [`Self::settled`], with only the number of holes.
+    #[must_use]
+    pub fn position(&self, subscription: SubscriptionId) -> Option<(Offset, usize)> {
+        let cursors = self.shared.cursors.lock();
+        let cursor = cursors.get(&subscription)?;
+        Some((cursor.mark_delete_next(), cursor.settled_above().runs()))
+    }
+
     /// The cursor as it is durable now, with every hole listed. [`Self::settled`] takes far less memory.
     #[must_use]
     pub fn cursor(&self, subscription: SubscriptionId) -> Option<CursorView> {

@@ -43,6 +43,7 @@ impl Consumer {
         if ack.ids.iter().any(|id| id.ack_set.iter().any(|word| *word != 0)) {
             self.log.note_batch_index_ack().await;
         }
+        self.announced.traffic.note_ack(self.log.client.pulsar.core.now_ms());
         let txn = transactions::native_id(ack.txn_high(), ack.txn_low());
         let verbs = match ack.is_cumulative {
             true => self.cumulative(&ack.ids).await.map(Vec::from_iter),
@@ -55,7 +56,7 @@ impl Consumer {
                 respond(&self.log.client, response, None)
             }
             (Ok(verbs), response) => {
-                self.settle(verbs, &txn, response.is_none(), held);
+                self.settle(verbs, &txn, response.is_none(), Some(held));
                 self.awaited.extend(response.map(|response| (self.last_token, response)));
             }
             (Err(refusal), Some(response)) => {
@@ -169,7 +170,7 @@ impl Consumer {
         if request.ids.is_empty() || !self.is_shared() {
             self.revocations += 1;
             self.unacked = Unacked::default();
-            self.settle(vec![release(Vec::new())], "", false, held);
+            self.settle(vec![release(Vec::new())], "", false, Some(held));
             return Ok(());
         }
         let mut ranges = Vec::new();
@@ -180,8 +181,16 @@ impl Consumer {
             }
         }
         let verbs = self.in_parts(&ranges, release);
-        self.settle(verbs, "", false, held);
+        self.settle(verbs, "", false, Some(held));
         Ok(())
+    }
+
+    /// Acknowledges in the client's place.
+    pub(super) fn accept(&mut self, ranges: &[OffsetRange]) {
+        self.unacked = Unacked::default();
+        let verbs =
+            self.in_parts(ranges, |ranges| Verb::Accept(Accept { ranges, ..Accept::default() }));
+        self.settle(verbs, "", true, None);
     }
 
     /// As many verbs as the limit of a settle requires.
@@ -194,8 +203,7 @@ impl Consumer {
         ranges.chunks(ranges_max.max(1)).map(|part| verb(part.to_vec())).collect()
     }
 
-    fn settle(&mut self, verbs: Vec<Verb>, txn: &str, unawaited: bool, held: Held) {
-        let mut held = Some(held);
+    fn settle(&mut self, verbs: Vec<Verb>, txn: &str, unawaited: bool, mut held: Option<Held>) {
         let last = self.last_token + verbs.len() as u64;
         for verb in verbs {
             self.last_token += 1;

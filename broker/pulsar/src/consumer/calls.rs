@@ -75,6 +75,18 @@ impl Consumer {
     ) -> Result<Option<Ending>, Refusal> {
         match command {
             Command::Flow(flow) => self.on_flow(flow, held),
+            Command::Ack(ack) if !self.is_persistent => {
+                if let Some(response) = acks::response_to(&ack) {
+                    acks::respond(&self.log.client, response, None);
+                }
+            }
+            Command::Redeliver(request) if !self.is_persistent => {
+                self.epoch = request.epoch.or(self.epoch);
+            }
+            // As in Pulsar, it has no effect.
+            Command::Seek(request) if !self.is_persistent => {
+                self.log.client.succeed(request.request_id)
+            }
             Command::Ack(ack) => self.on_ack(ack, held).await?,
             Command::Redeliver(request) => self.on_redeliver(request, held).await?,
             Command::LastId(request) => Box::pin(self.last_id(request.request_id)).await,
@@ -104,7 +116,7 @@ impl Consumer {
             // An application that restarts expects all messages again. From the latest message on, it misses less if the
             // subscription stays for a while.
             Ending::Disconnected => {
-                if self.from_earliest {
+                if self.from_earliest || !self.is_persistent {
                     self.delete_if_non_durable().await;
                 }
                 return None;

@@ -91,6 +91,11 @@ impl Consumer {
             }
             self.log.client.out.message(&message, frame);
         }
+        let now_ms = self.log.client.pulsar.core.now_ms();
+        self.announced.traffic.count(messages, delivery.payload.len() as u64, now_ms);
+        if !self.is_persistent {
+            self.accept(&delivery.deliver);
+        }
         Ok(())
     }
 }

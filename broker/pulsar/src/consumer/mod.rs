@@ -56,6 +56,8 @@ struct Consumer {
     named: String,
     sharing: Sharing,
     is_durable: bool,
+    /// On a non-persistent topic, messages are acknowledged as they are sent.
+    is_persistent: bool,
     from_earliest: bool,
     /// The frame that continues the stream.
     again: OpenConsume,
@@ -91,7 +93,7 @@ struct Consumer {
     /// The answers that the client waits for, by the token of their settle.
     awaited: BTreeMap<u64, pb::AckResponse>,
     schemas: PulsarReader,
-    _announced: Announced,
+    announced: Announced,
 }
 
 /// Serves a consumer from its request to its end. A returned position is passed to its next request as `sought`.

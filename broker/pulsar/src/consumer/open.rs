@@ -53,6 +53,14 @@ pub(super) async fn open(
     let partition = client.retrying(find).await?;
     partition.check_readable()?;
     let (session, topic) = (client.session(), partition.name.topic.clone());
+    // On a non-persistent topic, consumers and readers alike have a non-durable subscription that starts at the next message.
+    let is_persistent = pulsar::is_persistent(&topic);
+    let non_durable = (!is_persistent).then(|| pb::Subscribe {
+        durable: Some(false),
+        start: None,
+        ..request.clone()
+    });
+    let request = non_durable.as_ref().unwrap_or(request);
     if let Some(schema) = schemas::of_client(request.schema.as_ref()) {
         client.retrying(|| pulsar::check_reader_schema(&session, &topic, schema.clone())).await?;
     }
@@ -70,8 +78,9 @@ pub(super) async fn open(
         sought.is_some() || (start.is_some() && request.sharing() == Sharing::Exclusive);
     let (host, now_ms) = (client.peer.ip(), client.pulsar.core.now_ms());
     let created = (partition.segment.topic, partition.created_at_ms);
-    let from_earliest = request.from_earliest()
-        || client.pulsar.discovered.is_new_to((host, request.creates_topic), created, now_ms);
+    let from_earliest = is_persistent
+        && (request.from_earliest()
+            || client.pulsar.discovered.is_new_to((host, request.creates_topic), created, now_ms));
     let mut log = Log {
         client: Arc::clone(client),
         partition,
@@ -119,13 +128,13 @@ pub(super) async fn open(
     }
     let opened = client.retrying(|| open_stream(client, &first)).await;
     let (stream, opened) = opened.map_err(|refusal| failure_of(client, &first, refusal))?;
-    log.had_queue_settings = opened.queue.is_some();
+    log.had_queue_settings = opened.queue.as_ref().is_some_and(pulsar::splits_batches);
     let attached = AttachedClient {
         subscription: log.subscription.clone(),
         ..client.attached(request.name(), &request.properties)
     };
     Ok(Consumer {
-        _announced: session.announce_client(log.partition.segment, attached),
+        announced: session.announce_client(log.partition.segment, attached),
         schemas: pulsar::schema_reader(
             &session,
             &topic,
@@ -136,6 +145,7 @@ pub(super) async fn open(
         named: subscription,
         sharing: request.sharing(),
         is_durable: request.durable(),
+        is_persistent,
         from_earliest: request.from_earliest(),
         again: OpenConsume { replaces: opened.instance, ..again },
         stream,

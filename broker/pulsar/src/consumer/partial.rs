@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use geminga_core::Subscription;
-use geminga_proto::{names::SubscriptionName, v1::QueueSettings};
+use geminga_core::{Subscription, pulsar::splits_batches};
+use geminga_proto::names::SubscriptionName;
 use tokio::time::timeout;
 
 use super::positions::Log;
@@ -34,7 +34,7 @@ impl Log {
         let name = SubscriptionName::parse(&self.subscription).ok();
         let found = name.as_ref().and_then(|name| core.ready_subscription(topic, name));
         let (has_settings, clients) = found.map_or((false, 0), |(_, found)| {
-            (found.queue != QueueSettings::default(), found.flags.batch_index_clients)
+            (splits_batches(&found.queue), found.flags.batch_index_clients)
         });
         let clients = clients | self.batch_index_clients.unwrap_or(0);
         let library = self.client.library();

@@ -72,7 +72,7 @@ struct Producer {
     /// The core has asked the stream to end.
     is_leaving: bool,
     ending: Option<Ending>,
-    _announced: Announced,
+    announced: Announced,
 }
 
 /// Serves a producer from its request to its end. A returned failure is passed to its next request as `unreported`.
@@ -220,6 +220,8 @@ impl Producer {
                     Err(refusal) => return Some(Ending::Failed(send, refusal.into())),
                 };
             }
+            let (batch, now_ms) = (&accepted.batch, self.client.pulsar.core.now_ms());
+            self.announced.traffic.count(batch.count.into(), batch.payload.len() as u64, now_ms);
             let memory = held.of_tenant.take();
             self.sends.push(send, accepted, held);
             self.sends.keep_with_last(memory);

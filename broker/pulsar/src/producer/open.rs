@@ -43,7 +43,7 @@ pub(super) async fn open(
             client.retrying(|| pulsar::schema_framing(&session, topic, schema.clone())).await?;
         framings.insert(schema.version, framing);
     }
-    if !request.initial_subscription().is_empty() {
+    if !request.initial_subscription().is_empty() && pulsar::is_persistent(topic) {
         let create = CreateSubscriptionRequest {
             topic: topic.to_string(),
             name: escape(request.initial_subscription()),
@@ -108,7 +108,7 @@ pub(super) async fn open(
     let producer = Producer {
         client: Arc::clone(client),
         id: request.producer_id,
-        _announced: session.announce_client(partition.segment, attached),
+        announced: session.announce_client(partition.segment, attached),
         partition,
         again,
         stream,

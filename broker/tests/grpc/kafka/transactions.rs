@@ -518,9 +518,9 @@ async fn a_timeout_aborts_without_any_request_and_raises_the_epoch() {
 }
 
 #[tokio::test]
-async fn the_longest_timeout_is_an_hour_or_the_policy_and_tools_can_read_it() {
+async fn the_longest_timeout_is_three_hours_or_the_policy_and_tools_can_read_it() {
     let (cluster, mut wire) = started(&[]).await;
-    for (policy, longest) in [(None, 3_600_000), (Some(5_000), 5_000)] {
+    for (policy, longest) in [(None, 10_800_000), (Some(5_000), 5_000)] {
         let policies = Some(Policies { transaction_timeout_ms_max: policy, ..Policies::default() });
         let request =
             SetPoliciesRequest { scope: "public/default".into(), policies, ..Default::default() };

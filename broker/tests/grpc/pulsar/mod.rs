@@ -1,6 +1,7 @@
 //! The listener for Pulsar clients, command by command. `tests/pulsar` runs the real clients.
 
 pub(crate) mod adapter;
+mod admin;
 pub(crate) mod client;
 mod consumers;
 mod keys;

@@ -10,7 +10,11 @@ use tokio::io::AsyncWriteExt;
 use super::*;
 use crate::harness::refused;
 
-async fn partitions(wire: &mut Wire, topic: &str, creates: bool) -> Result<u32, ServerError> {
+pub(super) async fn partitions(
+    wire: &mut Wire,
+    topic: &str,
+    creates: bool,
+) -> Result<u32, ServerError> {
     let request =
         pb::Partitions { topic: topic.into(), request_id: 0, auto_creation: Some(creates) };
     let response = wire.ask(Kind::Partitions, &request, Kind::PartitionsResponse).await;
@@ -44,7 +48,8 @@ async fn topics_show_their_partitions_and_a_missing_one_is_created_on_first_use(
         ("new", true, Ok(0)),
         ("new", false, Err(ServerError::TopicNotFound)),
         ("public/nowhere/t", true, Err(ServerError::TopicNotFound)),
-        ("non-persistent://public/default/t", true, Err(ServerError::NotAllowedError)),
+        ("non-persistent://public/default/t", true, Ok(0)),
+        ("other://public/default/t", true, Err(ServerError::NotAllowedError)),
         ("persistent://pulsar/system/transaction_coordinator_assign", true, Ok(1)),
     ] {
         assert_eq!(partitions(&mut wire, topic, creates).await, expected, "{topic}");

@@ -242,7 +242,7 @@ async fn another_broker_follows_the_policy_of_each_level_and_of_a_recreated_name
     let pair = Pair::start(|_| {}).await;
     let (admin, other) = (pair.cluster.client().await, Client::of(&pair.other).await);
     let too_long = async || {
-        let (namespace, timeout_ms) = (NAME.into(), 7_200_000);
+        let (namespace, timeout_ms) = (NAME.into(), 14_400_000);
         let request = BeginTransactionRequest { namespace, timeout_ms, ..Default::default() };
         other.transactions().begin(request).await.expect_err("too long")
     };

@@ -6,6 +6,7 @@ mod acls;
 mod amqp_permissions;
 mod console;
 mod inspect;
+mod scope_settings;
 pub(super) mod topics;
 
 use geminga_proto::{

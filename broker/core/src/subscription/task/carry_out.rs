@@ -123,6 +123,7 @@ impl Dispatcher {
         self.core.on_rate_wait(self.throttle.wait_ms());
         self.shared.metrics.dispatch_messages.inc_by(delivery.messages);
         self.shared.metrics.dispatch_bytes.inc_by(bytes as u64);
+        self.traffic.count(delivery.messages, bytes as u64, self.now_ms);
         let span = spans::deliver(&header.traceparent, &self.segment, header.count);
         let isolation_ms = self.core.isolation_ms(&delivery);
         let mut message = self.members.message(&self.core, &mut delivery, was_delivered);

@@ -10,7 +10,7 @@ use crate::{
     dispatchers::{Command, DelayedFound, SettleWanted, TxnAck},
     errors::Refusal,
 };
-use geminga_dispatcher::{Core, Decision, Presented, Redelivery, SettleRefused};
+use geminga_dispatcher::{Core, Decision, Presented, Redelivery, SettleRefused, Verb as Settling};
 
 /// The most unanswered settles of a stream whose accepts are held back.
 const HELD_FRAMES_MAX: usize = 256;
@@ -130,6 +130,9 @@ impl Dispatcher {
             let who = self.presented(&wanted.handle, &to)?;
             if matches!(to, AnswerTo::Call(..)) && !self.commits.is_of_group {
                 self.core.restore_extended(who, &wanted.verb);
+            }
+            if matches!(wanted.verb, Settling::Accept { .. } | Settling::UpTo { .. }) {
+                self.traffic.note_ack(self.now_ms);
             }
             let settle = if may_wait { Core::settle_unawaited } else { Core::settle };
             settle(&mut self.core, who, wanted.verb).map_err(|refused| refusal(&refused))

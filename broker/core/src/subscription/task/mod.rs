@@ -74,6 +74,7 @@ use crate::{
     limits::{DeliveryThrottle, RECHECK_MS},
     ownership::{MemoryCharge, Segment},
     storage_errors,
+    traffic::TrafficMeter,
 };
 use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
 
@@ -148,6 +149,7 @@ pub(super) struct Dispatcher {
     /// [`ManagedLedger::due_start`] at the last read. Once it is none, it stays so.
     due_start: Option<DueStart>,
     seen: Arc<Mutex<Seen>>,
+    traffic: TrafficMeter,
     deleted: CancellationToken,
     settings_updates: watch::Receiver<SettingsRead>,
     consumers_max: Limit,
@@ -258,6 +260,7 @@ impl Dispatcher {
             view_since: None,
             due_start: ledger.due_start(subscription.id),
             seen,
+            traffic: segment.dispatchers().meter_deliveries(subscription.id),
             deleted: token,
             settings_updates,
             consumers_max: Limit::of_server(limits.consumers_max),

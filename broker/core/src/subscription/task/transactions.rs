@@ -47,6 +47,7 @@ impl Dispatcher {
                 to => self.answer_in_turn(to, Ok(mark_delete)),
             };
         }
+        self.traffic.note_ack(self.now_ms);
         let who = match self.presented_in(&ack, &to) {
             Ok(who) => who,
             Err(refusal) => return self.answer_in_turn(to, Err(refusal)),

@@ -1,18 +1,28 @@
 //! Reads and changes the policies of a namespace or a topic.
 
+mod row;
 mod table;
 
 use axum::http::StatusCode;
+use geminga_core::pulsar::{is_persistent, ledger_quorum};
 use geminga_proto::{
+    access::Scope,
     admin::v1::{GetPoliciesRequest, PoliciesResponse, SetPoliciesRequest},
     names::{NamespaceName, TopicName},
     policies::{FIELDS, TIME_MAX_MS},
     v1::{BacklogAction, Policies},
 };
-use serde_json::{Map, Value, json};
+use geminga_runtime::boxed;
+use serde_json::{Value, json};
 
-use self::table::{ACTIONS, COMPACTION, Change, DEDUPLICATION, QUOTAS, RETENTION, ROWS, Row, TTL};
-use super::{Answer, Asked, CLUSTER, done, found, found_if_set, left_out, refusal, schemas};
+use self::{
+    row::{Change, Effect, InForce, Row},
+    table::{CLUSTERS, COMPACTION, DEDUPLICATION, QUOTAS, RETENTION, ROWS, TTL},
+};
+use super::{
+    Answer, Asked, CLUSTER, done, found, found_if_set, left_out, permissions, properties, refusal,
+    schemas,
+};
 use crate::answer::Refused;
 
 #[derive(Clone, Copy)]
@@ -22,99 +32,118 @@ pub(super) enum Level<'a> {
 }
 
 impl Level<'_> {
-    fn scope(self) -> String {
+    pub(super) fn scope(self) -> Scope {
         match self {
-            Self::Namespace(name) => name.to_string(),
-            Self::Topic(name) => name.to_string(),
+            Self::Namespace(name) => Scope::Namespace(name.clone()),
+            Self::Topic(name) => Scope::Topic(name.clone()),
         }
+    }
+
+    fn column(self) -> usize {
+        usize::from(matches!(self, Self::Topic(_)))
     }
 }
 
-pub(super) async fn serve(asked: &Asked<'_>, level: Level<'_>, path: &[&str]) -> Answer {
-    let column = usize::from(matches!(level, Level::Topic(_)));
-    let row = ROWS.iter().find(|row| path == [row.paths[column]]);
-    let mut change = Change::default();
-    match (asked.method, path, row) {
-        ("GET", _, Some(row)) => return found_if_set(row.show(&shown(asked, level).await?.0)),
-        ("POST" | "PUT", _, Some(row)) => {
+#[boxed]
+pub(super) async fn serve<'a>(asked: &'a Asked<'_>, level: Level<'a>, path: &[&str]) -> Answer {
+    let applied = asked.is_set("applied");
+    let row = match (asked.method, path) {
+        (_, ["permissions", rest @ ..]) => {
+            return permissions::serve(asked, &level.scope(), rest).await;
+        }
+        (_, ["properties" | "property", ..]) => return properties::serve(asked, level, path).await,
+        (_, ["schemaCompatibilityStrategy"]) => return schemas::strategy(asked, level).await,
+        ("GET" | "PUT", ["schemaAutoUpdateCompatibilityStrategy"]) => {
+            return schemas::older_strategy(asked, level).await;
+        }
+        ("GET" | "POST", ["isAllowAutoUpdateSchema"]) => {
+            return schemas::auto_update(asked, level).await;
+        }
+        ("GET", ["backlogQuotaMap"]) => {
+            return found(quotas(&in_force(asked, level).await?, applied));
+        }
+        ("POST" | "PUT" | "DELETE", ["retention" | "backlogQuota"]) if matches!(level, Level::Topic(name) if !is_persistent(name)) =>
+        {
+            let message = "a non-persistent topic keeps no messages: use a persistent one";
+            return Err(refusal(StatusCode::METHOD_NOT_ALLOWED, message));
+        }
+        ("POST" | "DELETE", ["backlogQuota"]) => return change_quota(asked, level).await,
+        _ => ROWS.iter().find(|row| row.paths[level.column()].split('/').eq(path.iter().copied())),
+    };
+    let row = row.ok_or_else(|| left_out::refusal(path))?;
+    let (now, mut change) = (in_force(asked, level).await?, Change::default());
+    match asked.method {
+        "GET" => return found_if_set(row.answer(&now, applied)),
+        "DELETE" => change = row.removal(&now),
+        "POST" | "PUT" if !matches!(row.effect, Effect::Absent) => {
             // A topic's time to live is in the query.
             let body = match asked.parameter("messageTTL") {
                 Some(seconds) => json!(seconds),
                 None => asked.json()?,
             };
-            row.read(&body, &mut change)?;
-        }
-        ("DELETE", _, Some(row)) => change = row.removal(),
-        ("GET", ["backlogQuotaMap"], _) => {
-            let (policies, action) = shown(asked, level).await?;
-            return found(quotas(&policies, action));
-        }
-        ("POST", ["backlogQuota"], _) => {
-            let row = quota_row(asked)?;
-            read_quota(row, asked.json()?, &mut change)?;
-            let request = GetPoliciesRequest { scope: level.scope() };
-            let effective = asked.session.get_policies(request).await?.effective;
-            check_shared_action(row, change.set.backlog_action(), &effective.unwrap_or_default())?;
-        }
-        ("DELETE", ["backlogQuota"], _) => {
-            let (row, (policies, _)) = (quota_row(asked)?, shown(asked, level).await?);
-            change = row.removal();
-            if QUOTAS
-                .iter()
-                .all(|other| other.listed_as == row.listed_as || other.show(&policies).is_none())
+            row.read(&body, &now, &mut change)?;
+            if change.settings.auto_creation.is_some_and(|creation| creation.is_allowed)
+                && !asked.session.config().auto_create_topics
             {
-                change.unset.push("backlog_action");
+                let message = "the brokers create no topics on first use: turn broker.auto_create_topics on first";
+                return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
             }
-        }
-        (_, ["schemaCompatibilityStrategy"], _) => return schemas::strategy(asked, level).await,
-        ("GET" | "POST", ["isAllowAutoUpdateSchema"], _) => {
-            return schemas::auto_update(asked, level).await;
         }
         _ => return Err(left_out::refusal(path)),
     }
-    change.apply(asked, level).await
+    apply(asked, level, change, &now).await
 }
 
-impl Change {
-    /// A limit is lifted by unsetting it. Only an inherited one is overridden with the maximum.
-    pub(super) async fn apply(self, asked: &Asked<'_>, level: Level<'_>) -> Answer {
-        if self == Self::default() {
-            return done();
-        }
+/// Policies that stay as they are need no grant beyond the level's, so a tenant's admin can remove a limit that is not set.
+#[boxed]
+async fn apply<'a>(
+    asked: &'a Asked<'_>,
+    level: Level<'a>,
+    mut change: Change,
+    now: &InForce,
+) -> Answer {
+    let (session, scope) = (asked.session, level.scope().to_string());
+    if change.alters_policies(now) {
         let request = |policies: Policies, unset: Vec<String>| SetPoliciesRequest {
-            scope: level.scope(),
+            scope: scope.clone(),
             policies: Some(policies),
             unset,
         };
-        let unset = self.unset.iter().chain(&self.lifted).map(ToString::to_string).collect();
-        let inherited = asked
-            .session
-            .set_policies(request(self.set, unset))
-            .await?
-            .effective
-            .unwrap_or_default();
+        // A limit is lifted by unsetting it. Only an inherited one is overridden with the maximum.
+        let unset = change.unset.iter().chain(&change.lifted).map(ToString::to_string).collect();
+        let inherited =
+            session.set_policies(request(change.set, unset)).await?.effective.unwrap_or_default();
         let mut overrides = Policies::default();
-        for field in FIELDS.iter().filter(|field| self.lifted.contains(&field.name)) {
+        for field in FIELDS.iter().filter(|field| change.lifted.contains(&field.name)) {
             (field.set)(&mut overrides, (field.get)(&inherited).map(|_| field.value_max));
         }
         if overrides != Policies::default() {
-            asked.session.set_policies(request(overrides, Vec::new())).await?;
+            session.set_policies(request(overrides, Vec::new())).await?;
         }
-        done()
     }
+    if !session.stores_annotations() {
+        change.settings.annotations.clear();
+    }
+    session.change_scope_settings(scope, change.settings).await?;
+    done()
 }
 
-/// The level's own policies, or with `applied` those in force; and the backlog action in force.
-async fn shown(asked: &Asked<'_>, level: Level<'_>) -> Result<(Policies, BacklogAction), Refused> {
-    let request = GetPoliciesRequest { scope: level.scope() };
-    let PoliciesResponse { own, effective, .. } = asked.session.get_policies(request).await?;
-    let effective = effective.unwrap_or_default();
-    let policies = match level {
-        _ if !asked.is_set("applied") => own.unwrap_or_default(),
-        Level::Namespace(_) => effective,
-        Level::Topic(_) => with_explicit_retention(effective),
+#[boxed]
+async fn in_force<'a>(asked: &'a Asked<'_>, level: Level<'a>) -> Result<InForce, Refused> {
+    let (session, scope) = (asked.session, level.scope().to_string());
+    let request = GetPoliciesRequest { scope: scope.clone() };
+    let PoliciesResponse { own, effective, .. } = session.get_policies(request).await?;
+    let effective = match level {
+        Level::Namespace(_) => effective.unwrap_or_default(),
+        Level::Topic(_) => with_explicit_retention(effective.unwrap_or_default()),
     };
-    Ok((policies, effective.backlog_action()))
+    Ok(InForce {
+        column: level.column(),
+        own: own.unwrap_or_default(),
+        effective,
+        settings: session.scope_settings(scope).await?,
+        quorum: ledger_quorum(asked.core),
+    })
 }
 
 /// To Pulsar's tools no retention means that nothing is kept, and a time or a size of 0 goes with the other.
@@ -130,12 +159,24 @@ fn with_explicit_retention(effective: Policies) -> Policies {
 }
 
 /// All policies of a namespace.
-pub(super) async fn describe(asked: &Asked<'_>, level: Level<'_>) -> Answer {
-    let (policies, action) = shown(asked, level).await?;
-    let mut all =
-        json!({"replication_clusters": [CLUSTER], "backlog_quota_map": quotas(&policies, action)});
+#[boxed]
+pub(super) async fn describe(asked: &Asked<'_>, name: &NamespaceName) -> Answer {
+    let (level, applied) = (Level::Namespace(name), asked.is_set("applied"));
+    let now = in_force(asked, level).await?;
+    let mut all = schemas::listed(asked, level).await?;
+    all["auth_policies"] = permissions::listed(asked, name, &now.settings.annotations).await?;
+    all["properties"] = properties::shown(&now.settings.annotations);
+    all["backlog_quota_map"] = quotas(&now, applied);
+    let clusters = CLUSTERS.show(&now, false).unwrap_or_default();
+    let cluster = clusters[0].as_str().unwrap_or(CLUSTER);
     for row in ROWS.iter().filter(|row| !row.listed_as.is_empty()) {
-        if let Some(value) = row.show(&policies) {
+        // A count that is not set is left out here.
+        let value =
+            row.show(&now, applied).or(row.answer(&now, applied).filter(|default| *default != 0));
+        // Rates are listed by cluster.
+        if row.listed_as.ends_with("Rate") {
+            all[row.listed_as] = value.map(|rate| (cluster, rate)).into_iter().collect();
+        } else if let Some(value) = value {
             all[row.listed_as] = value;
         }
     }
@@ -145,65 +186,75 @@ pub(super) async fn describe(asked: &Asked<'_>, level: Level<'_>) -> Answer {
 /// The policies in the request that creates a namespace, as far as they decide which messages are kept. Tools fill the others with
 /// defaults of their own.
 pub(super) fn initial(body: &Value) -> Result<Change, Refused> {
-    let mut change = Change::default();
+    let (mut change, now) = (Change::default(), InForce::default());
     for row in [&RETENTION, &TTL, &DEDUPLICATION, &COMPACTION] {
         if !body[row.listed_as].is_null() {
-            row.read(&body[row.listed_as], &mut change)?;
+            row.read(&body[row.listed_as], &now, &mut change)?;
         }
     }
+    let clusters = &body[CLUSTERS.listed_as];
+    if clusters.as_array().is_some_and(|names| names.len() == 1) {
+        CLUSTERS.read(clusters, &now, &mut change)?;
+    }
+    change.settings.annotations.extend(properties::annotations(&body["properties"])?);
     Ok(change)
 }
 
-fn quota_row(asked: &Asked<'_>) -> Result<&'static Row, Refused> {
-    let kind = asked.parameter("backlogQuotaType").unwrap_or("destination_storage");
-    let row = QUOTAS.iter().find(|row| row.listed_as == kind);
-    row.ok_or_else(|| {
-        Refused::request("backlogQuotaType must be destination_storage or message_age")
-    })
+pub(super) async fn apply_initial(asked: &Asked<'_>, level: Level<'_>, change: Change) -> Answer {
+    if change == Change::default() {
+        return done();
+    }
+    let now = in_force(asked, level).await?;
+    apply(asked, level, change, &now).await
 }
 
-fn read_quota(row: &Row, mut body: Value, change: &mut Change) -> Result<(), Refused> {
-    let action = ACTIONS.iter().find(|(name, _)| body["policy"] == *name).ok_or_else(|| {
-        Refused::request(
-            "policy must be producer_exception, producer_request_hold or consumer_backlog_eviction",
-        )
+async fn change_quota(asked: &Asked<'_>, level: Level<'_>) -> Answer {
+    let kind = asked.parameter("backlogQuotaType").unwrap_or("destination_storage");
+    let at = QUOTAS.iter().position(|row| row.paths[0] == kind).ok_or_else(|| {
+        Refused::request("backlogQuotaType must be destination_storage or message_age")
     })?;
-    change.set.backlog_action = Some(action.1.into());
-    // Its older name.
-    if body["limitSize"].is_null() {
-        body["limitSize"] = body["limit"].clone();
+    let (row, other) = (&QUOTAS[at], &QUOTAS[1 - at]);
+    let (now, mut change) = (in_force(asked, level).await?, Change::default());
+    if asked.method == "DELETE" {
+        change = row.removal(&now);
+        if !other.limits(&now.own) {
+            change.unset.push("backlog_action");
+        }
+    } else {
+        let mut body = asked.json()?;
+        // Its older name.
+        if body.is_object() && body["limitSize"].is_null() {
+            body["limitSize"] = body["limit"].clone();
+        }
+        row.read(&body, &now, &mut change)?;
+        check_shared_action(other, change.set.backlog_action(), &now.effective)?;
     }
-    row.read(&body, change)
+    apply(asked, level, change, &now).await
 }
 
 /// Both quotas share one action, so one that evicts would make the other evict too.
 fn check_shared_action(
-    row: &Row,
+    other: &Row,
     action: BacklogAction,
     effective: &Policies,
 ) -> Result<(), Refused> {
     let begins_evicting =
         action == BacklogAction::EvictOldest && effective.backlog_action() != action;
-    let is_in_force = |other: &&Row| other.listed_as != row.listed_as && other.limits(effective);
-    match QUOTAS.iter().find(is_in_force).filter(|_| begins_evicting) {
-        Some(Row { listed_as: other, .. }) => Err(refusal(
-            StatusCode::PRECONDITION_FAILED,
-            format!(
-                "both backlog quotas share one action, so the {other} quota, which may be inherited, would evict too. Turn it off here with a limit of -1, then set this one, and the other again if it may evict"
-            ),
-        )),
-        None => Ok(()),
+    if !begins_evicting || !other.limits(effective) {
+        return Ok(());
     }
+    let message = format!(
+        "both backlog quotas share one action, so the {} quota, which may be inherited, would evict too. Turn it off here with a limit of -1, then set this one, and the other again if it may evict",
+        other.paths[0]
+    );
+    Err(refusal(StatusCode::PRECONDITION_FAILED, message))
 }
 
-fn quotas(policies: &Policies, action: BacklogAction) -> Map<String, Value> {
-    let name = ACTIONS.iter().find(|(_, known)| *known == action).unwrap_or(&ACTIONS[0]).0;
-    let quotas = QUOTAS.iter().filter_map(|row| {
-        let mut quota = json!({"limitSize": -1, "limitTime": -1, "policy": name});
-        for (part, value) in row.show(policies)?.as_object()? {
-            quota[part.as_str()] = value.clone();
-        }
-        Some((row.listed_as.to_owned(), quota))
-    });
-    quotas.collect()
+fn quotas(now: &InForce, applied: bool) -> Value {
+    let quota = |row: &Row| {
+        let mut quota = row.show(now, applied)?;
+        quota["limit"] = quota["limitSize"].clone();
+        Some((row.paths[0], quota))
+    };
+    QUOTAS.iter().filter_map(quota).collect()
 }

@@ -1,292 +1,180 @@
-//! Pulsar's policies as fields of ours. Pure.
+//! Every policy of Pulsar, and what it means here. Pure.
 
-use geminga_proto::{
-    policies::{FIELDS, Field},
-    v1::{BacklogAction, Policies},
-};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
-use crate::answer::Refused;
+use super::row::{Effect, Kind, Part, Row};
 
-/// One of Pulsar's policies.
-pub(super) struct Row {
-    /// The last part of its path, for a namespace and for a topic.
-    pub(super) paths: [&'static str; 2],
-    /// Its name among a namespace's policies; empty if it has another form there.
-    pub(super) listed_as: &'static str,
-    parts: &'static [Part],
-}
-
-/// A value within a policy.
-struct Part {
-    /// Its name in the body; empty if it is the whole body.
-    name: &'static str,
-    field: &'static str,
-    kind: Kind,
-}
-
-#[derive(Clone, Copy)]
-enum Kind {
-    Flag,
-    /// So many of our units each. -1 keeps everything, which is stored as the field's maximum.
-    Retention {
-        unit: u64,
-    },
-    /// So many of our units each. `off` and less lift the limit, also that of a level above.
-    Limit {
-        unit: u64,
-        off: i64,
-    },
-    /// `off` and less unset the field. Its maximum would not mean "off": it would lift a broker's own limit, or stop trimming.
-    Threshold {
-        off: i64,
-    },
-}
-
-const fn retention(name: &'static str, field: &'static str, unit: u64) -> Part {
-    Part { name, field, kind: Kind::Retention { unit } }
+const fn part(name: &'static str, field: &'static str, kind: Kind) -> Part {
+    Part { name, field, kind }
 }
 
 const fn limit(name: &'static str, field: &'static str, unit: u64, off: i64) -> Part {
-    Part { name, field, kind: Kind::Limit { unit, off } }
+    part(name, field, Kind::Limit { unit, off })
 }
 
-const fn threshold(field: &'static str, off: i64) -> Part {
-    Part { name: "", field, kind: Kind::Threshold { off } }
+const fn threshold(field: &'static str, unit: u64, off: i64) -> Part {
+    part("", field, Kind::Threshold { unit, off })
 }
 
-pub(super) const RETENTION: Row = Row {
-    paths: ["retention", "retention"],
-    listed_as: "retention_policies",
-    parts: &[
-        retention("retentionTimeInMinutes", "retention_ms", 60_000),
-        retention("retentionSizeInMB", "retention_bytes", 1 << 20),
-    ],
-};
-pub(super) const TTL: Row = Row {
-    paths: ["messageTTL", "messageTTL"],
-    listed_as: "message_ttl_in_seconds",
-    parts: &[limit("", "ttl_ms", 1_000, 0)],
-};
-pub(super) const DEDUPLICATION: Row = Row {
-    paths: ["deduplication", "deduplicationEnabled"],
-    listed_as: "deduplicationEnabled",
-    parts: &[Part { name: "", field: "deduplication", kind: Kind::Flag }],
-};
-pub(super) const COMPACTION: Row = Row {
-    paths: ["compactionThreshold", "compactionThreshold"],
-    listed_as: "compaction_threshold",
-    parts: &[threshold("compact_after_bytes", 0)],
-};
+const fn row(
+    paths: [&'static str; 2],
+    listed_as: &'static str,
+    default: &'static str,
+    effect: Effect,
+) -> Row {
+    Row { paths, listed_as, default, shows_default: [false; 2], effect }
+}
 
+const fn both(path: &'static str) -> [&'static str; 2] {
+    [path; 2]
+}
+
+impl Row {
+    const fn with_default_shown(self, shows_default: [bool; 2]) -> Self {
+        Self { shows_default, ..self }
+    }
+}
+
+const ON_NAMESPACES: [bool; 2] = [true, false];
+const ON_TOPICS: [bool; 2] = [false, true];
+const ON_BOTH: [bool; 2] = [true, true];
+
+/// Absent, false, empty, or no positive number.
+fn is_off(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_on) => !is_on,
+        Value::Number(number) => number.as_f64().is_some_and(|number| number <= 0.0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => {
+            fields.iter().all(|(name, field)| name == "ratePeriodInSecond" || is_off(field))
+        }
+    }
+}
+
+const ONLY_OFF: Effect = Effect::Fixed(is_off);
+/// It limits something that never happens here.
+const ANY: Effect = Effect::Fixed(|_| true);
+const NO_RATE: &str = r#"{"dispatchThrottlingRateInMsg":0,"dispatchThrottlingRateInByte":0,"relativeToPublishRate":false,"ratePeriodInSecond":1}"#;
+const NO_QUOTA: &str = r#"{"limitSize":-1,"limitTime":-1,"policy":""}"#;
+
+pub(super) const RETENTION: Row = row(
+    both("retention"),
+    "retention_policies",
+    r#"{"retentionTimeInMinutes":0,"retentionSizeInMB":0}"#,
+    Effect::Fields(&[
+        part("retentionTimeInMinutes", "retention_ms", Kind::Retention { unit: 60_000 }),
+        part("retentionSizeInMB", "retention_bytes", Kind::Retention { unit: 1 << 20 }),
+    ]),
+);
+pub(super) const TTL: Row = row(
+    both("messageTTL"),
+    "message_ttl_in_seconds",
+    "0",
+    Effect::Fields(&[limit("", "ttl_ms", 1_000, 0)]),
+);
+pub(super) const DEDUPLICATION: Row = row(
+    ["deduplication", "deduplicationEnabled"],
+    "deduplicationEnabled",
+    "false",
+    Effect::Fields(&[part("", "deduplication", Kind::Flag)]),
+);
+pub(super) const COMPACTION: Row = row(
+    both("compactionThreshold"),
+    "compaction_threshold",
+    "0",
+    Effect::Fields(&[threshold("compact_after_bytes", 1, 0)]),
+);
+/// Any one name stands for this cluster.
+pub(super) const CLUSTERS: Row = row(
+    both("replication"),
+    "replication_clusters",
+    r#"["geminga"]"#,
+    Effect::Fixed(|names| names.get(1).is_none()),
+)
+.with_default_shown(ON_NAMESPACES);
+
+#[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     RETENTION,
     TTL,
     DEDUPLICATION,
-    Row {
-        paths: ["publishRate", "publishRate"],
-        listed_as: "",
-        parts: &[
-            limit("publishThrottlingRateInMsg", "publish_messages_per_s", 1, 0),
-            limit("publishThrottlingRateInByte", "publish_bytes_per_s", 1, 0),
-        ],
-    },
-    Row {
-        paths: ["subscriptionDispatchRate", "subscriptionDispatchRate"],
-        listed_as: "",
-        parts: &[
-            limit("dispatchThrottlingRateInMsg", "deliver_messages_per_s", 1, 0),
-            limit("dispatchThrottlingRateInByte", "deliver_bytes_per_s", 1, 0),
-        ],
-    },
-    Row {
-        paths: ["maxProducersPerTopic", "maxProducers"],
-        listed_as: "max_producers_per_topic",
-        parts: &[threshold("producers_max", 0)],
-    },
-    Row {
-        paths: ["maxConsumersPerSubscription", "maxConsumersPerSubscription"],
-        listed_as: "max_consumers_per_subscription",
-        parts: &[threshold("consumers_max", 0)],
-    },
-    Row {
-        paths: ["maxSubscriptionsPerTopic", "maxSubscriptionsPerTopic"],
-        listed_as: "max_subscriptions_per_topic",
-        parts: &[threshold("subscriptions_max", 0)],
-    },
-    Row {
-        paths: ["maxTopicsPerNamespace", ""],
-        listed_as: "max_topics_per_namespace",
-        parts: &[threshold("topics_max", 0)],
-    },
     COMPACTION,
-    Row {
-        paths: ["offloadThreshold", ""],
-        listed_as: "offload_threshold",
-        parts: &[threshold("offload_above_bytes", -1)],
-    },
-    Row {
-        paths: ["offloadDeletionLagMs", ""],
-        listed_as: "offload_deletion_lag_ms",
-        parts: &[threshold("delete_lag_ms", -1)],
-    },
+    CLUSTERS,
+    row(both("publishRate"), "publishMaxMessageRate", r#"{"publishThrottlingRateInMsg":-1,"publishThrottlingRateInByte":-1}"#, Effect::Fields(&[
+        limit("publishThrottlingRateInMsg", "publish_messages_per_s", 1, 0),
+        limit("publishThrottlingRateInByte", "publish_bytes_per_s", 1, 0),
+    ])),
+    row(both("subscriptionDispatchRate"), "subscriptionDispatchRate", NO_RATE, Effect::Fields(&[
+        limit("dispatchThrottlingRateInMsg", "deliver_messages_per_s", 1, 0),
+        limit("dispatchThrottlingRateInByte", "deliver_bytes_per_s", 1, 0),
+    ])),
+    row(["maxProducersPerTopic", "maxProducers"], "max_producers_per_topic", "0", Effect::Fields(&[threshold("producers_max", 1, 0)])),
+    row(both("maxConsumersPerSubscription"), "max_consumers_per_subscription", "0", Effect::Fields(&[threshold("consumers_max", 1, 0)])),
+    row(both("maxSubscriptionsPerTopic"), "max_subscriptions_per_topic", "0", Effect::Fields(&[threshold("subscriptions_max", 1, 0)])),
+    row(["maxTopicsPerNamespace", ""], "max_topics_per_namespace", "0", Effect::Fields(&[threshold("topics_max", 1, 0)]))
+        .with_default_shown(ON_NAMESPACES),
+    row(["offloadThreshold", ""], "offload_threshold", "-1", Effect::Fields(&[threshold("offload_above_bytes", 1, -1)]))
+        .with_default_shown(ON_NAMESPACES),
+    row(["offloadThresholdInSeconds", ""], "offload_threshold_in_seconds", "-1", Effect::Fields(&[threshold("offload_after_ms", 1_000, -1)]))
+        .with_default_shown(ON_NAMESPACES),
+    row(["offloadDeletionLagMs", ""], "offload_deletion_lag_ms", "-1", Effect::Fields(&[threshold("delete_lag_ms", 1, -1)])),
+    row(both("schemaValidationEnforced"), "schema_validation_enforced", "false", Effect::Fields(&[part("", "schema_validation", Kind::Switch)]))
+        .with_default_shown(ON_BOTH),
+    row(["subscriptionExpirationTime", ""], "subscription_expiration_time_minutes", "0", Effect::SubscriptionExpiry),
+    row(["autoTopicCreation", ""], "autoTopicCreationOverride",
+        r#"{"allowAutoTopicCreation":false,"topicType":null,"defaultNumPartitions":null}"#, Effect::AutoCreation),
+    row(both("persistence"), "persistence",
+        r#"{"bookkeeperEnsemble":0,"bookkeeperWriteQuorum":0,"bookkeeperAckQuorum":0,"managedLedgerMaxMarkDeleteRate":0.0}"#, Effect::Quorum),
+    // Terraform's provider takes no answer for "off", and would send that with a topic's next change.
+    row(both("delayedDelivery"), "delayed_delivery_policies", r#"{"tickTime":1000,"active":true,"maxDeliveryDelayInMillis":0}"#,
+        Effect::Fixed(|value| value["active"] == true && is_off(&value["maxDeliveryDelayInMillis"])))
+        .with_default_shown(ON_TOPICS),
+    row(both("inactiveTopicPolicies"), "inactive_topic_policies",
+        r#"{"inactiveTopicDeleteMode":"delete_when_no_subscriptions","maxInactiveDurationSeconds":60,"deleteWhileInactive":false}"#,
+        Effect::Fixed(|value| is_off(&value["deleteWhileInactive"]))),
+    row(both("autoSubscriptionCreation"), "autoSubscriptionCreationOverride", r#"{"allowAutoSubscriptionCreation":true}"#,
+        Effect::Fixed(|value| value["allowAutoSubscriptionCreation"] == true)),
+    row(both("subscriptionTypesEnabled"), "subscription_types_enabled", "[]", Effect::Fixed(allows_all_types)).with_default_shown(ON_NAMESPACES),
+    row(["subscriptionAuthMode", ""], "subscription_auth_mode", r#""None""#, Effect::Fixed(|mode| mode == "None")).with_default_shown(ON_NAMESPACES),
+    row(["allowedClusters", ""], "allowed_clusters", "[]", ANY).with_default_shown(ON_NAMESPACES),
+    row(both("replicatorDispatchRate"), "replicatorDispatchRate", NO_RATE, ANY),
+    row(both("dispatchRate"), "topicDispatchRate", NO_RATE, ONLY_OFF),
+    row(both("subscribeRate"), "clusterSubscribeRate", r#"{"subscribeThrottlingRatePerConsumer":0,"ratePeriodInSecond":30}"#, ONLY_OFF),
+    row(["maxConsumersPerTopic", "maxConsumers"], "max_consumers_per_topic", "0", ONLY_OFF),
+    row(["maxUnackedMessagesPerConsumer", "maxUnackedMessagesOnConsumer"], "max_unacked_messages_per_consumer", "0", ONLY_OFF),
+    row(["maxUnackedMessagesPerSubscription", "maxUnackedMessagesOnSubscription"], "max_unacked_messages_per_subscription", "0", ONLY_OFF),
+    row(["encryptionRequired", ""], "encryption_required", "false", ONLY_OFF).with_default_shown(ON_NAMESPACES),
+    row(both("deduplicationSnapshotInterval"), "deduplicationSnapshotIntervalSeconds", "0", ONLY_OFF),
+    row(["", "maxMessageSize"], "", "0", ONLY_OFF),
+    row(both("dispatcherPauseOnAckStatePersistent"), "", "false", Effect::Absent).with_default_shown(ON_BOTH),
+    row(both("entryFilters"), "", r#"{"entryFilterNames":""}"#, Effect::Absent),
+    row(both("offloadPolicies"), "", "null", Effect::Absent),
+    row(["removeOffloadPolicies", ""], "", "null", Effect::Absent),
+    row(["antiAffinity", ""], "", "null", Effect::Absent),
+    row(["persistence/bookieAffinity", ""], "", "null", Effect::Absent),
+    row(["resourcegroup", ""], "", "null", Effect::Absent),
+    row(["", "shadowTopics"], "", "null", Effect::Absent),
 ];
 
-/// The two backlog quotas, each with its type in `listed_as`. They share one action.
+/// The two backlog quotas, each with its type in place of the paths. They share one action.
 pub(super) const QUOTAS: &[Row] = &[
-    Row {
-        paths: ["", ""],
-        listed_as: "destination_storage",
-        parts: &[limit("limitSize", "backlog_quota_bytes", 1, -1)],
-    },
-    Row {
-        paths: ["", ""],
-        listed_as: "message_age",
-        parts: &[limit("limitTime", "backlog_quota_ms", 1_000, 0)],
-    },
+    row(
+        both("destination_storage"),
+        "",
+        NO_QUOTA,
+        Effect::Quota(limit("limitSize", "backlog_quota_bytes", 1, -1)),
+    ),
+    row(
+        both("message_age"),
+        "",
+        NO_QUOTA,
+        Effect::Quota(limit("limitTime", "backlog_quota_ms", 1_000, 0)),
+    ),
 ];
 
-pub(super) const ACTIONS: [(&str, BacklogAction); 3] = [
-    ("producer_exception", BacklogAction::Reject),
-    ("producer_request_hold", BacklogAction::Hold),
-    ("consumer_backlog_eviction", BacklogAction::EvictOldest),
-];
-
-/// Fields to set and to unset.
-#[derive(Debug, Default, PartialEq)]
-pub(in crate::pulsar) struct Change {
-    pub(super) set: Policies,
-    pub(super) unset: Vec<&'static str>,
-    /// Limits that are to be off.
-    pub(super) lifted: Vec<&'static str>,
-}
-
-impl Part {
-    fn field(&self) -> &'static Field {
-        FIELDS.iter().find(|field| field.name == self.field).expect("a test reads every row")
-    }
-
-    fn read(&self, body: &Value, change: &mut Change) -> Result<(), Refused> {
-        let value = if self.name.is_empty() { body } else { &body[self.name] };
-        let (number, expected) = match self.kind {
-            Kind::Flag => (value.as_bool().map(i64::from), "true or false"),
-            // Pulsar also takes a number in quotes.
-            _ => (value.as_i64().or_else(|| value.as_str()?.parse().ok()), "a whole number"),
-        };
-        let what = if self.name.is_empty() { "the body" } else { self.name };
-        let number =
-            number.ok_or_else(|| Refused::request(format!("{what} must be {expected}")))?;
-        let field = self.field();
-        let mut set = |value: u64| (field.set)(&mut change.set, Some(value.min(field.value_max)));
-        match self.kind {
-            Kind::Retention { .. } if number < 0 => set(u64::MAX),
-            Kind::Limit { off, .. } if number <= off => change.lifted.push(field.name),
-            Kind::Threshold { off } if number <= off => change.unset.push(field.name),
-            Kind::Retention { unit } | Kind::Limit { unit, .. } => {
-                set(number.unsigned_abs().saturating_mul(unit))
-            }
-            Kind::Flag | Kind::Threshold { .. } => set(number.unsigned_abs()),
-        }
-        Ok(())
-    }
-
-    fn show(&self, value: Option<u64>) -> Value {
-        match (self.kind, value.filter(|value| *value < self.field().value_max)) {
-            (Kind::Flag, _) => json!(value == Some(1)),
-            (Kind::Retention { unit } | Kind::Limit { unit, .. }, Some(value)) => {
-                json!(value.div_ceil(unit))
-            }
-            (Kind::Threshold { .. }, Some(value)) => json!(value),
-            (Kind::Retention { .. }, None) => json!(-1),
-            (Kind::Limit { off, .. } | Kind::Threshold { off }, None) => json!(off),
-        }
-    }
-}
-
-impl Row {
-    /// Adds the policy in a request's body to a change.
-    pub(super) fn read(&self, body: &Value, change: &mut Change) -> Result<(), Refused> {
-        if body["ratePeriodInSecond"].as_i64().is_some_and(|period| period > 1)
-            || body["relativeToPublishRate"] == true
-        {
-            return Err(Refused::request("a rate is absolute and per second: use a period of 1"));
-        }
-        for part in self.parts {
-            part.read(body, change)?;
-        }
-        let Policies { retention_ms, retention_bytes, .. } = change.set;
-        if (retention_ms == Some(0)) != (retention_bytes == Some(0)) {
-            return Err(Refused::request(
-                "a retention time or size of 0 keeps nothing: set both to 0, or use -1 for no limit",
-            ));
-        }
-        Ok(())
-    }
-
-    pub(super) fn removal(&self) -> Change {
-        Change { unset: self.parts.iter().map(|part| part.field).collect(), ..Change::default() }
-    }
-
-    /// Whether a part is set below its maximum, which means no limit.
-    pub(super) fn limits(&self, policies: &Policies) -> bool {
-        let mut fields = self.parts.iter().map(Part::field);
-        fields.any(|field| (field.get)(policies).is_some_and(|value| value < field.value_max))
-    }
-
-    /// None if no part is set.
-    pub(super) fn show(&self, policies: &Policies) -> Option<Value> {
-        let value = |part: &Part| (part.field().get)(policies);
-        self.parts.iter().find_map(value)?;
-        if let [whole @ Part { name: "", .. }] = self.parts {
-            return Some(whole.show(value(whole)));
-        }
-        let parts = self.parts.iter().map(|part| (part.name.to_owned(), part.show(value(part))));
-        Some(Value::Object(parts.collect::<Map<_, _>>()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use geminga_proto::policies::{BYTES_MAX, TIME_MAX_MS};
-
-    use super::*;
-
-    fn read(row: &Row, body: &Value) -> Option<Change> {
-        let mut change = Change::default();
-        row.read(body, &mut change).ok().map(|()| change)
-    }
-
-    #[test]
-    fn every_policy_is_shown_as_it_was_set() {
-        for row in ROWS.iter().chain(QUOTAS) {
-            assert_eq!(row.show(&Policies::default()), None);
-            let body = match row.parts {
-                [Part { kind: Kind::Flag, .. }] => json!(true),
-                [Part { name: "", .. }] => json!(7),
-                parts => parts.iter().zip(7_i64..).map(|(part, n)| (part.name, n)).collect(),
-            };
-            assert_eq!(row.show(&read(row, &body).expect("valid").set), Some(body));
-            assert_eq!(read(row, &json!("soon")), None);
-        }
-    }
-
-    #[test]
-    fn no_limit_never_becomes_a_limit_of_zero() {
-        let kept = |time: i64, size: i64| {
-            let body = json!({"retentionTimeInMinutes": time, "retentionSizeInMB": size});
-            read(&RETENTION, &body)
-                .map(|change| (change.set.retention_ms, change.set.retention_bytes))
-        };
-        assert_eq!(kept(-1, -1), Some((Some(TIME_MAX_MS), Some(BYTES_MAX))));
-        assert_eq!(kept(2, i64::MAX), Some((Some(120_000), Some(BYTES_MAX))));
-        assert_eq!(kept(0, 0), Some((Some(0), Some(0))));
-        assert_eq!(kept(60, 0), None);
-        for row in ROWS.iter().filter(|row| matches!(row.parts, [Part { name: "", .. }])) {
-            assert_eq!(read(row, &json!(-1)).unwrap_or_default().set, Policies::default());
-        }
-        assert_eq!(
-            read(&TTL, &json!(0)),
-            Some(Change { lifted: vec!["ttl_ms"], ..Change::default() })
-        );
-    }
+fn allows_all_types(types: &Value) -> bool {
+    let has = |name: &str| types.as_array().is_some_and(|all| all.iter().any(|one| one == name));
+    is_off(types) || ["Exclusive", "Failover", "Shared", "Key_Shared"].into_iter().all(has)
 }
