@@ -279,6 +279,14 @@ impl Admin {
         call!(self, update_topic, request)
     }
 
+    /// Changes Kafka's configuration of a topic, such as `cleanup.policy`.
+    pub async fn configure_kafka_topic(
+        &self,
+        request: pb::ConfigureKafkaTopicRequest,
+    ) -> Result<pb::ConfigureKafkaTopicResponse, Error> {
+        call!(self, configure_kafka_topic, request)
+    }
+
     /// All topics of a namespace.
     pub async fn topics(&self, namespace: &NamespaceName) -> Result<Vec<pb::Topic>, Error> {
         listing!(self, list_topics, topics, ListTopicsRequest { namespace: namespace.to_string() })

@@ -1,7 +1,10 @@
 //! The state of the modules above `context`. The context holds it, which is the one exception to the order of layers. `layers.rs`
 //! counts the use of a field as a use of the module that its type is from.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use crate::{
     balancer, catalog, config::BrokerConfig, console, limits, listener, metrics::Metrics, relay,
@@ -21,6 +24,7 @@ pub(crate) struct Services {
     pub snapshots: Arc<console::Snapshots>,
     pub tracker: console::Tracker,
     pub balancer: balancer::Balancer,
+    pub kafka_configurator: session::KafkaConfiguratorSlot,
     pub half_messages: session::HalfState,
     pub remote_ends: relay::ends::RemoteEnds,
     pub zone_reads: geminga_managed_ledger::ZoneReads,
@@ -42,6 +46,7 @@ impl Services {
             snapshots: Arc::new(console::Snapshots::new(tracker.clone())),
             tracker,
             balancer: balancer::Balancer::new(),
+            kafka_configurator: OnceLock::new(),
             half_messages: session::HalfState::default(),
             remote_ends: relay::ends::RemoteEnds::default(),
             zone_reads: geminga_managed_ledger::ZoneReads::default(),

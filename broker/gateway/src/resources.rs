@@ -96,6 +96,7 @@ resources! {
     POST "/v1/topics" create_topic("geminga.admin.v1" CreateTopicRequest) -> Topic [];
     GET "/v1/topics/{tenant}/{namespace}/{topic}" describe_topic("geminga.admin.v1" DescribeTopicRequest) -> Topic [TOPIC];
     PATCH "/v1/topics/{tenant}/{namespace}/{topic}" update_topic("geminga.admin.v1" UpdateTopicRequest) -> Topic [TOPIC];
+    PATCH "/v1/topics/{tenant}/{namespace}/{topic}/kafka-config" configure_kafka_topic("geminga.admin.v1" ConfigureKafkaTopicRequest) -> ConfigureKafkaTopicResponse [TOPIC];
     POST "/v1/topics/{tenant}/{namespace}/{topic}/split" split_segment("geminga.admin.v1" SplitSegmentRequest) -> SplitSegmentResponse [TOPIC];
     DELETE "/v1/topics/{tenant}/{namespace}/{topic}" delete_topic("geminga.admin.v1" DeleteTopicRequest) -> DeleteTopicResponse [TOPIC];
     GET "/v1/topics/{tenant}/{namespace}/{topic}/location" locate_topic("geminga.admin.v1" LocateTopicRequest) -> LocateTopicResponse [TOPIC];

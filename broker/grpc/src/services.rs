@@ -241,6 +241,7 @@ service! {
         delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse;
         create_topic(CreateTopicRequest) -> Topic;
         update_topic(UpdateTopicRequest) -> Topic;
+        configure_kafka_topic(ConfigureKafkaTopicRequest) -> ConfigureKafkaTopicResponse;
         split_segment(SplitSegmentRequest) -> SplitSegmentResponse;
         list_topics(ListTopicsRequest) -> ListTopicsResponse;
         describe_topic(DescribeTopicRequest) -> Topic;

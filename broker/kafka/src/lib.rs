@@ -62,6 +62,7 @@ pub struct Kafka {
 impl Kafka {
     #[must_use]
     pub fn new(core: CoreHandle, metrics: KafkaMetrics) -> Arc<Self> {
+        core.set_kafka_configurator(configs::configure);
         Arc::new(Self {
             brokers: core.brokers(KAFKA),
             metrics,

@@ -61,10 +61,10 @@ async fn planned(
     segments: u32,
     configs: &Changes,
 ) -> Result<NewTopic, Failure> {
-    let around = configs::surroundings(client, name, None).await?;
+    let around = configs::surroundings(&client.kafka.core, &client.session, name, None).await?;
     let (mut kafka, mut policies) = (KafkaTopic::default(), Default::default());
     configs::apply(configs, (&mut kafka.configs, &mut policies), &around)?;
-    configs::check_level(client, &BTreeMap::new(), &kafka.configs).await?;
+    configs::check_level(&client.kafka.core, &BTreeMap::new(), &kafka.configs).await?;
     Ok(NewTopic {
         segments,
         partitioner: Partitioner::Kafka,
@@ -161,7 +161,7 @@ async fn create_one(
         asked.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
     let mut new = planned(client, &name, segments, &changes).await?;
     new.kafka.replication_factor = replication_factor.cast_unsigned().into();
-    let around = configs::surroundings(client, &name, None).await?;
+    let around = configs::surroundings(&client.kafka.core, &client.session, &name, None).await?;
     let configs = configs::shown(&new.kafka.configs, &new.policies.unwrap_or_default(), &around);
     let configs = configs.into_iter().map(|one| CreatedConfig {
         name: one.name,

@@ -5,23 +5,24 @@ use geminga_proto::{
     access::{Action, Grant, Principal, Scope, TokenHash},
     admin::v1::{
         AddGrantRequest, CanRequest, CancelDelayedRequest, CheckPoliciesRequest,
-        CompactTopicRequest, CountDueMessagesRequest, CreateNamespaceRequest,
-        CreateSubscriptionRequest, CreateTenantRequest, CreateTokenRequest, CreateTopicRequest,
-        DeleteAmqpPermissionsRequest, DeleteNamespaceRequest, DeletePrincipalRequest,
-        DeleteSubscriptionRequest, DeleteTenantRequest, DeleteTopicRequest, DescribeClusterRequest,
-        DescribeLedgerRequest, DescribeMessageRequest, DescribeNamespaceRequest,
-        DescribeSubscriptionRequest, DescribeTenantRequest, DescribeTopicRequest, DiagnoseRequest,
-        DiscardDeadLettersRequest, DisconnectClientRequest, DrainBookieRequest, DrainBrokerRequest,
-        GetPoliciesRequest, ListActionsRequest, ListAmqpPermissionsRequest, ListBookiesRequest,
-        ListBrokersRequest, ListClientsRequest, ListDeadLettersRequest, ListDelayedRequest,
-        ListDiskUsageRequest, ListGrantsRequest, ListLagRequest, ListLedgersRequest,
-        ListMemoryUsageRequest, ListNamespacesRequest, ListPrincipalsRequest,
-        ListSubscriptionsRequest, ListTenantsRequest, ListTopicActivityRequest, ListTopicsRequest,
-        LocateTopicRequest, OffloadTopicRequest, PreviewSeekRequest, PurgeSubscriptionRequest,
-        RemoveGrantRequest, ReplayDeadLettersRequest, RevokeTokenRequest, SearchMessagesRequest,
-        SetAmqpPermissionsRequest, SetPoliciesRequest, SetUserRequest, SkipBarrierRequest,
-        SplitSegmentRequest, TierStatusRequest, UpdatePrincipalRequest, UpdateSubscriptionRequest,
-        UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
+        CompactTopicRequest, ConfigureKafkaTopicRequest, CountDueMessagesRequest,
+        CreateNamespaceRequest, CreateSubscriptionRequest, CreateTenantRequest, CreateTokenRequest,
+        CreateTopicRequest, DeleteAmqpPermissionsRequest, DeleteNamespaceRequest,
+        DeletePrincipalRequest, DeleteSubscriptionRequest, DeleteTenantRequest, DeleteTopicRequest,
+        DescribeClusterRequest, DescribeLedgerRequest, DescribeMessageRequest,
+        DescribeNamespaceRequest, DescribeSubscriptionRequest, DescribeTenantRequest,
+        DescribeTopicRequest, DiagnoseRequest, DiscardDeadLettersRequest, DisconnectClientRequest,
+        DrainBookieRequest, DrainBrokerRequest, GetPoliciesRequest, ListActionsRequest,
+        ListAmqpPermissionsRequest, ListBookiesRequest, ListBrokersRequest, ListClientsRequest,
+        ListDeadLettersRequest, ListDelayedRequest, ListDiskUsageRequest, ListGrantsRequest,
+        ListLagRequest, ListLedgersRequest, ListMemoryUsageRequest, ListNamespacesRequest,
+        ListPrincipalsRequest, ListSubscriptionsRequest, ListTenantsRequest,
+        ListTopicActivityRequest, ListTopicsRequest, LocateTopicRequest, OffloadTopicRequest,
+        PreviewSeekRequest, PurgeSubscriptionRequest, RemoveGrantRequest, ReplayDeadLettersRequest,
+        RevokeTokenRequest, SearchMessagesRequest, SetAmqpPermissionsRequest, SetPoliciesRequest,
+        SetUserRequest, SkipBarrierRequest, SplitSegmentRequest, TierStatusRequest,
+        UpdatePrincipalRequest, UpdateSubscriptionRequest, UpdateTopicRequest, VerifyTierRequest,
+        WhoAmIRequest,
     },
     internal::v1::{
         AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest, WatchEndsRequest,
@@ -177,6 +178,7 @@ table! {
     DescribeLedgerRequest       => |_r| Describe, cluster();
     GetPoliciesRequest          => |r| Describe, scope(&r.scope)?;
     CheckPoliciesRequest        => |r| Describe, scope(&r.scope)?;
+    ConfigureKafkaTopicRequest  => |r| Configure, topic(&r.name)?; // a change is audited as SetPolicies
     TierStatusRequest           => |r| Describe, topic(&r.topic)?;
     VerifyTierRequest           => |r| Operate,  topic(&r.topic)?;
     PresenceRequest             => |_r| Serve,   cluster();

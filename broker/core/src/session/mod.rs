@@ -25,6 +25,7 @@ mod consume;
 mod coordinator;
 mod half;
 mod hold;
+mod kafka_config;
 mod local_stream;
 mod lookup;
 mod memory;
@@ -55,6 +56,7 @@ pub use self::{
         reader::*,
     },
     coordinator::*,
+    kafka_config::KafkaConfigurator,
     local_stream::{LocalConsume, LocalPublish, LocalStream},
     lookup::*,
     offsets::{
@@ -70,7 +72,8 @@ pub use self::{
     write_buffer::WriteBuffer,
 };
 pub(crate) use self::{
-    admin::page, half::HalfState, schemas::pulsar as pulsar_schemas, socket::Transport,
+    admin::page, half::HalfState, kafka_config::KafkaConfiguratorSlot,
+    schemas::pulsar as pulsar_schemas, socket::Transport,
 };
 pub use crate::subscription::inboxes::{Opened as Inbox, QueueCounts};
 use crate::{

@@ -1,5 +1,6 @@
 //! The requests that show and change the configuration of topics. That of brokers is only shown.
 
+mod edit;
 mod intake;
 mod kept;
 mod policies;
@@ -17,24 +18,27 @@ use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE, RETENTION_RULE_SINCE,
     access::{Action, Scope},
     names::TopicName,
-    storage::v1::KafkaTopic,
     txn::COORDINATORS,
-    v1::{Partitioner, Policies},
+    v1::Partitioner,
 };
 use geminga_runtime::boxed;
 
-pub(super) use self::{
-    intake::stored_form,
-    kept::Kept,
-    policies::{Changes, Made, Surroundings, apply, shown},
-};
 use self::{
+    edit::Edit,
     kept::Said,
     policies::{OF_DEFAULT, needs_upgrade},
     table::{default_list, invalid, items},
 };
+pub(super) use self::{
+    edit::configure,
+    intake::stored_form,
+    kept::Kept,
+    policies::{Changes, Made, Surroundings, apply, shown},
+};
 use super::{client::Client, distinct, failure::Failure, share};
-use geminga_core::{LOG_RETENTION_MS, Refusal, TRANSACTIONAL_ID_KEPT_MS, Topic};
+use geminga_core::{
+    CoreHandle, LOG_RETENTION_MS, Refusal, Session, TRANSACTIONAL_ID_KEPT_MS, Topic,
+};
 
 /// Kinds of resources.
 const TOPIC: i8 = 2;
@@ -90,7 +94,8 @@ async fn configs_of(
             let name = client.name_of(&asked.resource_name)?;
             client.session.authorize(Action::Describe, Scope::Topic(name.clone()))?;
             let topic = client.session.stored_topic(&name).await?;
-            let around = surroundings(client, &name, Some(&topic)).await?;
+            let around =
+                surroundings(&client.kafka.core, &client.session, &name, Some(&topic)).await?;
             Ok(shown(&topic.kafka.configs, &topic.own_policies(), &around))
         }
         // An empty name asks for the dynamic defaults of all brokers.
@@ -112,13 +117,14 @@ fn made(topic: &Topic) -> Made {
 /// The facts that a topic's configuration depends on, except those about its subscriptions. No `topic`: it is being created.
 #[boxed]
 pub(super) async fn surroundings(
-    client: &Client,
+    core: &CoreHandle,
+    session: &Session,
     name: &TopicName,
     topic: Option<&Topic>,
 ) -> Result<Surroundings, Refusal> {
-    let above = client.session.inherited_policies(name).await?;
-    let message_bytes = client.kafka.config().message_bytes;
-    let expires_groups = client.kafka.core.feature_level() >= RETENTION_RULE_SINCE;
+    let above = session.inherited_policies(name).await?;
+    let message_bytes = core.config().kafka.message_bytes;
+    let expires_groups = core.feature_level() >= RETENTION_RULE_SINCE;
     let (made, stored_default_ms) = match topic {
         Some(topic) => (made(topic), topic.stored_default_ms()),
         None => {
@@ -137,13 +143,13 @@ pub(super) async fn surroundings(
 
 /// Refuses a change of a configuration that some broker of the cluster would not honour yet.
 pub(super) async fn check_level(
-    client: &Client,
+    core: &CoreHandle,
     before: &Said,
     after: &Said,
-) -> Result<(), Failure> {
+) -> Result<(), Refusal> {
     let needed = if needs_upgrade(before, after) { KAFKA_APPLICATIONS_SINCE } else { 0 };
     let words = "this topic configuration can be set once every broker and bookie is upgraded";
-    Ok(client.kafka.core.require_feature_level(needed, words).await?)
+    core.require_feature_level(needed, words).await
 }
 
 /// The values that tools and frameworks ask a broker for.
@@ -295,26 +301,11 @@ async fn altered(
         session.authorize(Action::Configure, Scope::Topic(name.clone()))?;
         let topic = session.stored_topic(&name).await?;
         let changes = changes(&topic)?;
-        let mut around = surroundings(client, &name, Some(&topic)).await?;
-        around.has_native_backlog =
-            !around.expires_groups && session.has_native_subscriptions(&topic).await?;
-        let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {
-            let before = Kept::by(&kafka.configs);
-            let (did_compact, did_delete) = (before.compacts(), before.deletes());
-            apply(&changes, (&mut kafka.configs, own), &around)?;
-            let after = Kept::by(&kafka.configs);
-            kafka.was_compacted |=
-                did_compact && (!after.compacts() || after.deletes() && !did_delete);
-            Ok::<_, Failure>(())
-        };
-        let mut tried = KafkaTopic::clone(&topic.kafka);
-        edit(&mut tried, &mut topic.own_policies())?;
-        check_level(client, &topic.kafka.configs, &tried.configs).await?;
+        let edit = Edit::new(&client.kafka.core, session, &topic, changes).await?;
+        let (tried, _) = edit.tried()?;
+        check_level(&client.kafka.core, &topic.kafka.configs, &tried).await?;
         if !only_checks {
-            let edit = |kafka: &mut KafkaTopic, own: &mut Policies| {
-                edit(kafka, own).map_err(|why| Refusal::request(why.message))
-            };
-            session.configure_topic(&topic, &changes, edit).await?;
+            edit.store(session).await?;
         }
         Ok(())
     };

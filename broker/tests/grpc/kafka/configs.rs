@@ -382,3 +382,30 @@ async fn the_default_that_a_long_ttl_gave_a_new_topic_outlasts_that_ttl() {
     set_policies(&client, "public/default", Policies::default(), &["ttl_ms"]).await;
     assert_eq!(retention_ms(&mut wire, "t").await, "999999999");
 }
+
+#[tokio::test]
+async fn the_admin_api_changes_what_kafkas_clients_see_and_names_each_change() {
+    let (cluster, mut wire) = with_topic(&[("cleanup.policy", "compact")]).await;
+    let client = cluster.client().await;
+    let configure = async |ms: &str, validate_only: bool| {
+        let request = geminga_proto::admin::v1::ConfigureKafkaTopicRequest {
+            name: TOPIC.into(),
+            set: [("retention.ms".to_owned(), ms.to_owned())].into(),
+            unset: vec!["cleanup.policy".into(), "segment.ms".into()],
+            validate_only,
+        };
+        client.admin().configure_kafka_topic(request).await.map(|answer| answer.into_inner())
+    };
+    let refusal = configure("-2", false).await.expect_err("out of range");
+    assert!(refusal.message().contains("retention.ms: expected -1 to"), "{refusal}");
+    for (validate_only, shown) in [(true, "604800000"), (false, "5000")] {
+        let answer = configure("5000", validate_only).await.expect("valid");
+        assert_eq!(answer.changed, ["cleanup.policy", "retention.ms"]);
+        assert_eq!(answer.configs["cleanup.policy"], "delete");
+        assert_eq!(retention_ms(&mut wire, "t").await, shown);
+    }
+    assert!(configure(" 5000", true).await.expect("valid").changed.is_empty());
+    let native = Policies { retention_ms: Some(7), ..Policies::default() };
+    set_policies(&client, TOPIC, native, &[]).await;
+    assert_eq!(configure("5000", true).await.expect("valid").changed, ["retention.ms"]);
+}
