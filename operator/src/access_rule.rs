@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use geminga_proto::access::{Grant, Principal, TokenHash};
 use kube::core::object::HasStatus;
 
-use crate::crd::{self, AccessStatus, ClusterRef};
+use crate::crd::{self, AccessStatus, ClusterRef, SecretSpec};
 
 /// Ordered as they are removed, so that no principal is enabled while a token that should be revoked is still valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +14,10 @@ pub enum Rule {
     Grant(Grant),
     /// A token proves a user.
     Token(Principal, TokenHash),
+    /// A user has a second name.
+    LoginName(Principal, String),
+    /// A user has a home namespace.
+    Home(Principal, String),
     /// A principal is refused.
     Disabled(Principal),
 }
@@ -22,14 +26,26 @@ pub enum Rule {
 pub type Rules = BTreeSet<Rule>;
 
 impl Rule {
+    /// Whether adding it ends this other rule of the same user. Without a home in between, clients would use another namespace.
+    pub(crate) fn replaces(&self, other: &Self) -> bool {
+        matches!(
+            (self, other),
+            (Self::Home(..), Self::Home(..)) | (Self::LoginName(..), Self::LoginName(..))
+        )
+    }
+
     /// From its words in a status.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        Some(match text.split(' ').collect::<Vec<_>>()[..] {
+        Some(match text.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["grant", who, role, scope] => Self::Grant(Grant::parse(who, role, scope).ok()?),
             ["token", who, hash] => {
                 Self::Token(Principal::parse(who).ok()?, TokenHash::parse(hash).ok()?)
             }
+            ["login-name", who, name] => {
+                Self::LoginName(Principal::parse(who).ok()?, name.to_owned())
+            }
+            ["home", who, name] => Self::Home(Principal::parse(who).ok()?, name.to_owned()),
             ["disabled", who] => Self::Disabled(Principal::parse(who).ok()?),
             _ => return None,
         })
@@ -41,6 +57,8 @@ impl fmt::Display for Rule {
         match self {
             Self::Grant(grant) => write!(f, "grant {grant}"),
             Self::Token(user, hash) => write!(f, "token {user} {}", hash.as_str()),
+            Self::LoginName(user, name) => write!(f, "login-name {user} {name}"),
+            Self::Home(user, name) => write!(f, "home {user} {name}"),
             Self::Disabled(principal) => write!(f, "disabled {principal}"),
         }
     }
@@ -65,6 +83,14 @@ pub trait Ruling:
     fn cluster_ref(&self) -> &ClusterRef;
     /// The principal that the object refers to.
     fn principal(&self) -> &str;
+    /// The Secret that the object requests.
+    fn secret(&self) -> Option<&SecretSpec> {
+        None
+    }
+    /// Whether the credentials in its Secret may be valid.
+    fn holds_secret(&self) -> bool {
+        self.status().is_some_and(|status| status.secret.is_some())
+    }
     /// The rules that the object may have added on the server.
     fn held(&self) -> Rules {
         let noted = self.status().into_iter().flat_map(|status| &status.held);
@@ -90,13 +116,17 @@ impl Ruling for crd::Grant {
 impl Ruling for crd::Principal {
     fn wish(&self) -> Result<Rules, String> {
         let name = Principal::parse(&self.spec.name).map_err(|error| error.to_string())?;
-        if !name.is_user() && !self.spec.token_hashes.is_empty() {
-            return Err("only a user:NAME has tokenHashes".into());
-        }
         let mut rules = Rules::new();
         for hash in &self.spec.token_hashes {
             let hash = TokenHash::parse(hash).map_err(|error| error.to_string())?;
             rules.insert(Rule::Token(name.clone(), hash));
+        }
+        rules.extend(self.spec.login_name.clone().map(|it| Rule::LoginName(name.clone(), it)));
+        rules.extend(self.spec.home_namespace.clone().map(|it| Rule::Home(name.clone(), it)));
+        if !name.is_user() && (!rules.is_empty() || self.spec.secret.is_some()) {
+            return Err(
+                "only a user:NAME has tokenHashes, a secret, a loginName or a homeNamespace".into(),
+            );
         }
         rules.extend(self.spec.disabled.then_some(Rule::Disabled(name)));
         Ok(rules)
@@ -108,5 +138,9 @@ impl Ruling for crd::Principal {
 
     fn principal(&self) -> &str {
         &self.spec.name
+    }
+
+    fn secret(&self) -> Option<&SecretSpec> {
+        self.spec.secret.as_ref()
     }
 }

@@ -1,16 +1,19 @@
 //! The operator's calls to the Kubernetes API. Every change is a server-side apply under one field manager, except deletions,
-//! volume claim expansions, finalizers, one annotation of pods, and the scaling of a deleted pool.
+//! volume claim expansions, finalizers, Secrets, one annotation of pods, and the scaling of a deleted pool.
 
 use std::future::Future;
 
-use geminga_runtime::boxed;
+use geminga_runtime::{boxed, secret::unguessable};
 use http::Response;
-use k8s_openapi::{NamespaceResourceScope, api::core::v1::PersistentVolumeClaim};
+use k8s_openapi::{
+    NamespaceResourceScope,
+    api::core::v1::{PersistentVolumeClaim, Secret},
+};
 use kube::{
     Api, Client, Config, Resource,
     api::{
-        ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions,
-        PropagationPolicy,
+        ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams,
+        Preconditions, PropagationPolicy,
     },
     client::ClientBuilder,
 };
@@ -87,6 +90,26 @@ impl<'a> Namespace<'a> {
         Api::namespaced(self.client.clone(), self.name)
     }
 
+    /// For calls whose answer is not read, so that all kinds share their code.
+    fn untyped<K: Ours>(&self) -> Api<DynamicObject> {
+        Api::namespaced_with(self.client.clone(), self.name, &ApiResource::erase::<K>(&()))
+    }
+
+    /// Creates a Secret, or replaces the version that was read: it never overwrites one unseen. Returns the new version.
+    pub(crate) async fn write_secret(
+        &self,
+        secret: &Secret,
+        dry_run: bool,
+    ) -> kube::Result<String> {
+        let params = PostParams { dry_run, field_manager: Some(FIELD_MANAGER.to_owned()) };
+        let (api, metadata) = (self.api::<Secret>(), &secret.metadata);
+        let written = match (&metadata.name, &metadata.resource_version) {
+            (Some(name), Some(_)) => Box::pin(api.replace(name, &params, secret)).await?,
+            _ => Box::pin(api.create(&params, secret)).await?,
+        };
+        Ok(written.metadata.resource_version.unwrap_or_default())
+    }
+
     pub(crate) async fn get<K: Ours>(&self, name: &str) -> kube::Result<Option<K>> {
         self.api::<K>().get_opt(name).await
     }
@@ -136,7 +159,7 @@ impl<'a> Namespace<'a> {
             "metadata": {"name": name}, "status": status,
         });
         let params = PatchParams::apply(FIELD_MANAGER).force();
-        self.api::<K>().patch_status(name, &params, &Patch::Apply(&object)).await.map(drop)
+        self.untyped::<K>().patch_status(name, &params, &Patch::Apply(&object)).await.map(drop)
     }
 
     /// Adds or removes our finalizer; others stay. Refused if the object changed since it was read.
@@ -155,7 +178,7 @@ impl<'a> Namespace<'a> {
         }});
         let name = object.meta().name.clone().unwrap_or_default();
         let patch = Patch::Merge(&patch);
-        self.api::<K>().patch(&name, &PatchParams::default(), &patch).await.map(drop)
+        self.untyped::<K>().patch(&name, &PatchParams::default(), &patch).await.map(drop)
     }
 
     /// Deletes exactly this object; one that is gone is no error.
@@ -210,6 +233,11 @@ impl<'a> Namespace<'a> {
         let claims = self.api::<PersistentVolumeClaim>();
         gone_is_fine(claims.delete(name, &DeleteParams::default()).await.map(drop))
     }
+}
+
+/// 256 random bits for a Secret, in characters that no URL or configuration file has to escape.
+pub(crate) fn random_text() -> String {
+    unguessable().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Deletes an object only if it has this uid.

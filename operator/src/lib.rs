@@ -7,8 +7,8 @@
 //!   (`tests/plans/`).
 //! - `spec` is never written. Finalizers exist only where a deletion deletes something on the server, and are removed at the latest
 //!   when their cluster is deleted.
-//! - The operator reads no Secret and lends out none of its privileges: it authenticates to a server as a service account of the
-//!   object's own namespace.
+//! - The operator lends out none of its privileges: it authenticates to a server as a service account of the object's own namespace,
+//!   and uses a Secret only for the Principal that the Secret names.
 //! - Level-triggered: every reconciliation re-reads the object, observes the current state, plans and acts. A restart between any
 //!   two steps loses nothing, because anything that must be remembered is written to the status before it is acted on.
 //!
@@ -28,6 +28,7 @@ pub mod metrics;
 pub mod operator;
 mod quantity;
 pub mod server;
+pub mod server_amqp;
 pub mod server_queue;
 pub mod server_resource;
 pub mod server_schema;

@@ -1,6 +1,7 @@
 //! The typed interface through which controllers call a Geminga cluster. [`Clients`] is the real implementation; tests script their
 //! own.
 
+mod amqp;
 mod rules;
 mod schemas;
 mod way;
@@ -12,7 +13,8 @@ use geminga_client::{
     Admin, Client, ClientBuilder, Error, Reason as ServerReason, RetryPolicy, Start,
     SubscriptionSettings, SubscriptionType,
 };
-use geminga_proto::{admin::v1 as pb, v1 as wire};
+use geminga_proto::{access::Principal, admin::v1 as pb, v1 as wire};
+use geminga_runtime::secret::Secret;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -24,7 +26,7 @@ use crate::{
     crd::{Partitioner, PolicyValues, StartAt, SubscriptionKind, on_the_wire, own_values},
     metrics::Metrics,
     server_queue::Queue,
-    server_resource::{Found, ServerResource, Settings},
+    server_resource::{Found, KafkaConfig, ServerResource, Settings},
     server_schema::{self, SchemaSeen, SchemaWish},
 };
 
@@ -144,6 +146,20 @@ pub trait Server: Send + Sync {
         set: &PolicyValues,
         unset: &[String],
     ) -> Result<(), ServerError>;
+    /// Changes Kafka's configuration of a topic. Returns the names that differed.
+    async fn configure_kafka(
+        &self,
+        topic: &str,
+        set: &KafkaConfig,
+        unset: &[String],
+        validate_only: bool,
+    ) -> Result<Vec<String>, ServerError>;
+    /// A user's record; an empty one if there is none.
+    async fn user(&self, name: &Principal) -> Result<pb::Principal, ServerError>;
+    /// Changes a user's passwords and secret keys. Idempotent.
+    async fn set_user(&self, request: pb::SetUserRequest) -> Result<pb::Principal, ServerError>;
+    /// Gives a user a new token.
+    async fn create_token(&self, user: &Principal) -> Result<Secret, ServerError>;
     /// Whether it has this rule of access.
     async fn has_rule(&self, rule: &Rule) -> Result<bool, ServerError>;
     /// Adds a rule of access, or takes it back. Idempotent.
@@ -345,7 +361,7 @@ impl Server for AdminServer {
 
     async fn find(&self, resource: &ServerResource) -> Result<Option<Found>, ServerError> {
         match self.call(self.look_for(resource)).await {
-            Ok(found) => Ok(Some(found)),
+            Ok(found) => Ok(found),
             Err(error) if error.reason().is_some_and(is_not_found) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -371,6 +387,11 @@ impl Server for AdminServer {
             ServerResource::Topic { name, segments: Some(segments), .. } => {
                 self.call(self.admin.grow_topic(name, *segments)).await?;
             }
+            ServerResource::Namespace { name, default_queue_type, .. } => {
+                let wanted = default_queue_type.clone();
+                self.call(amqp::set_default_queue_type(&self.admin, name, wanted)).await?;
+            }
+            ServerResource::Amqp(_) => self.create(resource).await?,
             _ => {}
         }
         Ok(())
@@ -396,6 +417,34 @@ impl Server for AdminServer {
     ) -> Result<(), ServerError> {
         self.call(self.admin.set_policies(scope, on_the_wire(set), unset.to_vec())).await?;
         Ok(())
+    }
+
+    async fn configure_kafka(
+        &self,
+        topic: &str,
+        set: &KafkaConfig,
+        unset: &[String],
+        validate_only: bool,
+    ) -> Result<Vec<String>, ServerError> {
+        let request = pb::ConfigureKafkaTopicRequest {
+            name: topic.to_owned(),
+            set: set.clone().into_iter().collect(),
+            unset: unset.to_vec(),
+            validate_only,
+        };
+        Ok(self.call(self.admin.configure_kafka_topic(request)).await?.changed)
+    }
+
+    async fn user(&self, name: &Principal) -> Result<pb::Principal, ServerError> {
+        Ok(self.call(rules::stored(&self.admin, name)).await?)
+    }
+
+    async fn set_user(&self, request: pb::SetUserRequest) -> Result<pb::Principal, ServerError> {
+        Ok(self.call(rules::set_user(&self.admin, request)).await?)
+    }
+
+    async fn create_token(&self, user: &Principal) -> Result<Secret, ServerError> {
+        Ok(Secret::new(self.call(self.admin.create_token(user, None)).await?.token))
     }
 
     async fn has_rule(&self, rule: &Rule) -> Result<bool, ServerError> {
@@ -430,13 +479,21 @@ impl Server for AdminServer {
 }
 
 impl AdminServer {
-    async fn look_for(&self, resource: &ServerResource) -> Result<Found, Error> {
+    async fn look_for(&self, resource: &ServerResource) -> Result<Option<Found>, Error> {
         let admin = &self.admin;
-        Ok(match resource {
+        Ok(Some(match resource {
+            ServerResource::Amqp(resource) => return amqp::find(admin, resource).await,
             ServerResource::Tenant { name } => admin.tenant(name).await.map(|_| Found::Tenant)?,
-            ServerResource::Namespace { name, .. } => {
+            ServerResource::Namespace { name, default_queue_type, .. } => {
                 let found = admin.namespace(name).await?;
-                Found::Namespace { auto_create_topics: found.auto_create_topics }
+                let default_queue_type = match default_queue_type {
+                    Some(_) => Some(admin.virtual_host_settings(name).await?.default_queue_type),
+                    None => None,
+                };
+                Found::Namespace {
+                    auto_create_topics: found.auto_create_topics,
+                    default_queue_type,
+                }
             }
             ServerResource::Topic { name, .. } => {
                 let topic = admin.topic(name).await?;
@@ -459,15 +516,17 @@ impl AdminServer {
                     ..from_wire(found.settings.unwrap_or_default())
                 })
             }
-        })
+        }))
     }
 
     async fn make(&self, resource: &ServerResource) -> Result<(), Error> {
         let admin = &self.admin;
         match resource {
             ServerResource::Tenant { name } => admin.create_tenant(name).await.map(drop),
-            ServerResource::Namespace { name, auto_create_topics } => {
-                admin.create_namespace(name, *auto_create_topics).await.map(drop)
+            ServerResource::Amqp(resource) => amqp::declare(admin, resource, false).await.map(drop),
+            ServerResource::Namespace { name, auto_create_topics, default_queue_type } => {
+                admin.create_namespace(name, *auto_create_topics).await?;
+                amqp::set_default_queue_type(admin, name, default_queue_type.clone()).await
             }
             ServerResource::Topic { name, segments, partitioner, strict_publish, .. } => {
                 let partitioner = match partitioner.unwrap_or_default() {
@@ -498,6 +557,7 @@ impl AdminServer {
         let admin = &self.admin;
         match resource {
             ServerResource::Tenant { name } => admin.delete_tenant(name).await,
+            ServerResource::Amqp(resource) => amqp::delete(admin, resource).await.map(drop),
             ServerResource::Namespace { name, .. } => admin.delete_namespace(name).await,
             ServerResource::Topic { name, .. } => admin.delete_topic(name).await,
             ServerResource::Subscription { topic, name, .. } => {
@@ -514,6 +574,7 @@ fn is_not_found(reason: ServerReason) -> bool {
             | ServerReason::NamespaceNotFound
             | ServerReason::TopicNotFound
             | ServerReason::SubscriptionNotFound
+            | ServerReason::ExchangeNotFound
     )
 }
 

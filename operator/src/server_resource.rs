@@ -1,16 +1,18 @@
-//! The four server-side resources, independent of Kubernetes: tenant, namespace, topic and subscription.
+//! The server-side resources, independent of Kubernetes: tenant, namespace, topic, subscription, and those of AMQP.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
-use geminga_proto::names::{NameError, NamespaceName, SubscriptionName, TenantName, TopicName};
+use geminga_proto::names::{NamespaceName, SubscriptionName, TenantName, TopicName};
 use kube::{ResourceExt, core::object::HasStatus};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{
     crd::{
         ClusterRef, DeletionPolicy, Partitioner, PolicySpec, PolicyValues, ResourceStatus, StartAt,
         Subscription, SubscriptionKind, Tenant, Topic, TopicNamespace,
     },
+    server_amqp::AmqpResource,
     server_queue::Queue,
 };
 
@@ -18,6 +20,15 @@ use crate::{
 const BACKOFF_MS_MAX: u64 = 600_000;
 /// The lease of a delivered message where a subscription names none.
 const LEASE_MS: u64 = 300_000;
+
+/// The names of Kafka's configuration that are another spelling of a policy.
+pub(crate) const KAFKA_POLICIES: [(&str, &str); 2] =
+    [("retention.ms", "retention_ms"), ("retention.bytes", "retention_bytes")];
+
+/// Kafka's configuration of a topic.
+pub type KafkaConfig = BTreeMap<String, String>;
+/// Input that the schema accepts but the server would refuse.
+pub type InvalidSpec = Box<dyn std::error::Error + Send + Sync>;
 
 /// The desired resource on the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +44,8 @@ pub enum ServerResource {
         name: NamespaceName,
         /// None: as the server does.
         auto_create_topics: Option<bool>,
+        /// None: as it is.
+        default_queue_type: Option<String>,
     },
     /// A topic.
     Topic {
@@ -58,6 +71,8 @@ pub enum ServerResource {
         /// Type, retry policy, lease and queue settings.
         settings: Settings,
     },
+    /// An exchange, a queue, a binding or a policy.
+    Amqp(AmqpResource),
 }
 
 /// Attributes of a subscription, zeros where the server's defaults hold.
@@ -103,6 +118,9 @@ pub enum Found {
     Namespace {
         /// Whether a missing topic is created on first use.
         auto_create_topics: bool,
+        /// Read only if the spec has one.
+        #[serde(default)]
+        default_queue_type: Option<String>,
     },
     /// A topic.
     #[serde(rename_all = "camelCase")]
@@ -118,10 +136,17 @@ pub enum Found {
     },
     /// A subscription.
     Subscription(Settings),
+    /// An exchange, a queue, a binding or a policy.
+    Amqp {
+        /// The server's own comparison.
+        compared: Compared,
+        /// The keys of a policy that have no effect.
+        ignored: Vec<String>,
+    },
 }
 
 /// The result of comparing the existing resource with the desired one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compared {
     /// It is as desired.
     Same,
@@ -142,6 +167,7 @@ impl ServerResource {
             Self::Namespace { .. } => "namespace",
             Self::Topic { .. } => "topic",
             Self::Subscription { .. } => "subscription",
+            Self::Amqp(resource) => resource.kind(),
         }
     }
 
@@ -153,14 +179,15 @@ impl ServerResource {
             Self::Namespace { name, .. } => name.to_string(),
             Self::Topic { name, .. } => name.to_string(),
             Self::Subscription { topic, name, .. } => format!("{topic} {name}"),
+            Self::Amqp(resource) => resource.full_name(),
         }
     }
 
-    /// The scope of its policies; a subscription has none.
+    /// The scope of its policies, if it has any.
     #[must_use]
     pub fn policy_scope(&self) -> Option<String> {
         match self {
-            Self::Subscription { .. } => None,
+            Self::Subscription { .. } | Self::Amqp(_) => None,
             resource => Some(resource.full_name()),
         }
     }
@@ -171,12 +198,13 @@ impl ServerResource {
         match (self, found) {
             (Self::Tenant { .. }, Found::Tenant) => Compared::Same,
             (
-                Self::Namespace { auto_create_topics: wanted, .. },
-                Found::Namespace { auto_create_topics: found },
+                Self::Namespace { auto_create_topics: wanted, default_queue_type, .. },
+                Found::Namespace { auto_create_topics: found, default_queue_type: has },
             ) => match wanted {
                 Some(wanted) if wanted != found => Compared::Conflict(format!(
                     "it exists with autoCreateTopics {found}, which cannot be changed"
                 )),
+                _ if default_queue_type != has => Compared::Changed,
                 _ => Compared::Same,
             },
             (
@@ -198,6 +226,7 @@ impl ServerResource {
                     Compared::Changed
                 }
             }
+            (Self::Amqp(_), Found::Amqp { compared, .. }) => compared.clone(),
             (resource, found) => {
                 Compared::Conflict(format!("expected a {}, found {found:?}", resource.kind()))
             }
@@ -239,18 +268,20 @@ impl fmt::Display for ServerResource {
     }
 }
 
-/// The desired state that an object of the four kinds describes.
+/// The desired state that an object of these kinds describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
     /// The desired resource.
     pub resource: ServerResource,
     /// Policies of its level.
     pub policies: PolicyValues,
+    /// Empty unless it is a topic.
+    pub kafka_config: KafkaConfig,
     /// The effect of deleting the object.
     pub deletion: DeletionPolicy,
 }
 
-/// An object of the four kinds.
+/// An object of these kinds.
 pub trait Described:
     HasStatus<Status = ResourceStatus>
     + kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
@@ -265,8 +296,8 @@ pub trait Described:
     /// The object's desired state.
     ///
     /// # Errors
-    /// A name that is not allowed: what the schema lets through and the server would refuse.
-    fn wish(&self) -> Result<Wish, NameError>;
+    /// [`InvalidSpec`].
+    fn wish(&self) -> Result<Wish, InvalidSpec>;
     /// The cluster it names.
     fn cluster_ref(&self) -> &ClusterRef;
 }
@@ -276,11 +307,12 @@ fn values(policies: Option<&PolicySpec>) -> PolicyValues {
 }
 
 impl Described for Tenant {
-    fn wish(&self) -> Result<Wish, NameError> {
+    fn wish(&self) -> Result<Wish, InvalidSpec> {
         let name = self.spec.name.clone().unwrap_or_else(|| self.name_any());
         Ok(Wish {
             resource: ServerResource::Tenant { name: TenantName::parse(&name)? },
             policies: values(self.spec.policies.as_ref()),
+            kafka_config: KafkaConfig::new(),
             deletion: self.spec.deletion_policy,
         })
     }
@@ -291,15 +323,17 @@ impl Described for Tenant {
 }
 
 impl Described for TopicNamespace {
-    fn wish(&self) -> Result<Wish, NameError> {
+    fn wish(&self) -> Result<Wish, InvalidSpec> {
         let name = self.spec.name.clone().unwrap_or_else(|| self.name_any());
         let name = NamespaceName::parse(&format!("{}/{name}", self.spec.tenant))?;
         Ok(Wish {
             resource: ServerResource::Namespace {
                 name,
                 auto_create_topics: self.spec.auto_create_topics,
+                default_queue_type: self.spec.default_queue_type.clone(),
             },
             policies: values(self.spec.policies.as_ref()),
+            kafka_config: KafkaConfig::new(),
             deletion: self.spec.deletion_policy,
         })
     }
@@ -309,10 +343,31 @@ impl Described for TopicNamespace {
     }
 }
 
+fn kafka_config(topic: &Topic, policies: &PolicyValues) -> Result<KafkaConfig, String> {
+    let mut config = KafkaConfig::new();
+    for (name, value) in &topic.spec.kafka_config.0 {
+        let text = match value {
+            Value::String(text) => text.clone(),
+            Value::Number(_) | Value::Bool(_) => value.to_string(),
+            _ => {
+                return Err(format!("kafkaConfig: {name} must be a string, a number or a boolean"));
+            }
+        };
+        config.insert(name.clone(), text);
+    }
+    for (name, policy) in KAFKA_POLICIES {
+        if config.contains_key(name) && policies.contains_key(policy) {
+            return Err(format!("kafkaConfig and policies both set {name}: remove one"));
+        }
+    }
+    Ok(config)
+}
+
 impl Described for Topic {
-    fn wish(&self) -> Result<Wish, NameError> {
+    fn wish(&self) -> Result<Wish, InvalidSpec> {
         let name = self.spec.name.clone().unwrap_or_else(|| self.name_any());
         let name = TopicName::parse(&format!("{}/{name}", self.spec.namespace))?;
+        let policies = values(self.spec.policies.as_ref());
         let segments = self.spec.segments.and_then(|segments| u32::try_from(segments).ok());
         Ok(Wish {
             resource: ServerResource::Topic {
@@ -322,7 +377,8 @@ impl Described for Topic {
                 unordered: self.spec.unordered.unwrap_or(false),
                 strict_publish: self.spec.strict_publish,
             },
-            policies: values(self.spec.policies.as_ref()),
+            kafka_config: kafka_config(self, &policies)?,
+            policies,
             deletion: self.spec.deletion_policy,
         })
     }
@@ -333,7 +389,7 @@ impl Described for Topic {
 }
 
 impl Described for Subscription {
-    fn wish(&self) -> Result<Wish, NameError> {
+    fn wish(&self) -> Result<Wish, InvalidSpec> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         // The schema keeps these from being negative.
@@ -355,6 +411,7 @@ impl Described for Subscription {
                 settings,
             },
             policies: PolicyValues::new(),
+            kafka_config: KafkaConfig::new(),
             deletion: spec.deletion_policy,
         })
     }

@@ -12,10 +12,11 @@ use geminga_operator::{
     server::{
         BookieFacts, ClusterFacts, DrainFacts, Server, ServerError, Servers, SharedServers, Way,
     },
-    server_resource::{Found, ServerResource},
+    server_resource::{Found, KafkaConfig, ServerResource},
     server_schema::{SchemaSeen, SchemaState, SchemaWish},
 };
-use geminga_runtime::{clock::SystemClock, random::Random, tasks::Tasks, watch};
+use geminga_proto::{access::Principal, admin::v1 as pb};
+use geminga_runtime::{clock::SystemClock, random::Random, secret::Secret, tasks::Tasks, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::apiserver::{Kubernetes, NAMESPACE};
@@ -152,6 +153,28 @@ impl Server for Scripted {
     async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError> {
         self.called(format!("{} {rule}", if present { "add" } else { "remove" }));
         Ok(())
+    }
+
+    async fn configure_kafka(
+        &self,
+        _: &str,
+        _: &KafkaConfig,
+        _: &[String],
+        _: bool,
+    ) -> Result<Vec<String>, ServerError> {
+        Err(ServerError::Unreachable("not scripted".into()))
+    }
+
+    async fn user(&self, _: &Principal) -> Result<pb::Principal, ServerError> {
+        Err(ServerError::Unreachable("not scripted".into()))
+    }
+
+    async fn set_user(&self, _: pb::SetUserRequest) -> Result<pb::Principal, ServerError> {
+        Err(ServerError::Unreachable("not scripted".into()))
+    }
+
+    async fn create_token(&self, _: &Principal) -> Result<Secret, ServerError> {
+        Err(ServerError::Unreachable("not scripted".into()))
     }
 
     async fn schema(&self, _wish: &SchemaWish) -> Result<SchemaSeen, ServerError> {

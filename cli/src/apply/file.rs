@@ -1,7 +1,11 @@
 //! Parses and checks the documents of a file. Pure.
 
 use geminga_operator::{
-    crd::{DRY_RUN, PAUSED, Subscription, Tenant, Topic, TopicNamespace},
+    crd::{
+        AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, DRY_RUN, PAUSED, Subscription, Tenant,
+        Topic, TopicNamespace,
+    },
+    server_amqp::AmqpResource,
     server_resource::{Described, ServerResource, Wish},
 };
 use geminga_runtime::reread::text_of;
@@ -12,7 +16,7 @@ use super::Declarations;
 use crate::amqp::Definitions;
 
 pub(super) const BYTES_MAX: usize = 4 << 20;
-const KINDS: &str = "Tenant, TopicNamespace, Topic or Subscription";
+const KINDS: &str = "Tenant, TopicNamespace, Topic, Subscription, AmqpExchange, AmqpQueue, AmqpBinding or AmqpPolicy";
 
 impl Declarations {
     pub(super) fn add_file(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -39,6 +43,8 @@ impl Declarations {
             ServerResource::Namespace { .. } => 1,
             ServerResource::Topic { .. } => 2,
             ServerResource::Subscription { .. } => 3,
+            ServerResource::Amqp(AmqpResource::Binding(_)) => 5,
+            ServerResource::Amqp(_) => 4,
         });
         Ok(())
     }
@@ -49,10 +55,14 @@ impl Declarations {
             Some("TopicNamespace") => parse::<TopicNamespace>(document)?,
             Some("Topic") => parse::<Topic>(document)?,
             Some("Subscription") => parse::<Subscription>(document)?,
+            Some("AmqpPolicy") => parse::<AmqpPolicy>(document)?,
+            Some("AmqpExchange") => parse::<AmqpExchange>(document)?,
+            Some("AmqpQueue") => parse::<AmqpQueue>(document)?,
+            Some("AmqpBinding") => parse::<AmqpBinding>(document)?,
             Some(kind) => return Err(format!("its kind is {kind}: expected {KINDS}")),
             None => return definitions(document).map(|found| self.definitions.push(found)),
         };
-        if !self.names.insert(wish.resource.full_name()) {
+        if !self.names.insert(wish.resource.to_string()) {
             return Err(format!("{} is declared twice: remove one", wish.resource));
         }
         self.resources.push(wish);
@@ -120,6 +130,7 @@ fn check(value: &Value, schema: &Value, path: &str) -> Result<(), String> {
         | (_, Value::Null)
         | (Some("string"), Value::String(_))
         | (Some("boolean"), Value::Bool(_)) => Ok(()),
+        (Some("object"), Value::Object(_)) if schema["properties"].is_null() => Ok(()),
         (Some("object"), Value::Object(fields)) => fields.iter().try_for_each(|(name, value)| {
             let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
             let Some(field) = schema["properties"].get(name) else {
@@ -159,6 +170,7 @@ mod tests {
             (topic("apiVersion: kafka.strimzi.io/v1"), "expected geminga.io/v1alpha1"),
             (topic("---") + &topic(""), "document 2: topic public/default/a is declared twice"),
             ("kind: Topic\nmetadata: {name: 7}".to_owned(), "metadata.name"),
+            (topic("spec: {kafkaConfig: {cleanup.policy: [a]}}"), "policy must be a string"),
             ("kind: Grant".to_owned(), "its kind is Grant"),
             ("queues: [{name: a}]\ntopics: [b]".to_owned(), "topics is not a field"),
             ("queues: [{name: a, args: {}}]".to_owned(), "queues: args is unknown"),

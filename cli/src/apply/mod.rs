@@ -25,8 +25,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 pub struct ApplyArgs {
-    /// YAML or JSON files; - is standard input. Each document is a Tenant, TopicNamespace, Topic or Subscription as on Kubernetes,
-    /// or RabbitMQ's definitions of exchanges, queues and bindings. A shorter retention or TTL deletes messages: preview it with
+    /// YAML or JSON files; - is standard input. Each document is a Tenant, TopicNamespace, Topic, Subscription or Amqp kind as on
+    /// Kubernetes, or RabbitMQ's definitions of exchanges, queues and bindings. A shorter retention or TTL deletes messages: preview it with
     /// geminga policy set --dry-run.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -44,7 +44,7 @@ pub(crate) async fn run(args: ApplyArgs, global: &Global) -> Result<(), Failure>
 pub struct Declarations {
     /// Each comes after the resource that contains it.
     resources: Vec<Wish>,
-    /// The full names of `resources`.
+    /// The kinds and full names of `resources`.
     names: BTreeSet<String>,
     definitions: Vec<Definitions>,
 }
@@ -99,16 +99,27 @@ async fn apply_one(server: &dyn Server, wish: &Wish) -> Result<String, Failure> 
             return Err(Failure::new(Code::Refused, why, "geminga apply --help"));
         }
     };
-    let Some(scope) = resource.policy_scope().filter(|_| !wish.policies.is_empty()) else {
-        return Ok(result.to_owned());
-    };
-    let own = server.policies(&scope).await.map_err(failure)?;
-    let changed = wish.policies.iter().filter(|&(name, value)| own.get(name) != Some(value));
-    let changed = Vec::from_iter(changed.map(|(name, _)| name.as_str())).join(", ");
+    let scope = resource.full_name();
+    let mut changed = Vec::new();
+    if !wish.kafka_config.is_empty() {
+        changed = server
+            .configure_kafka(&scope, &wish.kafka_config, &[], false)
+            .await
+            .map_err(failure)?;
+    }
+    if !wish.policies.is_empty() {
+        let own = server.policies(&scope).await.map_err(failure)?;
+        let mut differing = wish.policies.clone();
+        differing.retain(|name, value| own.get(name) != Some(&*value));
+        if !differing.is_empty() {
+            server.set_policies(&scope, &wish.policies, &[]).await.map_err(failure)?;
+        }
+        changed.extend(differing.into_keys());
+    }
     if changed.is_empty() {
         return Ok(result.to_owned());
     }
-    server.set_policies(&scope, &wish.policies, &[]).await.map_err(failure)?;
+    let changed = changed.join(", ");
     Ok(format!("{}; set {changed}", if result == UNCHANGED { "updated" } else { result }))
 }
 

@@ -133,7 +133,7 @@ where
     }
 }
 
-/// A listing of Schemas, Grants or Principals: an earlier operator has none, and not everybody who may see topics may see these.
+/// A listing of one of the later kinds: an earlier operator has none, and not everybody who may see topics may see these.
 pub(super) fn if_offered<K>(listed: kube::Result<Vec<K>>) -> kube::Result<Vec<K>> {
     match listed {
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Ok(Vec::new()),

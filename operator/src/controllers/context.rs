@@ -78,6 +78,9 @@ pub enum Error {
     /// The Geminga server.
     #[error("the server: {0}")]
     Server(#[from] ServerError),
+    /// A Secret that is missing, or is not for this object.
+    #[error("{}", .0.message)]
+    Secret(StatusReport),
 }
 
 /// The API server's own words, without the answer that they came in.
@@ -100,12 +103,14 @@ impl Error {
     pub fn report(&self) -> StatusReport {
         let words = self.to_string();
         match self {
+            Self::Secret(report) => report.clone(),
             Self::Server(ServerError::Unreachable(_)) => {
                 StatusReport::unknown(Reason::ServerUnreachable, words)
             }
             Self::Server(ServerError::Refused { reason, .. }) => match reason {
                 ServerReason::TenantNotFound
                 | ServerReason::NamespaceNotFound
+                | ServerReason::ExchangeNotFound
                 | ServerReason::TopicNotFound => {
                     StatusReport::working(false, Reason::ParentNotFound, words)
                 }

@@ -63,6 +63,9 @@ pub(crate) trait Controlled: Ours + HasStatus<Status: Status> {
         None
     }
 
+    /// Copies into the planned status what only the steps could know.
+    fn learn(_status: &mut Self::Status, _so_far: &Self::Status) {}
+
     /// The last written status.
     fn before(&self) -> Self::Status {
         self.status().cloned().unwrap_or_default()
@@ -189,6 +192,7 @@ async fn whole_turn<K: Controlled + Send + Sync>(
         for action in &actions {
             match object.apply(action, &mut so_far, context).await {
                 Ok(()) => {
+                    K::learn(&mut status, &so_far);
                     tracing::info!(%kind, namespace, name, %action, "step taken");
                     context.metrics.on_action(&kind);
                     let note = action.to_string();

@@ -16,9 +16,9 @@ pub mod schema;
 pub(crate) mod teardown;
 mod templates;
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt::Debug, hash::Hash, sync::Arc, time::Duration};
 
-use futures::StreamExt;
+use futures::{StreamExt, future::BoxFuture};
 use geminga_runtime::tasks::Tasks;
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -30,6 +30,7 @@ use k8s_openapi::{
 };
 use kube::{
     Api, Resource, ResourceExt,
+    api::{ApiResource, DynamicObject},
     runtime::{
         Config, Controller,
         controller::{Action, Error as ControllerError},
@@ -37,6 +38,7 @@ use kube::{
         watcher,
     },
 };
+use serde::de::DeserializeOwned;
 
 pub use self::cycle::Planned;
 use self::{
@@ -45,8 +47,8 @@ use self::{
 };
 use crate::{
     crd::{
-        BookiePool, GemingaCluster, GemingaConnection, Grant, Principal, Schema, Subscription,
-        Tenant, Topic, TopicNamespace,
+        AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, GemingaCluster,
+        GemingaConnection, Grant, Principal, Schema, Subscription, Tenant, Topic, TopicNamespace,
     },
     metrics::Metrics,
     workloads::{CLUSTER_LABEL, COMPONENT_LABEL, POOL_LABEL},
@@ -70,7 +72,13 @@ pub fn start(context: Context, namespace: Option<&str>, tasks: &Tasks) {
     run.resources::<Schema>("schemas");
     run.resources::<Grant>("grants");
     run.resources::<Principal>("principals");
+    run.resources::<AmqpPolicy>("policies");
+    run.resources::<AmqpExchange>("exchanges");
+    run.resources::<AmqpQueue>("queues");
+    run.resources::<AmqpBinding>("bindings");
 }
+
+type Turn<K> = fn(Arc<K>, Arc<Context>) -> BoxFuture<'static, Result<Action, Error>>;
 
 struct Runner<'a> {
     context: Arc<Context>,
@@ -99,7 +107,9 @@ impl Runner<'_> {
                 let namespace = pool.namespace().unwrap_or_default();
                 Some(ObjectRef::new(&pool.spec.cluster).within(&namespace))
             });
-        self.run("clusters", controller);
+        self.run("clusters", "GemingaCluster".into(), controller, |object, context| {
+            Box::pin(turn(object, context))
+        });
     }
 
     fn pools(&self) {
@@ -119,20 +129,38 @@ impl Runner<'_> {
                 let pools = store.state().into_iter().filter(of);
                 pools.map(|pool| ObjectRef::from_obj(&*pool)).collect::<Vec<_>>()
             });
-        self.run("pools", controller);
+        self.run("pools", "BookiePool".into(), controller, |object, context| {
+            Box::pin(turn(object, context))
+        });
     }
 
     fn resources<K>(&self, name: &'static str)
     where
         K: Controlled + Send + Sync + 'static,
     {
-        let controller = Controller::new(self.api::<K>(), watcher::Config::default());
-        self.run(name, controller);
+        self.untyped(name, ApiResource::erase::<K>(&()), |object, context| {
+            Box::pin(async move {
+                let object = serde_json::to_value(&*object).and_then(serde_json::from_value::<K>);
+                let object = object.inspect_err(|error| tracing::warn!(%error, kind = %K::kind(&()), "an object cannot be read"));
+                turn(Arc::new(object.map_err(kube::Error::SerdeError)?), context).await
+            })
+        });
     }
 
-    fn run<K>(&self, name: &'static str, controller: Controller<K>)
+    /// The kinds that watch only themselves share one type of controller, since each type is much code.
+    fn untyped(&self, name: &'static str, resource: ApiResource, turn: Turn<DynamicObject>) {
+        let (client, kind) = (self.context.client.clone(), resource.kind.clone());
+        let api: Api<DynamicObject> = match self.namespace {
+            Some(namespace) => Api::namespaced_with(client, namespace, &resource),
+            None => Api::all_with(client, &resource),
+        };
+        self.run(name, kind, Controller::new_with(api, watcher::Config::default(), resource), turn);
+    }
+
+    fn run<K>(&self, name: &'static str, kind: String, controller: Controller<K>, turn: Turn<K>)
     where
-        K: Controlled + Send + Sync + 'static,
+        K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+        K::DynamicType: Clone + Debug + Eq + Hash + Unpin,
     {
         let context = Arc::clone(&self.context);
         let token = self.tasks.token();
@@ -146,9 +174,9 @@ impl Runner<'_> {
             let turns = controller
                 .with_config(config)
                 .graceful_shutdown_on(end)
-                .run(turn::<K>, retry::<K>, context);
+                .run(turn, retry::<K>, context);
             let reported = turns.for_each(|done| {
-                heard(name, &metrics, done);
+                heard(name, &kind, &metrics, done);
                 std::future::ready(())
             });
             reported.await;
@@ -177,16 +205,17 @@ fn retry<K>(_object: Arc<K>, _error: &Error, context: Arc<Context>) -> Action {
 /// Watches that break are made again by the runtime, after a pause that grows; here they are only logged.
 fn heard<K>(
     controller: &'static str,
+    kind: &str,
     metrics: &Metrics,
     done: Result<(ObjectRef<K>, Action), ControllerError<Error, watcher::Error>>,
 ) where
-    K: Controlled,
+    K: Resource,
 {
     match done {
         Ok(_) | Err(ControllerError::ReconcilerFailed(..)) => {}
         Err(ControllerError::ObjectNotFound(gone)) => {
             let namespace = gone.namespace.as_deref().unwrap_or_default();
-            metrics.on_state(&K::kind(&()), namespace, &gone.name, None);
+            metrics.on_state(kind, namespace, &gone.name, None);
             metrics.on_drain(namespace, &gone.name, None);
         }
         Err(error) => tracing::warn!(controller, %error, "watch broke"),

@@ -15,9 +15,9 @@ use super::{
 };
 use crate::{
     crd::{
-        BookiePool, ClusterKind, ClusterRef, Condition, GemingaCluster, GemingaClusterSpec,
-        GemingaConnection, Grant, Principal, Schema, StatusReport, Subscription, Tenant, Topic,
-        TopicNamespace,
+        AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, ClusterKind, ClusterRef,
+        Condition, GemingaCluster, GemingaClusterSpec, GemingaConnection, Grant, Principal, Schema,
+        StatusReport, Subscription, Tenant, Topic, TopicNamespace,
     },
     metrics::Metrics,
     server::SharedServers,
@@ -121,7 +121,11 @@ objects!(
     Subscription,
     Schema,
     Grant,
-    Principal
+    Principal,
+    AmqpPolicy,
+    AmqpExchange,
+    AmqpQueue,
+    AmqpBinding
 );
 
 impl<A: std::fmt::Display, S> From<Planned<A, S>> for Preview {

@@ -16,7 +16,10 @@ use super::{
 };
 use crate::{
     access_rule::Ruling,
-    crd::{ClusterKind, ClusterRef, Grant, Principal, Subscription, Tenant, Topic, TopicNamespace},
+    crd::{
+        AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, ClusterKind, ClusterRef, Grant,
+        Principal, Subscription, Tenant, Topic, TopicNamespace,
+    },
     kubernetes::Namespace,
     server_resource::Described,
 };
@@ -39,6 +42,10 @@ pub(crate) async fn release(context: &Context, namespace: &str) {
     let external = Box::pin(async {
         delete_external::<Grant>(context, &kubernetes, Ruling::cluster_ref).await;
         delete_external::<Principal>(context, &kubernetes, Ruling::cluster_ref).await;
+        delete_external::<AmqpBinding>(context, &kubernetes, Described::cluster_ref).await;
+        delete_external::<AmqpQueue>(context, &kubernetes, Described::cluster_ref).await;
+        delete_external::<AmqpExchange>(context, &kubernetes, Described::cluster_ref).await;
+        delete_external::<AmqpPolicy>(context, &kubernetes, Described::cluster_ref).await;
         delete_external::<Subscription>(context, &kubernetes, Described::cluster_ref).await;
         delete_external::<Topic>(context, &kubernetes, Described::cluster_ref).await;
         delete_external::<TopicNamespace>(context, &kubernetes, Described::cluster_ref).await;
@@ -49,6 +56,10 @@ pub(crate) async fn release(context: &Context, namespace: &str) {
     }
     remove_finalizers::<Grant>(&kubernetes).await;
     remove_finalizers::<Principal>(&kubernetes).await;
+    remove_finalizers::<AmqpBinding>(&kubernetes).await;
+    remove_finalizers::<AmqpQueue>(&kubernetes).await;
+    remove_finalizers::<AmqpExchange>(&kubernetes).await;
+    remove_finalizers::<AmqpPolicy>(&kubernetes).await;
     remove_finalizers::<Subscription>(&kubernetes).await;
     remove_finalizers::<Topic>(&kubernetes).await;
     remove_finalizers::<TopicNamespace>(&kubernetes).await;

@@ -74,6 +74,9 @@ pub struct ListenerSpec {
         regex(pattern = r"^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$")
     )]
     pub namespace: String,
+    /// Only for AMQP. true: the pods and the Service have port 15672, with RabbitMQ's management API. false: that API is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub management: Option<bool>,
     /// The Service NAME-PROTOCOL, which is the clients' bootstrap address.
     #[serde(default)]
     pub service: ServiceSpec,
@@ -114,6 +117,11 @@ pub(crate) struct Protocol<'a> {
 impl Protocol<'_> {
     pub(crate) fn port(&self) -> i32 {
         self.listener.and_then(|listener| listener.port).unwrap_or(self.usual_port)
+    }
+
+    /// The port of RabbitMQ's management API, if the spec asks for it.
+    pub(crate) fn management_port(&self) -> Option<i32> {
+        self.listener?.management?.then_some(15_672)
     }
 
     pub(crate) fn addressing(&self) -> Option<Addressing> {
@@ -174,6 +182,16 @@ impl GemingaClusterSpec {
             if let Some(other) = ports.insert(port, name) {
                 return Err(format!(
                     "the listeners {other} and {name} both have port {port}: change spec.listeners.{name}.port"
+                ));
+            }
+            if listener.management.is_some() && name != "amqp" {
+                return Err(format!(
+                    "only AMQP has a management port: remove spec.listeners.{name}.management"
+                ));
+            }
+            if let Some(other) = protocol.management_port().and_then(|port| ports.get(&port)) {
+                return Err(format!(
+                    "port 15672 is for the management API: change spec.listeners.{other}.port"
                 ));
             }
             // The schema takes `advertise` only with `addressing`.

@@ -7,6 +7,7 @@
 #![allow(clippy::duplicated_attributes, reason = "printer columns share their types")]
 
 mod access;
+mod amqp;
 mod cluster;
 mod conditions;
 mod connection;
@@ -29,7 +30,13 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::CustomResourceExt;
 
-pub use access::{AccessStatus, Grant, GrantSpec, Principal, PrincipalSpec};
+pub use access::{
+    AccessStatus, Grant, GrantSpec, Principal, PrincipalSpec, SecretSpec, SecretStatus,
+};
+pub use amqp::{
+    AmqpBinding, AmqpBindingSpec, AmqpExchange, AmqpExchangeSpec, AmqpPolicy, AmqpPolicySpec,
+    AmqpQueue, AmqpQueueSpec,
+};
 pub use cluster::{
     BackupSpec, BrokerSpec, BrokerStatus, EtcdSpec, GemingaCluster, GemingaClusterSpec,
     GemingaClusterStatus, LedgerSpec, ServiceSpec, ServiceType, TieringSpec, ZoneStatus,
@@ -49,7 +56,7 @@ pub use policies::{BacklogActionSpec, PolicySpec, PolicyValues, SchemaValidation
 pub(crate) use policies::{on_the_wire, own_values};
 pub use pool::{BookiePool, BookiePoolSpec, BookiePoolStatus, DrainNote, StorageSpec};
 pub use reference::{
-    ClusterKind, ClusterRef, DeletionPolicy, PullPolicy, ResourceStatus, Resources,
+    ClusterKind, ClusterRef, DeletionPolicy, PullPolicy, ResourceStatus, Resources, SecretKeyRef,
 };
 pub use schema::{
     Compatibility, Schema, SchemaKind, SchemaReferenceSpec, SchemaSpec, SchemaStatus,
@@ -90,6 +97,10 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         Schema::crd(),
         Grant::crd(),
         Principal::crd(),
+        AmqpPolicy::crd(),
+        AmqpExchange::crd(),
+        AmqpQueue::crd(),
+        AmqpBinding::crd(),
     ];
     for version in all.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         version.additional_printer_columns.get_or_insert_default().extend(common_columns());

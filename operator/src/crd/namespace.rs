@@ -40,6 +40,10 @@ pub struct TopicNamespaceSpec {
     /// Whether a missing topic is created on first use; absent: the cluster's setting. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_create_topics: Option<bool>,
+    /// classic or quorum, for the AMQP queues that are declared later without a type; absent: it keeps its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^(classic|quorum)$"))]
+    pub default_queue_type: Option<String>,
     /// Namespace-level policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("!has(self.transactionsMax)").message("transactionsMax is a policy of tenants"))]

@@ -30,6 +30,17 @@ pub struct ClusterRef {
     pub name: String,
 }
 
+/// One value of a Secret in the same namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SecretKeyRef {
+    /// The Secret's name.
+    #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
+    pub name: String,
+    /// The key in the Secret.
+    #[schemars(length(max = 253), regex(pattern = r"^[-._A-Za-z0-9]+$"))]
+    pub key: String,
+}
+
 /// The effect on the server of deleting an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {

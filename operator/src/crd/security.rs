@@ -6,6 +6,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::SecretKeyRef;
+
 /// The audience of service-account tokens where a cluster names none, and of all that go through a connection.
 pub const AUDIENCE: &str = "geminga";
 /// The service account, in a cluster's own namespace, that the operator uses for that cluster. Anyone who chooses the cluster's
@@ -71,10 +73,32 @@ pub struct AuthSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub issuers: Vec<IssuerSpec>,
+    /// Secret whose entry `keys` encrypts users' RocketMQ secret keys; absent or empty: none. If it does not exist when it is first
+    /// named, the operator generates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), regex(pattern = r"^([a-z0-9][-.a-z0-9]*)?$"))]
+    pub encryption_key_secret: Option<String>,
+    /// Pulsar's tokenSecretKey files. A JWT that one of them signed logs in as the user that its subject names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub pulsar_secret_keys: Vec<SecretKeyRef>,
+    /// The same for Pulsar's tokenPublicKey.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub pulsar_public_keys: Vec<SecretKeyRef>,
     /// Fair-share weights of tenants, 1 to 16; other tenants have 1.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("additionalProperties" = {"type": "integer", "minimum": 1, "maximum": 16}))]
     pub weights: BTreeMap<String, i32>,
+}
+
+impl AuthSpec {
+    /// The entry of the encryption key's Secret.
+    pub(crate) const KEYS: &str = "keys";
+
+    pub(crate) fn key_secret(&self) -> Option<&str> {
+        self.encryption_key_secret.as_deref().filter(|name| !name.is_empty())
+    }
 }
 
 fn audience() -> String {

@@ -4,7 +4,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterRef, DeletionPolicy, PolicySpec, ResourceStatus};
+use super::{ClusterRef, DeletionPolicy, Fields, PolicySpec, ResourceStatus};
 
 /// A topic.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -67,6 +67,9 @@ pub struct TopicSpec {
     #[x_kube(validation = Rule::new("!has(self.transactionsMax)").message("transactionsMax is a policy of tenants"))]
     #[x_kube(validation = Rule::new(super::policies::has_no_totals()).message("totals are policies of tenants"))]
     pub policies: Option<PolicySpec>,
+    /// Kafka's topic configuration, such as cleanup.policy: compact. A name that is removed returns to its default, like a policy.
+    #[serde(default, skip_serializing_if = "Fields::is_empty")]
+    pub kafka_config: Fields,
     /// The effect on the server of deleting this object. Retain keeps the topic with its messages and subscriptions.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,

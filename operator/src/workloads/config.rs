@@ -79,9 +79,8 @@ fn owned(key: &str) -> Option<&'static str> {
         ("broker", "http_hosts" | "auto_create_topics" | "drain_grace_ms") => {
             "takes it from spec.brokers"
         }
-        ("kafka" | "pulsar" | "amqp", "addressing" | "namespace" | "listen" | "advertise") => {
-            "takes it from spec.listeners"
-        }
+        ("kafka" | "pulsar" | "amqp", "addressing" | "namespace" | "listen" | "advertise")
+        | ("amqp", "management_listen") => "takes it from spec.listeners",
         (_, "id" | "listen" | "advertise" | "health_listen" | "data_dir") => {
             "derives it from the pod"
         }
@@ -111,7 +110,7 @@ mod tests {
         let cluster = serde_json::from_value(json!({
             "image": "i", "etcd": {"endpoints": ["http://e"], "credentialsSecret": "s", "tlsSecret": "s"},
             "brokers": {"httpHosts": ["h"]}, "kafka": {"addressing": "front"}, "featureLevelMax": 9,
-            "listeners": {"pulsar": {}, "amqp": {}}, "tiering": store, "backup": store, "auth": {"weights": {"a": 2}},
+            "listeners": {"pulsar": {}, "amqp": {"management": true}}, "tiering": store, "backup": store, "auth": {"weights": {"a": 2}},
             "tls": {"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c", "publicSecret": "p"},
         }))
         .expect("a spec");

@@ -62,6 +62,12 @@ pub(super) fn add_to_container(
         }
         env.extend(advertise.map(|address| plain(&variable("ADVERTISE"), address)));
         ports.push(json!({"name": name, "containerPort": port, "protocol": "TCP"}));
+        if let Some(port) = protocol.management_port() {
+            env.push(plain(&variable("MANAGEMENT_LISTEN"), network::listen(spec, port)));
+            ports.push(json!({"name": "management", "containerPort": port, "protocol": "TCP"}));
+        } else if listener.management.is_some() {
+            env.push(plain(&variable("MANAGEMENT_LISTEN"), "off"));
+        }
     }
 }
 
@@ -80,9 +86,11 @@ pub fn listener_services(owner: &Owner, spec: &GemingaClusterSpec) -> Vec<Manife
         let Some(listener) = protocol.listener else { continue };
         let name = protocol.name;
         // The target is the port's name, so that a rolling update sends no client to a pod that does not listen yet.
-        let port = json!({"name": name, "port": protocol.port(), "targetPort": name, "protocol": "TCP", "appProtocol": "tcp"});
-        pod_ports.push(port.clone());
-        let bootstrap = service(bootstrap_name(&owner.name, name), &[port]);
+        let port = |name: &str, number: i32| json!({"name": name, "port": number, "targetPort": name, "protocol": "TCP", "appProtocol": "tcp"});
+        let mut ports = vec![port(name, protocol.port())];
+        pod_ports.extend_from_slice(&ports);
+        ports.extend(protocol.management_port().map(|number| port("management", number)));
+        let bootstrap = service(bootstrap_name(&owner.name, name), &ports);
         services.push(Manifest::new(network::exposed(bootstrap, &listener.service, spec)));
     }
     // Brokers and clients dial pod addresses. Istio uses mTLS for those only if a headless Service has the port as TCP.

@@ -21,7 +21,7 @@ pub(super) fn advertise(spec: &GemingaClusterSpec, port: u16) -> String {
     }
 }
 
-/// Adds a listener's options to its Service, which has one port. An option that is not given is left to Kubernetes.
+/// Adds a listener's options to its Service, whose first port is its own. An option that is not given is left to Kubernetes.
 pub(super) fn exposed(
     mut service: Value,
     options: &ServiceSpec,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{CLIENT_PORT, Owner, Parts, broker_host, plain};
 use crate::{
-    crd::{AuthSpec, CA_KEY, CLUSTER_ACCOUNT, IssuerSpec, TlsSpec},
+    crd::{AuthSpec, CA_KEY, CLUSTER_ACCOUNT, IssuerSpec, SecretKeyRef, TlsSpec},
     manifest::Manifest,
 };
 
@@ -89,10 +89,31 @@ pub(super) fn broker_auth(owner: &Owner, auth: &AuthSpec, parts: &mut Parts) -> 
         auth.issuers.iter().enumerate().map(|(number, one)| issuer(number, one, parts)).collect();
     let weights =
         auth.weights.iter().map(|(tenant, weight)| format!("{tenant}={weight}")).collect();
-    for (name, list) in [("GEMINGA_AUTH_ISSUERS", issuers), ("GEMINGA_SHARES_WEIGHTS", weights)] {
+    if let Some(secret) = auth.key_secret() {
+        let file = secret_file("encryption", secret, AuthSpec::KEYS, parts);
+        env.push(plain("GEMINGA_AUTH_ENCRYPTION_KEY_FILE", file));
+    }
+    let mut files = |volume: &str, keys: &[SecretKeyRef]| -> Vec<String> {
+        let numbered = keys.iter().enumerate();
+        numbered
+            .map(|(at, one)| secret_file(&format!("{volume}-{at}"), &one.name, &one.key, parts))
+            .collect()
+    };
+    for (name, list) in [
+        ("GEMINGA_AUTH_ISSUERS", issuers),
+        ("GEMINGA_SHARES_WEIGHTS", weights),
+        ("GEMINGA_AUTH_PULSAR_SECRET_KEY_FILES", files("pulsar-secret", &auth.pulsar_secret_keys)),
+        ("GEMINGA_AUTH_PULSAR_PUBLIC_KEY_FILES", files("pulsar-public", &auth.pulsar_public_keys)),
+    ] {
         env.extend((!list.is_empty()).then(|| plain(name, list.join(","))));
     }
     env
+}
+
+/// Mounts one value of a Secret, and returns its path.
+fn secret_file(volume: &str, secret: &str, key: &str, parts: &mut Parts) -> String {
+    parts.secret(volume, secret, &[key]);
+    format!("/etc/geminga/{volume}/{key}")
 }
 
 /// As the setting `auth.issuers` has one.

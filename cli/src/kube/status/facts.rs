@@ -6,9 +6,10 @@ use geminga_operator::{
     access_rule::Ruling,
     controllers::pods::{image, why_not_ready},
     crd::{
-        BookiePool, ClusterKind, ClusterRef, Condition, ConditionStatus, ConditionType, DrainNote,
-        GemingaCluster, GemingaConnection, Grant, Principal, Reason, Schema, Subscription, Tenant,
-        Topic, TopicNamespace, UpgradeStatus,
+        AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, ClusterKind, ClusterRef,
+        Condition, ConditionStatus, ConditionType, DrainNote, GemingaCluster, GemingaConnection,
+        Grant, Principal, Reason, Schema, Subscription, Tenant, Topic, TopicNamespace,
+        UpgradeStatus,
     },
     server_resource::Described,
     workloads::CLUSTER_LABEL,
@@ -211,10 +212,14 @@ impl State {
             let conditions = pool.status.as_ref().map(|status| status.conditions.as_slice());
             state.not_ready.push(ObjectState::new(pool, conditions));
         }
-        state.others::<Tenant>(access, name).await?;
-        state.others::<TopicNamespace>(access, name).await?;
-        state.others::<Topic>(access, name).await?;
-        state.others::<Subscription>(access, name).await?;
+        state.others(access.list::<Tenant>().await?, name);
+        state.others(access.list::<TopicNamespace>().await?, name);
+        state.others(access.list::<Topic>().await?, name);
+        state.others(access.list::<Subscription>().await?, name);
+        state.others(if_offered(all(&access.api::<AmqpPolicy>(), "").await)?, name);
+        state.others(if_offered(all(&access.api::<AmqpExchange>(), "").await)?, name);
+        state.others(if_offered(all(&access.api::<AmqpQueue>(), "").await)?, name);
+        state.others(if_offered(all(&access.api::<AmqpBinding>(), "").await)?, name);
         state.schemas(access, name).await?;
         state.rulings::<Grant>(access, name).await?;
         state.rulings::<Principal>(access, name).await?;
@@ -223,16 +228,11 @@ impl State {
         Ok(state)
     }
 
-    async fn others<K: Described>(
-        &mut self,
-        access: &Access,
-        name: Option<&str>,
-    ) -> Result<(), Failure> {
-        for object in access.list::<K>().await? {
+    fn others<K: Described>(&mut self, objects: Vec<K>, name: Option<&str>) {
+        for object in objects {
             let conditions = object.status().map(|status| status.conditions.as_slice());
             self.count(ObjectState::new(&object, conditions), object.cluster_ref(), name);
         }
-        Ok(())
     }
 
     async fn schemas(&mut self, access: &Access, name: Option<&str>) -> Result<(), Failure> {

@@ -1,10 +1,15 @@
 //! Grants and principals: one controller for the two kinds.
 
 pub mod plan;
+mod secret;
+mod user;
 
 use kube::ResourceExt;
 
-use self::plan::{Action, Observed, plan, wished};
+use self::{
+    plan::{Action, Observed, plan, wished},
+    user::User,
+};
 use super::{
     context::{Context, Error, Reached},
     cycle::{Controlled, Planned},
@@ -12,7 +17,7 @@ use super::{
 };
 use crate::{
     access_rule::{Rules, Ruling},
-    crd::{AccessStatus, Grant, Principal},
+    crd::{AccessStatus, Grant, Principal, Reason},
     kubernetes::Namespace,
     server::ServerError,
 };
@@ -60,6 +65,30 @@ fn words(rules: &Rules) -> Vec<String> {
     rules.iter().map(ToString::to_string).collect()
 }
 
+async fn planned<K: Ruling>(
+    object: &K,
+    marks: &Marks,
+    context: &Context,
+) -> Result<Planned<Action, AccessStatus>, Error> {
+    let observed = observe(object, marks, context).await?;
+    let mut decided = plan(object, marks, &observed, context.clock.now());
+    let secret = object.status().and_then(|status| status.secret.clone());
+    // The Secret comes last, so that no client logs in before its user has its home.
+    if let Some(spec) = object.secret()
+        && decided.report.reason == Reason::AsSpecified
+    {
+        match User::of(object).plan(spec, secret.as_ref(), context).await {
+            Ok((action, report)) => {
+                decided.actions.extend(action);
+                decided.report = report;
+            }
+            Err(error) => decided.report = error.report(),
+        }
+    }
+    let status = AccessStatus { held: words(&decided.held), secret, ..AccessStatus::default() };
+    Ok(Planned { actions: decided.actions, status, report: decided.report })
+}
+
 async fn taken<K: Ruling>(
     object: &K,
     action: &Action,
@@ -74,6 +103,12 @@ async fn taken<K: Ruling>(
             so_far.held = words(rules);
             kubernetes.write_status::<K>(&object.name_any(), so_far).await?;
         }
+        Action::Issue | Action::Retire => {
+            if let Some(spec) = object.secret() {
+                User::of(object).update(spec, so_far, context).await?;
+            }
+        }
+        Action::Revoke => User::of(object).revoke(so_far, context).await?,
         Action::Add(rule) | Action::Remove(rule) => {
             let server = context.reach(&namespace, object.cluster_ref()).await?.server()?;
             server.set_rule(rule, matches!(action, Action::Add(_))).await?;
@@ -94,15 +129,16 @@ macro_rules! controlled {
                 Some(format!("{namespace}/{cluster}/{}", self.principal()))
             }
 
+            fn learn(status: &mut AccessStatus, so_far: &AccessStatus) {
+                status.secret.clone_from(&so_far.secret);
+            }
+
             async fn plan(
                 &self,
                 marks: &Marks,
                 context: &Context,
             ) -> Result<Planned<Action, AccessStatus>, Error> {
-                let observed = observe(self, marks, context).await?;
-                let decided = plan(self, marks, &observed, context.clock.now());
-                let status = AccessStatus { held: words(&decided.held), ..AccessStatus::default() };
-                Ok(Planned { actions: decided.actions, status, report: decided.report })
+                planned(self, marks, context).await
             }
 
             async fn apply(

@@ -39,6 +39,12 @@ pub enum Action {
     Add(Rule),
     /// Takes it back.
     Remove(Rule),
+    /// Makes the server accept the user's credentials, and then writes them to its Secret.
+    Issue,
+    /// Revokes the credentials that are no longer in the Secret.
+    Retire,
+    /// Revokes the user's passwords, secret keys and generated tokens.
+    Revoke,
 }
 
 impl fmt::Display for Action {
@@ -49,6 +55,9 @@ impl fmt::Display for Action {
             Self::Note(_) => f.write_str("note what it holds"),
             Self::Add(rule) => write!(f, "add {rule}"),
             Self::Remove(rule) => write!(f, "remove {rule}"),
+            Self::Issue => f.write_str("issue the credentials of its Secret"),
+            Self::Retire => f.write_str("revoke the replaced credentials"),
+            Self::Revoke => f.write_str("revoke the credentials of its Secret"),
         }
     }
 }
@@ -77,8 +86,13 @@ pub(super) fn wished(object: &impl Ruling, marks: &Marks) -> Rules {
 pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Timestamp) -> Plan {
     let (held, wished) = (object.held(), wished(object, marks));
     let only = |report| Plan { actions: Vec::new(), report, held: held.clone() };
-    let stale = held.difference(&wished).filter(|rule| !observed.of_others.contains(rule));
-    let mut actions: Vec<Action> = stale.cloned().map(Action::Remove).collect();
+    let stays = |rule: &Rule| wished.iter().any(|new| new == rule || new.replaces(rule));
+    let stale = held.iter().filter(|rule| !stays(rule) && !observed.of_others.contains(rule));
+    let wants_secret =
+        object.secret().is_some() && object.wish().is_ok() && marks.deleting_since_ms.is_none();
+    let revokes = object.holds_secret() && !wants_secret;
+    let mut actions = Vec::from_iter(revokes.then_some(Action::Revoke));
+    actions.extend(stale.cloned().map(Action::Remove));
     if let Some(since) = marks.deleting_since_ms {
         let deleting = only(StatusReport::working(false, Reason::Deleting, "it is being deleted"));
         if !marks.finalizer {
@@ -117,5 +131,5 @@ pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Times
         }
     };
     actions.extend((!marks.finalizer && !held.is_empty()).then_some(Action::Finalizer(true)));
-    Plan { actions, report, held: &held & &wished }
+    Plan { actions, report, held: held.into_iter().filter(stays).collect() }
 }

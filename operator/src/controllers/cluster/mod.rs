@@ -10,7 +10,10 @@ pub mod zones;
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::{
+    ByteString,
+    api::core::v1::{Secret, Service},
+};
 use kube::ResourceExt;
 
 use self::plan::{Action, Plan, plan};
@@ -22,9 +25,10 @@ use super::{
 };
 use crate::{
     crd::{
-        ClusterKind, ClusterRef, GemingaCluster, GemingaClusterStatus, OPERATOR_VERSION, Reason,
+        AuthSpec, ClusterKind, ClusterRef, GemingaCluster, GemingaClusterStatus, OPERATOR_VERSION,
+        Reason,
     },
-    kubernetes::Namespace,
+    kubernetes::{Namespace, random_text},
     server::ServerError,
     workloads::Owner,
 };
@@ -88,6 +92,7 @@ impl Controlled for GemingaCluster {
         let kubernetes = Namespace::new(&context.client, &namespace);
         match action {
             Action::Apply(manifest) => kubernetes.apply(manifest).await?,
+            Action::GenerateKey(name) => generate_key(&kubernetes, name).await?,
             Action::DeleteService { name, uid } => kubernetes.delete::<Service>(name, uid).await?,
             Action::Note(names) => {
                 so_far.managed_policies.clone_from(names);
@@ -112,5 +117,22 @@ impl Controlled for GemingaCluster {
             }
         }
         Ok(())
+    }
+}
+
+/// The Secret has no owner: like the bookies' volumes, it outlives the cluster's object.
+async fn generate_key(kubernetes: &Namespace<'_>, name: &str) -> kube::Result<()> {
+    let key = ByteString(format!("{}\n", random_text()).into_bytes());
+    let mut secret =
+        Secret { data: Some([(AuthSpec::KEYS.to_owned(), key)].into()), ..Secret::default() };
+    secret.metadata.name = Some(name.to_owned());
+    match kubernetes.write_secret(&secret, false).await {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        // An operator without access to Secrets cannot tell whether the user has created it.
+        Err(kube::Error::Api(status)) if status.is_forbidden() => {
+            tracing::warn!(secret = name, error = %status.message, "encryption key not generated: new brokers wait until its Secret exists");
+            Ok(())
+        }
+        done => done.map(drop),
     }
 }

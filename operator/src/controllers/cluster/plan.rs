@@ -26,8 +26,8 @@ use crate::{
     manifest::Manifest,
     server::ClusterFacts,
     workloads::{
-        Overrides, Owner, broker_selector, broker_service, check_exposure, cluster_account,
-        disruption_budget, stores,
+        Overrides, Owner, broker_name, broker_selector, broker_service, check_exposure,
+        cluster_account, disruption_budget, stores,
     },
 };
 
@@ -86,6 +86,8 @@ pub struct PoolSeen {
 pub enum Action {
     /// Server-side apply.
     Apply(Manifest),
+    /// Creates this Secret with an encryption key, unless it exists.
+    GenerateKey(String),
     /// Deletes a Service that the spec no longer asks for.
     DeleteService {
         /// Its name.
@@ -124,6 +126,7 @@ impl fmt::Display for Action {
                     None => Ok(()),
                 }
             }
+            Self::GenerateKey(name) => write!(f, "generate Secret {name} unless it exists"),
             Self::DeleteService { name, .. } => write!(f, "delete Service {name}"),
             Self::DeletedPool { step, .. } => write!(f, "{step}"),
             Self::Note(names) => write!(f, "note policies {}", names.join(", ")),
@@ -201,6 +204,7 @@ pub fn plan(
         .map(Action::Apply)
         .collect();
     let applies = !changed.is_empty();
+    actions.extend(new_key_secret(owner, spec, observed).map(Action::GenerateKey));
     actions.extend(changed);
     let replaced = |brokers: &BrokersSeen| brokers.settled && brokers.updated >= brokers.replicas;
     let rolled = !applies && waits.is_none() && observed.brokers.as_ref().is_some_and(replaced);
@@ -230,6 +234,15 @@ pub fn plan(
         mention_waiting(&mut report, &status.removed_policies);
     }
     Plan { actions, status, report }
+}
+
+/// The encryption key's Secret, until the brokers mount it. A lost one is not replaced, because no new key reads what it encrypted.
+fn new_key_secret(owner: &Owner, spec: &GemingaClusterSpec, observed: &Observed) -> Option<String> {
+    let name = spec.auth.as_ref()?.key_secret()?;
+    let brokers = observed.objects.get(&format!("Deployment/{}", broker_name(&owner.name)));
+    let volumes = brokers.and_then(|live| live["spec"]["template"]["spec"]["volumes"].as_array());
+    let is_mounted = volumes.into_iter().flatten().any(|one| one["secret"]["secretName"] == name);
+    (!is_mounted).then(|| name.to_owned())
 }
 
 fn counted(

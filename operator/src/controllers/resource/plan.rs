@@ -1,4 +1,4 @@
-//! Plans the steps for a tenant, namespace, topic or subscription. Pure.
+//! Plans the steps for a tenant, namespace, topic, subscription or AMQP resource. Pure.
 //!
 //! ```text
 //! being deleted ──► Retain: let go │ Delete: delete, then let go │ cluster gone, or silent for LET_GO: let go
@@ -16,11 +16,14 @@ use crate::{
         Changes, DueChanges, due_changes, mention_waiting, write_announcement,
     },
     crd::{DeletionPolicy, PolicyValues, Reason, ResourceStatus, StatusReport},
-    server_resource::{Compared, Found, ServerResource, Wish},
+    server_resource::{Compared, Found, KAFKA_POLICIES, KafkaConfig, ServerResource, Wish},
 };
 
 /// The time that a deletion waits for an unreachable or refusing server before the finalizer is removed anyway.
 pub const LET_GO: Duration = Duration::from_secs(300);
+
+/// In the status, the names of Kafka's configuration stand among the policies, behind this prefix.
+const KAFKA: &str = "kafka:";
 
 /// Whether the cluster that the object names can be asked.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -46,6 +49,9 @@ pub struct Observed {
     /// Policies that its level has set.
     #[serde(default)]
     pub own_policies: PolicyValues,
+    /// The names of Kafka's configuration that differ from the spec, or have left it and are still set.
+    #[serde(default)]
+    pub kafka_changes: Vec<String>,
 }
 
 /// A step, in the order in which they are taken.
@@ -72,6 +78,15 @@ pub enum Action {
         /// Fields to be taken from the level above again.
         unset: Vec<String>,
     },
+    /// Changes Kafka's configuration of a topic.
+    ConfigureKafka {
+        /// Its full name.
+        topic: String,
+        /// The whole configuration in the spec.
+        set: KafkaConfig,
+        /// Names that return to their defaults.
+        unset: Vec<String>,
+    },
     /// Deletes it with everything in it.
     Delete {
         /// The resource to delete.
@@ -95,6 +110,11 @@ impl fmt::Display for Action {
                 for (name, value) in set {
                     write!(f, " {name}={value}")?;
                 }
+                unset.iter().try_for_each(|name| write!(f, " un-set {name}"))
+            }
+            Self::ConfigureKafka { topic, set, unset } => {
+                write!(f, "Kafka configuration of {topic}:")?;
+                set.iter().try_for_each(|(name, value)| write!(f, " {name}={value}"))?;
                 unset.iter().try_for_each(|name| write!(f, " un-set {name}"))
             }
             Self::Delete { resource, last_try: false } => write!(f, "delete {resource}"),
@@ -125,9 +145,10 @@ pub fn plan(
     observed: &Observed,
     now: Timestamp,
 ) -> Plan {
+    let wanted = wish.as_ref().map(wanted).unwrap_or_default();
     let managed = before.managed_policies.clone();
     let mut removed = before.removed_policies.clone();
-    removed.retain(|name, _| !wish.as_ref().is_ok_and(|wish| wish.policies.contains_key(name)));
+    removed.retain(|name, _| !wanted.contains_key(name));
     let only = |report| Plan {
         actions: Vec::new(),
         report,
@@ -169,13 +190,28 @@ pub fn plan(
             }
         },
     }
+    if let Some(Found::Amqp { ignored, .. }) = &observed.found
+        && !ignored.is_empty()
+    {
+        report.message = format!("as specified; without effect: {}", ignored.join(", "));
+    }
     let DueChanges {
-        changes: Changes { note, set, unset },
+        changes: Changes { note, mut set, mut unset },
         announce,
         managed: managed_policies,
         removed: removed_policies,
-    } = due_changes(&wish.policies, &managed, &removed, &observed.own_policies, now);
+    } = due_changes(&wanted, &managed, &removed, &own(wish, observed), now);
     actions.extend(note.map(Action::Note));
+    if set.keys().chain(&unset).any(|name| name.starts_with(KAFKA)) {
+        actions.push(Action::ConfigureKafka {
+            topic: wish.resource.full_name(),
+            set: wish.kafka_config.clone(),
+            unset: kafka_names(&unset),
+        });
+        // It may change policies, and those in the spec win.
+        set.clone_from(&wish.policies);
+        unset.retain(|name| !name.starts_with(KAFKA));
+    }
     if let Some(scope) = wish.resource.policy_scope()
         && !(set.is_empty() && unset.is_empty())
     {
@@ -184,6 +220,35 @@ pub fn plan(
     actions.extend(announce.map(Action::Announce));
     mention_waiting(&mut report, &removed_policies);
     Plan { actions, report, managed_policies, removed_policies }
+}
+
+/// Kafka's names among those of a status.
+pub(super) fn kafka_names(names: &[String]) -> Vec<String> {
+    names.iter().filter_map(|name| name.strip_prefix(KAFKA)).map(str::to_owned).collect()
+}
+
+/// The policies in the spec, and Kafka's names. The server compares the values of those, so only their presence counts here.
+fn wanted(wish: &Wish) -> PolicyValues {
+    let kafka = wish.kafka_config.keys().map(|name| (format!("{KAFKA}{name}"), 0));
+    kafka.chain(wish.policies.clone()).collect()
+}
+
+/// As [`wanted`], on the server.
+fn own(wish: &Wish, observed: &Observed) -> PolicyValues {
+    let (config, changes) = (&wish.kafka_config, &observed.kafka_changes);
+    let equal = config.keys().filter(|name| observed.found.is_some() && !changes.contains(name));
+    let left = changes.iter().filter(|name| !config.contains_key(*name));
+    let mut own = observed.own_policies.clone();
+    own.extend(equal.chain(left).map(|name| (format!("{KAFKA}{name}"), 0)));
+    // A retention that moves to its other spelling is never un-set.
+    for (name, policy) in KAFKA_POLICIES {
+        if config.contains_key(name) {
+            own.remove(policy);
+        } else if wish.policies.contains_key(policy) {
+            own.remove(&format!("{KAFKA}{name}"));
+        }
+    }
+    own
 }
 
 fn finalizer(deletion: DeletionPolicy, marks: &Marks) -> Vec<Action> {

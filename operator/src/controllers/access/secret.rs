@@ -1,0 +1,158 @@
+//! Decides which Secrets a Principal may use, what its own contains, and its next step. Pure.
+//!
+//! ```text
+//! the Secret or the server differs ─► Issue: old and new credentials are valid ─► graceMs later, Retire: only the new ones
+//! ```
+
+use geminga_proto::{
+    access::TokenHash,
+    admin::v1::{self as pb, CredentialKind},
+};
+use geminga_runtime::clock::Timestamp;
+use k8s_openapi::{
+    ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::OwnerReference,
+};
+use kube::ResourceExt;
+
+use super::plan::Action;
+use crate::crd::{Reason, SecretKeyRef, SecretSpec, SecretStatus, StatusReport};
+
+/// An annotation by which the owner of a Secret lets one Principal read it.
+const READER: &str = "geminga.io/principal";
+/// Annotations of a generated Secret.
+const GENERATED_FOR: &str = "geminga.io/generated-for";
+const ROTATION: &str = "geminga.io/rotation";
+
+pub(super) const PASSWORD: &str = "password";
+pub(super) const SECRET_KEY: &str = "secret-key";
+pub(super) const TOKEN: &str = "token";
+
+pub(super) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
+    str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok().filter(|text| !text.is_empty())
+}
+
+pub(super) fn set(secret: &mut Secret, key: &str, text: Option<&str>) {
+    let data = secret.data.get_or_insert_default();
+    match text {
+        Some(text) => data.insert(key.to_owned(), ByteString(text.as_bytes().to_vec())),
+        None => data.remove(key),
+    };
+}
+
+/// The value that a Secret offers to this Principal. The error tells nothing about a Secret that does not name it.
+pub(super) fn offered(
+    source: Option<Secret>,
+    SecretKeyRef { name, key }: &SecretKeyRef,
+    reader: &str,
+) -> Result<String, StatusReport> {
+    let source = source.filter(|it| it.annotations().get(READER).is_some_and(|it| it == reader));
+    source.as_ref().and_then(|source| text(source, key)).map(str::to_owned).ok_or_else(|| {
+        let why = format!("waiting for a Secret {name} with the annotation {READER}={reader} and UTF-8 text in {key}");
+        StatusReport::working(false, Reason::ParentNotFound, why)
+    })
+}
+
+/// A Principal's Secret and its user. It has no `Debug`, since it holds credentials.
+pub(super) struct Seen {
+    /// An empty one if there is none.
+    pub(super) live: Secret,
+    /// Without a token if the server has to create one.
+    pub(super) wanted: Secret,
+    pub(super) user: pb::Principal,
+}
+
+impl Seen {
+    /// Keeps those credentials of the live Secret that are not to be replaced.
+    pub(super) fn new(
+        owner: &OwnerReference,
+        spec: &SecretSpec,
+        live: Option<Secret>,
+        user: pb::Principal,
+    ) -> Result<Self, StatusReport> {
+        // A Secret that was restored from a backup has no owner.
+        let is_ours = |live: &Secret| {
+            live.annotations().get(GENERATED_FOR) == Some(&owner.name)
+                && live.owner_references().iter().all(|other| other.uid == owner.uid)
+        };
+        if !live.as_ref().is_none_or(is_ours) {
+            let why = format!(
+                "the Secret {} was not generated for this object, and is left alone: change spec.secret.name",
+                spec.name
+            );
+            return Err(StatusReport::stalled(false, Reason::Conflict, why));
+        }
+        let (live, rotation) = (live.unwrap_or_default(), spec.rotation.to_string());
+        let hash = text(&live, TOKEN).map(TokenHash::of);
+        let token = hash.and_then(|hash| user.tokens.iter().find(|it| it.hash == hash.as_str()));
+        let is_void = token.is_some_and(|token| token.created_at_ms < user.tokens_after_ms);
+        let rotates = is_void || live.annotations().get(ROTATION) != Some(&rotation);
+        let mut wanted = live.clone();
+        for (key, stays) in
+            [(PASSWORD, true), (SECRET_KEY, spec.rocketmq), (TOKEN, token.is_some())]
+        {
+            if rotates || !stays {
+                set(&mut wanted, key, None);
+            }
+        }
+        wanted.metadata.name = Some(spec.name.clone());
+        wanted.metadata.owner_references = Some(vec![owner.clone()]);
+        wanted.annotations_mut().insert(GENERATED_FOR.to_owned(), owner.name.clone());
+        wanted.annotations_mut().insert(ROTATION.to_owned(), rotation);
+        Ok(Self { live, wanted, user })
+    }
+
+    /// Adds the entries that follow from the user's name and its password.
+    pub(super) fn name_user(&mut self, name: &str) {
+        let escaped =
+            |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        let jaas = format!(
+            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{}\" password=\"{}\";",
+            escaped(name),
+            escaped(text(&self.wanted, PASSWORD).unwrap_or_default()),
+        );
+        set(&mut self.wanted, "username", Some(name));
+        set(&mut self.wanted, "sasl.jaas.config", Some(&jaas));
+    }
+
+    pub(super) fn credentials(&self) -> Vec<pb::NewCredential> {
+        let kinds = [(CredentialKind::Password, PASSWORD), (CredentialKind::SecretKey, SECRET_KEY)];
+        kinds
+            .into_iter()
+            .filter_map(|(kind, key)| Some(pb::NewCredential::new(kind, text(&self.wanted, key)?)))
+            .collect()
+    }
+
+    /// Versions and ids show drift, so the server hashes no password while nothing changes.
+    pub(super) fn next(
+        &self,
+        spec: &SecretSpec,
+        noted: Option<&SecretStatus>,
+        now: Timestamp,
+    ) -> (Option<Action>, StatusReport) {
+        let current = noted.filter(|noted| {
+            self.live == self.wanted
+                && self.live.metadata.resource_version.as_ref() == Some(&noted.version)
+                && ids(&self.user) == noted.credentials
+        });
+        let Some(noted) = current else {
+            // The next turn sees whether anything was replaced.
+            let why = "the credentials are being issued";
+            return (Some(Action::Issue), StatusReport::working(false, Reason::Applying, why));
+        };
+        let mut report = StatusReport::ready();
+        if noted.token_hashes.len() > 1 || noted.credentials.len() > self.credentials().len() {
+            let end_ms = noted.changed_at_ms.saturating_add(spec.grace_ms);
+            if end_ms <= now.0.cast_signed() {
+                return (Some(Action::Retire), report);
+            }
+            let end = jiff::Timestamp::from_second(end_ms / 1_000).unwrap_or(jiff::Timestamp::MAX);
+            report.message = format!("as specified; replaced credentials are valid until {end}");
+        }
+        (None, report)
+    }
+}
+
+/// The ids of a user's passwords and secret keys.
+pub(super) fn ids(user: &pb::Principal) -> Vec<String> {
+    user.credentials.iter().map(|credential| credential.id.clone()).collect()
+}
