@@ -55,6 +55,7 @@ fn the_operator_has_these_rights_and_no_others() {
     let mut expected = vec![
         "/persistentvolumeclaims: delete list patch watch".to_owned(),
         "/configmaps: get".to_owned(),
+        "/secrets: create get update".to_owned(),
         "/namespaces: get".to_owned(),
         "/serviceaccounts: create get patch".to_owned(),
         "/serviceaccounts/token: create".to_owned(),
@@ -72,7 +73,18 @@ fn the_operator_has_these_rights_and_no_others() {
     for kind in ["bookiepools", "gemingaclusters", "gemingaconnections", "schemas"] {
         expected.extend([ours(kind, ""), status(kind)]);
     }
-    for kind in ["grants", "principals", "subscriptions", "tenants", "topicnamespaces", "topics"] {
+    for kind in [
+        "amqpbindings",
+        "amqpexchanges",
+        "amqppolicies",
+        "amqpqueues",
+        "grants",
+        "principals",
+        "subscriptions",
+        "tenants",
+        "topicnamespaces",
+        "topics",
+    ] {
         expected.extend([ours(kind, "patch "), status(kind)]);
     }
     expected.sort();

@@ -21,7 +21,7 @@ const ORDERS: &str = "k8s:messaging:orders";
 const DENIED: Result<(), Option<Reason>> = Err(Some(Reason::PermissionDenied));
 const UNKNOWN: Result<(), Option<Reason>> = Err(Some(Reason::Unauthenticated));
 
-fn grant(principal: &str, role: &str, scope: &str) -> Value {
+pub(crate) fn grant(principal: &str, role: &str, scope: &str) -> Value {
     json!({"clusterRef": {"name": "demo"}, "principal": principal, "role": role, "scope": scope})
 }
 
@@ -33,13 +33,13 @@ impl Release {
         found.map(drop).map_err(|error| error.reason())
     }
 
-    async fn ready(&self, kind: &str, name: &str, spec: Value) {
+    pub(crate) async fn ready(&self, kind: &str, name: &str, spec: Value) {
         self.kubernetes.apply(kind, name, spec).await.expect("sound");
         self.kubernetes.settles(kind, name, "True", "AsSpecified").await;
     }
 
     /// Applies an object, and waits until it is not Ready with these words.
-    async fn fails(&self, kind: &str, name: &str, spec: Value, words: &str) {
+    pub(crate) async fn fails(&self, kind: &str, name: &str, spec: Value, words: &str) {
         self.kubernetes.apply(kind, name, spec).await.expect("sound");
         eventually_ok(async || {
             let ready = condition(&self.kubernetes.get(kind, name).await.expect("there"), "Ready");
@@ -49,7 +49,7 @@ impl Release {
         .await;
     }
 
-    async fn delete(&self, kind: &str, name: &str) {
+    pub(crate) async fn delete(&self, kind: &str, name: &str) {
         self.kubernetes.ours(kind).delete(name, &DeleteParams::default()).await.expect("there");
         eventually(&format!("{kind} {name} goes"), async || {
             self.kubernetes.get(kind, name).await.is_none().then_some(())

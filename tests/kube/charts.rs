@@ -470,6 +470,10 @@ async fn the_rights_are_in_the_watched_namespace_only(kubernetes: &Kubernetes) {
         assert!(may("team-a", verb, group, resource).await, "{verb} {resource}");
         assert!(!may(NAMESPACE, verb, group, resource).await, "{verb} {resource} elsewhere");
     }
-    assert!(!may("team-a", "get", "", "secrets").await);
+    for verb in ["list", "watch", "patch", "delete"] {
+        assert!(!may("team-a", verb, "", "secrets").await, "{verb}");
+    }
+    assert!(may("team-a", "get", "", "secrets").await);
+    assert!(!may(NAMESPACE, "get", "", "secrets").await);
     assert!(!may("team-a", "update", "geminga.io", "topics").await, "specs are never written");
 }

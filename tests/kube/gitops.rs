@@ -56,6 +56,9 @@ fn spec_of(kind: &str, server: &str) -> Value {
         "Schema" => json!({"text": "\"string\""}),
         "Grant" => json!({"principal": "user:a", "role": "view", "scope": "/"}),
         "Principal" => json!({"name": "user:a"}),
+        "AmqpExchange" => json!({"type": "topic"}),
+        "AmqpBinding" => json!({"source": "out", "destination": "out"}),
+        "AmqpPolicy" => json!({"pattern": "a", "definition": {"max-length": 1}}),
         _ => json!({}),
     };
     spec["clusterRef"] = json!({"kind": "GemingaConnection", "name": "out"});

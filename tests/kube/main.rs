@@ -13,6 +13,7 @@
 
 mod access;
 mod admission;
+mod amqp;
 mod apiserver;
 mod certificates;
 mod charts;
@@ -31,6 +32,7 @@ mod schemas;
 mod scripted;
 mod secure;
 mod stores;
+mod users;
 mod values;
 mod zones;
 

@@ -23,7 +23,7 @@ use crate::{
     command::ran,
     harness::{Etcd, Process, eventually, free_port, geminga, http_get, tool},
     helm::{CLUSTER, documents, helm},
-    values::{ETCD, ROUTES},
+    values::{CONSOLE, ETCD, ROUTES},
 };
 
 fn owner(kind: &'static str) -> Owner {
@@ -139,13 +139,20 @@ async fn the_crds_of_the_gateway_api_and_of_keda_accept_the_routes_and_the_examp
         let only = "--show-only=templates/routes.yaml";
         let args = ["template", "demo", CLUSTER, ETCD, "--set", ROUTES, more, only];
         objects.extend(documents(&helm(None, &args).expect(more).stdout));
+        let only = "--show-only=templates/console.yaml";
+        let args = ["template", "demo", CLUSTER, ETCD, "--set", CONSOLE, more, only];
+        let console = documents(&helm(None, &args).expect(more).stdout);
+        kubernetes
+            .make(console.iter().find(|one| one["kind"] == "Service").expect("rendered"))
+            .await;
+        objects.extend(console.into_iter().filter(|one| one["kind"] != "Service"));
     }
     let page = include_str!("../../docs/operate/autoscaling.md");
     let page = page.replace("namespace: shop", &format!("namespace: {NAMESPACE}"));
     for block in page.split("```yaml").skip(1) {
         objects.extend(documents(block.split_once("```").expect("its end").0));
     }
-    assert_eq!(objects.len(), 10);
+    assert_eq!(objects.len(), 15);
     for object in &objects {
         is_accepted_unchanged(&kubernetes, object).await;
     }

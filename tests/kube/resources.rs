@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// An API server, a standalone, an operator, and a connection `out` to the standalone.
-struct World {
-    kubernetes: Kubernetes,
-    admin: Admin,
+pub(crate) struct World {
+    pub(crate) kubernetes: Kubernetes,
+    pub(crate) admin: Admin,
     health: u16,
     /// The ports of the standalone, for clients and for metrics.
     ports: [u16; 2],
@@ -23,7 +23,7 @@ struct World {
 }
 
 impl World {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         Self::with_resync(300).await
     }
 
@@ -62,7 +62,7 @@ impl World {
         self.kubernetes.apply("Topic", name, spec).await.expect("sound")
     }
 
-    async fn delete(&self, kind: &str, name: &str) {
+    pub(crate) async fn delete(&self, kind: &str, name: &str) {
         let objects = self.kubernetes.ours(kind);
         objects.delete(name, &DeleteParams::default()).await.expect("it is there");
         eventually(&format!("{kind} {name} goes"), async || {
@@ -398,4 +398,38 @@ async fn metrics(port: u16) -> String {
     let mut page = String::new();
     stream.read_to_string(&mut page).await.expect("text");
     page
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_gets_its_kafka_configuration_back_and_keeps_what_others_set() {
+    let world = World::start().await;
+    let configure = async |set: &[(&str, &str)]| {
+        let request = geminga_proto::admin::v1::ConfigureKafkaTopicRequest {
+            name: "public/default/table".into(),
+            set: set.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            ..Default::default()
+        };
+        world.admin.configure_kafka_topic(request).await.expect("valid").configs
+    };
+    let settles = async |config: Value, ready: &str, reason: &str| {
+        world.topic("table", json!({"partitioner": "Kafka", "kafkaConfig": config})).await;
+        world.kubernetes.settles("Topic", "table", ready, reason).await["status"].to_string()
+    };
+    let config = json!({"cleanup.policy": "compact, delete", "retention.ms": 90_000_000});
+    settles(config, "True", "AsSpecified").await;
+    assert_eq!(world.own("table").await.retention_ms, Some(90_000_000));
+    configure(&[("cleanup.policy", "delete"), ("segment.ms", "5000")]).await;
+    eventually("drift is corrected", async || {
+        (configure(&[]).await["cleanup.policy"] == "compact,delete").then_some(())
+    })
+    .await;
+    let refused = settles(json!({"cleanup.policy": "shred"}), "False", "ServerRefused").await;
+    assert!(refused.contains("a list of delete and compact"), "{refused}");
+    let waits = settles(json!({}), "True", "AsSpecified").await;
+    assert!(
+        waits.contains("waiting to un-set kafka:cleanup.policy, kafka:retention.ms"),
+        "{waits}"
+    );
+    let configs = configure(&[]).await;
+    assert_eq!([&configs["cleanup.policy"], &configs["segment.ms"]], ["compact,delete", "5000"]);
 }

@@ -32,6 +32,8 @@ pub(crate) struct Release {
     pub(crate) pulsar: u16,
     /// The broker's for AMQP clients.
     pub(crate) amqp: u16,
+    /// The broker's for RabbitMQ's management API.
+    pub(crate) management: u16,
     /// Plain, and with TLS.
     etcd: [u16; 2],
 }
@@ -54,6 +56,7 @@ impl Release {
             kafka: free_port(),
             pulsar: free_port(),
             amqp: free_port(),
+            management: free_port(),
             etcd: [free_port(), free_port()],
         }
     }
@@ -86,6 +89,7 @@ impl Release {
             ("0.0.0.0:9092", self.kafka),
             ("0.0.0.0:6650", self.pulsar),
             ("0.0.0.0:5672", self.amqp),
+            ("0.0.0.0:15672", self.management),
             ("0.0.0.0:8660", free_port()),
             ("0.0.0.0:2379", self.etcd[0]),
             ("demo-etcd.messaging.svc:2379", self.etcd[0]),
@@ -156,6 +160,11 @@ impl Release {
         ran(self.container("check", &pod["spec"], 0).await.command()).await.exits(0);
     }
 
+    /// The logs of all processes.
+    pub(crate) fn logs(&self) -> String {
+        self.processes.values().map(Process::log).collect()
+    }
+
     pub(crate) fn address(&self) -> String {
         format!("https://127.0.0.1:{}", self.port)
     }
@@ -217,7 +226,7 @@ async fn the_operator_reaches_old_and_new_brokers_in_both_rolls_and_then_etcd_is
             "members without TLS are served until the second roll"
         );
     }
-    let logs: String = release.processes.values().map(Process::log).collect();
+    let logs = release.logs();
     assert!(
         logs.contains("CreateTenantRequest") && !logs.contains("eyJhbGci"),
         "the operator's changes are in the audit, its token is not"

@@ -13,6 +13,8 @@ pub(crate) const ROUTES: &str = "routes.grpc.parentRefs[0].name=public,routes.gr
     routes.pulsar.parentRefs[0].name=public,listeners.pulsar.enabled=true,\
     listeners.pulsar.advertise=pulsar.example:443,\
     routes.amqp.parentRefs[0].name=public,routes.amqp.hostnames={amqp.example},listeners.amqp.enabled=true";
+pub(crate) const CONSOLE: &str = "console.hostnames={console.example},console.ingress.enabled=true,\
+    console.ingress.tlsSecret=console-tls,console.httpRoute.parentRefs[0].name=public";
 
 fn objects(values: &str) -> Result<Vec<Value>, String> {
     rendered("demo", CLUSTER, &[ETCD, "--set", values]).map(|yaml| documents(&yaml))
@@ -204,5 +206,52 @@ fn values_that_would_not_do_what_they_seem_to_are_refused() {
         "kafka.addressing=front",
     ] {
         objects(values).expect(values);
+    }
+}
+
+#[test]
+fn the_consoles_routes_need_authentication_and_a_host_name_that_the_brokers_then_know() {
+    let secure = format!("{CONSOLE},secure=true");
+    assert_eq!(cluster(&secure)["brokers"]["httpHosts"], json!(["console.example"]));
+    let policy = spec(&secure, "BackendTLSPolicy", "demo-console");
+    assert_eq!(policy["validation"]["hostname"], "demo-broker.messaging.svc");
+    for (values, words) in [
+        (CONSOLE, "who reaches the console"),
+        ("secure=true,console.ingress.enabled=true", "console.hostnames"),
+    ] {
+        let refusal = objects(values).expect_err(values);
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
+
+#[test]
+fn new_defaults_neither_restart_an_older_image_nor_open_a_port_to_the_outside() {
+    for (more, has_key, has_port) in [
+        ("image.tag=0.4.0", true, true),
+        ("image.tag=0.3.0", false, false),
+        ("listeners.amqp.service.type=LoadBalancer", true, false),
+        ("listeners.amqp.service.type=LoadBalancer,listeners.amqp.management=true", true, true),
+        ("auth.encryptionKeySecret=,listeners.amqp.management=false", false, false),
+    ] {
+        let values =
+            format!("secure=true,listeners.amqp.enabled=true,networkPolicy.enabled=true,{more}");
+        let (cluster, policy) = (cluster(&values), spec(&values, "NetworkPolicy", "demo-broker"));
+        assert_eq!(cluster["auth"]["encryptionKeySecret"] == "demo-encryption", has_key, "{more}");
+        assert_eq!(cluster["listeners"]["amqp"]["management"] == true, has_port, "{more}");
+        assert_eq!(policy.to_string().contains("15672"), has_port, "{more}");
+    }
+}
+
+#[test]
+fn the_operator_gets_secrets_only_in_the_namespaces_that_the_values_name() {
+    for (values, expected) in [
+        ("watchNamespace=*", &["messaging"][..]),
+        ("watchNamespace=*,secrets.namespaces={a,b}", &["a", "b"]),
+        ("secrets.enabled=false", &[]),
+    ] {
+        let mut roles = documents(&rendered("op", OPERATOR, &["--set", values]).expect(values));
+        roles.retain(|one| one["rules"].to_string().contains("secrets"));
+        let found = Vec::from_iter(roles.iter().map(|role| &role["metadata"]["namespace"]));
+        assert_eq!(json!(found), json!(expected), "{values}");
     }
 }

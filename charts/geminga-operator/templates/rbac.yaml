@@ -18,13 +18,16 @@ metadata:
   {{- end }}
   labels: {{- include "operator.labels" . | nindent 4 }}
 rules:
-  # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
+  # Custom resources. The operator never writes a spec: it changes only status and, on most kinds, finalizers.
   - apiGroups: [geminga.io]
     resources: [gemingaclusters, bookiepools, gemingaconnections, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
     resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [patch]
+  - apiGroups: [geminga.io]
+    resources: [amqppolicies, amqpexchanges, amqpqueues, amqpbindings]
+    verbs: [get, list, watch, patch]
   - apiGroups: [geminga.io]
     resources:
       - gemingaclusters/status
@@ -37,6 +40,10 @@ rules:
       - subscriptions/status
       - grants/status
       - principals/status
+      - amqppolicies/status
+      - amqpexchanges/status
+      - amqpqueues/status
+      - amqpbindings/status
     verbs: [patch]
   # To own what it makes, where the API server asks for that.
   - apiGroups: [geminga.io]
@@ -135,3 +142,34 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "operator.name" . }}
     namespace: {{ .Release.Namespace }}
+{{- if (.Values.secrets).enabled }}
+{{- range .Values.secrets.namespaces | default (list (include "operator.leaseNamespace" .)) }}
+---
+# The Secrets of Principals, and encryption keys. This is never a ClusterRole.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ include "operator.name" $ }}-secrets
+  namespace: {{ quote . }}
+  labels: {{- include "operator.labels" $ | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, create, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ include "operator.name" $ }}-secrets
+  namespace: {{ quote . }}
+  labels: {{- include "operator.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ include "operator.name" $ }}-secrets
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "operator.name" $ }}
+    namespace: {{ $.Release.Namespace }}
+{{- end }}
+{{- end }}
