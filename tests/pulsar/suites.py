@@ -11,9 +11,11 @@ SUITES: dict[str, Suite] = {
     "java-cluster": scenarios.in_cluster,
     "go": ours("go-tests", "test_go.py"),
     "python": ours("python", "test_python.py", "test_schemas.py"),
+    "moving": ours("java", "test_admin.py", "test_terraform.py", "test_migration.py"),
+    "flink": ours("flink", "test_flink.py"),
     "java-reference": scenarios.in_apache_pulsar,
 }
-SETS = {"quick": ["tools", "java", "java-cluster", "go", "python"], "all": list(SUITES)}
+SETS = {"quick": ["tools", "java", "java-cluster", "go", "python", "moving", "flink"], "all": list(SUITES)}
 
 if __name__ == "__main__":
     sys.exit(main(SUITES, SETS, sys.argv[1:]))

@@ -23,6 +23,7 @@ def test_tenants_namespaces_and_their_policies(tools: Tools) -> None:
     assert tools.admin("namespaces list acme") == ["acme/shop"]
     tools.admin("namespaces set-retention acme/shop --time 2h --size 1G")
     assert tools.admin_json("namespaces get-retention acme/shop") == {"retentionTimeInMinutes": 120, "retentionSizeInMB": 1024}
+    assert tools.admin_json("namespaces policies acme/shop")["retention_policies"]["retentionSizeInMB"] == 1024
     tools.admin("namespaces delete acme/shop")
     tools.admin("tenants delete acme")
 
@@ -44,6 +45,7 @@ def test_a_subscription_is_shown_peeked_cleared_and_reset(server: Standalone, to
     tools.admin(f"topics clear-backlog {topic} --subscription work")
     tools.admin(f"topics reset-cursor {topic} --subscription work --messageId {last['ledgerId']}:1")
     assert tools.admin_json(f"topics stats {topic}")["subscriptions"]["work"]["msgBacklog"] == 2
+    assert tools.admin_json(f"topics stats-internal {topic}")["cursors"]["work"]["markDeletePosition"] == f"{last['ledgerId']}:0"
     assert "|second" in "".join(tools.admin(f"topics peek-messages {topic} --subscription work"))
     tools.admin(f"topics unsubscribe {topic} --subscription work")
 
@@ -56,7 +58,7 @@ def test_a_schema_is_uploaded_and_shown(tools: Tools, topic: str, tmp_path: Path
 
 
 def test_a_command_that_is_left_out_names_the_native_one(tools: Tools) -> None:
-    ran = tools.try_admin("namespaces grant-permission public/default --role shop --actions produce")
+    ran = tools.try_admin("namespaces set-subscription-auth-mode public/default --subscription-auth-mode Prefix")
     assert ran.status != 0 and "geminga grant add" in ran.text, ran.text
 
 
