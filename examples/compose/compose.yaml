@@ -11,6 +11,7 @@ services:
       - 127.0.0.1:9092:9092 # Kafka
       - 127.0.0.1:6650:6650 # Pulsar
       - 127.0.0.1:5672:5672 # AMQP
+      - 127.0.0.1:15672:15672 # RabbitMQ's management API
     volumes:
       - data:/geminga-data
       - ./resources.yaml:/etc/geminga/resources.yaml:ro

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from connections import connect
+from management import with_guest
 from rabbitmq import RabbitMQ, rabbitmq
 from standalone import Standalone, standalone
 
@@ -20,6 +21,19 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Standalone]:
 @pytest.fixture(scope="session")
 def reference(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RabbitMQ]:
     with rabbitmq(tmp_path_factory.mktemp("rabbitmq")) as started:
+        yield started
+
+
+@pytest.fixture(scope="session")
+def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Standalone]:
+    with with_guest(tmp_path_factory.mktemp("guarded")) as started:
+        yield started
+
+
+@pytest.fixture(scope="session")
+def managed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RabbitMQ]:
+    """RabbitMQ with its management API and its shovel."""
+    with rabbitmq(tmp_path_factory.mktemp("managed"), has_plugins=True) as started:
         yield started
 
 

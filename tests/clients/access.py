@@ -33,6 +33,7 @@ class Guarded(Encrypted):
     jwt: str
     certificate: Path
     key: Path
+    management: str
 
 
 def _tls(certs: Path) -> Words:
@@ -74,4 +75,5 @@ def guarded(directory: Path) -> Iterator[Guarded]:
         [token] = geminga(*admin, "token", "create", f"user:{USER}")
         for principal in (f"user:{USER}", f"oidc:corp:{USER}", f"cert:{USER}"):
             geminga(*admin, "grant", "add", principal, "manage", "public/default")
-        yield Guarded(server.kafka, server.pulsar, server.amqp, ca, token, jwt, certs / f"client-{USER}.crt", certs / f"client-{USER}.key")
+        certificate, key = (certs / f"client-{USER}.{kind}" for kind in ("crt", "key"))
+        yield Guarded(server.kafka, server.pulsar, server.amqp, ca, token, jwt, certificate, key, server.management)

@@ -24,6 +24,8 @@ class Standalone:
     pulsar: str
     amqp: str
     url: str
+    # RabbitMQ's management API; empty for an earlier release.
+    management: str
 
     def read(self, topic: str, count: int) -> list[str]:
         """Values as a native reader gets them."""
@@ -40,7 +42,8 @@ def _serving(data: Path, logs: Path, flags: Words) -> Iterator[tuple[Standalone,
         ready = json.loads(server.lines()[0])
         # With an empty address clients would take their default.
         assert all(ready[protocol].startswith("127.0.0.1:") for protocol in PROTOCOLS), ready
-        yield Standalone(ready["kafka"], ready["pulsar"], ready["amqp"], ready["console"].removesuffix("/console/")), server
+        url = ready["console"].removesuffix("/console/")
+        yield Standalone(ready["kafka"], ready["pulsar"], ready["amqp"], url, ready.get("amqp_management", "")), server
 
 
 def _check(server: Running, status: int | None) -> None:

@@ -88,6 +88,7 @@ class Image(unittest.TestCase):
         container = self.start("geminga", {**services(STANDALONE)["geminga"], "read_only": True})
         container.wait_until_healthy()
         self.assertIn("emails", run("geminga", "amqp", "ls"))
+        self.assertEqual(get("http://localhost:15672/api/queues/%2F/emails")["messages"], 0)
         run("geminga", "produce", "orders", text="kept\n")
         container.stop()
         container.start()

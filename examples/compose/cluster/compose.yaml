@@ -83,6 +83,7 @@ services:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:6650:6650
       - 127.0.0.1:5672:5672
+      - 127.0.0.1:15672:15672
   # For clients in other containers.
   broker-2:
     <<: *broker

@@ -1,9 +1,10 @@
 //! Users and their permissions. No answer has a password's hash.
 
-use std::collections::BTreeMap;
-
-use geminga_core::Refusal;
-use geminga_proto::admin::v1::{self as pb, CredentialKind, NewCredential};
+use geminga_core::{Refusal, escape};
+use geminga_proto::{
+    access::{Principal, Role},
+    admin::v1::{self as pb, CredentialKind, NewCredential},
+};
 use geminga_runtime::boxed;
 use serde_json::{Value, json};
 
@@ -14,6 +15,8 @@ use super::{
 
 /// The most queues and exchanges that `SetAmqpPermissions` takes.
 const NAMES_MAX: usize = 10_000;
+/// As in an import, one of these tags and permissions in a virtual host translate to the grant `view` on its namespace.
+const VIEWING_TAGS: [&str; 4] = ["management", "policymaker", "monitoring", "administrator"];
 
 #[boxed]
 pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
@@ -70,9 +73,18 @@ fn show(user: &pb::Principal) -> Value {
 
 /// As in RabbitMQ, a request without a password leaves the user without one.
 async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
+    let (principal, login_name) = match principal_of(api, name) {
+        Ok(principal) => (principal, None),
+        // No principal can have this name, which may be an email address.
+        Err(_) => (format!("user:{}", escape(name)), Some(name.to_owned())),
+    };
+    let before = list(api, principal.clone()).await?.pop().unwrap_or_default();
+    let tags = api.tags()?;
+    let may_view = has_viewing_tag(&tags);
     let mut request = pb::SetUserRequest {
-        name: api.session.user_named(name)?.as_str().to_owned(),
-        tags: Some(pb::UserTags { tags: api.tags()? }),
+        name: principal.clone(),
+        login_name,
+        tags: Some(pb::UserTags { tags }),
         ..Default::default()
     };
     if api.body.get("tags").is_none() {
@@ -81,10 +93,9 @@ async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
     let (password, hash) = (api.text_or("password", "")?, api.text_or("password_hash", "")?);
     match (password.as_str(), hash.as_str()) {
         ("", "") => {
-            let user = list(api, request.name.clone()).await?.pop().unwrap_or_default();
             let passwords =
-                user.credentials.into_iter().filter(|one| one.kind() != CredentialKind::SecretKey);
-            request.remove_credentials = passwords.map(|one| one.id).collect();
+                before.credentials.iter().filter(|one| one.kind() != CredentialKind::SecretKey);
+            request.remove_credentials = passwords.map(|one| one.id.clone()).collect();
         }
         (password, "") => {
             request.credentials.push(NewCredential::new(CredentialKind::Password, password))
@@ -97,7 +108,68 @@ async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
         }
         _ => return Err(Failure::bad_request("send `password` or `password_hash`, not both")),
     }
-    stored(api.session.set_user(request).await?.created)
+    // In this order, a repeated request completes an interrupted one.
+    if !may_view && has_viewing_tag(&before.tags) {
+        set_view(api, &principal, "", false).await?;
+    }
+    let is_new = api.session.set_user(request).await?.created;
+    if may_view {
+        set_view(api, &principal, "", true).await?;
+    }
+    stored(is_new)
+}
+
+fn has_viewing_tag(tags: &[String]) -> bool {
+    tags.iter().any(|tag| VIEWING_TAGS.contains(&tag.as_str()))
+}
+
+/// The permissions of a principal in a namespace. Either may be empty, for all.
+#[boxed]
+async fn permissions_of(
+    api: &ApiRequest<'_>,
+    principal: &str,
+    namespace: &str,
+) -> Result<Vec<pb::AmqpPermissions>, Failure> {
+    let (principal, namespace) = (principal.to_owned(), namespace.to_owned());
+    let request = pb::ListAmqpPermissionsRequest { principal, namespace, ..Default::default() };
+    Ok(all_pages!(api.session, list_amqp_permissions(request).permissions))
+}
+
+/// Adds or removes the grant `view` for each of [`permissions_of`].
+#[boxed]
+async fn set_view(
+    api: &ApiRequest<'_>,
+    principal: &str,
+    namespace: &str,
+    is_granted: bool,
+) -> Result<(), Failure> {
+    for one in permissions_of(api, principal, namespace).await? {
+        let (principal, role, scope) =
+            (one.principal, Role::View.as_str().to_owned(), one.namespace);
+        if is_granted {
+            api.session.add_grant(pb::AddGrantRequest { principal, role, scope }).await?;
+        } else {
+            api.session.remove_grant(pb::RemoveGrantRequest { principal, role, scope }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a principal's permissions, or all if it is empty. False if there were none.
+#[boxed]
+pub(super) async fn delete_permissions(
+    api: &ApiRequest<'_>,
+    principal: &str,
+    host: &Vhost,
+) -> Result<bool, Failure> {
+    let (namespace, mut has_existed) = (host.namespace(), false);
+    set_view(api, principal, &namespace, false).await?;
+    for one in permissions_of(api, principal, &namespace).await? {
+        let request =
+            pb::DeleteAmqpPermissionsRequest { principal: one.principal, namespace: one.namespace };
+        has_existed |= api.session.delete_amqp_permissions(request).await?.existed;
+    }
+    Ok(has_existed)
 }
 
 #[boxed]
@@ -111,32 +183,23 @@ pub(super) async fn permissions(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
             return put_permissions(api, host, user).await.map_err(Failure::of_reference);
         }
         ("DELETE", ["permissions", host, user]) => {
-            let namespace = Vhost::open(api, host).await?.namespace();
-            let request =
-                pb::DeleteAmqpPermissionsRequest { principal: principal_of(api, user)?, namespace };
-            let has_existed = api.session.delete_amqp_permissions(request).await?.existed;
+            let (host, principal) = (Vhost::open(api, host).await?, principal_of(api, user)?);
+            let has_existed = delete_permissions(api, &principal, &host).await?;
             return deleted(has_existed, "permissions of user", user);
         }
         _ => return Err(Failure::not_served(path)),
     };
-    let (principal, users) = match user {
-        Some(user) => {
-            let user = existing(api, user).await?;
-            (user.name.clone(), vec![user])
-        }
-        None => (String::new(), list(api, String::new()).await?),
+    let principal = match user {
+        Some(user) => existing(api, user).await?.name,
+        None => String::new(),
     };
-    let logins: BTreeMap<_, _> = users.into_iter().map(|it| (it.name, it.login_name)).collect();
     let (mut listing, only) = (Listing::new(api)?, host.and(user));
     for host in Vhost::select(api, host).await? {
-        let request = pb::ListAmqpPermissionsRequest {
-            principal: principal.clone(),
-            namespace: host.namespace(),
-            ..Default::default()
-        };
-        for one in all_pages!(api.session, list_amqp_permissions(request).permissions) {
+        for one in permissions_of(api, &principal, &host.namespace()).await? {
+            let owner = Principal::parse(&one.principal).map_err(Refusal::from)?;
+            let login_name = api.session.login_name_of(&owner).unwrap_or_default();
             let shown = json!({
-                "user": name_of(&one.principal, logins.get(&one.principal).map_or("", String::as_str)),
+                "user": name_of(&one.principal, &login_name),
                 "vhost": host.name,
                 "configure": one.configure,
                 "write": one.write,
@@ -160,7 +223,7 @@ async fn put_permissions(api: &ApiRequest<'_>, host: &str, user: &str) -> Answer
     names.retain(|name| !name.is_empty());
     names.truncate(NAMES_MAX);
     let request = pb::SetAmqpPermissionsRequest {
-        principal: user.name,
+        principal: user.name.clone(),
         namespace: host.namespace(),
         configure: api.text("configure")?,
         write: api.text("write")?,
@@ -169,5 +232,9 @@ async fn put_permissions(api: &ApiRequest<'_>, host: &str, user: &str) -> Answer
         names,
         ..Default::default()
     };
-    stored(api.session.set_amqp_permissions(request).await?.created)
+    let is_new = api.session.set_amqp_permissions(request).await?.created;
+    if has_viewing_tag(&user.tags) {
+        set_view(api, &user.name, &host.namespace(), true).await?;
+    }
+    stored(is_new)
 }

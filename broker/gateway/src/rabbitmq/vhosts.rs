@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{
     Answer, ApiRequest, Failure, done, failure::if_found, found, if_set, listing::Listing,
-    request::must_be, stored,
+    request::must_be, stored, users,
 };
 
 /// A virtual host that exists.
@@ -200,14 +200,7 @@ async fn delete(api: &ApiRequest<'_>, host: &Vhost) -> Answer {
         };
         api.admin.delete_queue(request).await?;
     }
-    let request =
-        pb::ListAmqpPermissionsRequest { namespace: host.namespace(), ..Default::default() };
-    for one in all_pages!(session, list_amqp_permissions(request).permissions) {
-        let pb::AmqpPermissions { principal, namespace, .. } = one;
-        session
-            .delete_amqp_permissions(pb::DeleteAmqpPermissionsRequest { principal, namespace })
-            .await?;
-    }
+    users::delete_permissions(api, "", host).await?;
     session.delete_namespace(pb::DeleteNamespaceRequest { name: namespace }).await?;
     done()
 }

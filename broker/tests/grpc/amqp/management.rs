@@ -78,7 +78,7 @@ async fn bad_requests_and_foreign_pages_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
-async fn a_user_may_do_what_its_grants_allow_whatever_its_tags_are() {
+async fn a_user_may_change_only_what_its_grants_allow_whatever_its_tags_are() {
     let cluster = &Cluster::start_with(|config| {
         listens(config);
         on(config);
