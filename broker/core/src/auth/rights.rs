@@ -163,6 +163,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_stored_bytes_of_permissions_and_of_a_grant_on_groups_keep_their_meaning() {
+        let (mut rights, source) = (Rights::empty(), b"\x08\x01\x12\x01c\x1a\x01w\x22\x01r");
+        rights.set(&Key("access/permissions/user%3aann/a%2fb".into()), Some(source));
+        let read = rights.amqp_permissions.values().next().expect("readable");
+        assert_eq!([&read.configure, &read.write, &read.read], ["c", "w", "r"]);
+        let key = Key("access/grants/user%3aann/consume/a%2fb%2fgroup%2fg%2a".into());
+        rights.set(&key, Some(&[0x08, 1]));
+        assert!(rights.reserves(&Scope::parse("a/b/group/g1").unwrap()));
+    }
+
+    #[test]
     fn the_bytes_of_format_1_let_a_user_in_and_those_of_a_later_one_do_not() {
         let (hash, topic) = (TokenHash::of("gmt_sample"), Scope::parse("a/b/topic").unwrap());
         for (of_principal, of_grant) in [(1, 1), (2, 1), (1, 2)] {

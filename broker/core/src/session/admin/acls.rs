@@ -10,7 +10,10 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use crate::{
-    auth::{SetKafkaAcl, kafka_acl::grant_of},
+    auth::{
+        SetKafkaAcl,
+        kafka_acl::{GROUP, grant_of},
+    },
     catalog,
     errors::Refusal,
     limits::Pool,
@@ -42,7 +45,7 @@ impl Session {
     }
 
     /// Adds or removes an entry that is not for a topic. Once every node is upgraded, one for a group or a transactional id is added
-    /// as a grant, which replaces the stored entry.
+    /// as a grant, which replaces a stored entry for that id.
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
@@ -68,6 +71,13 @@ impl Session {
                     Err(refusal) if refusal.fact("feature_level").is_some() => false,
                     Err(refusal) => return Err(refusal),
                 };
+            // Tools repeat their entries, which must not lock out a group's other members.
+            if is_wanted
+                && acl.resource_type == i32::from(GROUP)
+                && shared.catalog.kafka_acls(namespace).await?.contains(acl)
+            {
+                return Ok(());
+            }
             let grant = grant_of(acl, namespace).filter(|_| is_wanted && is_enforced);
             if let Some(grant) = &grant {
                 let pb::Grant { principal, role, scope } = grant.into();
