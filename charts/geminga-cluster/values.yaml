@@ -25,7 +25,8 @@ tls:
   # More names and addresses for the brokers' certificate, such as that of a load balancer.
   hosts: []
 
-# Fields of GemingaCluster's spec.auth: mode (open, observe, on; absent: on if `secure`), admins, audience, issuers, weights.
+# Fields of GemingaCluster's spec.auth: mode (open, observe, on; absent: on if `secure`), admins, audience, issuers, weights,
+# pulsarSecretKeys, pulsarPublicKeys, encryptionKeySecret (absent: NAME-encryption, which the operator generates).
 auth: {}
 
 # Name of the GemingaCluster, and the first part of every other name; empty: the release's. At most 40 characters.
@@ -137,6 +138,7 @@ ledgers: {}
 #   kafka: {enabled: true, addressing: front, advertise: "kafka.example.com:9092", service: {type: LoadBalancer, annotations: {}}}
 #   pulsar: {enabled: true}    on port 6650, with one address for all brokers (docs/clients/pulsar.md)
 #   amqp: {enabled: true}    on port 5672, for RabbitMQ clients; `namespace` is the virtual host / (docs/clients/amqp.md)
+#   amqp: {enabled: true, management: true}    with port 15672, which is the default for a ClusterIP Service
 #   grpc: {service: {type: LoadBalancer}}    always on, on port 8650; only `service` can be set
 # `port` defaults to the protocol's usual port, Kafka's `namespace` (of short topic names) to public/default, `service.type` to ClusterIP.
 # `service` also takes loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy and nodePort.
@@ -145,6 +147,17 @@ listeners: {}
 # Gateway API routes by protocol, each with parentRefs, hostnames and annotations (docs/operate/kubernetes-network.md):
 #   grpc: {parentRefs: [{name: public, namespace: gateways}], hostnames: [geminga.example.com]}
 routes: {}
+
+# An Ingress or an HTTPRoute to the console and the REST API (docs/operate/kubernetes-network.md).
+console:
+  # The names that browsers use. They are added to brokers.httpHosts.
+  hostnames: []
+  # An Ingress: enabled, className, tlsSecret, annotations.
+  ingress: {}
+  # A Gateway API HTTPRoute: parentRefs, annotations.
+  httpRoute: {}
+  # Annotations of the Service NAME-console, which both lead to.
+  serviceAnnotations: {}
 
 # Allows a route, a load balancer or a node port although clients need no authentication. Everybody who reaches it is an administrator.
 exposeWithoutAuthentication: false

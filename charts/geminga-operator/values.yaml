@@ -27,6 +27,13 @@ resyncMs: 60000
 # Service accounts that a GemingaConnection may name: the operator may ask Kubernetes for tokens of these, and of no others.
 connectionAccounts: []
 
+# The permission to get, create and update Secrets, for Principals and encryption keys (docs/operate/kubernetes-users.md).
+secrets:
+  # Without it, a Principal has no `secret`, and you create each cluster's encryption key.
+  enabled: true
+  # The namespaces in which it may get and update them; empty: the watched one, or the release's if all are watched.
+  namespaces: []
+
 # Secret with ca.crt, tls.crt and tls.key, for the name NAME.NAMESPACE.svc: the operator's metrics are served with TLS.
 tlsSecret: ""
 

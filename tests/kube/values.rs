@@ -243,14 +243,17 @@ fn new_defaults_neither_restart_an_older_image_nor_open_a_port_to_the_outside() 
 }
 
 #[test]
-fn the_operator_gets_secrets_only_in_the_namespaces_that_the_values_name() {
+fn the_operator_reads_secrets_only_in_the_namespaces_that_the_values_name() {
     for (values, expected) in [
         ("watchNamespace=*", &["messaging"][..]),
         ("watchNamespace=*,secrets.namespaces={a,b}", &["a", "b"]),
         ("secrets.enabled=false", &[]),
     ] {
         let mut roles = documents(&rendered("op", OPERATOR, &["--set", values]).expect(values));
-        roles.retain(|one| one["rules"].to_string().contains("secrets"));
+        let reads = |rule: &Value| {
+            rule["resources"].to_string().contains("secrets") && rule["verbs"] != json!(["create"])
+        };
+        roles.retain(|one| one["rules"].as_array().is_some_and(|rules| rules.iter().any(reads)));
         let found = Vec::from_iter(roles.iter().map(|role| &role["metadata"]["namespace"]));
         assert_eq!(json!(found), json!(expected), "{values}");
     }

@@ -14,6 +14,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
+{{/* Not empty for an image before 0.4.0. Defaults that it cannot use must not restart its pods. */}}
+{{- define "cluster.hasOlderImage" -}}
+{{- regexFind `^v?0\.[0-3]\.` (toString .Values.image.tag) -}}
+{{- end }}
+
 {{/* The address for clients inside Kubernetes. */}}
 {{- define "cluster.address" -}}
 http{{ if include "cluster.tls" . }}s{{ end }}://{{ include "cluster.name" . }}-broker.{{ .Release.Namespace }}.svc:8650

@@ -2,7 +2,7 @@
 {{- define "cluster.protocols" -}}
 kafka: {title: Kafka, port: 9092, hasNamespace: true}
 pulsar: {title: Pulsar, port: 6650, prefersFront: true}
-amqp: {title: AMQP, port: 5672, hasNamespace: true, advertisesNothing: true}
+amqp: {title: AMQP, port: 5672, hasNamespace: true, advertisesNothing: true, hasManagement: true}
 {{- end }}
 
 {{/* Merges two spellings of the same values, as YAML, and fails if a field differs. Takes: old name, old values, new name, new values. */}}
@@ -46,6 +46,13 @@ for the GemingaCluster.
 {{- end }}
 {{- range $field, $value := omit $values "enabled" }}
 {{- if $value }}{{ $_ := set $spec $field $value }}{{ end }}
+{{- end }}
+{{- /* A Service that is reached from outside gets another port only on request. */}}
+{{- if hasKey $values "management" }}
+{{- if not $row.hasManagement }}{{ fail (printf "only AMQP has a management port: remove %s.management" $path) }}{{ end }}
+{{- $_ := set $spec "management" $values.management }}
+{{- else if and $row.hasManagement (eq (($spec.service).type | default "ClusterIP") "ClusterIP") (not (include "cluster.hasOlderImage" $)) }}
+{{- $_ := set $spec "management" true }}
 {{- end }}
 {{- $_ := set $on $protocol (dict "title" $row.title "port" ($spec.port | default $row.port) "usualPort" $row.port "path" (ternary $protocol $path (empty $listed)) "spec" $spec) }}
 {{- end }}

@@ -40,10 +40,21 @@
 {{- toYaml $routes }}
 {{- end }}
 
-{{/* `brokers` of the values, as YAML. Browsers may use the names of the gRPC route. */}}
+{{/* A route's parentRefs, as YAML. Defaults inside lists are written out, or Argo CD would always report a difference. */}}
+{{- define "cluster.parentRefs" -}}
+{{- range . }}{{ $_ := set . "kind" (.kind | default "Gateway") }}{{ $_ := set . "group" (dig "group" "gateway.networking.k8s.io" .) }}{{ end }}
+{{- toYaml . }}
+{{- end }}
+
+{{/* Not empty if the console has an Ingress or an HTTPRoute. */}}
+{{- define "cluster.routesConsole" -}}
+{{- if or ((.Values.console).ingress).enabled ((.Values.console).httpRoute).parentRefs }}true{{ end }}
+{{- end }}
+
+{{/* `brokers` of the values, as YAML. Browsers may use the names of the gRPC route and of the console. */}}
 {{- define "cluster.brokerValues" -}}
 {{- $brokers := deepCopy .Values.brokers }}
-{{- with ((.Values.routes).grpc).hostnames }}
+{{- with concat (((.Values.routes).grpc).hostnames | default list) ((.Values.console).hostnames | default list) }}
 {{- $_ := set $brokers "httpHosts" (concat ($brokers.httpHosts | default list) . | uniq) }}
 {{- end }}
 {{- toYaml $brokers }}
@@ -84,6 +95,7 @@ chart cannot see the cluster, as under Argo CD, the operator checks the Services
 {{- range $services }}{{ if not (has . $open) }}{{ $ways = append $ways . }}{{ end }}{{ end }}
 {{- end }}
 {{- range $protocol, $_ := .Values.routes }}{{ $ways = append $ways (printf "routes.%s" $protocol) }}{{ end }}
+{{- if include "cluster.routesConsole" . }}{{ $ways = append $ways "the console" }}{{ end }}
 {{- if $ways }}
 {{- fail (printf "this cluster has no authentication, so everybody who reaches %s may read, write and delete everything. For a new cluster, --set secure=true. If the network is trusted, --set exposeWithoutAuthentication=true" (join " or " $ways)) }}
 {{- end }}

@@ -21,6 +21,9 @@ publicSecret: {{ quote . }}
 {{- define "cluster.auth" -}}
 {{- if or .Values.secure .Values.auth }}
 {{- $auth := .Values.auth | default dict | deepCopy }}
+{{- if not (or (hasKey $auth "encryptionKeySecret") (include "cluster.hasOlderImage" .)) }}
+{{- $_ := set $auth "encryptionKeySecret" (printf "%s-encryption" (include "cluster.name" .)) }}
+{{- end }}
 {{- /* A bare `on` is true in YAML. */}}
 {{- set $auth "mode" ($auth.mode | default "on" | toString | replace "true" "on") | toYaml }}
 {{- end }}

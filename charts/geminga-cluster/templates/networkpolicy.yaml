@@ -19,6 +19,9 @@ spec:
         - {port: 8650, protocol: TCP}
         {{- range include "cluster.listeners" . | fromYaml }}
         - {port: {{ .port }}, protocol: TCP} # {{ .title }} clients
+        {{- if .spec.management }}
+        - {port: 15672, protocol: TCP} # RabbitMQ's management API
+        {{- end }}
         {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:

@@ -18,9 +18,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- /* Defaults inside lists are written out, or Argo CD would always report a difference. */}}
-  {{- range $route.parentRefs }}{{ $_ := set . "kind" (.kind | default "Gateway") }}{{ $_ := set . "group" (dig "group" "gateway.networking.k8s.io" .) }}{{ end }}
-  parentRefs: {{- toYaml $route.parentRefs | nindent 4 }}
+  parentRefs: {{- include "cluster.parentRefs" $route.parentRefs | nindent 4 }}
   {{- if $hasTls }}
   hostnames: {{- toYaml $route.hostnames | nindent 4 }}
   {{- end }}

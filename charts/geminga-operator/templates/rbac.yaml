@@ -8,6 +8,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "operator.labels" . | nindent 4 }}
 ---
+{{- $secrets := dig "enabled" true (.Values.secrets | default dict) }}
 {{- $all := eq .Values.watchNamespace "*" }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ if $all }}ClusterRole{{ else }}Role{{ end }}
@@ -78,6 +79,12 @@ rules:
     resources: [namespaces]
     verbs: [get]
   {{- end }}
+  {{- if $secrets }}
+  # A cluster's encryption key.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  {{- end }}
   # The CA by which it knows a server.
   - apiGroups: [""]
     resources: [configmaps]
@@ -142,10 +149,10 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "operator.name" . }}
     namespace: {{ .Release.Namespace }}
-{{- if (.Values.secrets).enabled }}
-{{- range .Values.secrets.namespaces | default (list (include "operator.leaseNamespace" .)) }}
+{{- if $secrets }}
+{{- range (.Values.secrets).namespaces | default (list (include "operator.leaseNamespace" .)) }}
 ---
-# The Secrets of Principals, and encryption keys. This is never a ClusterRole.
+# The Secrets of Principals. This is never a ClusterRole.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -155,7 +162,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, update]
+    verbs: [get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -275,6 +275,7 @@ spec:
   auth:
     admins:
     - group:corp:platform
+    encryptionKeySecret: demo-encryption
     issuers:
     - caConfigMap: corp-ca
       name: corp

@@ -280,6 +280,7 @@ spec:
     bookieSecret: "demo-bookie-tls"
     caConfigMap: demo-ca
   auth:
+    encryptionKeySecret: demo-encryption
     mode: "on"
   brokers:
     autoCreateTopics: true

@@ -261,6 +261,7 @@ spec:
     bookieSecret: "demo-bookie-tls"
     caConfigMap: demo-ca
   auth:
+    encryptionKeySecret: demo-encryption
     mode: "on"
   brokers:
     autoCreateTopics: true

@@ -45,13 +45,16 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: geminga-operator-0.4.0
 rules:
-  # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
+  # Custom resources. The operator never writes a spec: it changes only status and, on most kinds, finalizers.
   - apiGroups: [geminga.io]
     resources: [gemingaclusters, bookiepools, gemingaconnections, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
     resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [patch]
+  - apiGroups: [geminga.io]
+    resources: [amqppolicies, amqpexchanges, amqpqueues, amqpbindings]
+    verbs: [get, list, watch, patch]
   - apiGroups: [geminga.io]
     resources:
       - gemingaclusters/status
@@ -64,6 +67,10 @@ rules:
       - subscriptions/status
       - grants/status
       - principals/status
+      - amqppolicies/status
+      - amqpexchanges/status
+      - amqpqueues/status
+      - amqpbindings/status
     verbs: [patch]
   # To own what it makes, where the API server asks for that.
   - apiGroups: [geminga.io]
@@ -96,6 +103,10 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get]
+  # A cluster's encryption key.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
   # The CA by which it knows a server.
   - apiGroups: [""]
     resources: [configmaps]
@@ -136,6 +147,24 @@ rules:
     verbs: [get, update]
 ---
 # Source: geminga-operator/templates/rbac.yaml
+# The Secrets of Principals. This is never a ClusterRole.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: geminga-operator-secrets
+  namespace: "messaging"
+  labels:
+    app.kubernetes.io/name: geminga-operator
+    app.kubernetes.io/instance: geminga-operator
+    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-operator-0.4.0
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, update]
+---
+# Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
@@ -172,6 +201,27 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: geminga-operator-lease
+subjects:
+  - kind: ServiceAccount
+    name: geminga-operator
+    namespace: messaging
+---
+# Source: geminga-operator/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: geminga-operator-secrets
+  namespace: "messaging"
+  labels:
+    app.kubernetes.io/name: geminga-operator
+    app.kubernetes.io/instance: geminga-operator
+    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-operator-0.4.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: geminga-operator-secrets
 subjects:
   - kind: ServiceAccount
     name: geminga-operator

@@ -48,13 +48,16 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: geminga-operator-0.4.0
 rules:
-  # Custom resources. The operator never writes a spec: it changes only status and, on the last six, finalizers.
+  # Custom resources. The operator never writes a spec: it changes only status and, on most kinds, finalizers.
   - apiGroups: [geminga.io]
     resources: [gemingaclusters, bookiepools, gemingaconnections, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
     resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [patch]
+  - apiGroups: [geminga.io]
+    resources: [amqppolicies, amqpexchanges, amqpqueues, amqpbindings]
+    verbs: [get, list, watch, patch]
   - apiGroups: [geminga.io]
     resources:
       - gemingaclusters/status
@@ -67,6 +70,10 @@ rules:
       - subscriptions/status
       - grants/status
       - principals/status
+      - amqppolicies/status
+      - amqpexchanges/status
+      - amqpqueues/status
+      - amqpbindings/status
     verbs: [patch]
   # To own what it makes, where the API server asks for that.
   - apiGroups: [geminga.io]
@@ -95,6 +102,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, patch, delete]
+  # A cluster's encryption key.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
   # The CA by which it knows a server.
   - apiGroups: [""]
     resources: [configmaps]
@@ -155,6 +166,24 @@ rules:
     verbs: [get, update]
 ---
 # Source: geminga-operator/templates/rbac.yaml
+# The Secrets of Principals. This is never a ClusterRole.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: geminga-secrets
+  namespace: "messaging"
+  labels:
+    app.kubernetes.io/name: geminga-operator
+    app.kubernetes.io/instance: geminga-operator
+    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-operator-0.4.0
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, update]
+---
+# Source: geminga-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
@@ -170,6 +199,27 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: geminga-lease
+subjects:
+  - kind: ServiceAccount
+    name: geminga
+    namespace: messaging
+---
+# Source: geminga-operator/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: geminga-secrets
+  namespace: "messaging"
+  labels:
+    app.kubernetes.io/name: geminga-operator
+    app.kubernetes.io/instance: geminga-operator
+    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-operator-0.4.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: geminga-secrets
 subjects:
   - kind: ServiceAccount
     name: geminga
