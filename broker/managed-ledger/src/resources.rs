@@ -35,11 +35,12 @@ const CHAPTERS_BYTES: u64 = 8 << 20;
 /// The most bytes that an upload asks from bookies at a time.
 pub(crate) const UPLOAD_READ_BYTES: usize = 4 << 20;
 
-/// An upper bound for the memory of an upload with entries of the largest size, in bytes.
+/// An upper bound for the memory of an upload with entries of up to 12 MiB, in bytes. Larger ones need a raised message size, and can
+/// take 24 MiB more; counting that always would halve the uploads of a broker with the default memory.
 pub(crate) fn upload_memory_bytes(cold: &ColdStorage) -> u64 {
-    // An answer may exceed what was asked for by one entry of the largest size.
-    let read = 2 * (UPLOAD_READ_BYTES + (18 << 20));
-    (read + (38 << 20) + 2 * cold.config().part_bytes) as u64
+    // An answer may exceed what was asked for by one entry.
+    let read = 2 * (UPLOAD_READ_BYTES + (12 << 20));
+    (read + (26 << 20) + 2 * cold.config().part_bytes) as u64
 }
 
 /// The dependencies of managed ledgers.

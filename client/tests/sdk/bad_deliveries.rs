@@ -150,7 +150,7 @@ async fn a_frame_over_the_limit_is_a_typed_error() {
     let server = Server::start().await;
     let client = server.client().await;
     let (mut consumer, call) = consumer(&server, &client).await;
-    call.deliver(Delivery { payload: vec![0; 17 << 20].into(), ..delivery(0, 1, "h") }).await;
+    call.deliver(Delivery { payload: vec![0; 19 << 20].into(), ..delivery(0, 1, "h") }).await;
     let error = soon(consumer.next()).await.expect("an item").expect_err("too large");
     assert_eq!(error.reason(), Some(Reason::MessageTooLarge));
 }
