@@ -1,7 +1,7 @@
 import { issuer } from './support/issuer';
 import { freePort } from './support/processes';
 import { standalone } from './support/server';
-import { button, expect, field, link, logIn, row, test } from './support/test';
+import { button, change, expect, field, link, logIn, row, test } from './support/test';
 
 test.beforeEach(({ expected }) => void expected.push(/^401 .*whoami$/));
 
@@ -26,6 +26,24 @@ test('a pasted token opens the link that was asked for, stays out of addresses, 
   await button(page, 'Log out').click();
   await expect(page.getByRole('heading')).toHaveText('Log in to Geminga');
   expect(await page.evaluate(() => sessionStorage.length)).toBe(0);
+});
+
+test('an admin creates a user and rotates its password, with which it logs in', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox, ['--auth', 'on']);
+  await logIn(page, server.page('/access'), server.token!);
+  await change(page, 'Create a user', { Principal: 'user:ann', Password: 'old', 'Secret key': 'key', 'Login name': 'ann@corp' });
+  await expect(row(page, 'Principals', 'logs in as ann@corp')).toContainText('secret key');
+  await change(page, 'Edit user:ann', { Password: 'new: wörd' });
+  await change(page, /^Revoke the secret key/);
+  await expect(row(page, 'Principals', 'user:ann')).not.toContainText('secret key');
+  await button(page, 'Log out').click();
+  await field(page, 'User').fill('ann@corp');
+  await field(page, 'Password').fill('old');
+  await button(page, 'Log in with the password').click();
+  await expect(page.getByRole('alert')).toContainText('the user or the password is wrong');
+  await field(page, 'Password').fill('new: wörd');
+  await button(page, 'Log in with the password').click();
+  await expect(button(page, 'Log out')).toBeVisible();
 });
 
 test('a token that ends is said to have ended, and its data leaves the page', async ({ page, sandbox, expected }) => {

@@ -58,6 +58,7 @@ const PEOPLE: Record<string, string[]> = {
     'Create a subscription',
     'Create a token',
     'Create a topic',
+    'Create a user',
     'Delete',
     'Discard',
     'Edit',

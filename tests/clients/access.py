@@ -12,6 +12,7 @@ from machine import Words, run
 from standalone import geminga, standalone
 
 USER = "shop"
+PASSWORD = "as it: was"
 PASSWORD_MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 # Only compared with a claim: the keys come from a file.
 ISSUER = "https://issuer.invalid"
@@ -73,6 +74,8 @@ def guarded(directory: Path) -> Iterator[Guarded]:
     with standalone(directory, flags) as server:
         admin: Words = ["--server", server.url, "--ca-file", ca, "--token-file", directory / "data/admin-token"]
         [token] = geminga(*admin, "token", "create", f"user:{USER}")
+        (directory / "password").write_text(PASSWORD)
+        geminga(*admin, "user", "set", USER, "--password-file", directory / "password")
         for principal in (f"user:{USER}", f"oidc:corp:{USER}", f"cert:{USER}"):
             geminga(*admin, "grant", "add", principal, "manage", "public/default")
         certificate, key = (certs / f"client-{USER}.{kind}" for kind in ("crt", "key"))

@@ -23,7 +23,8 @@ class Apache:
 
 
 @contextmanager
-def apache_kafka(directory: Path) -> Iterator[Apache]:
+def apache_kafka(directory: Path, root_password: str = "") -> Iterator[Apache]:
+    """With a password it requires SCRAM-SHA-512 and ACLs, and has the super user root."""
     address, controller, data = reserve_address(), reserve_address(), directory / "data"
     settings = {
         "node.id": 0,
@@ -44,9 +45,22 @@ def apache_kafka(directory: Path) -> Iterator[Apache]:
         # A starved node must not fence itself.
         "broker.session.timeout.ms": 600_000,
     }
+    first_user = []
+    if root_password:
+        first_user = ["--add-scram", f"SCRAM-SHA-512=[name=root,password={root_password}]"]
+        settings |= {
+            "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,QUORUM:PLAINTEXT",
+            "inter.broker.listener.name": "PLAINTEXT",
+            "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+            "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512",
+            "listener.name.plaintext.scram-sha-512.sasl.jaas.config": java.scram_login("root", root_password)["sasl.jaas.config"],
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            # Only the controller's listener has anonymous clients.
+            "super.users": "User:root;User:ANONYMOUS",
+        }
     file = java.properties(directory / "server.properties", settings)
     temporary = f"-Djava.io.tmpdir={directory}"
-    run([*java.command("storage"), "format", "--config", file, "--cluster-id", "reference"]).lines()
+    run([*java.command("storage"), "format", "--config", file, "--cluster-id", "reference", *first_user]).lines()
     log_start = "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info"
     try:
         with running([*java.command("server-start", temporary, log_start), file], directory / "server") as server:

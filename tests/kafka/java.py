@@ -32,6 +32,11 @@ def command(tool: str, *flags: str) -> list[str]:
     return [*jvm("java", *flags), CLASSES[tool]]
 
 
+def scram_login(user: str, password: str) -> dict[str, str]:
+    module = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="{user}" password="{password}";'
+    return {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512", "sasl.jaas.config": module}
+
+
 @dataclass(frozen=True)
 class Tools:
     kafka: str

@@ -34,9 +34,10 @@ def _retried(request: Callable[[], T]) -> T:
 
 
 class Client:
-    def __init__(self, kafka: str) -> None:
+    def __init__(self, kafka: str, login: Mapping[str, str] | None = None) -> None:
         # Brokers that restart are no news here.
         self._settings: dict[str, str | int | float | bool] = {"bootstrap.servers": kafka, "log_level": 0, "reconnect.backoff.max.ms": 500}
+        self._settings.update(login or {})
         self._producer = Producer(self._settings | {"enable.idempotence": True, "partitioner": "murmur2_random"})
 
     def _admin(self) -> AdminClient:

@@ -23,6 +23,8 @@ SUITES: dict[str, Suite] = {
     "librdkafka": librdkafka.suite,
     "differential": ours("java", "test_differential.py"),
     "mirror-maker": ours("java applications etcd", "test_mirror_maker.py"),
+    "logins": ours("python", "test_logins.py"),
+    "moving-logins": ours("java applications", "test_moving_logins.py"),
     "connect": ours("applications etcd", "test_connect.py"),
     "share-groups": ours("java etcd", "test_share_groups.py"),
     "streams": ours("applications etcd", "test_streams.py"),
@@ -31,8 +33,8 @@ SUITES: dict[str, Suite] = {
     "flink": ours("flink java etcd", "test_flink.py"),
 }
 SETS = {
-    "quick": ["java", "franz-go", "kafka-go", "transactions", "kafka-python", "differential", "kcat", "confluent-kafka", "schemas"],
-    "applications": ["mirror-maker", "connect", "streams", "share-groups", "converter"],
+    "quick": ["java", "franz-go", "kafka-go", "transactions", "kafka-python", "differential", "kcat", "confluent-kafka", "schemas", "logins"],
+    "applications": ["mirror-maker", "moving-logins", "connect", "streams", "share-groups", "converter"],
     "exactly-once": ["franz-go-transactions", "streams-exactly-once", "connect-exactly-once", "flink"],
     "all": list(SUITES),
 }

@@ -30,7 +30,7 @@ class Page:
 
     def __init__(self, apache: Apache, cluster: Cluster) -> None:
         self._cluster = cluster
-        text = (HERE / "../../docs/clients/kafka-migration.md").read_text()
+        text = (HERE / "../../docs/clients/kafka-migration.md").read_text().partition("## Users and ACLs")[0]
         text = text.replace("kafka.example:9092", apache.kafka).replace("geminga.example:9092", cluster.kafka)
         blocks: list[tuple[str, str]] = re.findall(r"^```(\w+)\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
         assert not any(":9092" in block for _, block in blocks), "an address is not this test's"

@@ -11,7 +11,7 @@ import pulsar
 import pytest
 from pulsar.schema import AvroSchema
 
-from access import USER, Guarded
+from access import PASSWORD, USER, Guarded
 from cluster import http
 from machine import TIMEOUT, run
 from standalone import Standalone, geminga, standalone
@@ -102,12 +102,13 @@ def connect(guarded: Guarded, authentication: object) -> closing[pulsar.Client]:
     return closing(pulsar.Client(url, authentication, tls_trust_certs_file_path=ca))
 
 
-@pytest.mark.parametrize("method", ["token", "jwt", "basic", "certificate"])
+@pytest.mark.parametrize("method", ["token", "jwt", "basic", "password", "certificate"])
 def test_a_client_logs_in_over_tls(guarded: Guarded, topic: str, method: str) -> None:
     methods = {
         "token": pulsar.AuthenticationToken(guarded.token),
         "jwt": pulsar.AuthenticationToken(guarded.jwt),
         "basic": pulsar.AuthenticationBasic(USER, guarded.token),
+        "password": pulsar.AuthenticationBasic(USER, PASSWORD),
         "certificate": pulsar.AuthenticationTLS(str(guarded.certificate), str(guarded.key)),
     }
     with connect(guarded, methods[method]) as client:

@@ -38,7 +38,7 @@ final class Driver {
     private record Question(CompletableFuture<String> answer) {}
 
     private static final class Request {
-        String op, endpoints, namespace, token, topic, group, filter, body, tag, lite, handle, value;
+        String op, endpoints, namespace, token, secret, topic, group, filter, body, tag, lite, handle, value;
         int id, ref = -1, timeout, wait, count, invisible, message;
         boolean sql, half;
         Boolean tls;
@@ -98,7 +98,8 @@ final class Driver {
         ClientConfigurationBuilder builder = ClientConfiguration.newBuilder().setEndpoints(request.endpoints).setNamespace(request.namespace)
             .setRequestTimeout(Duration.ofSeconds(request.timeout));
         if (request.tls != null) builder.enableSsl(request.tls);
-        if (request.token != null) builder.setCredentialProvider(new StaticSessionCredentialsProvider(request.token, "unused"));
+        String secret = request.secret == null ? "unused" : request.secret;
+        if (request.token != null) builder.setCredentialProvider(new StaticSessionCredentialsProvider(request.token, secret));
         ClientConfiguration settings = builder.build();
         if (request.op.equals("producer")) {
             return PROVIDER.newProducerBuilder().setClientConfiguration(settings).setTopics(request.topic)

@@ -57,6 +57,21 @@ def the_access_key_is_a_token_and_its_grants_apply(test: Test) -> None:
     test.backlog_empties()
 
 
+@scenario("guarded")
+def a_key_pair_is_verified_and_its_user_works_in_its_home_namespace(test: Test) -> None:
+    tenant, key = f"keys-{test.library.language}", f"AK{test.library.language}"
+    test.geminga("tenant", "create", tenant)
+    test.geminga("namespace", "create", f"{tenant}/eu")
+    test.geminga("topic", "create", f"{tenant}/eu/{test.name}")
+    test.geminga("user", "set", f"{tenant}/app", "--login-name", key, "--home", f"{tenant}/eu", "--secret-key-file", "-", given="as before")
+    test.geminga("grant", "add", f"user:{tenant}/app", "manage", tenant)
+    with refused("40100" + NO_ROUTE):
+        test.producer(token=key, secret="wrong").send("refused")
+    test.producer(token=key, secret="as before").send("signed")
+    test.simple(token=key, secret="as before").expect("signed")
+    assert test.stored() == []
+
+
 @scenario(*GUARDED)
 def a_grant_on_one_group_lets_its_consumer_create_it(test: Test) -> None:
     user, producer = f"user:{test.library.language}-later", test.producer(token=_token(test, "publish"))

@@ -63,7 +63,7 @@ class Callbacks:
 
 
 def start(request: Json) -> int:
-    credentials = rocketmq.Credentials(request["token"], "unused") if "token" in request else rocketmq.Credentials()
+    credentials = rocketmq.Credentials(request["token"], request.get("secret", "unused")) if "token" in request else rocketmq.Credentials()
     settings = rocketmq.ClientConfiguration(request["endpoints"], credentials, request["namespace"], request["timeout"])
     tls = {"tls_enable": request["tls"]} if "tls" in request else {}
     callbacks = Callbacks(request["id"])

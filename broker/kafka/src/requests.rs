@@ -89,6 +89,7 @@ pub(super) fn answer<'a>(
         Kind::DescribeAcls => by!(acls::describe),
         Kind::CreateAcls => by!(acls::create),
         Kind::DeleteAcls => by!(acls::delete),
+        Kind::DescribeClientQuotas => by!(users::describe_quotas),
         Kind::DescribeUserScramCredentials => by!(users::describe),
         Kind::AlterUserScramCredentials => by!(users::alter),
         Kind::DescribeConfigs => by!(configs::describe),

@@ -10,7 +10,7 @@ const OTHER_MS = 60_000;
 
 export async function request<T>(method: string, url: string, { body, signal, token, slow }: Options = {}): Promise<T> {
   const headers: Record<string, string> = { accept: 'application/json' };
-  if (token) headers.authorization = `Bearer ${token}`;
+  if (token) headers.authorization = token.startsWith('Basic ') ? token : `Bearer ${token}`;
   if (body !== undefined) headers['content-type'] = 'application/json';
   const stop = new AbortController();
   const abort = () => stop.abort();

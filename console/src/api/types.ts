@@ -9,7 +9,9 @@ export type Config = { mode: Mode; issuers: Issuer[] };
 export type Grant = { principal: string; role: string; scope: string };
 export type Me = { principal: string; groups: string[]; expires_at_ms: number; mode: Mode; grants: Grant[]; problem: string };
 export type Token = { hash: string; created_at_ms: number; expires_at_ms: number };
-export type Principal = { name: string; disabled: boolean; tokens_after_ms: number; tokens: Token[] };
+export type Credential = { id: string; kind: string; created_at_ms: number };
+/** An older broker sends none of the optional fields. */
+export type Principal = { name: string; disabled: boolean; tokens_after_ms: number; tokens: Token[]; credentials?: Credential[]; home_namespace?: string; login_name?: string };
 
 /** Statistics cover the reported segments. A broker without that field reports only the loaded ones. */
 export type SegmentCounts = { segments: number; segments_loaded: number; segments_reported?: number };

@@ -5,7 +5,7 @@ import star from '../shell/star.svg';
 import { Field, submitted } from '../ui/Field';
 import { Problem } from '../ui/Problem';
 import { useWork } from '../ui/work';
-import { tryToken } from './tryToken';
+import { tryPassword, tryToken } from './tryToken';
 
 type Props = { config: Config; ended?: Failure; failure?: Failure; without?: () => void };
 
@@ -29,6 +29,15 @@ export function LogIn({ config, ended, failure, without }: Props) {
             <input name="token" type="password" autocomplete="off" required />
           </Field>
           <button class={config.issuers.length ? '' : 'primary'}>Log in with the token</button>
+        </form>
+        <form onSubmit={submitted((form) => work.run(() => tryPassword(form.text('user').trim(), form.text('password'))))}>
+          <Field label="User">
+            <input name="user" autocomplete="username" required />
+          </Field>
+          <Field label="Password">
+            <input name="password" type="password" autocomplete="current-password" required />
+          </Field>
+          <button>Log in with the password</button>
         </form>
         {without && (
           <button class="bare" onClick={without}>

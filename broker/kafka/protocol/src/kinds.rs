@@ -94,6 +94,7 @@ kinds! {
     DeleteGroups            42, 0..=2,  2,     DeleteGroupsRequest, DeleteGroupsResponse;
     IncrementalAlterConfigs 44, 0..=1,  1,     IncrementalAlterConfigsRequest, AlterConfigsResponse;
     OffsetDelete            47, 0..=0,  NEVER, OffsetDeleteRequest, OffsetDeleteResponse;
+    DescribeClientQuotas    48, 0..=1,  1,     DescribeClientQuotasRequest, DescribeClientQuotasResponse;
     DescribeUserScramCredentials 50, 0..=0, 0, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
     AlterUserScramCredentials 51, 0..=0, 0,    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
     DescribeCluster         60, 0..=1,  0,     DescribeClusterRequest, DescribeClusterResponse;

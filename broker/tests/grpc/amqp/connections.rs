@@ -320,3 +320,38 @@ async fn a_purge_that_was_given_up_in_a_short_pause_deletes_nothing() {
     assert_eq!(late.closed(1).await, DISCONNECTED);
     assert_eq!(wire.counts(1, "q").await, Ok((1, 0)));
 }
+
+#[tokio::test]
+async fn a_user_logs_in_by_its_login_name_and_its_home_is_the_default_virtual_host() {
+    use geminga_proto::admin::v1 as admin;
+    let cluster = Cluster::start_with(|config| {
+        on(config);
+        listens(config);
+    })
+    .await;
+    let namespace =
+        admin::CreateNamespaceRequest { name: "public/home".into(), ..Default::default() };
+    cluster.client().await.admin().create_namespace(namespace).await.expect("created");
+    let user = admin::SetUserRequest {
+        name: "user:public/app".into(),
+        credentials: vec![admin::NewCredential::new(admin::CredentialKind::Password, "word")],
+        login_name: Some("guest".into()),
+        home_namespace: Some("public/home".into()),
+        ..Default::default()
+    };
+    cluster.admin().await.set_user(user).await.expect("set");
+    cluster.grant("user:public/app manage public/home").await;
+    let mut fields = BytesMut::new();
+    table(&[("LOGIN", Value::text("guest")), ("PASSWORD", Value::text("word"))]).write(&mut fields);
+    let as_table =
+        Login { mechanism: "AMQPLAIN", response: fields.freeze().slice(4..), ..Login::plain("") };
+    for login in [Login::plain("word"), as_table] {
+        let mut app = Wire::connect(cluster.broker(), login).await.expect("connected");
+        app.ok(1, &queue("q")).await;
+        app.ok(1, &ConfirmSelect::default()).await;
+        let own = Properties { user_id: Some("guest".into()), ..Properties::default() };
+        app.write(&message(1, &to("q"), &own, "x")).await;
+        assert_eq!(app.confirmed(1, 1).await, Ok(true));
+    }
+    assert_eq!(Wire::connect(cluster.broker(), Login::plain("wrong")).await.err(), Some(403));
+}

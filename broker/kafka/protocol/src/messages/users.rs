@@ -1,4 +1,4 @@
-//! Users' SCRAM credentials (KIP-554).
+//! Users' SCRAM credentials (KIP-554) and quotas.
 
 use bytes::Bytes;
 
@@ -10,6 +10,14 @@ structures! {
     DescribeUserScramCredentialsResponse { throttle_time_ms: i32, error_code: Code, error_message: Option<String>, results: Vec<DescribedUser>, }
     DescribedUser { user: String, error_code: Code, error_message: Option<String>, credential_infos: Vec<CredentialInfo>, }
     CredentialInfo { mechanism: i8, iterations: i32, }
+
+    DescribeClientQuotasRequest { components: Vec<QuotaFilter>, strict: bool, }
+    QuotaFilter { entity_type: String, match_type: i8, _match: Option<String>, }
+    DescribeClientQuotasResponse { throttle_time_ms: i32, error_code: Code, error_message: Option<String>, entries: Option<Vec<QuotaEntry>>, }
+    QuotaEntry { entity: Vec<QuotaEntity>, values: Vec<QuotaValue>, }
+    QuotaEntity { entity_type: String, entity_name: Option<String>, }
+    /// Its value is a float.
+    QuotaValue { key: String, bits: i64, }
 
     AlterUserScramCredentialsRequest { deletions: Vec<ScramDeletion>, upsertions: Vec<ScramUpsertion>, }
     ScramDeletion { name: String, mechanism: i8, }

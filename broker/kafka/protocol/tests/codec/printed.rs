@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-/// Our fields of versions that the other crate lacks.
-const NEWER: [&str; 4] =
-    ["share_acquire_mode", "is_renew_ack", "acquisition_lock_timeout_ms", "lag"];
+/// Our fields of versions that the other crate lacks; and `bits`, a float that is compared only as bytes.
+const NEWER: [&str; 5] =
+    ["share_acquire_mode", "is_renew_ack", "acquisition_lock_timeout_ms", "lag", "bits"];
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Tree {

@@ -105,5 +105,5 @@ sides! {
     DescribeShareGroupOffsetsRequest AlterShareGroupOffsetsRequest DeleteShareGroupOffsetsRequest
     AddPartitionsToTxnRequest AddOffsetsToTxnRequest EndTxnRequest TxnOffsetCommitRequest
     DescribeProducersRequest DescribeTransactionsRequest ListTransactionsRequest
-    DescribeUserScramCredentialsRequest AlterUserScramCredentialsRequest
+    DescribeClientQuotasRequest DescribeUserScramCredentialsRequest AlterUserScramCredentialsRequest
 }
