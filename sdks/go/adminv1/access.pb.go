@@ -23,12 +23,80 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Every kind except SECRET_KEY is a password.
+type CredentialKind int32
+
+const (
+	// The password itself, of at most 1,024 bytes. It works with every mechanism.
+	CredentialKind_CREDENTIAL_KIND_PASSWORD CredentialKind = 0
+	// RocketMQ's secret key; the access key is the user's login name. Brokers need auth.encryption_key_file.
+	CredentialKind_CREDENTIAL_KIND_SECRET_KEY CredentialKind = 1
+	// SCRAM's SaltedPassword in base64. It does not work with the other SCRAM mechanism. As in Kafka, it leaves a credential of that
+	// other kind in place, and replacing it by one of its own kind ends no connection.
+	CredentialKind_CREDENTIAL_KIND_SCRAM_SHA_256 CredentialKind = 2
+	CredentialKind_CREDENTIAL_KIND_SCRAM_SHA_512 CredentialKind = 3
+	// RabbitMQ's password_hash, in base64. It does not work with SCRAM.
+	CredentialKind_CREDENTIAL_KIND_RABBITMQ_SHA_256 CredentialKind = 4
+	CredentialKind_CREDENTIAL_KIND_RABBITMQ_SHA_512 CredentialKind = 5
+	CredentialKind_CREDENTIAL_KIND_RABBITMQ_MD5     CredentialKind = 6
+)
+
+// Enum value maps for CredentialKind.
+var (
+	CredentialKind_name = map[int32]string{
+		0: "CREDENTIAL_KIND_PASSWORD",
+		1: "CREDENTIAL_KIND_SECRET_KEY",
+		2: "CREDENTIAL_KIND_SCRAM_SHA_256",
+		3: "CREDENTIAL_KIND_SCRAM_SHA_512",
+		4: "CREDENTIAL_KIND_RABBITMQ_SHA_256",
+		5: "CREDENTIAL_KIND_RABBITMQ_SHA_512",
+		6: "CREDENTIAL_KIND_RABBITMQ_MD5",
+	}
+	CredentialKind_value = map[string]int32{
+		"CREDENTIAL_KIND_PASSWORD":         0,
+		"CREDENTIAL_KIND_SECRET_KEY":       1,
+		"CREDENTIAL_KIND_SCRAM_SHA_256":    2,
+		"CREDENTIAL_KIND_SCRAM_SHA_512":    3,
+		"CREDENTIAL_KIND_RABBITMQ_SHA_256": 4,
+		"CREDENTIAL_KIND_RABBITMQ_SHA_512": 5,
+		"CREDENTIAL_KIND_RABBITMQ_MD5":     6,
+	}
+)
+
+func (x CredentialKind) Enum() *CredentialKind {
+	p := new(CredentialKind)
+	*p = x
+	return p
+}
+
+func (x CredentialKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CredentialKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_geminga_admin_v1_access_proto_enumTypes[0].Descriptor()
+}
+
+func (CredentialKind) Type() protoreflect.EnumType {
+	return &file_geminga_admin_v1_access_proto_enumTypes[0]
+}
+
+func (x CredentialKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CredentialKind.Descriptor instead.
+func (CredentialKind) EnumDescriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{0}
+}
+
 type Grant struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Principal string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
-	// publish, consume, view, manage or admin.
+	// publish, consume, view, declare, manage or admin.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	// `/` (the cluster), TENANT, TENANT/NS, TENANT/NS/TOPIC, TENANT/NS/PREFIX* or TENANT/NS/TOPIC:SUBSCRIPTION.
+	// `/` (the cluster), TENANT, TENANT/NS, TENANT/NS/TOPIC, TENANT/NS/TOPIC:SUBSCRIPTION, TENANT/NS/PATTERN,
+	// TENANT/NS/amqp/PATTERN, TENANT/NS/group/PATTERN or TENANT/NS/transaction/PATTERN. A pattern is a name that may have wildcards.
 	Scope         string `protobuf:"bytes,3,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -371,21 +439,563 @@ func (x *ListGrantsResponse) GetNextPageToken() string {
 	return ""
 }
 
+// A RabbitMQ user's permissions in one virtual host, as they were set.
+type AmqpPermissions struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Principal string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
+	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Regular expressions for the names of queues and exchanges. Empty: none.
+	Configure     string                 `protobuf:"bytes,3,opt,name=configure,proto3" json:"configure,omitempty"`
+	Write         string                 `protobuf:"bytes,4,opt,name=write,proto3" json:"write,omitempty"`
+	Read          string                 `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
+	Topics        []*AmqpTopicPermission `protobuf:"bytes,6,rep,name=topics,proto3" json:"topics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AmqpPermissions) Reset() {
+	*x = AmqpPermissions{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AmqpPermissions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AmqpPermissions) ProtoMessage() {}
+
+func (x *AmqpPermissions) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AmqpPermissions.ProtoReflect.Descriptor instead.
+func (*AmqpPermissions) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *AmqpPermissions) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *AmqpPermissions) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AmqpPermissions) GetConfigure() string {
+	if x != nil {
+		return x.Configure
+	}
+	return ""
+}
+
+func (x *AmqpPermissions) GetWrite() string {
+	if x != nil {
+		return x.Write
+	}
+	return ""
+}
+
+func (x *AmqpPermissions) GetRead() string {
+	if x != nil {
+		return x.Read
+	}
+	return ""
+}
+
+func (x *AmqpPermissions) GetTopics() []*AmqpTopicPermission {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+// Regular expressions for the routing keys of an exchange. Grants cannot limit keys, so the exchange is left out unless all match.
+type AmqpTopicPermission struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Exchange      string                 `protobuf:"bytes,1,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	Write         string                 `protobuf:"bytes,2,opt,name=write,proto3" json:"write,omitempty"`
+	Read          string                 `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AmqpTopicPermission) Reset() {
+	*x = AmqpTopicPermission{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AmqpTopicPermission) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AmqpTopicPermission) ProtoMessage() {}
+
+func (x *AmqpTopicPermission) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AmqpTopicPermission.ProtoReflect.Descriptor instead.
+func (*AmqpTopicPermission) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *AmqpTopicPermission) GetExchange() string {
+	if x != nil {
+		return x.Exchange
+	}
+	return ""
+}
+
+func (x *AmqpTopicPermission) GetWrite() string {
+	if x != nil {
+		return x.Write
+	}
+	return ""
+}
+
+func (x *AmqpTopicPermission) GetRead() string {
+	if x != nil {
+		return x.Read
+	}
+	return ""
+}
+
+type SetAmqpPermissionsRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Principal string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
+	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Configure string                 `protobuf:"bytes,3,opt,name=configure,proto3" json:"configure,omitempty"`
+	Write     string                 `protobuf:"bytes,4,opt,name=write,proto3" json:"write,omitempty"`
+	Read      string                 `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
+	Topics    []*AmqpTopicPermission `protobuf:"bytes,6,rep,name=topics,proto3" json:"topics,omitempty"`
+	// Use the stored topic permissions instead of `topics`.
+	KeepTopics bool `protobuf:"varint,7,opt,name=keep_topics,json=keepTopics,proto3" json:"keep_topics,omitempty"`
+	// Up to 10,000 known queues and exchanges. Where patterns cannot express a permission, those that it matches are granted by name.
+	Names []string `protobuf:"bytes,8,rep,name=names,proto3" json:"names,omitempty"`
+	// Change nothing. This needs only the permission to describe the namespace.
+	ValidateOnly  bool `protobuf:"varint,9,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAmqpPermissionsRequest) Reset() {
+	*x = SetAmqpPermissionsRequest{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAmqpPermissionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAmqpPermissionsRequest) ProtoMessage() {}
+
+func (x *SetAmqpPermissionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAmqpPermissionsRequest.ProtoReflect.Descriptor instead.
+func (*SetAmqpPermissionsRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SetAmqpPermissionsRequest) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *SetAmqpPermissionsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SetAmqpPermissionsRequest) GetConfigure() string {
+	if x != nil {
+		return x.Configure
+	}
+	return ""
+}
+
+func (x *SetAmqpPermissionsRequest) GetWrite() string {
+	if x != nil {
+		return x.Write
+	}
+	return ""
+}
+
+func (x *SetAmqpPermissionsRequest) GetRead() string {
+	if x != nil {
+		return x.Read
+	}
+	return ""
+}
+
+func (x *SetAmqpPermissionsRequest) GetTopics() []*AmqpTopicPermission {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *SetAmqpPermissionsRequest) GetKeepTopics() bool {
+	if x != nil {
+		return x.KeepTopics
+	}
+	return false
+}
+
+func (x *SetAmqpPermissionsRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *SetAmqpPermissionsRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type SetAmqpPermissionsResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Created bool                   `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
+	Grants  []*Grant               `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	// One sentence for each permission that allows more than the grants do.
+	AllowsLess    []string `protobuf:"bytes,3,rep,name=allows_less,json=allowsLess,proto3" json:"allows_less,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAmqpPermissionsResponse) Reset() {
+	*x = SetAmqpPermissionsResponse{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAmqpPermissionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAmqpPermissionsResponse) ProtoMessage() {}
+
+func (x *SetAmqpPermissionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAmqpPermissionsResponse.ProtoReflect.Descriptor instead.
+func (*SetAmqpPermissionsResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SetAmqpPermissionsResponse) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
+func (x *SetAmqpPermissionsResponse) GetGrants() []*Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+func (x *SetAmqpPermissionsResponse) GetAllowsLess() []string {
+	if x != nil {
+		return x.AllowsLess
+	}
+	return nil
+}
+
+type ListAmqpPermissionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: of all principals.
+	Principal string `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
+	// Empty: in all namespaces of which the caller is an admin.
+	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	PageSize      uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAmqpPermissionsRequest) Reset() {
+	*x = ListAmqpPermissionsRequest{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAmqpPermissionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAmqpPermissionsRequest) ProtoMessage() {}
+
+func (x *ListAmqpPermissionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAmqpPermissionsRequest.ProtoReflect.Descriptor instead.
+func (*ListAmqpPermissionsRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListAmqpPermissionsRequest) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *ListAmqpPermissionsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListAmqpPermissionsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListAmqpPermissionsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type ListAmqpPermissionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Permissions   []*AmqpPermissions     `protobuf:"bytes,1,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAmqpPermissionsResponse) Reset() {
+	*x = ListAmqpPermissionsResponse{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAmqpPermissionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAmqpPermissionsResponse) ProtoMessage() {}
+
+func (x *ListAmqpPermissionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAmqpPermissionsResponse.ProtoReflect.Descriptor instead.
+func (*ListAmqpPermissionsResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListAmqpPermissionsResponse) GetPermissions() []*AmqpPermissions {
+	if x != nil {
+		return x.Permissions
+	}
+	return nil
+}
+
+func (x *ListAmqpPermissionsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+type DeleteAmqpPermissionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Principal     string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteAmqpPermissionsRequest) Reset() {
+	*x = DeleteAmqpPermissionsRequest{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteAmqpPermissionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteAmqpPermissionsRequest) ProtoMessage() {}
+
+func (x *DeleteAmqpPermissionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteAmqpPermissionsRequest.ProtoReflect.Descriptor instead.
+func (*DeleteAmqpPermissionsRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DeleteAmqpPermissionsRequest) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *DeleteAmqpPermissionsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type DeleteAmqpPermissionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Existed       bool                   `protobuf:"varint,1,opt,name=existed,proto3" json:"existed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteAmqpPermissionsResponse) Reset() {
+	*x = DeleteAmqpPermissionsResponse{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteAmqpPermissionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteAmqpPermissionsResponse) ProtoMessage() {}
+
+func (x *DeleteAmqpPermissionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteAmqpPermissionsResponse.ProtoReflect.Descriptor instead.
+func (*DeleteAmqpPermissionsResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *DeleteAmqpPermissionsResponse) GetExisted() bool {
+	if x != nil {
+		return x.Existed
+	}
+	return false
+}
+
 // The stored record of a principal. A principal that an issuer or a CA authenticates needs no record.
 type Principal struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Disabled bool                   `protobuf:"varint,2,opt,name=disabled,proto3" json:"disabled,omitempty"`
-	// Tokens and certificates that were issued before this time are void.
+	// Tokens, passwords, secret keys and certificates that were issued before this time are void.
 	TokensAfterMs uint64   `protobuf:"varint,3,opt,name=tokens_after_ms,json=tokensAfterMs,proto3" json:"tokens_after_ms,omitempty"`
 	Tokens        []*Token `protobuf:"bytes,4,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// The remaining fields are those of a user: see SetUserRequest.
+	Credentials   []*Credential `protobuf:"bytes,5,rep,name=credentials,proto3" json:"credentials,omitempty"`
+	HomeNamespace string        `protobuf:"bytes,6,opt,name=home_namespace,json=homeNamespace,proto3" json:"home_namespace,omitempty"`
+	LoginName     string        `protobuf:"bytes,7,opt,name=login_name,json=loginName,proto3" json:"login_name,omitempty"`
+	Tags          []string      `protobuf:"bytes,8,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Principal) Reset() {
 	*x = Principal{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[6]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +1007,7 @@ func (x *Principal) String() string {
 func (*Principal) ProtoMessage() {}
 
 func (x *Principal) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[6]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +1020,7 @@ func (x *Principal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Principal.ProtoReflect.Descriptor instead.
 func (*Principal) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{6}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Principal) GetName() string {
@@ -441,6 +1051,379 @@ func (x *Principal) GetTokens() []*Token {
 	return nil
 }
 
+func (x *Principal) GetCredentials() []*Credential {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+func (x *Principal) GetHomeNamespace() string {
+	if x != nil {
+		return x.HomeNamespace
+	}
+	return ""
+}
+
+func (x *Principal) GetLoginName() string {
+	if x != nil {
+		return x.LoginName
+	}
+	return ""
+}
+
+func (x *Principal) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+// A stored password or secret key. No field is derived from the secret.
+type Credential struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Kind        CredentialKind         `protobuf:"varint,2,opt,name=kind,proto3,enum=geminga.admin.v1.CredentialKind" json:"kind,omitempty"`
+	CreatedAtMs uint64                 `protobuf:"varint,3,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
+	// 0: it does not work with that mechanism.
+	ScramSha_256Iterations uint32 `protobuf:"varint,4,opt,name=scram_sha_256_iterations,json=scramSha256Iterations,proto3" json:"scram_sha_256_iterations,omitempty"`
+	ScramSha_512Iterations uint32 `protobuf:"varint,5,opt,name=scram_sha_512_iterations,json=scramSha512Iterations,proto3" json:"scram_sha_512_iterations,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
+}
+
+func (x *Credential) Reset() {
+	*x = Credential{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Credential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Credential) ProtoMessage() {}
+
+func (x *Credential) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Credential.ProtoReflect.Descriptor instead.
+func (*Credential) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Credential) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Credential) GetKind() CredentialKind {
+	if x != nil {
+		return x.Kind
+	}
+	return CredentialKind_CREDENTIAL_KIND_PASSWORD
+}
+
+func (x *Credential) GetCreatedAtMs() uint64 {
+	if x != nil {
+		return x.CreatedAtMs
+	}
+	return 0
+}
+
+func (x *Credential) GetScramSha_256Iterations() uint32 {
+	if x != nil {
+		return x.ScramSha_256Iterations
+	}
+	return 0
+}
+
+func (x *Credential) GetScramSha_512Iterations() uint32 {
+	if x != nil {
+		return x.ScramSha_512Iterations
+	}
+	return 0
+}
+
+type NewCredential struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Kind   CredentialKind         `protobuf:"varint,1,opt,name=kind,proto3,enum=geminga.admin.v1.CredentialKind" json:"kind,omitempty"`
+	Secret string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	// Only for the SCRAM kinds: up to 256 bytes, and 4,096 to 16,384.
+	Salt          []byte `protobuf:"bytes,3,opt,name=salt,proto3" json:"salt,omitempty"`
+	Iterations    uint32 `protobuf:"varint,4,opt,name=iterations,proto3" json:"iterations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewCredential) Reset() {
+	*x = NewCredential{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewCredential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewCredential) ProtoMessage() {}
+
+func (x *NewCredential) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewCredential.ProtoReflect.Descriptor instead.
+func (*NewCredential) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *NewCredential) GetKind() CredentialKind {
+	if x != nil {
+		return x.Kind
+	}
+	return CredentialKind_CREDENTIAL_KIND_PASSWORD
+}
+
+func (x *NewCredential) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *NewCredential) GetSalt() []byte {
+	if x != nil {
+		return x.Salt
+	}
+	return nil
+}
+
+func (x *NewCredential) GetIterations() uint32 {
+	if x != nil {
+		return x.Iterations
+	}
+	return 0
+}
+
+type UserTags struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tags          []string               `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserTags) Reset() {
+	*x = UserTags{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserTags) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserTags) ProtoMessage() {}
+
+func (x *UserTags) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserTags.ProtoReflect.Descriptor instead.
+func (*UserTags) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *UserTags) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+// Absent fields are left unchanged.
+type SetUserRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// user:NAME, which logs in as NAME, or user:TENANT/NAME, which logs in as TENANT/NAME.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Passwords replace the user's other passwords, and secret keys its other secret keys. One that the user already has keeps its id
+	// and its connections. A user has at most 8.
+	Credentials []*NewCredential `protobuf:"bytes,2,rep,name=credentials,proto3" json:"credentials,omitempty"`
+	// Keeps the others valid too, for a rotation.
+	KeepOthers bool `protobuf:"varint,3,opt,name=keep_others,json=keepOthers,proto3" json:"keep_others,omitempty"`
+	// The ids of credentials to remove.
+	RemoveCredentials []string `protobuf:"bytes,4,rep,name=remove_credentials,json=removeCredentials,proto3" json:"remove_credentials,omitempty"`
+	// TENANT/NS, which applies wherever the user's client names no namespace. Empty: none.
+	HomeNamespace *string `protobuf:"bytes,5,opt,name=home_namespace,json=homeNamespace,proto3,oneof" json:"home_namespace,omitempty"`
+	// A second name to log in with, such as a tenant's user's bare name or an email address. Empty: none. Login names are unique in the
+	// cluster, so giving one needs the role admin on the cluster.
+	LoginName *string `protobuf:"bytes,6,opt,name=login_name,json=loginName,proto3,oneof" json:"login_name,omitempty"`
+	// Labels, such as RabbitMQ's user tags. They give no rights.
+	Tags          *UserTags `protobuf:"bytes,7,opt,name=tags,proto3" json:"tags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetUserRequest) Reset() {
+	*x = SetUserRequest{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUserRequest) ProtoMessage() {}
+
+func (x *SetUserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUserRequest.ProtoReflect.Descriptor instead.
+func (*SetUserRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SetUserRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetUserRequest) GetCredentials() []*NewCredential {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+func (x *SetUserRequest) GetKeepOthers() bool {
+	if x != nil {
+		return x.KeepOthers
+	}
+	return false
+}
+
+func (x *SetUserRequest) GetRemoveCredentials() []string {
+	if x != nil {
+		return x.RemoveCredentials
+	}
+	return nil
+}
+
+func (x *SetUserRequest) GetHomeNamespace() string {
+	if x != nil && x.HomeNamespace != nil {
+		return *x.HomeNamespace
+	}
+	return ""
+}
+
+func (x *SetUserRequest) GetLoginName() string {
+	if x != nil && x.LoginName != nil {
+		return *x.LoginName
+	}
+	return ""
+}
+
+func (x *SetUserRequest) GetTags() *UserTags {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+type SetUserResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          *Principal             `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Created       bool                   `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetUserResponse) Reset() {
+	*x = SetUserResponse{}
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUserResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUserResponse) ProtoMessage() {}
+
+func (x *SetUserResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUserResponse.ProtoReflect.Descriptor instead.
+func (*SetUserResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SetUserResponse) GetUser() *Principal {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *SetUserResponse) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
 type Token struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// SHA-256 of the token's text, in hex. It is not secret.
@@ -454,7 +1437,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[7]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +1449,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[7]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +1462,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{7}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Token) GetHash() string {
@@ -515,7 +1498,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[8]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +1510,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[8]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +1523,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{8}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CreateTokenRequest) GetPrincipal() string {
@@ -568,7 +1551,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[9]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +1563,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[9]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +1576,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{9}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -620,7 +1603,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -632,7 +1615,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -645,7 +1628,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RevokeTokenRequest) GetPrincipal() string {
@@ -671,7 +1654,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +1666,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +1679,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RevokeTokenResponse) GetExisted() bool {
@@ -711,7 +1694,7 @@ type UpdatePrincipalRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Disabled *bool                  `protobuf:"varint,2,opt,name=disabled,proto3,oneof" json:"disabled,omitempty"`
-	// Invalidates all tokens and certificates issued until now.
+	// Invalidates all tokens, passwords, secret keys and certificates issued until now.
 	VoidTokens bool `protobuf:"varint,3,opt,name=void_tokens,json=voidTokens,proto3" json:"void_tokens,omitempty"`
 	// Hashes of tokens that were generated elsewhere; the user's existing tokens are unchanged. Needs the role admin on the cluster.
 	AddTokenHashes []string `protobuf:"bytes,4,rep,name=add_token_hashes,json=addTokenHashes,proto3" json:"add_token_hashes,omitempty"`
@@ -721,7 +1704,7 @@ type UpdatePrincipalRequest struct {
 
 func (x *UpdatePrincipalRequest) Reset() {
 	*x = UpdatePrincipalRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +1716,7 @@ func (x *UpdatePrincipalRequest) String() string {
 func (*UpdatePrincipalRequest) ProtoMessage() {}
 
 func (x *UpdatePrincipalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +1729,7 @@ func (x *UpdatePrincipalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePrincipalRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePrincipalRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{12}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UpdatePrincipalRequest) GetName() string {
@@ -786,7 +1769,7 @@ type DeletePrincipalRequest struct {
 
 func (x *DeletePrincipalRequest) Reset() {
 	*x = DeletePrincipalRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +1781,7 @@ func (x *DeletePrincipalRequest) String() string {
 func (*DeletePrincipalRequest) ProtoMessage() {}
 
 func (x *DeletePrincipalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +1794,7 @@ func (x *DeletePrincipalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePrincipalRequest.ProtoReflect.Descriptor instead.
 func (*DeletePrincipalRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{13}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeletePrincipalRequest) GetName() string {
@@ -830,7 +1813,7 @@ type DeletePrincipalResponse struct {
 
 func (x *DeletePrincipalResponse) Reset() {
 	*x = DeletePrincipalResponse{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +1825,7 @@ func (x *DeletePrincipalResponse) String() string {
 func (*DeletePrincipalResponse) ProtoMessage() {}
 
 func (x *DeletePrincipalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +1838,7 @@ func (x *DeletePrincipalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePrincipalResponse.ProtoReflect.Descriptor instead.
 func (*DeletePrincipalResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{14}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeletePrincipalResponse) GetExisted() bool {
@@ -879,7 +1862,7 @@ type ListPrincipalsRequest struct {
 
 func (x *ListPrincipalsRequest) Reset() {
 	*x = ListPrincipalsRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +1874,7 @@ func (x *ListPrincipalsRequest) String() string {
 func (*ListPrincipalsRequest) ProtoMessage() {}
 
 func (x *ListPrincipalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +1887,7 @@ func (x *ListPrincipalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPrincipalsRequest.ProtoReflect.Descriptor instead.
 func (*ListPrincipalsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{15}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListPrincipalsRequest) GetName() string {
@@ -945,7 +1928,7 @@ type ListPrincipalsResponse struct {
 
 func (x *ListPrincipalsResponse) Reset() {
 	*x = ListPrincipalsResponse{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1940,7 @@ func (x *ListPrincipalsResponse) String() string {
 func (*ListPrincipalsResponse) ProtoMessage() {}
 
 func (x *ListPrincipalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1953,7 @@ func (x *ListPrincipalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPrincipalsResponse.ProtoReflect.Descriptor instead.
 func (*ListPrincipalsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{16}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListPrincipalsResponse) GetPrincipals() []*Principal {
@@ -995,7 +1978,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1990,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +2003,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{17}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{30}
 }
 
 type WhoAmIResponse struct {
@@ -1034,14 +2017,18 @@ type WhoAmIResponse struct {
 	// The grants of the principal and its groups, up to one page.
 	Grants []*Grant `protobuf:"bytes,5,rep,name=grants,proto3" json:"grants,omitempty"`
 	// The reason why the presented credentials are invalid, in a mode that still allows the request.
-	Problem       string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	// As in Principal.
+	HomeNamespace string   `protobuf:"bytes,7,opt,name=home_namespace,json=homeNamespace,proto3" json:"home_namespace,omitempty"`
+	LoginName     string   `protobuf:"bytes,8,opt,name=login_name,json=loginName,proto3" json:"login_name,omitempty"`
+	Tags          []string `protobuf:"bytes,9,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +2040,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +2053,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{18}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -1111,6 +2098,27 @@ func (x *WhoAmIResponse) GetProblem() string {
 	return ""
 }
 
+func (x *WhoAmIResponse) GetHomeNamespace() string {
+	if x != nil {
+		return x.HomeNamespace
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetLoginName() string {
+	if x != nil {
+		return x.LoginName
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
 type CanRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty: the caller.
@@ -1124,7 +2132,7 @@ type CanRequest struct {
 
 func (x *CanRequest) Reset() {
 	*x = CanRequest{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +2144,7 @@ func (x *CanRequest) String() string {
 func (*CanRequest) ProtoMessage() {}
 
 func (x *CanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +2157,7 @@ func (x *CanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanRequest.ProtoReflect.Descriptor instead.
 func (*CanRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{19}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CanRequest) GetPrincipal() string {
@@ -1192,7 +2200,7 @@ type CanResponse struct {
 
 func (x *CanResponse) Reset() {
 	*x = CanResponse{}
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +2212,7 @@ func (x *CanResponse) String() string {
 func (*CanResponse) ProtoMessage() {}
 
 func (x *CanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_access_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_access_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +2225,7 @@ func (x *CanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanResponse.ProtoReflect.Descriptor instead.
 func (*CanResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{20}
+	return file_geminga_admin_v1_access_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CanResponse) GetAllowed() bool {
@@ -1268,12 +2276,89 @@ const file_geminga_admin_v1_access_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\"m\n" +
 	"\x12ListGrantsResponse\x12/\n" +
 	"\x06grants\x18\x01 \x03(\v2\x17.geminga.admin.v1.GrantR\x06grants\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x94\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xd4\x01\n" +
+	"\x0fAmqpPermissions\x12\x1c\n" +
+	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1c\n" +
+	"\tconfigure\x18\x03 \x01(\tR\tconfigure\x12\x14\n" +
+	"\x05write\x18\x04 \x01(\tR\x05write\x12\x12\n" +
+	"\x04read\x18\x05 \x01(\tR\x04read\x12=\n" +
+	"\x06topics\x18\x06 \x03(\v2%.geminga.admin.v1.AmqpTopicPermissionR\x06topics\"[\n" +
+	"\x13AmqpTopicPermission\x12\x1a\n" +
+	"\bexchange\x18\x01 \x01(\tR\bexchange\x12\x14\n" +
+	"\x05write\x18\x02 \x01(\tR\x05write\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\tR\x04read\"\xba\x02\n" +
+	"\x19SetAmqpPermissionsRequest\x12\x1c\n" +
+	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1c\n" +
+	"\tconfigure\x18\x03 \x01(\tR\tconfigure\x12\x14\n" +
+	"\x05write\x18\x04 \x01(\tR\x05write\x12\x12\n" +
+	"\x04read\x18\x05 \x01(\tR\x04read\x12=\n" +
+	"\x06topics\x18\x06 \x03(\v2%.geminga.admin.v1.AmqpTopicPermissionR\x06topics\x12\x1f\n" +
+	"\vkeep_topics\x18\a \x01(\bR\n" +
+	"keepTopics\x12\x14\n" +
+	"\x05names\x18\b \x03(\tR\x05names\x12#\n" +
+	"\rvalidate_only\x18\t \x01(\bR\fvalidateOnly\"\x88\x01\n" +
+	"\x1aSetAmqpPermissionsResponse\x12\x18\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\x12/\n" +
+	"\x06grants\x18\x02 \x03(\v2\x17.geminga.admin.v1.GrantR\x06grants\x12\x1f\n" +
+	"\vallows_less\x18\x03 \x03(\tR\n" +
+	"allowsLess\"\x94\x01\n" +
+	"\x1aListAmqpPermissionsRequest\x12\x1c\n" +
+	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\"\x8a\x01\n" +
+	"\x1bListAmqpPermissionsResponse\x12C\n" +
+	"\vpermissions\x18\x01 \x03(\v2!.geminga.admin.v1.AmqpPermissionsR\vpermissions\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"Z\n" +
+	"\x1cDeleteAmqpPermissionsRequest\x12\x1c\n" +
+	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"9\n" +
+	"\x1dDeleteAmqpPermissionsResponse\x12\x18\n" +
+	"\aexisted\x18\x01 \x01(\bR\aexisted\"\xae\x02\n" +
 	"\tPrincipal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bdisabled\x18\x02 \x01(\bR\bdisabled\x12&\n" +
 	"\x0ftokens_after_ms\x18\x03 \x01(\x04R\rtokensAfterMs\x12/\n" +
-	"\x06tokens\x18\x04 \x03(\v2\x17.geminga.admin.v1.TokenR\x06tokens\"c\n" +
+	"\x06tokens\x18\x04 \x03(\v2\x17.geminga.admin.v1.TokenR\x06tokens\x12>\n" +
+	"\vcredentials\x18\x05 \x03(\v2\x1c.geminga.admin.v1.CredentialR\vcredentials\x12%\n" +
+	"\x0ehome_namespace\x18\x06 \x01(\tR\rhomeNamespace\x12\x1d\n" +
+	"\n" +
+	"login_name\x18\a \x01(\tR\tloginName\x12\x12\n" +
+	"\x04tags\x18\b \x03(\tR\x04tags\"\xe8\x01\n" +
+	"\n" +
+	"Credential\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
+	"\x04kind\x18\x02 \x01(\x0e2 .geminga.admin.v1.CredentialKindR\x04kind\x12\"\n" +
+	"\rcreated_at_ms\x18\x03 \x01(\x04R\vcreatedAtMs\x127\n" +
+	"\x18scram_sha_256_iterations\x18\x04 \x01(\rR\x15scramSha256Iterations\x127\n" +
+	"\x18scram_sha_512_iterations\x18\x05 \x01(\rR\x15scramSha512Iterations\"\x91\x01\n" +
+	"\rNewCredential\x124\n" +
+	"\x04kind\x18\x01 \x01(\x0e2 .geminga.admin.v1.CredentialKindR\x04kind\x12\x16\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12\x12\n" +
+	"\x04salt\x18\x03 \x01(\fR\x04salt\x12\x1e\n" +
+	"\n" +
+	"iterations\x18\x04 \x01(\rR\n" +
+	"iterations\"\x1e\n" +
+	"\bUserTags\x12\x12\n" +
+	"\x04tags\x18\x01 \x03(\tR\x04tags\"\xd9\x02\n" +
+	"\x0eSetUserRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12A\n" +
+	"\vcredentials\x18\x02 \x03(\v2\x1f.geminga.admin.v1.NewCredentialR\vcredentials\x12\x1f\n" +
+	"\vkeep_others\x18\x03 \x01(\bR\n" +
+	"keepOthers\x12-\n" +
+	"\x12remove_credentials\x18\x04 \x03(\tR\x11removeCredentials\x12*\n" +
+	"\x0ehome_namespace\x18\x05 \x01(\tH\x00R\rhomeNamespace\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"login_name\x18\x06 \x01(\tH\x01R\tloginName\x88\x01\x01\x12.\n" +
+	"\x04tags\x18\a \x01(\v2\x1a.geminga.admin.v1.UserTagsR\x04tagsB\x11\n" +
+	"\x0f_home_namespaceB\r\n" +
+	"\v_login_name\"\\\n" +
+	"\x0fSetUserResponse\x12/\n" +
+	"\x04user\x18\x01 \x01(\v2\x1b.geminga.admin.v1.PrincipalR\x04user\x12\x18\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"c\n" +
 	"\x05Token\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\"\n" +
 	"\rcreated_at_ms\x18\x02 \x01(\x04R\vcreatedAtMs\x12\"\n" +
@@ -1311,14 +2396,18 @@ const file_geminga_admin_v1_access_proto_rawDesc = "" +
 	"principals\x18\x01 \x03(\v2\x1b.geminga.admin.v1.PrincipalR\n" +
 	"principals\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x0f\n" +
-	"\rWhoAmIRequest\"\xc9\x01\n" +
+	"\rWhoAmIRequest\"\xa3\x02\n" +
 	"\x0eWhoAmIResponse\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\"\n" +
 	"\rexpires_at_ms\x18\x03 \x01(\x04R\vexpiresAtMs\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\tR\x04mode\x12/\n" +
 	"\x06grants\x18\x05 \x03(\v2\x17.geminga.admin.v1.GrantR\x06grants\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"p\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12%\n" +
+	"\x0ehome_namespace\x18\a \x01(\tR\rhomeNamespace\x12\x1d\n" +
+	"\n" +
+	"login_name\x18\b \x01(\tR\tloginName\x12\x12\n" +
+	"\x04tags\x18\t \x03(\tR\x04tags\"p\n" +
 	"\n" +
 	"CanRequest\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x16\n" +
@@ -1328,19 +2417,32 @@ const file_geminga_admin_v1_access_proto_rawDesc = "" +
 	"\vCanResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x12-\n" +
-	"\x05grant\x18\x03 \x01(\v2\x17.geminga.admin.v1.GrantR\x05grant2\xf5\x06\n" +
+	"\x05grant\x18\x03 \x01(\v2\x17.geminga.admin.v1.GrantR\x05grant*\x82\x02\n" +
+	"\x0eCredentialKind\x12\x1c\n" +
+	"\x18CREDENTIAL_KIND_PASSWORD\x10\x00\x12\x1e\n" +
+	"\x1aCREDENTIAL_KIND_SECRET_KEY\x10\x01\x12!\n" +
+	"\x1dCREDENTIAL_KIND_SCRAM_SHA_256\x10\x02\x12!\n" +
+	"\x1dCREDENTIAL_KIND_SCRAM_SHA_512\x10\x03\x12$\n" +
+	" CREDENTIAL_KIND_RABBITMQ_SHA_256\x10\x04\x12$\n" +
+	" CREDENTIAL_KIND_RABBITMQ_SHA_512\x10\x05\x12 \n" +
+	"\x1cCREDENTIAL_KIND_RABBITMQ_MD5\x10\x062\xa4\n" +
+	"\n" +
 	"\x06Access\x12F\n" +
 	"\bAddGrant\x12!.geminga.admin.v1.AddGrantRequest\x1a\x17.geminga.admin.v1.Grant\x12Z\n" +
 	"\vRemoveGrant\x12$.geminga.admin.v1.RemoveGrantRequest\x1a%.geminga.admin.v1.RemoveGrantResponse\x12W\n" +
 	"\n" +
 	"ListGrants\x12#.geminga.admin.v1.ListGrantsRequest\x1a$.geminga.admin.v1.ListGrantsResponse\x12Z\n" +
 	"\vCreateToken\x12$.geminga.admin.v1.CreateTokenRequest\x1a%.geminga.admin.v1.CreateTokenResponse\x12Z\n" +
-	"\vRevokeToken\x12$.geminga.admin.v1.RevokeTokenRequest\x1a%.geminga.admin.v1.RevokeTokenResponse\x12X\n" +
+	"\vRevokeToken\x12$.geminga.admin.v1.RevokeTokenRequest\x1a%.geminga.admin.v1.RevokeTokenResponse\x12N\n" +
+	"\aSetUser\x12 .geminga.admin.v1.SetUserRequest\x1a!.geminga.admin.v1.SetUserResponse\x12X\n" +
 	"\x0fUpdatePrincipal\x12(.geminga.admin.v1.UpdatePrincipalRequest\x1a\x1b.geminga.admin.v1.Principal\x12f\n" +
 	"\x0fDeletePrincipal\x12(.geminga.admin.v1.DeletePrincipalRequest\x1a).geminga.admin.v1.DeletePrincipalResponse\x12c\n" +
 	"\x0eListPrincipals\x12'.geminga.admin.v1.ListPrincipalsRequest\x1a(.geminga.admin.v1.ListPrincipalsResponse\x12K\n" +
 	"\x06WhoAmI\x12\x1f.geminga.admin.v1.WhoAmIRequest\x1a .geminga.admin.v1.WhoAmIResponse\x12B\n" +
-	"\x03Can\x12\x1c.geminga.admin.v1.CanRequest\x1a\x1d.geminga.admin.v1.CanResponseb\x06proto3"
+	"\x03Can\x12\x1c.geminga.admin.v1.CanRequest\x1a\x1d.geminga.admin.v1.CanResponse\x12o\n" +
+	"\x12SetAmqpPermissions\x12+.geminga.admin.v1.SetAmqpPermissionsRequest\x1a,.geminga.admin.v1.SetAmqpPermissionsResponse\x12r\n" +
+	"\x13ListAmqpPermissions\x12,.geminga.admin.v1.ListAmqpPermissionsRequest\x1a-.geminga.admin.v1.ListAmqpPermissionsResponse\x12x\n" +
+	"\x15DeleteAmqpPermissions\x12..geminga.admin.v1.DeleteAmqpPermissionsRequest\x1a/.geminga.admin.v1.DeleteAmqpPermissionsResponseb\x06proto3"
 
 var (
 	file_geminga_admin_v1_access_proto_rawDescOnce sync.Once
@@ -1354,62 +2456,95 @@ func file_geminga_admin_v1_access_proto_rawDescGZIP() []byte {
 	return file_geminga_admin_v1_access_proto_rawDescData
 }
 
-var file_geminga_admin_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_geminga_admin_v1_access_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_geminga_admin_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_geminga_admin_v1_access_proto_goTypes = []any{
-	(*Grant)(nil),                   // 0: geminga.admin.v1.Grant
-	(*AddGrantRequest)(nil),         // 1: geminga.admin.v1.AddGrantRequest
-	(*RemoveGrantRequest)(nil),      // 2: geminga.admin.v1.RemoveGrantRequest
-	(*RemoveGrantResponse)(nil),     // 3: geminga.admin.v1.RemoveGrantResponse
-	(*ListGrantsRequest)(nil),       // 4: geminga.admin.v1.ListGrantsRequest
-	(*ListGrantsResponse)(nil),      // 5: geminga.admin.v1.ListGrantsResponse
-	(*Principal)(nil),               // 6: geminga.admin.v1.Principal
-	(*Token)(nil),                   // 7: geminga.admin.v1.Token
-	(*CreateTokenRequest)(nil),      // 8: geminga.admin.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),     // 9: geminga.admin.v1.CreateTokenResponse
-	(*RevokeTokenRequest)(nil),      // 10: geminga.admin.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),     // 11: geminga.admin.v1.RevokeTokenResponse
-	(*UpdatePrincipalRequest)(nil),  // 12: geminga.admin.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),  // 13: geminga.admin.v1.DeletePrincipalRequest
-	(*DeletePrincipalResponse)(nil), // 14: geminga.admin.v1.DeletePrincipalResponse
-	(*ListPrincipalsRequest)(nil),   // 15: geminga.admin.v1.ListPrincipalsRequest
-	(*ListPrincipalsResponse)(nil),  // 16: geminga.admin.v1.ListPrincipalsResponse
-	(*WhoAmIRequest)(nil),           // 17: geminga.admin.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),          // 18: geminga.admin.v1.WhoAmIResponse
-	(*CanRequest)(nil),              // 19: geminga.admin.v1.CanRequest
-	(*CanResponse)(nil),             // 20: geminga.admin.v1.CanResponse
+	(CredentialKind)(0),                   // 0: geminga.admin.v1.CredentialKind
+	(*Grant)(nil),                         // 1: geminga.admin.v1.Grant
+	(*AddGrantRequest)(nil),               // 2: geminga.admin.v1.AddGrantRequest
+	(*RemoveGrantRequest)(nil),            // 3: geminga.admin.v1.RemoveGrantRequest
+	(*RemoveGrantResponse)(nil),           // 4: geminga.admin.v1.RemoveGrantResponse
+	(*ListGrantsRequest)(nil),             // 5: geminga.admin.v1.ListGrantsRequest
+	(*ListGrantsResponse)(nil),            // 6: geminga.admin.v1.ListGrantsResponse
+	(*AmqpPermissions)(nil),               // 7: geminga.admin.v1.AmqpPermissions
+	(*AmqpTopicPermission)(nil),           // 8: geminga.admin.v1.AmqpTopicPermission
+	(*SetAmqpPermissionsRequest)(nil),     // 9: geminga.admin.v1.SetAmqpPermissionsRequest
+	(*SetAmqpPermissionsResponse)(nil),    // 10: geminga.admin.v1.SetAmqpPermissionsResponse
+	(*ListAmqpPermissionsRequest)(nil),    // 11: geminga.admin.v1.ListAmqpPermissionsRequest
+	(*ListAmqpPermissionsResponse)(nil),   // 12: geminga.admin.v1.ListAmqpPermissionsResponse
+	(*DeleteAmqpPermissionsRequest)(nil),  // 13: geminga.admin.v1.DeleteAmqpPermissionsRequest
+	(*DeleteAmqpPermissionsResponse)(nil), // 14: geminga.admin.v1.DeleteAmqpPermissionsResponse
+	(*Principal)(nil),                     // 15: geminga.admin.v1.Principal
+	(*Credential)(nil),                    // 16: geminga.admin.v1.Credential
+	(*NewCredential)(nil),                 // 17: geminga.admin.v1.NewCredential
+	(*UserTags)(nil),                      // 18: geminga.admin.v1.UserTags
+	(*SetUserRequest)(nil),                // 19: geminga.admin.v1.SetUserRequest
+	(*SetUserResponse)(nil),               // 20: geminga.admin.v1.SetUserResponse
+	(*Token)(nil),                         // 21: geminga.admin.v1.Token
+	(*CreateTokenRequest)(nil),            // 22: geminga.admin.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),           // 23: geminga.admin.v1.CreateTokenResponse
+	(*RevokeTokenRequest)(nil),            // 24: geminga.admin.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),           // 25: geminga.admin.v1.RevokeTokenResponse
+	(*UpdatePrincipalRequest)(nil),        // 26: geminga.admin.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),        // 27: geminga.admin.v1.DeletePrincipalRequest
+	(*DeletePrincipalResponse)(nil),       // 28: geminga.admin.v1.DeletePrincipalResponse
+	(*ListPrincipalsRequest)(nil),         // 29: geminga.admin.v1.ListPrincipalsRequest
+	(*ListPrincipalsResponse)(nil),        // 30: geminga.admin.v1.ListPrincipalsResponse
+	(*WhoAmIRequest)(nil),                 // 31: geminga.admin.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),                // 32: geminga.admin.v1.WhoAmIResponse
+	(*CanRequest)(nil),                    // 33: geminga.admin.v1.CanRequest
+	(*CanResponse)(nil),                   // 34: geminga.admin.v1.CanResponse
 }
 var file_geminga_admin_v1_access_proto_depIdxs = []int32{
-	0,  // 0: geminga.admin.v1.ListGrantsResponse.grants:type_name -> geminga.admin.v1.Grant
-	7,  // 1: geminga.admin.v1.Principal.tokens:type_name -> geminga.admin.v1.Token
-	7,  // 2: geminga.admin.v1.CreateTokenResponse.stored:type_name -> geminga.admin.v1.Token
-	6,  // 3: geminga.admin.v1.ListPrincipalsResponse.principals:type_name -> geminga.admin.v1.Principal
-	0,  // 4: geminga.admin.v1.WhoAmIResponse.grants:type_name -> geminga.admin.v1.Grant
-	0,  // 5: geminga.admin.v1.CanResponse.grant:type_name -> geminga.admin.v1.Grant
-	1,  // 6: geminga.admin.v1.Access.AddGrant:input_type -> geminga.admin.v1.AddGrantRequest
-	2,  // 7: geminga.admin.v1.Access.RemoveGrant:input_type -> geminga.admin.v1.RemoveGrantRequest
-	4,  // 8: geminga.admin.v1.Access.ListGrants:input_type -> geminga.admin.v1.ListGrantsRequest
-	8,  // 9: geminga.admin.v1.Access.CreateToken:input_type -> geminga.admin.v1.CreateTokenRequest
-	10, // 10: geminga.admin.v1.Access.RevokeToken:input_type -> geminga.admin.v1.RevokeTokenRequest
-	12, // 11: geminga.admin.v1.Access.UpdatePrincipal:input_type -> geminga.admin.v1.UpdatePrincipalRequest
-	13, // 12: geminga.admin.v1.Access.DeletePrincipal:input_type -> geminga.admin.v1.DeletePrincipalRequest
-	15, // 13: geminga.admin.v1.Access.ListPrincipals:input_type -> geminga.admin.v1.ListPrincipalsRequest
-	17, // 14: geminga.admin.v1.Access.WhoAmI:input_type -> geminga.admin.v1.WhoAmIRequest
-	19, // 15: geminga.admin.v1.Access.Can:input_type -> geminga.admin.v1.CanRequest
-	0,  // 16: geminga.admin.v1.Access.AddGrant:output_type -> geminga.admin.v1.Grant
-	3,  // 17: geminga.admin.v1.Access.RemoveGrant:output_type -> geminga.admin.v1.RemoveGrantResponse
-	5,  // 18: geminga.admin.v1.Access.ListGrants:output_type -> geminga.admin.v1.ListGrantsResponse
-	9,  // 19: geminga.admin.v1.Access.CreateToken:output_type -> geminga.admin.v1.CreateTokenResponse
-	11, // 20: geminga.admin.v1.Access.RevokeToken:output_type -> geminga.admin.v1.RevokeTokenResponse
-	6,  // 21: geminga.admin.v1.Access.UpdatePrincipal:output_type -> geminga.admin.v1.Principal
-	14, // 22: geminga.admin.v1.Access.DeletePrincipal:output_type -> geminga.admin.v1.DeletePrincipalResponse
-	16, // 23: geminga.admin.v1.Access.ListPrincipals:output_type -> geminga.admin.v1.ListPrincipalsResponse
-	18, // 24: geminga.admin.v1.Access.WhoAmI:output_type -> geminga.admin.v1.WhoAmIResponse
-	20, // 25: geminga.admin.v1.Access.Can:output_type -> geminga.admin.v1.CanResponse
-	16, // [16:26] is the sub-list for method output_type
-	6,  // [6:16] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	1,  // 0: geminga.admin.v1.ListGrantsResponse.grants:type_name -> geminga.admin.v1.Grant
+	8,  // 1: geminga.admin.v1.AmqpPermissions.topics:type_name -> geminga.admin.v1.AmqpTopicPermission
+	8,  // 2: geminga.admin.v1.SetAmqpPermissionsRequest.topics:type_name -> geminga.admin.v1.AmqpTopicPermission
+	1,  // 3: geminga.admin.v1.SetAmqpPermissionsResponse.grants:type_name -> geminga.admin.v1.Grant
+	7,  // 4: geminga.admin.v1.ListAmqpPermissionsResponse.permissions:type_name -> geminga.admin.v1.AmqpPermissions
+	21, // 5: geminga.admin.v1.Principal.tokens:type_name -> geminga.admin.v1.Token
+	16, // 6: geminga.admin.v1.Principal.credentials:type_name -> geminga.admin.v1.Credential
+	0,  // 7: geminga.admin.v1.Credential.kind:type_name -> geminga.admin.v1.CredentialKind
+	0,  // 8: geminga.admin.v1.NewCredential.kind:type_name -> geminga.admin.v1.CredentialKind
+	17, // 9: geminga.admin.v1.SetUserRequest.credentials:type_name -> geminga.admin.v1.NewCredential
+	18, // 10: geminga.admin.v1.SetUserRequest.tags:type_name -> geminga.admin.v1.UserTags
+	15, // 11: geminga.admin.v1.SetUserResponse.user:type_name -> geminga.admin.v1.Principal
+	21, // 12: geminga.admin.v1.CreateTokenResponse.stored:type_name -> geminga.admin.v1.Token
+	15, // 13: geminga.admin.v1.ListPrincipalsResponse.principals:type_name -> geminga.admin.v1.Principal
+	1,  // 14: geminga.admin.v1.WhoAmIResponse.grants:type_name -> geminga.admin.v1.Grant
+	1,  // 15: geminga.admin.v1.CanResponse.grant:type_name -> geminga.admin.v1.Grant
+	2,  // 16: geminga.admin.v1.Access.AddGrant:input_type -> geminga.admin.v1.AddGrantRequest
+	3,  // 17: geminga.admin.v1.Access.RemoveGrant:input_type -> geminga.admin.v1.RemoveGrantRequest
+	5,  // 18: geminga.admin.v1.Access.ListGrants:input_type -> geminga.admin.v1.ListGrantsRequest
+	22, // 19: geminga.admin.v1.Access.CreateToken:input_type -> geminga.admin.v1.CreateTokenRequest
+	24, // 20: geminga.admin.v1.Access.RevokeToken:input_type -> geminga.admin.v1.RevokeTokenRequest
+	19, // 21: geminga.admin.v1.Access.SetUser:input_type -> geminga.admin.v1.SetUserRequest
+	26, // 22: geminga.admin.v1.Access.UpdatePrincipal:input_type -> geminga.admin.v1.UpdatePrincipalRequest
+	27, // 23: geminga.admin.v1.Access.DeletePrincipal:input_type -> geminga.admin.v1.DeletePrincipalRequest
+	29, // 24: geminga.admin.v1.Access.ListPrincipals:input_type -> geminga.admin.v1.ListPrincipalsRequest
+	31, // 25: geminga.admin.v1.Access.WhoAmI:input_type -> geminga.admin.v1.WhoAmIRequest
+	33, // 26: geminga.admin.v1.Access.Can:input_type -> geminga.admin.v1.CanRequest
+	9,  // 27: geminga.admin.v1.Access.SetAmqpPermissions:input_type -> geminga.admin.v1.SetAmqpPermissionsRequest
+	11, // 28: geminga.admin.v1.Access.ListAmqpPermissions:input_type -> geminga.admin.v1.ListAmqpPermissionsRequest
+	13, // 29: geminga.admin.v1.Access.DeleteAmqpPermissions:input_type -> geminga.admin.v1.DeleteAmqpPermissionsRequest
+	1,  // 30: geminga.admin.v1.Access.AddGrant:output_type -> geminga.admin.v1.Grant
+	4,  // 31: geminga.admin.v1.Access.RemoveGrant:output_type -> geminga.admin.v1.RemoveGrantResponse
+	6,  // 32: geminga.admin.v1.Access.ListGrants:output_type -> geminga.admin.v1.ListGrantsResponse
+	23, // 33: geminga.admin.v1.Access.CreateToken:output_type -> geminga.admin.v1.CreateTokenResponse
+	25, // 34: geminga.admin.v1.Access.RevokeToken:output_type -> geminga.admin.v1.RevokeTokenResponse
+	20, // 35: geminga.admin.v1.Access.SetUser:output_type -> geminga.admin.v1.SetUserResponse
+	15, // 36: geminga.admin.v1.Access.UpdatePrincipal:output_type -> geminga.admin.v1.Principal
+	28, // 37: geminga.admin.v1.Access.DeletePrincipal:output_type -> geminga.admin.v1.DeletePrincipalResponse
+	30, // 38: geminga.admin.v1.Access.ListPrincipals:output_type -> geminga.admin.v1.ListPrincipalsResponse
+	32, // 39: geminga.admin.v1.Access.WhoAmI:output_type -> geminga.admin.v1.WhoAmIResponse
+	34, // 40: geminga.admin.v1.Access.Can:output_type -> geminga.admin.v1.CanResponse
+	10, // 41: geminga.admin.v1.Access.SetAmqpPermissions:output_type -> geminga.admin.v1.SetAmqpPermissionsResponse
+	12, // 42: geminga.admin.v1.Access.ListAmqpPermissions:output_type -> geminga.admin.v1.ListAmqpPermissionsResponse
+	14, // 43: geminga.admin.v1.Access.DeleteAmqpPermissions:output_type -> geminga.admin.v1.DeleteAmqpPermissionsResponse
+	30, // [30:44] is the sub-list for method output_type
+	16, // [16:30] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_access_proto_init() }
@@ -1417,19 +2552,21 @@ func file_geminga_admin_v1_access_proto_init() {
 	if File_geminga_admin_v1_access_proto != nil {
 		return
 	}
-	file_geminga_admin_v1_access_proto_msgTypes[12].OneofWrappers = []any{}
+	file_geminga_admin_v1_access_proto_msgTypes[18].OneofWrappers = []any{}
+	file_geminga_admin_v1_access_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_access_proto_rawDesc), len(file_geminga_admin_v1_access_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   21,
+			NumEnums:      1,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_geminga_admin_v1_access_proto_goTypes,
 		DependencyIndexes: file_geminga_admin_v1_access_proto_depIdxs,
+		EnumInfos:         file_geminga_admin_v1_access_proto_enumTypes,
 		MessageInfos:      file_geminga_admin_v1_access_proto_msgTypes,
 	}.Build()
 	File_geminga_admin_v1_access_proto = out.File

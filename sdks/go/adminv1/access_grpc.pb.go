@@ -21,16 +21,20 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Access_AddGrant_FullMethodName        = "/geminga.admin.v1.Access/AddGrant"
-	Access_RemoveGrant_FullMethodName     = "/geminga.admin.v1.Access/RemoveGrant"
-	Access_ListGrants_FullMethodName      = "/geminga.admin.v1.Access/ListGrants"
-	Access_CreateToken_FullMethodName     = "/geminga.admin.v1.Access/CreateToken"
-	Access_RevokeToken_FullMethodName     = "/geminga.admin.v1.Access/RevokeToken"
-	Access_UpdatePrincipal_FullMethodName = "/geminga.admin.v1.Access/UpdatePrincipal"
-	Access_DeletePrincipal_FullMethodName = "/geminga.admin.v1.Access/DeletePrincipal"
-	Access_ListPrincipals_FullMethodName  = "/geminga.admin.v1.Access/ListPrincipals"
-	Access_WhoAmI_FullMethodName          = "/geminga.admin.v1.Access/WhoAmI"
-	Access_Can_FullMethodName             = "/geminga.admin.v1.Access/Can"
+	Access_AddGrant_FullMethodName              = "/geminga.admin.v1.Access/AddGrant"
+	Access_RemoveGrant_FullMethodName           = "/geminga.admin.v1.Access/RemoveGrant"
+	Access_ListGrants_FullMethodName            = "/geminga.admin.v1.Access/ListGrants"
+	Access_CreateToken_FullMethodName           = "/geminga.admin.v1.Access/CreateToken"
+	Access_RevokeToken_FullMethodName           = "/geminga.admin.v1.Access/RevokeToken"
+	Access_SetUser_FullMethodName               = "/geminga.admin.v1.Access/SetUser"
+	Access_UpdatePrincipal_FullMethodName       = "/geminga.admin.v1.Access/UpdatePrincipal"
+	Access_DeletePrincipal_FullMethodName       = "/geminga.admin.v1.Access/DeletePrincipal"
+	Access_ListPrincipals_FullMethodName        = "/geminga.admin.v1.Access/ListPrincipals"
+	Access_WhoAmI_FullMethodName                = "/geminga.admin.v1.Access/WhoAmI"
+	Access_Can_FullMethodName                   = "/geminga.admin.v1.Access/Can"
+	Access_SetAmqpPermissions_FullMethodName    = "/geminga.admin.v1.Access/SetAmqpPermissions"
+	Access_ListAmqpPermissions_FullMethodName   = "/geminga.admin.v1.Access/ListAmqpPermissions"
+	Access_DeleteAmqpPermissions_FullMethodName = "/geminga.admin.v1.Access/DeleteAmqpPermissions"
 )
 
 // AccessClient is the client API for Access service.
@@ -44,17 +48,25 @@ type AccessClient interface {
 	AddGrant(ctx context.Context, in *AddGrantRequest, opts ...grpc.CallOption) (*Grant, error)
 	RemoveGrant(ctx context.Context, in *RemoveGrantRequest, opts ...grpc.CallOption) (*RemoveGrantResponse, error)
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsResponse, error)
-	// These five need the role admin on the cluster; for a tenant's user (user:TENANT/NAME), on that tenant.
+	// These six need the role admin on the cluster; for a tenant's user (user:TENANT/NAME), on that tenant.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
+	// Creates or changes a user. ListPrincipals describes it, and DeletePrincipal deletes it.
+	SetUser(ctx context.Context, in *SetUserRequest, opts ...grpc.CallOption) (*SetUserResponse, error)
 	UpdatePrincipal(ctx context.Context, in *UpdatePrincipalRequest, opts ...grpc.CallOption) (*Principal, error)
-	// Also deletes the principal's tokens and grants. For principals other than users, the server still remembers that they are
+	// Also deletes the principal's credentials and grants. For principals other than users, the server still remembers that they are
 	// disabled or that their tokens are void.
 	DeletePrincipal(ctx context.Context, in *DeletePrincipalRequest, opts ...grpc.CallOption) (*DeletePrincipalResponse, error)
 	ListPrincipals(ctx context.Context, in *ListPrincipalsRequest, opts ...grpc.CallOption) (*ListPrincipalsResponse, error)
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 	// Answers as if auth.mode were `on`. Asking about another principal needs the role admin on the scope.
 	Can(ctx context.Context, in *CanRequest, opts ...grpc.CallOption) (*CanResponse, error)
+	// Stores RabbitMQ's permissions, and replaces the principal's grants on TENANT/NS/amqp/... by ones that allow no more than those.
+	// These three need the role admin on the namespace.
+	SetAmqpPermissions(ctx context.Context, in *SetAmqpPermissionsRequest, opts ...grpc.CallOption) (*SetAmqpPermissionsResponse, error)
+	ListAmqpPermissions(ctx context.Context, in *ListAmqpPermissionsRequest, opts ...grpc.CallOption) (*ListAmqpPermissionsResponse, error)
+	// Also removes the principal's grants on TENANT/NS/amqp/...
+	DeleteAmqpPermissions(ctx context.Context, in *DeleteAmqpPermissionsRequest, opts ...grpc.CallOption) (*DeleteAmqpPermissionsResponse, error)
 }
 
 type accessClient struct {
@@ -115,6 +127,16 @@ func (c *accessClient) RevokeToken(ctx context.Context, in *RevokeTokenRequest, 
 	return out, nil
 }
 
+func (c *accessClient) SetUser(ctx context.Context, in *SetUserRequest, opts ...grpc.CallOption) (*SetUserResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetUserResponse)
+	err := c.cc.Invoke(ctx, Access_SetUser_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *accessClient) UpdatePrincipal(ctx context.Context, in *UpdatePrincipalRequest, opts ...grpc.CallOption) (*Principal, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Principal)
@@ -165,6 +187,36 @@ func (c *accessClient) Can(ctx context.Context, in *CanRequest, opts ...grpc.Cal
 	return out, nil
 }
 
+func (c *accessClient) SetAmqpPermissions(ctx context.Context, in *SetAmqpPermissionsRequest, opts ...grpc.CallOption) (*SetAmqpPermissionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetAmqpPermissionsResponse)
+	err := c.cc.Invoke(ctx, Access_SetAmqpPermissions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessClient) ListAmqpPermissions(ctx context.Context, in *ListAmqpPermissionsRequest, opts ...grpc.CallOption) (*ListAmqpPermissionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAmqpPermissionsResponse)
+	err := c.cc.Invoke(ctx, Access_ListAmqpPermissions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessClient) DeleteAmqpPermissions(ctx context.Context, in *DeleteAmqpPermissionsRequest, opts ...grpc.CallOption) (*DeleteAmqpPermissionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteAmqpPermissionsResponse)
+	err := c.cc.Invoke(ctx, Access_DeleteAmqpPermissions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AccessServer is the server API for Access service.
 // All implementations must embed UnimplementedAccessServer
 // for forward compatibility.
@@ -176,17 +228,25 @@ type AccessServer interface {
 	AddGrant(context.Context, *AddGrantRequest) (*Grant, error)
 	RemoveGrant(context.Context, *RemoveGrantRequest) (*RemoveGrantResponse, error)
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsResponse, error)
-	// These five need the role admin on the cluster; for a tenant's user (user:TENANT/NAME), on that tenant.
+	// These six need the role admin on the cluster; for a tenant's user (user:TENANT/NAME), on that tenant.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
+	// Creates or changes a user. ListPrincipals describes it, and DeletePrincipal deletes it.
+	SetUser(context.Context, *SetUserRequest) (*SetUserResponse, error)
 	UpdatePrincipal(context.Context, *UpdatePrincipalRequest) (*Principal, error)
-	// Also deletes the principal's tokens and grants. For principals other than users, the server still remembers that they are
+	// Also deletes the principal's credentials and grants. For principals other than users, the server still remembers that they are
 	// disabled or that their tokens are void.
 	DeletePrincipal(context.Context, *DeletePrincipalRequest) (*DeletePrincipalResponse, error)
 	ListPrincipals(context.Context, *ListPrincipalsRequest) (*ListPrincipalsResponse, error)
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	// Answers as if auth.mode were `on`. Asking about another principal needs the role admin on the scope.
 	Can(context.Context, *CanRequest) (*CanResponse, error)
+	// Stores RabbitMQ's permissions, and replaces the principal's grants on TENANT/NS/amqp/... by ones that allow no more than those.
+	// These three need the role admin on the namespace.
+	SetAmqpPermissions(context.Context, *SetAmqpPermissionsRequest) (*SetAmqpPermissionsResponse, error)
+	ListAmqpPermissions(context.Context, *ListAmqpPermissionsRequest) (*ListAmqpPermissionsResponse, error)
+	// Also removes the principal's grants on TENANT/NS/amqp/...
+	DeleteAmqpPermissions(context.Context, *DeleteAmqpPermissionsRequest) (*DeleteAmqpPermissionsResponse, error)
 	mustEmbedUnimplementedAccessServer()
 }
 
@@ -212,6 +272,9 @@ func (UnimplementedAccessServer) CreateToken(context.Context, *CreateTokenReques
 func (UnimplementedAccessServer) RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeToken not implemented")
 }
+func (UnimplementedAccessServer) SetUser(context.Context, *SetUserRequest) (*SetUserResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetUser not implemented")
+}
 func (UnimplementedAccessServer) UpdatePrincipal(context.Context, *UpdatePrincipalRequest) (*Principal, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdatePrincipal not implemented")
 }
@@ -226,6 +289,15 @@ func (UnimplementedAccessServer) WhoAmI(context.Context, *WhoAmIRequest) (*WhoAm
 }
 func (UnimplementedAccessServer) Can(context.Context, *CanRequest) (*CanResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Can not implemented")
+}
+func (UnimplementedAccessServer) SetAmqpPermissions(context.Context, *SetAmqpPermissionsRequest) (*SetAmqpPermissionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetAmqpPermissions not implemented")
+}
+func (UnimplementedAccessServer) ListAmqpPermissions(context.Context, *ListAmqpPermissionsRequest) (*ListAmqpPermissionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListAmqpPermissions not implemented")
+}
+func (UnimplementedAccessServer) DeleteAmqpPermissions(context.Context, *DeleteAmqpPermissionsRequest) (*DeleteAmqpPermissionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteAmqpPermissions not implemented")
 }
 func (UnimplementedAccessServer) mustEmbedUnimplementedAccessServer() {}
 func (UnimplementedAccessServer) testEmbeddedByValue()                {}
@@ -338,6 +410,24 @@ func _Access_RevokeToken_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Access_SetUser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetUserRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServer).SetUser(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Access_SetUser_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServer).SetUser(ctx, req.(*SetUserRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Access_UpdatePrincipal_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(UpdatePrincipalRequest)
 	if err := dec(in); err != nil {
@@ -428,6 +518,60 @@ func _Access_Can_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Access_SetAmqpPermissions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetAmqpPermissionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServer).SetAmqpPermissions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Access_SetAmqpPermissions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServer).SetAmqpPermissions(ctx, req.(*SetAmqpPermissionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Access_ListAmqpPermissions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAmqpPermissionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServer).ListAmqpPermissions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Access_ListAmqpPermissions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServer).ListAmqpPermissions(ctx, req.(*ListAmqpPermissionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Access_DeleteAmqpPermissions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteAmqpPermissionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServer).DeleteAmqpPermissions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Access_DeleteAmqpPermissions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServer).DeleteAmqpPermissions(ctx, req.(*DeleteAmqpPermissionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Access_ServiceDesc is the grpc.ServiceDesc for Access service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -456,6 +600,10 @@ var Access_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Access_RevokeToken_Handler,
 		},
 		{
+			MethodName: "SetUser",
+			Handler:    _Access_SetUser_Handler,
+		},
+		{
 			MethodName: "UpdatePrincipal",
 			Handler:    _Access_UpdatePrincipal_Handler,
 		},
@@ -474,6 +622,18 @@ var Access_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Can",
 			Handler:    _Access_Can_Handler,
+		},
+		{
+			MethodName: "SetAmqpPermissions",
+			Handler:    _Access_SetAmqpPermissions_Handler,
+		},
+		{
+			MethodName: "ListAmqpPermissions",
+			Handler:    _Access_ListAmqpPermissions_Handler,
+		},
+		{
+			MethodName: "DeleteAmqpPermissions",
+			Handler:    _Access_DeleteAmqpPermissions_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1141,6 +1141,129 @@ func (x *UpdateTopicRequest) GetStrictPublish() bool {
 	return false
 }
 
+type ConfigureKafkaTopicRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Set   map[string]string      `protobuf:"bytes,2,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // such as cleanup.policy
+	Unset []string               `protobuf:"bytes,3,rep,name=unset,proto3" json:"unset,omitempty"`                                                                       // these return to their defaults
+	// Changes nothing, and answers as the call would.
+	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigureKafkaTopicRequest) Reset() {
+	*x = ConfigureKafkaTopicRequest{}
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigureKafkaTopicRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigureKafkaTopicRequest) ProtoMessage() {}
+
+func (x *ConfigureKafkaTopicRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigureKafkaTopicRequest.ProtoReflect.Descriptor instead.
+func (*ConfigureKafkaTopicRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ConfigureKafkaTopicRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ConfigureKafkaTopicRequest) GetSet() map[string]string {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *ConfigureKafkaTopicRequest) GetUnset() []string {
+	if x != nil {
+		return x.Unset
+	}
+	return nil
+}
+
+func (x *ConfigureKafkaTopicRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type ConfigureKafkaTopicResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Every name with its effective value after the change.
+	Configs map[string]string `protobuf:"bytes,1,rep,name=configs,proto3" json:"configs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The names in the request that were not as requested before.
+	Changed       []string `protobuf:"bytes,2,rep,name=changed,proto3" json:"changed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigureKafkaTopicResponse) Reset() {
+	*x = ConfigureKafkaTopicResponse{}
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigureKafkaTopicResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigureKafkaTopicResponse) ProtoMessage() {}
+
+func (x *ConfigureKafkaTopicResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigureKafkaTopicResponse.ProtoReflect.Descriptor instead.
+func (*ConfigureKafkaTopicResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ConfigureKafkaTopicResponse) GetConfigs() map[string]string {
+	if x != nil {
+		return x.Configs
+	}
+	return nil
+}
+
+func (x *ConfigureKafkaTopicResponse) GetChanged() []string {
+	if x != nil {
+		return x.Changed
+	}
+	return nil
+}
+
 type SplitSegmentRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // tenant/namespace/topic
@@ -1157,7 +1280,7 @@ type SplitSegmentRequest struct {
 
 func (x *SplitSegmentRequest) Reset() {
 	*x = SplitSegmentRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1292,7 @@ func (x *SplitSegmentRequest) String() string {
 func (*SplitSegmentRequest) ProtoMessage() {}
 
 func (x *SplitSegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1305,7 @@ func (x *SplitSegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitSegmentRequest.ProtoReflect.Descriptor instead.
 func (*SplitSegmentRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SplitSegmentRequest) GetName() string {
@@ -1234,7 +1357,7 @@ type SplitSegmentResponse struct {
 
 func (x *SplitSegmentResponse) Reset() {
 	*x = SplitSegmentResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1246,7 +1369,7 @@ func (x *SplitSegmentResponse) String() string {
 func (*SplitSegmentResponse) ProtoMessage() {}
 
 func (x *SplitSegmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1259,7 +1382,7 @@ func (x *SplitSegmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitSegmentResponse.ProtoReflect.Descriptor instead.
 func (*SplitSegmentResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SplitSegmentResponse) GetTopic() *Topic {
@@ -1295,7 +1418,7 @@ type UnorderedClient struct {
 
 func (x *UnorderedClient) Reset() {
 	*x = UnorderedClient{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1430,7 @@ func (x *UnorderedClient) String() string {
 func (*UnorderedClient) ProtoMessage() {}
 
 func (x *UnorderedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1443,7 @@ func (x *UnorderedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnorderedClient.ProtoReflect.Descriptor instead.
 func (*UnorderedClient) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UnorderedClient) GetClient() string {
@@ -1348,7 +1471,7 @@ type ListTopicsRequest struct {
 
 func (x *ListTopicsRequest) Reset() {
 	*x = ListTopicsRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1360,7 +1483,7 @@ func (x *ListTopicsRequest) String() string {
 func (*ListTopicsRequest) ProtoMessage() {}
 
 func (x *ListTopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1373,7 +1496,7 @@ func (x *ListTopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTopicsRequest.ProtoReflect.Descriptor instead.
 func (*ListTopicsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListTopicsRequest) GetNamespace() string {
@@ -1407,7 +1530,7 @@ type ListTopicsResponse struct {
 
 func (x *ListTopicsResponse) Reset() {
 	*x = ListTopicsResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1542,7 @@ func (x *ListTopicsResponse) String() string {
 func (*ListTopicsResponse) ProtoMessage() {}
 
 func (x *ListTopicsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[23]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1555,7 @@ func (x *ListTopicsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTopicsResponse.ProtoReflect.Descriptor instead.
 func (*ListTopicsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListTopicsResponse) GetTopics() []*Topic {
@@ -1458,7 +1581,7 @@ type DescribeTopicRequest struct {
 
 func (x *DescribeTopicRequest) Reset() {
 	*x = DescribeTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1593,7 @@ func (x *DescribeTopicRequest) String() string {
 func (*DescribeTopicRequest) ProtoMessage() {}
 
 func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[24]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1606,7 @@ func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTopicRequest.ProtoReflect.Descriptor instead.
 func (*DescribeTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DescribeTopicRequest) GetName() string {
@@ -1502,7 +1625,7 @@ type DeleteTopicRequest struct {
 
 func (x *DeleteTopicRequest) Reset() {
 	*x = DeleteTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1637,7 @@ func (x *DeleteTopicRequest) String() string {
 func (*DeleteTopicRequest) ProtoMessage() {}
 
 func (x *DeleteTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[25]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1650,7 @@ func (x *DeleteTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopicRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteTopicRequest) GetName() string {
@@ -1547,7 +1670,7 @@ type DeleteTopicResponse struct {
 
 func (x *DeleteTopicResponse) Reset() {
 	*x = DeleteTopicResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1682,7 @@ func (x *DeleteTopicResponse) String() string {
 func (*DeleteTopicResponse) ProtoMessage() {}
 
 func (x *DeleteTopicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[26]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1695,7 @@ func (x *DeleteTopicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopicResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTopicResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DeleteTopicResponse) GetDeadLetterTopics() []string {
@@ -1604,7 +1727,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1739,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[27]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1752,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Subscription) GetTopic() string {
@@ -1720,7 +1843,7 @@ type KafkaGroup struct {
 
 func (x *KafkaGroup) Reset() {
 	*x = KafkaGroup{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1732,7 +1855,7 @@ func (x *KafkaGroup) String() string {
 func (*KafkaGroup) ProtoMessage() {}
 
 func (x *KafkaGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[28]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1745,7 +1868,7 @@ func (x *KafkaGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KafkaGroup.ProtoReflect.Descriptor instead.
 func (*KafkaGroup) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *KafkaGroup) GetState() string {
@@ -1805,7 +1928,7 @@ type KafkaMember struct {
 
 func (x *KafkaMember) Reset() {
 	*x = KafkaMember{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1817,7 +1940,7 @@ func (x *KafkaMember) String() string {
 func (*KafkaMember) ProtoMessage() {}
 
 func (x *KafkaMember) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[29]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1830,7 +1953,7 @@ func (x *KafkaMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KafkaMember.ProtoReflect.Descriptor instead.
 func (*KafkaMember) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *KafkaMember) GetId() string {
@@ -1885,7 +2008,7 @@ type CursorState struct {
 
 func (x *CursorState) Reset() {
 	*x = CursorState{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2020,7 @@ func (x *CursorState) String() string {
 func (*CursorState) ProtoMessage() {}
 
 func (x *CursorState) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[30]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2033,7 @@ func (x *CursorState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CursorState.ProtoReflect.Descriptor instead.
 func (*CursorState) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CursorState) GetSegment() uint32 {
@@ -1977,7 +2100,7 @@ type CreateSubscriptionRequest struct {
 
 func (x *CreateSubscriptionRequest) Reset() {
 	*x = CreateSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2112,7 @@ func (x *CreateSubscriptionRequest) String() string {
 func (*CreateSubscriptionRequest) ProtoMessage() {}
 
 func (x *CreateSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[31]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2125,7 @@ func (x *CreateSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*CreateSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CreateSubscriptionRequest) GetTopic() string {
@@ -2056,7 +2179,7 @@ type UpdateSubscriptionRequest struct {
 
 func (x *UpdateSubscriptionRequest) Reset() {
 	*x = UpdateSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2191,7 @@ func (x *UpdateSubscriptionRequest) String() string {
 func (*UpdateSubscriptionRequest) ProtoMessage() {}
 
 func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[32]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,7 +2204,7 @@ func (x *UpdateSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateSubscriptionRequest) GetTopic() string {
@@ -2132,7 +2255,7 @@ type ListDelayedRequest struct {
 
 func (x *ListDelayedRequest) Reset() {
 	*x = ListDelayedRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2267,7 @@ func (x *ListDelayedRequest) String() string {
 func (*ListDelayedRequest) ProtoMessage() {}
 
 func (x *ListDelayedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[33]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2280,7 @@ func (x *ListDelayedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDelayedRequest.ProtoReflect.Descriptor instead.
 func (*ListDelayedRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListDelayedRequest) GetTopic() string {
@@ -2205,7 +2328,7 @@ type ListDelayedResponse struct {
 
 func (x *ListDelayedResponse) Reset() {
 	*x = ListDelayedResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2217,7 +2340,7 @@ func (x *ListDelayedResponse) String() string {
 func (*ListDelayedResponse) ProtoMessage() {}
 
 func (x *ListDelayedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[34]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2230,7 +2353,7 @@ func (x *ListDelayedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDelayedResponse.ProtoReflect.Descriptor instead.
 func (*ListDelayedResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListDelayedResponse) GetMessages() []*DelayedMessage {
@@ -2258,7 +2381,7 @@ type DelayedMessage struct {
 
 func (x *DelayedMessage) Reset() {
 	*x = DelayedMessage{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2393,7 @@ func (x *DelayedMessage) String() string {
 func (*DelayedMessage) ProtoMessage() {}
 
 func (x *DelayedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[35]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2406,7 @@ func (x *DelayedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DelayedMessage.ProtoReflect.Descriptor instead.
 func (*DelayedMessage) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DelayedMessage) GetOffset() uint64 {
@@ -2319,7 +2442,7 @@ type CancelDelayedRequest struct {
 
 func (x *CancelDelayedRequest) Reset() {
 	*x = CancelDelayedRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2454,7 @@ func (x *CancelDelayedRequest) String() string {
 func (*CancelDelayedRequest) ProtoMessage() {}
 
 func (x *CancelDelayedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[36]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2467,7 @@ func (x *CancelDelayedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelDelayedRequest.ProtoReflect.Descriptor instead.
 func (*CancelDelayedRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CancelDelayedRequest) GetTopic() string {
@@ -2384,7 +2507,7 @@ type CancelDelayedResponse struct {
 
 func (x *CancelDelayedResponse) Reset() {
 	*x = CancelDelayedResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2519,7 @@ func (x *CancelDelayedResponse) String() string {
 func (*CancelDelayedResponse) ProtoMessage() {}
 
 func (x *CancelDelayedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[37]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2532,7 @@ func (x *CancelDelayedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelDelayedResponse.ProtoReflect.Descriptor instead.
 func (*CancelDelayedResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CancelDelayedResponse) GetCancelled() uint64 {
@@ -2429,7 +2552,7 @@ type PurgeSubscriptionRequest struct {
 
 func (x *PurgeSubscriptionRequest) Reset() {
 	*x = PurgeSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2441,7 +2564,7 @@ func (x *PurgeSubscriptionRequest) String() string {
 func (*PurgeSubscriptionRequest) ProtoMessage() {}
 
 func (x *PurgeSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[38]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2454,7 +2577,7 @@ func (x *PurgeSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*PurgeSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PurgeSubscriptionRequest) GetTopic() string {
@@ -2480,7 +2603,7 @@ type PurgeSubscriptionResponse struct {
 
 func (x *PurgeSubscriptionResponse) Reset() {
 	*x = PurgeSubscriptionResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2615,7 @@ func (x *PurgeSubscriptionResponse) String() string {
 func (*PurgeSubscriptionResponse) ProtoMessage() {}
 
 func (x *PurgeSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[39]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2628,7 @@ func (x *PurgeSubscriptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeSubscriptionResponse.ProtoReflect.Descriptor instead.
 func (*PurgeSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PurgeSubscriptionResponse) GetPurged() uint64 {
@@ -2526,7 +2649,7 @@ type SkipBarrierRequest struct {
 
 func (x *SkipBarrierRequest) Reset() {
 	*x = SkipBarrierRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +2661,7 @@ func (x *SkipBarrierRequest) String() string {
 func (*SkipBarrierRequest) ProtoMessage() {}
 
 func (x *SkipBarrierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[40]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2551,7 +2674,7 @@ func (x *SkipBarrierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipBarrierRequest.ProtoReflect.Descriptor instead.
 func (*SkipBarrierRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SkipBarrierRequest) GetTopic() string {
@@ -2584,7 +2707,7 @@ type SkipBarrierResponse struct {
 
 func (x *SkipBarrierResponse) Reset() {
 	*x = SkipBarrierResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2596,7 +2719,7 @@ func (x *SkipBarrierResponse) String() string {
 func (*SkipBarrierResponse) ProtoMessage() {}
 
 func (x *SkipBarrierResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[41]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2609,7 +2732,7 @@ func (x *SkipBarrierResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipBarrierResponse.ProtoReflect.Descriptor instead.
 func (*SkipBarrierResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SkipBarrierResponse) GetSegments() []uint32 {
@@ -2629,7 +2752,7 @@ type CountDueMessagesRequest struct {
 
 func (x *CountDueMessagesRequest) Reset() {
 	*x = CountDueMessagesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2764,7 @@ func (x *CountDueMessagesRequest) String() string {
 func (*CountDueMessagesRequest) ProtoMessage() {}
 
 func (x *CountDueMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[42]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2777,7 @@ func (x *CountDueMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountDueMessagesRequest.ProtoReflect.Descriptor instead.
 func (*CountDueMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CountDueMessagesRequest) GetTopic() string {
@@ -2682,7 +2805,7 @@ type CountDueMessagesResponse struct {
 
 func (x *CountDueMessagesResponse) Reset() {
 	*x = CountDueMessagesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +2817,7 @@ func (x *CountDueMessagesResponse) String() string {
 func (*CountDueMessagesResponse) ProtoMessage() {}
 
 func (x *CountDueMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[43]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2707,7 +2830,7 @@ func (x *CountDueMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountDueMessagesResponse.ProtoReflect.Descriptor instead.
 func (*CountDueMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CountDueMessagesResponse) GetDueMessages() uint64 {
@@ -2728,7 +2851,7 @@ type ListSubscriptionsRequest struct {
 
 func (x *ListSubscriptionsRequest) Reset() {
 	*x = ListSubscriptionsRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2740,7 +2863,7 @@ func (x *ListSubscriptionsRequest) String() string {
 func (*ListSubscriptionsRequest) ProtoMessage() {}
 
 func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[44]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2753,7 +2876,7 @@ func (x *ListSubscriptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListSubscriptionsRequest) GetTopic() string {
@@ -2787,7 +2910,7 @@ type ListSubscriptionsResponse struct {
 
 func (x *ListSubscriptionsResponse) Reset() {
 	*x = ListSubscriptionsResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2922,7 @@ func (x *ListSubscriptionsResponse) String() string {
 func (*ListSubscriptionsResponse) ProtoMessage() {}
 
 func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[45]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2935,7 @@ func (x *ListSubscriptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubscriptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListSubscriptionsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListSubscriptionsResponse) GetSubscriptions() []*Subscription {
@@ -2839,7 +2962,7 @@ type DescribeSubscriptionRequest struct {
 
 func (x *DescribeSubscriptionRequest) Reset() {
 	*x = DescribeSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2974,7 @@ func (x *DescribeSubscriptionRequest) String() string {
 func (*DescribeSubscriptionRequest) ProtoMessage() {}
 
 func (x *DescribeSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[46]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2987,7 @@ func (x *DescribeSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*DescribeSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DescribeSubscriptionRequest) GetTopic() string {
@@ -2891,7 +3014,7 @@ type DeleteSubscriptionRequest struct {
 
 func (x *DeleteSubscriptionRequest) Reset() {
 	*x = DeleteSubscriptionRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +3026,7 @@ func (x *DeleteSubscriptionRequest) String() string {
 func (*DeleteSubscriptionRequest) ProtoMessage() {}
 
 func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[47]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3039,7 @@ func (x *DeleteSubscriptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteSubscriptionRequest) GetTopic() string {
@@ -2941,7 +3064,7 @@ type DeleteSubscriptionResponse struct {
 
 func (x *DeleteSubscriptionResponse) Reset() {
 	*x = DeleteSubscriptionResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3076,7 @@ func (x *DeleteSubscriptionResponse) String() string {
 func (*DeleteSubscriptionResponse) ProtoMessage() {}
 
 func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[48]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2966,7 +3089,7 @@ func (x *DeleteSubscriptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 type DescribeClusterRequest struct {
@@ -2977,7 +3100,7 @@ type DescribeClusterRequest struct {
 
 func (x *DescribeClusterRequest) Reset() {
 	*x = DescribeClusterRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2989,7 +3112,7 @@ func (x *DescribeClusterRequest) String() string {
 func (*DescribeClusterRequest) ProtoMessage() {}
 
 func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[49]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3002,7 +3125,7 @@ func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeClusterRequest.ProtoReflect.Descriptor instead.
 func (*DescribeClusterRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 type Cluster struct {
@@ -3034,7 +3157,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3046,7 +3169,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[50]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3059,7 +3182,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Cluster) GetId() string {
@@ -3206,7 +3329,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3341,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[51]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3354,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Balance) GetState() string {
@@ -3311,7 +3434,7 @@ type Broker struct {
 
 func (x *Broker) Reset() {
 	*x = Broker{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3446,7 @@ func (x *Broker) String() string {
 func (*Broker) ProtoMessage() {}
 
 func (x *Broker) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[52]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3459,7 @@ func (x *Broker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Broker.ProtoReflect.Descriptor instead.
 func (*Broker) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Broker) GetId() string {
@@ -3389,7 +3512,7 @@ type ListBrokersRequest struct {
 
 func (x *ListBrokersRequest) Reset() {
 	*x = ListBrokersRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3524,7 @@ func (x *ListBrokersRequest) String() string {
 func (*ListBrokersRequest) ProtoMessage() {}
 
 func (x *ListBrokersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[53]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3537,7 @@ func (x *ListBrokersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBrokersRequest.ProtoReflect.Descriptor instead.
 func (*ListBrokersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 type ListBrokersResponse struct {
@@ -3426,7 +3549,7 @@ type ListBrokersResponse struct {
 
 func (x *ListBrokersResponse) Reset() {
 	*x = ListBrokersResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3438,7 +3561,7 @@ func (x *ListBrokersResponse) String() string {
 func (*ListBrokersResponse) ProtoMessage() {}
 
 func (x *ListBrokersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[54]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3451,7 +3574,7 @@ func (x *ListBrokersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBrokersResponse.ProtoReflect.Descriptor instead.
 func (*ListBrokersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{54}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListBrokersResponse) GetBrokers() []*Broker {
@@ -3474,7 +3597,7 @@ type DrainBrokerRequest struct {
 
 func (x *DrainBrokerRequest) Reset() {
 	*x = DrainBrokerRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3486,7 +3609,7 @@ func (x *DrainBrokerRequest) String() string {
 func (*DrainBrokerRequest) ProtoMessage() {}
 
 func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[55]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3499,7 +3622,7 @@ func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerRequest.ProtoReflect.Descriptor instead.
 func (*DrainBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{55}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DrainBrokerRequest) GetId() string {
@@ -3533,7 +3656,7 @@ type DrainBrokerResponse struct {
 
 func (x *DrainBrokerResponse) Reset() {
 	*x = DrainBrokerResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3545,7 +3668,7 @@ func (x *DrainBrokerResponse) String() string {
 func (*DrainBrokerResponse) ProtoMessage() {}
 
 func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[56]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3558,7 +3681,7 @@ func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerResponse.ProtoReflect.Descriptor instead.
 func (*DrainBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{56}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DrainBrokerResponse) GetBundlesLeft() uint32 {
@@ -3596,7 +3719,7 @@ type Bookie struct {
 
 func (x *Bookie) Reset() {
 	*x = Bookie{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3608,7 +3731,7 @@ func (x *Bookie) String() string {
 func (*Bookie) ProtoMessage() {}
 
 func (x *Bookie) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[57]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3621,7 +3744,7 @@ func (x *Bookie) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bookie.ProtoReflect.Descriptor instead.
 func (*Bookie) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Bookie) GetId() string {
@@ -3723,7 +3846,7 @@ type ListBookiesRequest struct {
 
 func (x *ListBookiesRequest) Reset() {
 	*x = ListBookiesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3735,7 +3858,7 @@ func (x *ListBookiesRequest) String() string {
 func (*ListBookiesRequest) ProtoMessage() {}
 
 func (x *ListBookiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[58]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3748,7 +3871,7 @@ func (x *ListBookiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBookiesRequest.ProtoReflect.Descriptor instead.
 func (*ListBookiesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{58}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{60}
 }
 
 type ListBookiesResponse struct {
@@ -3760,7 +3883,7 @@ type ListBookiesResponse struct {
 
 func (x *ListBookiesResponse) Reset() {
 	*x = ListBookiesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3772,7 +3895,7 @@ func (x *ListBookiesResponse) String() string {
 func (*ListBookiesResponse) ProtoMessage() {}
 
 func (x *ListBookiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[59]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +3908,7 @@ func (x *ListBookiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBookiesResponse.ProtoReflect.Descriptor instead.
 func (*ListBookiesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListBookiesResponse) GetBookies() []*Bookie {
@@ -3805,7 +3928,7 @@ type DrainBookieRequest struct {
 
 func (x *DrainBookieRequest) Reset() {
 	*x = DrainBookieRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3817,7 +3940,7 @@ func (x *DrainBookieRequest) String() string {
 func (*DrainBookieRequest) ProtoMessage() {}
 
 func (x *DrainBookieRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[60]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3830,7 +3953,7 @@ func (x *DrainBookieRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBookieRequest.ProtoReflect.Descriptor instead.
 func (*DrainBookieRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{60}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DrainBookieRequest) GetId() string {
@@ -3856,7 +3979,7 @@ type DrainBookieResponse struct {
 
 func (x *DrainBookieResponse) Reset() {
 	*x = DrainBookieResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +3991,7 @@ func (x *DrainBookieResponse) String() string {
 func (*DrainBookieResponse) ProtoMessage() {}
 
 func (x *DrainBookieResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[61]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +4004,7 @@ func (x *DrainBookieResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBookieResponse.ProtoReflect.Descriptor instead.
 func (*DrainBookieResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{61}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DrainBookieResponse) GetBookie() *Bookie {
@@ -3900,7 +4023,7 @@ type LocateTopicRequest struct {
 
 func (x *LocateTopicRequest) Reset() {
 	*x = LocateTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +4035,7 @@ func (x *LocateTopicRequest) String() string {
 func (*LocateTopicRequest) ProtoMessage() {}
 
 func (x *LocateTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[62]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +4048,7 @@ func (x *LocateTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTopicRequest.ProtoReflect.Descriptor instead.
 func (*LocateTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{62}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LocateTopicRequest) GetName() string {
@@ -3944,7 +4067,7 @@ type LocateTopicResponse struct {
 
 func (x *LocateTopicResponse) Reset() {
 	*x = LocateTopicResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3956,7 +4079,7 @@ func (x *LocateTopicResponse) String() string {
 func (*LocateTopicResponse) ProtoMessage() {}
 
 func (x *LocateTopicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[63]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3969,7 +4092,7 @@ func (x *LocateTopicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTopicResponse.ProtoReflect.Descriptor instead.
 func (*LocateTopicResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{63}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LocateTopicResponse) GetSegments() []*SegmentPlace {
@@ -3994,7 +4117,7 @@ type SegmentPlace struct {
 
 func (x *SegmentPlace) Reset() {
 	*x = SegmentPlace{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4006,7 +4129,7 @@ func (x *SegmentPlace) String() string {
 func (*SegmentPlace) ProtoMessage() {}
 
 func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[64]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4019,7 +4142,7 @@ func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentPlace.ProtoReflect.Descriptor instead.
 func (*SegmentPlace) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{64}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SegmentPlace) GetSegment() uint32 {
@@ -4077,7 +4200,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4089,7 +4212,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[65]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4102,7 +4225,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Ledger) GetId() uint64 {
@@ -4202,7 +4325,7 @@ type ListLedgersRequest struct {
 
 func (x *ListLedgersRequest) Reset() {
 	*x = ListLedgersRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4214,7 +4337,7 @@ func (x *ListLedgersRequest) String() string {
 func (*ListLedgersRequest) ProtoMessage() {}
 
 func (x *ListLedgersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[66]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4227,7 +4350,7 @@ func (x *ListLedgersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLedgersRequest.ProtoReflect.Descriptor instead.
 func (*ListLedgersRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{66}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListLedgersRequest) GetPageSize() uint32 {
@@ -4268,7 +4391,7 @@ type ListLedgersResponse struct {
 
 func (x *ListLedgersResponse) Reset() {
 	*x = ListLedgersResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4403,7 @@ func (x *ListLedgersResponse) String() string {
 func (*ListLedgersResponse) ProtoMessage() {}
 
 func (x *ListLedgersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[67]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4416,7 @@ func (x *ListLedgersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLedgersResponse.ProtoReflect.Descriptor instead.
 func (*ListLedgersResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListLedgersResponse) GetLedgers() []*Ledger {
@@ -4319,7 +4442,7 @@ type DescribeLedgerRequest struct {
 
 func (x *DescribeLedgerRequest) Reset() {
 	*x = DescribeLedgerRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4454,7 @@ func (x *DescribeLedgerRequest) String() string {
 func (*DescribeLedgerRequest) ProtoMessage() {}
 
 func (x *DescribeLedgerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[68]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4467,7 @@ func (x *DescribeLedgerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeLedgerRequest.ProtoReflect.Descriptor instead.
 func (*DescribeLedgerRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{68}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DescribeLedgerRequest) GetId() uint64 {
@@ -4364,7 +4487,7 @@ type GetPoliciesRequest struct {
 
 func (x *GetPoliciesRequest) Reset() {
 	*x = GetPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4499,7 @@ func (x *GetPoliciesRequest) String() string {
 func (*GetPoliciesRequest) ProtoMessage() {}
 
 func (x *GetPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[69]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4512,7 @@ func (x *GetPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*GetPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{69}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetPoliciesRequest) GetScope() string {
@@ -4411,7 +4534,7 @@ type SetPoliciesRequest struct {
 
 func (x *SetPoliciesRequest) Reset() {
 	*x = SetPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4423,7 +4546,7 @@ func (x *SetPoliciesRequest) String() string {
 func (*SetPoliciesRequest) ProtoMessage() {}
 
 func (x *SetPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[70]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4436,7 +4559,7 @@ func (x *SetPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*SetPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{70}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetPoliciesRequest) GetScope() string {
@@ -4473,7 +4596,7 @@ type PoliciesResponse struct {
 
 func (x *PoliciesResponse) Reset() {
 	*x = PoliciesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4485,7 +4608,7 @@ func (x *PoliciesResponse) String() string {
 func (*PoliciesResponse) ProtoMessage() {}
 
 func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[71]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4498,7 +4621,7 @@ func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesResponse.ProtoReflect.Descriptor instead.
 func (*PoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{71}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PoliciesResponse) GetOwn() *gemingav1.Policies {
@@ -4536,7 +4659,7 @@ type CheckPoliciesRequest struct {
 
 func (x *CheckPoliciesRequest) Reset() {
 	*x = CheckPoliciesRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4548,7 +4671,7 @@ func (x *CheckPoliciesRequest) String() string {
 func (*CheckPoliciesRequest) ProtoMessage() {}
 
 func (x *CheckPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[72]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4561,7 +4684,7 @@ func (x *CheckPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*CheckPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{72}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CheckPoliciesRequest) GetScope() string {
@@ -4603,7 +4726,7 @@ type CheckPoliciesResponse struct {
 
 func (x *CheckPoliciesResponse) Reset() {
 	*x = CheckPoliciesResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4738,7 @@ func (x *CheckPoliciesResponse) String() string {
 func (*CheckPoliciesResponse) ProtoMessage() {}
 
 func (x *CheckPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[73]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4751,7 @@ func (x *CheckPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*CheckPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{73}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CheckPoliciesResponse) GetTopics() []*TopicRetention {
@@ -4670,7 +4793,7 @@ type TopicRetention struct {
 
 func (x *TopicRetention) Reset() {
 	*x = TopicRetention{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4682,7 +4805,7 @@ func (x *TopicRetention) String() string {
 func (*TopicRetention) ProtoMessage() {}
 
 func (x *TopicRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[74]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4695,7 +4818,7 @@ func (x *TopicRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRetention.ProtoReflect.Descriptor instead.
 func (*TopicRetention) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{74}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TopicRetention) GetTopic() string {
@@ -4777,7 +4900,7 @@ type TierStatusRequest struct {
 
 func (x *TierStatusRequest) Reset() {
 	*x = TierStatusRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4789,7 +4912,7 @@ func (x *TierStatusRequest) String() string {
 func (*TierStatusRequest) ProtoMessage() {}
 
 func (x *TierStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[75]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4802,7 +4925,7 @@ func (x *TierStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatusRequest.ProtoReflect.Descriptor instead.
 func (*TierStatusRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{75}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TierStatusRequest) GetTopic() string {
@@ -4821,7 +4944,7 @@ type TierStatusResponse struct {
 
 func (x *TierStatusResponse) Reset() {
 	*x = TierStatusResponse{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4833,7 +4956,7 @@ func (x *TierStatusResponse) String() string {
 func (*TierStatusResponse) ProtoMessage() {}
 
 func (x *TierStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[76]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4846,7 +4969,7 @@ func (x *TierStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatusResponse.ProtoReflect.Descriptor instead.
 func (*TierStatusResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{76}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TierStatusResponse) GetSegments() []*SegmentTier {
@@ -4876,7 +4999,7 @@ type SegmentTier struct {
 
 func (x *SegmentTier) Reset() {
 	*x = SegmentTier{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4888,7 +5011,7 @@ func (x *SegmentTier) String() string {
 func (*SegmentTier) ProtoMessage() {}
 
 func (x *SegmentTier) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[77]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4901,7 +5024,7 @@ func (x *SegmentTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentTier.ProtoReflect.Descriptor instead.
 func (*SegmentTier) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{77}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SegmentTier) GetSegment() uint32 {
@@ -4992,7 +5115,7 @@ type OffloadTopicRequest struct {
 
 func (x *OffloadTopicRequest) Reset() {
 	*x = OffloadTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5004,7 +5127,7 @@ func (x *OffloadTopicRequest) String() string {
 func (*OffloadTopicRequest) ProtoMessage() {}
 
 func (x *OffloadTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[78]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5017,7 +5140,7 @@ func (x *OffloadTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffloadTopicRequest.ProtoReflect.Descriptor instead.
 func (*OffloadTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{78}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *OffloadTopicRequest) GetTopic() string {
@@ -5043,7 +5166,7 @@ type VerifyTierRequest struct {
 
 func (x *VerifyTierRequest) Reset() {
 	*x = VerifyTierRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5055,7 +5178,7 @@ func (x *VerifyTierRequest) String() string {
 func (*VerifyTierRequest) ProtoMessage() {}
 
 func (x *VerifyTierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[79]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5068,7 +5191,7 @@ func (x *VerifyTierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyTierRequest.ProtoReflect.Descriptor instead.
 func (*VerifyTierRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{79}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *VerifyTierRequest) GetTopic() string {
@@ -5092,7 +5215,7 @@ type TierProgress struct {
 
 func (x *TierProgress) Reset() {
 	*x = TierProgress{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5104,7 +5227,7 @@ func (x *TierProgress) String() string {
 func (*TierProgress) ProtoMessage() {}
 
 func (x *TierProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[80]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5117,7 +5240,7 @@ func (x *TierProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierProgress.ProtoReflect.Descriptor instead.
 func (*TierProgress) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{80}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TierProgress) GetSegment() uint32 {
@@ -5164,7 +5287,7 @@ type CompactTopicRequest struct {
 
 func (x *CompactTopicRequest) Reset() {
 	*x = CompactTopicRequest{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5176,7 +5299,7 @@ func (x *CompactTopicRequest) String() string {
 func (*CompactTopicRequest) ProtoMessage() {}
 
 func (x *CompactTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[81]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5189,7 +5312,7 @@ func (x *CompactTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactTopicRequest.ProtoReflect.Descriptor instead.
 func (*CompactTopicRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{81}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CompactTopicRequest) GetTopic() string {
@@ -5209,7 +5332,7 @@ type Balance_Load struct {
 
 func (x *Balance_Load) Reset() {
 	*x = Balance_Load{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5221,7 +5344,7 @@ func (x *Balance_Load) String() string {
 func (*Balance_Load) ProtoMessage() {}
 
 func (x *Balance_Load) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[82]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5234,7 +5357,7 @@ func (x *Balance_Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance_Load.ProtoReflect.Descriptor instead.
 func (*Balance_Load) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53, 0}
 }
 
 func (x *Balance_Load) GetBroker() string {
@@ -5266,7 +5389,7 @@ type Balance_Move struct {
 
 func (x *Balance_Move) Reset() {
 	*x = Balance_Move{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5278,7 +5401,7 @@ func (x *Balance_Move) String() string {
 func (*Balance_Move) ProtoMessage() {}
 
 func (x *Balance_Move) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[83]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5291,7 +5414,7 @@ func (x *Balance_Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance_Move.ProtoReflect.Descriptor instead.
 func (*Balance_Move) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51, 1}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53, 1}
 }
 
 func (x *Balance_Move) GetBundle() uint32 {
@@ -5348,7 +5471,7 @@ type Balance_HotSegment struct {
 
 func (x *Balance_HotSegment) Reset() {
 	*x = Balance_HotSegment{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[84]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5360,7 +5483,7 @@ func (x *Balance_HotSegment) String() string {
 func (*Balance_HotSegment) ProtoMessage() {}
 
 func (x *Balance_HotSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[84]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5373,7 +5496,7 @@ func (x *Balance_HotSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance_HotSegment.ProtoReflect.Descriptor instead.
 func (*Balance_HotSegment) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{51, 2}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{53, 2}
 }
 
 func (x *Balance_HotSegment) GetTopic() string {
@@ -5419,7 +5542,7 @@ type Bookie_Drain struct {
 
 func (x *Bookie_Drain) Reset() {
 	*x = Bookie_Drain{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[85]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5554,7 @@ func (x *Bookie_Drain) String() string {
 func (*Bookie_Drain) ProtoMessage() {}
 
 func (x *Bookie_Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[85]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5567,7 @@ func (x *Bookie_Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bookie_Drain.ProtoReflect.Descriptor instead.
 func (*Bookie_Drain) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{57, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{59, 0}
 }
 
 func (x *Bookie_Drain) GetSinceMs() uint64 {
@@ -5499,7 +5622,7 @@ type Ledger_Fragment struct {
 
 func (x *Ledger_Fragment) Reset() {
 	*x = Ledger_Fragment{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5511,7 +5634,7 @@ func (x *Ledger_Fragment) String() string {
 func (*Ledger_Fragment) ProtoMessage() {}
 
 func (x *Ledger_Fragment) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[86]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5524,7 +5647,7 @@ func (x *Ledger_Fragment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Fragment.ProtoReflect.Descriptor instead.
 func (*Ledger_Fragment) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67, 0}
 }
 
 func (x *Ledger_Fragment) GetFirstEntry() uint64 {
@@ -5552,7 +5675,7 @@ type Ledger_Slot struct {
 
 func (x *Ledger_Slot) Reset() {
 	*x = Ledger_Slot{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[87]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5564,7 +5687,7 @@ func (x *Ledger_Slot) String() string {
 func (*Ledger_Slot) ProtoMessage() {}
 
 func (x *Ledger_Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[87]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +5700,7 @@ func (x *Ledger_Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger_Slot.ProtoReflect.Descriptor instead.
 func (*Ledger_Slot) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{65, 1}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{67, 1}
 }
 
 func (x *Ledger_Slot) GetIncarnation() uint32 {
@@ -5605,7 +5728,7 @@ type TopicRetention_Note struct {
 
 func (x *TopicRetention_Note) Reset() {
 	*x = TopicRetention_Note{}
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[89]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5740,7 @@ func (x *TopicRetention_Note) String() string {
 func (*TopicRetention_Note) ProtoMessage() {}
 
 func (x *TopicRetention_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_admin_proto_msgTypes[89]
+	mi := &file_geminga_admin_v1_admin_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5753,7 @@ func (x *TopicRetention_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRetention_Note.ProtoReflect.Descriptor instead.
 func (*TopicRetention_Note) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{74, 0}
+	return file_geminga_admin_v1_admin_proto_rawDescGZIP(), []int{76, 0}
 }
 
 func (x *TopicRetention_Note) GetText() string {
@@ -5738,7 +5861,21 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\vpartitioner\x18\x03 \x01(\x0e2\x17.geminga.v1.PartitionerR\vpartitioner\x12\x1c\n" +
 	"\tunordered\x18\x04 \x01(\bR\tunordered\x12*\n" +
 	"\x0estrict_publish\x18\x05 \x01(\bH\x00R\rstrictPublish\x88\x01\x01B\x11\n" +
-	"\x0f_strict_publish\"\x96\x01\n" +
+	"\x0f_strict_publish\"\xec\x01\n" +
+	"\x1aConfigureKafkaTopicRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12G\n" +
+	"\x03set\x18\x02 \x03(\v25.geminga.admin.v1.ConfigureKafkaTopicRequest.SetEntryR\x03set\x12\x14\n" +
+	"\x05unset\x18\x03 \x03(\tR\x05unset\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x1a6\n" +
+	"\bSetEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc9\x01\n" +
+	"\x1bConfigureKafkaTopicResponse\x12T\n" +
+	"\aconfigs\x18\x01 \x03(\v2:.geminga.admin.v1.ConfigureKafkaTopicResponse.ConfigsEntryR\aconfigs\x12\x18\n" +
+	"\achanged\x18\x02 \x03(\tR\achanged\x1a:\n" +
+	"\fConfigsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x96\x01\n" +
 	"\x13SplitSegmentRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12\x13\n" +
@@ -6088,7 +6225,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"bytesTotal\x12\x18\n" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\"+\n" +
 	"\x13CompactTopicRequest\x12\x14\n" +
-	"\x05topic\x18\x01 \x01(\tR\x05topic2\xb7\x1c\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic2\xab\x1d\n" +
 	"\x05Admin\x12O\n" +
 	"\fCreateTenant\x12%.geminga.admin.v1.CreateTenantRequest\x1a\x18.geminga.admin.v1.Tenant\x12Z\n" +
 	"\vListTenants\x12$.geminga.admin.v1.ListTenantsRequest\x1a%.geminga.admin.v1.ListTenantsResponse\x12S\n" +
@@ -6102,7 +6239,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"ListTopics\x12#.geminga.admin.v1.ListTopicsRequest\x1a$.geminga.admin.v1.ListTopicsResponse\x12P\n" +
 	"\rDescribeTopic\x12&.geminga.admin.v1.DescribeTopicRequest\x1a\x17.geminga.admin.v1.Topic\x12L\n" +
-	"\vUpdateTopic\x12$.geminga.admin.v1.UpdateTopicRequest\x1a\x17.geminga.admin.v1.Topic\x12]\n" +
+	"\vUpdateTopic\x12$.geminga.admin.v1.UpdateTopicRequest\x1a\x17.geminga.admin.v1.Topic\x12r\n" +
+	"\x13ConfigureKafkaTopic\x12,.geminga.admin.v1.ConfigureKafkaTopicRequest\x1a-.geminga.admin.v1.ConfigureKafkaTopicResponse\x12]\n" +
 	"\fSplitSegment\x12%.geminga.admin.v1.SplitSegmentRequest\x1a&.geminga.admin.v1.SplitSegmentResponse\x12Z\n" +
 	"\vDeleteTopic\x12$.geminga.admin.v1.DeleteTopicRequest\x1a%.geminga.admin.v1.DeleteTopicResponse\x12a\n" +
 	"\x12CreateSubscription\x12+.geminga.admin.v1.CreateSubscriptionRequest\x1a\x1e.geminga.admin.v1.Subscription\x12l\n" +
@@ -6145,7 +6283,7 @@ func file_geminga_admin_v1_admin_proto_rawDescGZIP() []byte {
 	return file_geminga_admin_v1_admin_proto_rawDescData
 }
 
-var file_geminga_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
+var file_geminga_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_geminga_admin_v1_admin_proto_goTypes = []any{
 	(*Tenant)(nil),                         // 0: geminga.admin.v1.Tenant
 	(*TenantTotal)(nil),                    // 1: geminga.admin.v1.TenantTotal
@@ -6166,215 +6304,223 @@ var file_geminga_admin_v1_admin_proto_goTypes = []any{
 	(*SegmentState)(nil),                   // 16: geminga.admin.v1.SegmentState
 	(*CreateTopicRequest)(nil),             // 17: geminga.admin.v1.CreateTopicRequest
 	(*UpdateTopicRequest)(nil),             // 18: geminga.admin.v1.UpdateTopicRequest
-	(*SplitSegmentRequest)(nil),            // 19: geminga.admin.v1.SplitSegmentRequest
-	(*SplitSegmentResponse)(nil),           // 20: geminga.admin.v1.SplitSegmentResponse
-	(*UnorderedClient)(nil),                // 21: geminga.admin.v1.UnorderedClient
-	(*ListTopicsRequest)(nil),              // 22: geminga.admin.v1.ListTopicsRequest
-	(*ListTopicsResponse)(nil),             // 23: geminga.admin.v1.ListTopicsResponse
-	(*DescribeTopicRequest)(nil),           // 24: geminga.admin.v1.DescribeTopicRequest
-	(*DeleteTopicRequest)(nil),             // 25: geminga.admin.v1.DeleteTopicRequest
-	(*DeleteTopicResponse)(nil),            // 26: geminga.admin.v1.DeleteTopicResponse
-	(*Subscription)(nil),                   // 27: geminga.admin.v1.Subscription
-	(*KafkaGroup)(nil),                     // 28: geminga.admin.v1.KafkaGroup
-	(*KafkaMember)(nil),                    // 29: geminga.admin.v1.KafkaMember
-	(*CursorState)(nil),                    // 30: geminga.admin.v1.CursorState
-	(*CreateSubscriptionRequest)(nil),      // 31: geminga.admin.v1.CreateSubscriptionRequest
-	(*UpdateSubscriptionRequest)(nil),      // 32: geminga.admin.v1.UpdateSubscriptionRequest
-	(*ListDelayedRequest)(nil),             // 33: geminga.admin.v1.ListDelayedRequest
-	(*ListDelayedResponse)(nil),            // 34: geminga.admin.v1.ListDelayedResponse
-	(*DelayedMessage)(nil),                 // 35: geminga.admin.v1.DelayedMessage
-	(*CancelDelayedRequest)(nil),           // 36: geminga.admin.v1.CancelDelayedRequest
-	(*CancelDelayedResponse)(nil),          // 37: geminga.admin.v1.CancelDelayedResponse
-	(*PurgeSubscriptionRequest)(nil),       // 38: geminga.admin.v1.PurgeSubscriptionRequest
-	(*PurgeSubscriptionResponse)(nil),      // 39: geminga.admin.v1.PurgeSubscriptionResponse
-	(*SkipBarrierRequest)(nil),             // 40: geminga.admin.v1.SkipBarrierRequest
-	(*SkipBarrierResponse)(nil),            // 41: geminga.admin.v1.SkipBarrierResponse
-	(*CountDueMessagesRequest)(nil),        // 42: geminga.admin.v1.CountDueMessagesRequest
-	(*CountDueMessagesResponse)(nil),       // 43: geminga.admin.v1.CountDueMessagesResponse
-	(*ListSubscriptionsRequest)(nil),       // 44: geminga.admin.v1.ListSubscriptionsRequest
-	(*ListSubscriptionsResponse)(nil),      // 45: geminga.admin.v1.ListSubscriptionsResponse
-	(*DescribeSubscriptionRequest)(nil),    // 46: geminga.admin.v1.DescribeSubscriptionRequest
-	(*DeleteSubscriptionRequest)(nil),      // 47: geminga.admin.v1.DeleteSubscriptionRequest
-	(*DeleteSubscriptionResponse)(nil),     // 48: geminga.admin.v1.DeleteSubscriptionResponse
-	(*DescribeClusterRequest)(nil),         // 49: geminga.admin.v1.DescribeClusterRequest
-	(*Cluster)(nil),                        // 50: geminga.admin.v1.Cluster
-	(*Balance)(nil),                        // 51: geminga.admin.v1.Balance
-	(*Broker)(nil),                         // 52: geminga.admin.v1.Broker
-	(*ListBrokersRequest)(nil),             // 53: geminga.admin.v1.ListBrokersRequest
-	(*ListBrokersResponse)(nil),            // 54: geminga.admin.v1.ListBrokersResponse
-	(*DrainBrokerRequest)(nil),             // 55: geminga.admin.v1.DrainBrokerRequest
-	(*DrainBrokerResponse)(nil),            // 56: geminga.admin.v1.DrainBrokerResponse
-	(*Bookie)(nil),                         // 57: geminga.admin.v1.Bookie
-	(*ListBookiesRequest)(nil),             // 58: geminga.admin.v1.ListBookiesRequest
-	(*ListBookiesResponse)(nil),            // 59: geminga.admin.v1.ListBookiesResponse
-	(*DrainBookieRequest)(nil),             // 60: geminga.admin.v1.DrainBookieRequest
-	(*DrainBookieResponse)(nil),            // 61: geminga.admin.v1.DrainBookieResponse
-	(*LocateTopicRequest)(nil),             // 62: geminga.admin.v1.LocateTopicRequest
-	(*LocateTopicResponse)(nil),            // 63: geminga.admin.v1.LocateTopicResponse
-	(*SegmentPlace)(nil),                   // 64: geminga.admin.v1.SegmentPlace
-	(*Ledger)(nil),                         // 65: geminga.admin.v1.Ledger
-	(*ListLedgersRequest)(nil),             // 66: geminga.admin.v1.ListLedgersRequest
-	(*ListLedgersResponse)(nil),            // 67: geminga.admin.v1.ListLedgersResponse
-	(*DescribeLedgerRequest)(nil),          // 68: geminga.admin.v1.DescribeLedgerRequest
-	(*GetPoliciesRequest)(nil),             // 69: geminga.admin.v1.GetPoliciesRequest
-	(*SetPoliciesRequest)(nil),             // 70: geminga.admin.v1.SetPoliciesRequest
-	(*PoliciesResponse)(nil),               // 71: geminga.admin.v1.PoliciesResponse
-	(*CheckPoliciesRequest)(nil),           // 72: geminga.admin.v1.CheckPoliciesRequest
-	(*CheckPoliciesResponse)(nil),          // 73: geminga.admin.v1.CheckPoliciesResponse
-	(*TopicRetention)(nil),                 // 74: geminga.admin.v1.TopicRetention
-	(*TierStatusRequest)(nil),              // 75: geminga.admin.v1.TierStatusRequest
-	(*TierStatusResponse)(nil),             // 76: geminga.admin.v1.TierStatusResponse
-	(*SegmentTier)(nil),                    // 77: geminga.admin.v1.SegmentTier
-	(*OffloadTopicRequest)(nil),            // 78: geminga.admin.v1.OffloadTopicRequest
-	(*VerifyTierRequest)(nil),              // 79: geminga.admin.v1.VerifyTierRequest
-	(*TierProgress)(nil),                   // 80: geminga.admin.v1.TierProgress
-	(*CompactTopicRequest)(nil),            // 81: geminga.admin.v1.CompactTopicRequest
-	(*Balance_Load)(nil),                   // 82: geminga.admin.v1.Balance.Load
-	(*Balance_Move)(nil),                   // 83: geminga.admin.v1.Balance.Move
-	(*Balance_HotSegment)(nil),             // 84: geminga.admin.v1.Balance.HotSegment
-	(*Bookie_Drain)(nil),                   // 85: geminga.admin.v1.Bookie.Drain
-	(*Ledger_Fragment)(nil),                // 86: geminga.admin.v1.Ledger.Fragment
-	(*Ledger_Slot)(nil),                    // 87: geminga.admin.v1.Ledger.Slot
-	nil,                                    // 88: geminga.admin.v1.PoliciesResponse.SourcesEntry
-	(*TopicRetention_Note)(nil),            // 89: geminga.admin.v1.TopicRetention.Note
-	(*gemingav1.Layout)(nil),               // 90: geminga.v1.Layout
-	(gemingav1.Partitioner)(0),             // 91: geminga.v1.Partitioner
-	(gemingav1.SubscriptionStart)(0),       // 92: geminga.v1.SubscriptionStart
-	(*gemingav1.SubscriptionSettings)(nil), // 93: geminga.v1.SubscriptionSettings
-	(*gemingav1.QueueSettings)(nil),        // 94: geminga.v1.QueueSettings
-	(*gemingav1.OffsetRange)(nil),          // 95: geminga.v1.OffsetRange
-	(*gemingav1.Policies)(nil),             // 96: geminga.v1.Policies
+	(*ConfigureKafkaTopicRequest)(nil),     // 19: geminga.admin.v1.ConfigureKafkaTopicRequest
+	(*ConfigureKafkaTopicResponse)(nil),    // 20: geminga.admin.v1.ConfigureKafkaTopicResponse
+	(*SplitSegmentRequest)(nil),            // 21: geminga.admin.v1.SplitSegmentRequest
+	(*SplitSegmentResponse)(nil),           // 22: geminga.admin.v1.SplitSegmentResponse
+	(*UnorderedClient)(nil),                // 23: geminga.admin.v1.UnorderedClient
+	(*ListTopicsRequest)(nil),              // 24: geminga.admin.v1.ListTopicsRequest
+	(*ListTopicsResponse)(nil),             // 25: geminga.admin.v1.ListTopicsResponse
+	(*DescribeTopicRequest)(nil),           // 26: geminga.admin.v1.DescribeTopicRequest
+	(*DeleteTopicRequest)(nil),             // 27: geminga.admin.v1.DeleteTopicRequest
+	(*DeleteTopicResponse)(nil),            // 28: geminga.admin.v1.DeleteTopicResponse
+	(*Subscription)(nil),                   // 29: geminga.admin.v1.Subscription
+	(*KafkaGroup)(nil),                     // 30: geminga.admin.v1.KafkaGroup
+	(*KafkaMember)(nil),                    // 31: geminga.admin.v1.KafkaMember
+	(*CursorState)(nil),                    // 32: geminga.admin.v1.CursorState
+	(*CreateSubscriptionRequest)(nil),      // 33: geminga.admin.v1.CreateSubscriptionRequest
+	(*UpdateSubscriptionRequest)(nil),      // 34: geminga.admin.v1.UpdateSubscriptionRequest
+	(*ListDelayedRequest)(nil),             // 35: geminga.admin.v1.ListDelayedRequest
+	(*ListDelayedResponse)(nil),            // 36: geminga.admin.v1.ListDelayedResponse
+	(*DelayedMessage)(nil),                 // 37: geminga.admin.v1.DelayedMessage
+	(*CancelDelayedRequest)(nil),           // 38: geminga.admin.v1.CancelDelayedRequest
+	(*CancelDelayedResponse)(nil),          // 39: geminga.admin.v1.CancelDelayedResponse
+	(*PurgeSubscriptionRequest)(nil),       // 40: geminga.admin.v1.PurgeSubscriptionRequest
+	(*PurgeSubscriptionResponse)(nil),      // 41: geminga.admin.v1.PurgeSubscriptionResponse
+	(*SkipBarrierRequest)(nil),             // 42: geminga.admin.v1.SkipBarrierRequest
+	(*SkipBarrierResponse)(nil),            // 43: geminga.admin.v1.SkipBarrierResponse
+	(*CountDueMessagesRequest)(nil),        // 44: geminga.admin.v1.CountDueMessagesRequest
+	(*CountDueMessagesResponse)(nil),       // 45: geminga.admin.v1.CountDueMessagesResponse
+	(*ListSubscriptionsRequest)(nil),       // 46: geminga.admin.v1.ListSubscriptionsRequest
+	(*ListSubscriptionsResponse)(nil),      // 47: geminga.admin.v1.ListSubscriptionsResponse
+	(*DescribeSubscriptionRequest)(nil),    // 48: geminga.admin.v1.DescribeSubscriptionRequest
+	(*DeleteSubscriptionRequest)(nil),      // 49: geminga.admin.v1.DeleteSubscriptionRequest
+	(*DeleteSubscriptionResponse)(nil),     // 50: geminga.admin.v1.DeleteSubscriptionResponse
+	(*DescribeClusterRequest)(nil),         // 51: geminga.admin.v1.DescribeClusterRequest
+	(*Cluster)(nil),                        // 52: geminga.admin.v1.Cluster
+	(*Balance)(nil),                        // 53: geminga.admin.v1.Balance
+	(*Broker)(nil),                         // 54: geminga.admin.v1.Broker
+	(*ListBrokersRequest)(nil),             // 55: geminga.admin.v1.ListBrokersRequest
+	(*ListBrokersResponse)(nil),            // 56: geminga.admin.v1.ListBrokersResponse
+	(*DrainBrokerRequest)(nil),             // 57: geminga.admin.v1.DrainBrokerRequest
+	(*DrainBrokerResponse)(nil),            // 58: geminga.admin.v1.DrainBrokerResponse
+	(*Bookie)(nil),                         // 59: geminga.admin.v1.Bookie
+	(*ListBookiesRequest)(nil),             // 60: geminga.admin.v1.ListBookiesRequest
+	(*ListBookiesResponse)(nil),            // 61: geminga.admin.v1.ListBookiesResponse
+	(*DrainBookieRequest)(nil),             // 62: geminga.admin.v1.DrainBookieRequest
+	(*DrainBookieResponse)(nil),            // 63: geminga.admin.v1.DrainBookieResponse
+	(*LocateTopicRequest)(nil),             // 64: geminga.admin.v1.LocateTopicRequest
+	(*LocateTopicResponse)(nil),            // 65: geminga.admin.v1.LocateTopicResponse
+	(*SegmentPlace)(nil),                   // 66: geminga.admin.v1.SegmentPlace
+	(*Ledger)(nil),                         // 67: geminga.admin.v1.Ledger
+	(*ListLedgersRequest)(nil),             // 68: geminga.admin.v1.ListLedgersRequest
+	(*ListLedgersResponse)(nil),            // 69: geminga.admin.v1.ListLedgersResponse
+	(*DescribeLedgerRequest)(nil),          // 70: geminga.admin.v1.DescribeLedgerRequest
+	(*GetPoliciesRequest)(nil),             // 71: geminga.admin.v1.GetPoliciesRequest
+	(*SetPoliciesRequest)(nil),             // 72: geminga.admin.v1.SetPoliciesRequest
+	(*PoliciesResponse)(nil),               // 73: geminga.admin.v1.PoliciesResponse
+	(*CheckPoliciesRequest)(nil),           // 74: geminga.admin.v1.CheckPoliciesRequest
+	(*CheckPoliciesResponse)(nil),          // 75: geminga.admin.v1.CheckPoliciesResponse
+	(*TopicRetention)(nil),                 // 76: geminga.admin.v1.TopicRetention
+	(*TierStatusRequest)(nil),              // 77: geminga.admin.v1.TierStatusRequest
+	(*TierStatusResponse)(nil),             // 78: geminga.admin.v1.TierStatusResponse
+	(*SegmentTier)(nil),                    // 79: geminga.admin.v1.SegmentTier
+	(*OffloadTopicRequest)(nil),            // 80: geminga.admin.v1.OffloadTopicRequest
+	(*VerifyTierRequest)(nil),              // 81: geminga.admin.v1.VerifyTierRequest
+	(*TierProgress)(nil),                   // 82: geminga.admin.v1.TierProgress
+	(*CompactTopicRequest)(nil),            // 83: geminga.admin.v1.CompactTopicRequest
+	nil,                                    // 84: geminga.admin.v1.ConfigureKafkaTopicRequest.SetEntry
+	nil,                                    // 85: geminga.admin.v1.ConfigureKafkaTopicResponse.ConfigsEntry
+	(*Balance_Load)(nil),                   // 86: geminga.admin.v1.Balance.Load
+	(*Balance_Move)(nil),                   // 87: geminga.admin.v1.Balance.Move
+	(*Balance_HotSegment)(nil),             // 88: geminga.admin.v1.Balance.HotSegment
+	(*Bookie_Drain)(nil),                   // 89: geminga.admin.v1.Bookie.Drain
+	(*Ledger_Fragment)(nil),                // 90: geminga.admin.v1.Ledger.Fragment
+	(*Ledger_Slot)(nil),                    // 91: geminga.admin.v1.Ledger.Slot
+	nil,                                    // 92: geminga.admin.v1.PoliciesResponse.SourcesEntry
+	(*TopicRetention_Note)(nil),            // 93: geminga.admin.v1.TopicRetention.Note
+	(*gemingav1.Layout)(nil),               // 94: geminga.v1.Layout
+	(gemingav1.Partitioner)(0),             // 95: geminga.v1.Partitioner
+	(gemingav1.SubscriptionStart)(0),       // 96: geminga.v1.SubscriptionStart
+	(*gemingav1.SubscriptionSettings)(nil), // 97: geminga.v1.SubscriptionSettings
+	(*gemingav1.QueueSettings)(nil),        // 98: geminga.v1.QueueSettings
+	(*gemingav1.OffsetRange)(nil),          // 99: geminga.v1.OffsetRange
+	(*gemingav1.Policies)(nil),             // 100: geminga.v1.Policies
 }
 var file_geminga_admin_v1_admin_proto_depIdxs = []int32{
-	1,  // 0: geminga.admin.v1.Tenant.totals:type_name -> geminga.admin.v1.TenantTotal
-	0,  // 1: geminga.admin.v1.ListTenantsResponse.tenants:type_name -> geminga.admin.v1.Tenant
-	8,  // 2: geminga.admin.v1.ListNamespacesResponse.namespaces:type_name -> geminga.admin.v1.Namespace
-	90, // 3: geminga.admin.v1.Topic.layout:type_name -> geminga.v1.Layout
-	16, // 4: geminga.admin.v1.Topic.segments:type_name -> geminga.admin.v1.SegmentState
-	91, // 5: geminga.admin.v1.CreateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
-	91, // 6: geminga.admin.v1.UpdateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
-	15, // 7: geminga.admin.v1.SplitSegmentResponse.topic:type_name -> geminga.admin.v1.Topic
-	21, // 8: geminga.admin.v1.SplitSegmentResponse.unordered:type_name -> geminga.admin.v1.UnorderedClient
-	15, // 9: geminga.admin.v1.ListTopicsResponse.topics:type_name -> geminga.admin.v1.Topic
-	92, // 10: geminga.admin.v1.Subscription.start:type_name -> geminga.v1.SubscriptionStart
-	30, // 11: geminga.admin.v1.Subscription.cursors:type_name -> geminga.admin.v1.CursorState
-	93, // 12: geminga.admin.v1.Subscription.settings:type_name -> geminga.v1.SubscriptionSettings
-	28, // 13: geminga.admin.v1.Subscription.kafka_group:type_name -> geminga.admin.v1.KafkaGroup
-	94, // 14: geminga.admin.v1.Subscription.queue:type_name -> geminga.v1.QueueSettings
-	29, // 15: geminga.admin.v1.KafkaGroup.members:type_name -> geminga.admin.v1.KafkaMember
-	92, // 16: geminga.admin.v1.CreateSubscriptionRequest.start:type_name -> geminga.v1.SubscriptionStart
-	93, // 17: geminga.admin.v1.CreateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
-	94, // 18: geminga.admin.v1.CreateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
-	93, // 19: geminga.admin.v1.UpdateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
-	94, // 20: geminga.admin.v1.UpdateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
-	35, // 21: geminga.admin.v1.ListDelayedResponse.messages:type_name -> geminga.admin.v1.DelayedMessage
-	95, // 22: geminga.admin.v1.CancelDelayedRequest.ranges:type_name -> geminga.v1.OffsetRange
-	27, // 23: geminga.admin.v1.ListSubscriptionsResponse.subscriptions:type_name -> geminga.admin.v1.Subscription
-	51, // 24: geminga.admin.v1.Cluster.balance:type_name -> geminga.admin.v1.Balance
-	82, // 25: geminga.admin.v1.Balance.brokers:type_name -> geminga.admin.v1.Balance.Load
-	83, // 26: geminga.admin.v1.Balance.moves:type_name -> geminga.admin.v1.Balance.Move
-	84, // 27: geminga.admin.v1.Balance.hot_segments:type_name -> geminga.admin.v1.Balance.HotSegment
-	52, // 28: geminga.admin.v1.ListBrokersResponse.brokers:type_name -> geminga.admin.v1.Broker
-	51, // 29: geminga.admin.v1.DrainBrokerResponse.balance:type_name -> geminga.admin.v1.Balance
-	85, // 30: geminga.admin.v1.Bookie.drain:type_name -> geminga.admin.v1.Bookie.Drain
-	57, // 31: geminga.admin.v1.ListBookiesResponse.bookies:type_name -> geminga.admin.v1.Bookie
-	57, // 32: geminga.admin.v1.DrainBookieResponse.bookie:type_name -> geminga.admin.v1.Bookie
-	64, // 33: geminga.admin.v1.LocateTopicResponse.segments:type_name -> geminga.admin.v1.SegmentPlace
-	86, // 34: geminga.admin.v1.Ledger.fragments:type_name -> geminga.admin.v1.Ledger.Fragment
-	65, // 35: geminga.admin.v1.ListLedgersResponse.ledgers:type_name -> geminga.admin.v1.Ledger
-	96, // 36: geminga.admin.v1.SetPoliciesRequest.policies:type_name -> geminga.v1.Policies
-	96, // 37: geminga.admin.v1.PoliciesResponse.own:type_name -> geminga.v1.Policies
-	96, // 38: geminga.admin.v1.PoliciesResponse.effective:type_name -> geminga.v1.Policies
-	88, // 39: geminga.admin.v1.PoliciesResponse.sources:type_name -> geminga.admin.v1.PoliciesResponse.SourcesEntry
-	96, // 40: geminga.admin.v1.CheckPoliciesRequest.policies:type_name -> geminga.v1.Policies
-	74, // 41: geminga.admin.v1.CheckPoliciesResponse.topics:type_name -> geminga.admin.v1.TopicRetention
-	89, // 42: geminga.admin.v1.TopicRetention.notes:type_name -> geminga.admin.v1.TopicRetention.Note
-	77, // 43: geminga.admin.v1.TierStatusResponse.segments:type_name -> geminga.admin.v1.SegmentTier
-	96, // 44: geminga.admin.v1.SegmentTier.in_force:type_name -> geminga.v1.Policies
-	87, // 45: geminga.admin.v1.Ledger.Fragment.slots:type_name -> geminga.admin.v1.Ledger.Slot
-	2,  // 46: geminga.admin.v1.Admin.CreateTenant:input_type -> geminga.admin.v1.CreateTenantRequest
-	3,  // 47: geminga.admin.v1.Admin.ListTenants:input_type -> geminga.admin.v1.ListTenantsRequest
-	5,  // 48: geminga.admin.v1.Admin.DescribeTenant:input_type -> geminga.admin.v1.DescribeTenantRequest
-	6,  // 49: geminga.admin.v1.Admin.DeleteTenant:input_type -> geminga.admin.v1.DeleteTenantRequest
-	9,  // 50: geminga.admin.v1.Admin.CreateNamespace:input_type -> geminga.admin.v1.CreateNamespaceRequest
-	10, // 51: geminga.admin.v1.Admin.ListNamespaces:input_type -> geminga.admin.v1.ListNamespacesRequest
-	12, // 52: geminga.admin.v1.Admin.DescribeNamespace:input_type -> geminga.admin.v1.DescribeNamespaceRequest
-	13, // 53: geminga.admin.v1.Admin.DeleteNamespace:input_type -> geminga.admin.v1.DeleteNamespaceRequest
-	17, // 54: geminga.admin.v1.Admin.CreateTopic:input_type -> geminga.admin.v1.CreateTopicRequest
-	22, // 55: geminga.admin.v1.Admin.ListTopics:input_type -> geminga.admin.v1.ListTopicsRequest
-	24, // 56: geminga.admin.v1.Admin.DescribeTopic:input_type -> geminga.admin.v1.DescribeTopicRequest
-	18, // 57: geminga.admin.v1.Admin.UpdateTopic:input_type -> geminga.admin.v1.UpdateTopicRequest
-	19, // 58: geminga.admin.v1.Admin.SplitSegment:input_type -> geminga.admin.v1.SplitSegmentRequest
-	25, // 59: geminga.admin.v1.Admin.DeleteTopic:input_type -> geminga.admin.v1.DeleteTopicRequest
-	31, // 60: geminga.admin.v1.Admin.CreateSubscription:input_type -> geminga.admin.v1.CreateSubscriptionRequest
-	44, // 61: geminga.admin.v1.Admin.ListSubscriptions:input_type -> geminga.admin.v1.ListSubscriptionsRequest
-	46, // 62: geminga.admin.v1.Admin.DescribeSubscription:input_type -> geminga.admin.v1.DescribeSubscriptionRequest
-	47, // 63: geminga.admin.v1.Admin.DeleteSubscription:input_type -> geminga.admin.v1.DeleteSubscriptionRequest
-	32, // 64: geminga.admin.v1.Admin.UpdateSubscription:input_type -> geminga.admin.v1.UpdateSubscriptionRequest
-	38, // 65: geminga.admin.v1.Admin.PurgeSubscription:input_type -> geminga.admin.v1.PurgeSubscriptionRequest
-	40, // 66: geminga.admin.v1.Admin.SkipBarrier:input_type -> geminga.admin.v1.SkipBarrierRequest
-	33, // 67: geminga.admin.v1.Admin.ListDelayed:input_type -> geminga.admin.v1.ListDelayedRequest
-	36, // 68: geminga.admin.v1.Admin.CancelDelayed:input_type -> geminga.admin.v1.CancelDelayedRequest
-	42, // 69: geminga.admin.v1.Admin.CountDueMessages:input_type -> geminga.admin.v1.CountDueMessagesRequest
-	49, // 70: geminga.admin.v1.Admin.DescribeCluster:input_type -> geminga.admin.v1.DescribeClusterRequest
-	53, // 71: geminga.admin.v1.Admin.ListBrokers:input_type -> geminga.admin.v1.ListBrokersRequest
-	55, // 72: geminga.admin.v1.Admin.DrainBroker:input_type -> geminga.admin.v1.DrainBrokerRequest
-	58, // 73: geminga.admin.v1.Admin.ListBookies:input_type -> geminga.admin.v1.ListBookiesRequest
-	60, // 74: geminga.admin.v1.Admin.DrainBookie:input_type -> geminga.admin.v1.DrainBookieRequest
-	62, // 75: geminga.admin.v1.Admin.LocateTopic:input_type -> geminga.admin.v1.LocateTopicRequest
-	66, // 76: geminga.admin.v1.Admin.ListLedgers:input_type -> geminga.admin.v1.ListLedgersRequest
-	68, // 77: geminga.admin.v1.Admin.DescribeLedger:input_type -> geminga.admin.v1.DescribeLedgerRequest
-	69, // 78: geminga.admin.v1.Admin.GetPolicies:input_type -> geminga.admin.v1.GetPoliciesRequest
-	70, // 79: geminga.admin.v1.Admin.SetPolicies:input_type -> geminga.admin.v1.SetPoliciesRequest
-	72, // 80: geminga.admin.v1.Admin.CheckPolicies:input_type -> geminga.admin.v1.CheckPoliciesRequest
-	75, // 81: geminga.admin.v1.Admin.TierStatus:input_type -> geminga.admin.v1.TierStatusRequest
-	78, // 82: geminga.admin.v1.Admin.OffloadTopic:input_type -> geminga.admin.v1.OffloadTopicRequest
-	79, // 83: geminga.admin.v1.Admin.VerifyTier:input_type -> geminga.admin.v1.VerifyTierRequest
-	81, // 84: geminga.admin.v1.Admin.CompactTopic:input_type -> geminga.admin.v1.CompactTopicRequest
-	0,  // 85: geminga.admin.v1.Admin.CreateTenant:output_type -> geminga.admin.v1.Tenant
-	4,  // 86: geminga.admin.v1.Admin.ListTenants:output_type -> geminga.admin.v1.ListTenantsResponse
-	0,  // 87: geminga.admin.v1.Admin.DescribeTenant:output_type -> geminga.admin.v1.Tenant
-	7,  // 88: geminga.admin.v1.Admin.DeleteTenant:output_type -> geminga.admin.v1.DeleteTenantResponse
-	8,  // 89: geminga.admin.v1.Admin.CreateNamespace:output_type -> geminga.admin.v1.Namespace
-	11, // 90: geminga.admin.v1.Admin.ListNamespaces:output_type -> geminga.admin.v1.ListNamespacesResponse
-	8,  // 91: geminga.admin.v1.Admin.DescribeNamespace:output_type -> geminga.admin.v1.Namespace
-	14, // 92: geminga.admin.v1.Admin.DeleteNamespace:output_type -> geminga.admin.v1.DeleteNamespaceResponse
-	15, // 93: geminga.admin.v1.Admin.CreateTopic:output_type -> geminga.admin.v1.Topic
-	23, // 94: geminga.admin.v1.Admin.ListTopics:output_type -> geminga.admin.v1.ListTopicsResponse
-	15, // 95: geminga.admin.v1.Admin.DescribeTopic:output_type -> geminga.admin.v1.Topic
-	15, // 96: geminga.admin.v1.Admin.UpdateTopic:output_type -> geminga.admin.v1.Topic
-	20, // 97: geminga.admin.v1.Admin.SplitSegment:output_type -> geminga.admin.v1.SplitSegmentResponse
-	26, // 98: geminga.admin.v1.Admin.DeleteTopic:output_type -> geminga.admin.v1.DeleteTopicResponse
-	27, // 99: geminga.admin.v1.Admin.CreateSubscription:output_type -> geminga.admin.v1.Subscription
-	45, // 100: geminga.admin.v1.Admin.ListSubscriptions:output_type -> geminga.admin.v1.ListSubscriptionsResponse
-	27, // 101: geminga.admin.v1.Admin.DescribeSubscription:output_type -> geminga.admin.v1.Subscription
-	48, // 102: geminga.admin.v1.Admin.DeleteSubscription:output_type -> geminga.admin.v1.DeleteSubscriptionResponse
-	27, // 103: geminga.admin.v1.Admin.UpdateSubscription:output_type -> geminga.admin.v1.Subscription
-	39, // 104: geminga.admin.v1.Admin.PurgeSubscription:output_type -> geminga.admin.v1.PurgeSubscriptionResponse
-	41, // 105: geminga.admin.v1.Admin.SkipBarrier:output_type -> geminga.admin.v1.SkipBarrierResponse
-	34, // 106: geminga.admin.v1.Admin.ListDelayed:output_type -> geminga.admin.v1.ListDelayedResponse
-	37, // 107: geminga.admin.v1.Admin.CancelDelayed:output_type -> geminga.admin.v1.CancelDelayedResponse
-	43, // 108: geminga.admin.v1.Admin.CountDueMessages:output_type -> geminga.admin.v1.CountDueMessagesResponse
-	50, // 109: geminga.admin.v1.Admin.DescribeCluster:output_type -> geminga.admin.v1.Cluster
-	54, // 110: geminga.admin.v1.Admin.ListBrokers:output_type -> geminga.admin.v1.ListBrokersResponse
-	56, // 111: geminga.admin.v1.Admin.DrainBroker:output_type -> geminga.admin.v1.DrainBrokerResponse
-	59, // 112: geminga.admin.v1.Admin.ListBookies:output_type -> geminga.admin.v1.ListBookiesResponse
-	61, // 113: geminga.admin.v1.Admin.DrainBookie:output_type -> geminga.admin.v1.DrainBookieResponse
-	63, // 114: geminga.admin.v1.Admin.LocateTopic:output_type -> geminga.admin.v1.LocateTopicResponse
-	67, // 115: geminga.admin.v1.Admin.ListLedgers:output_type -> geminga.admin.v1.ListLedgersResponse
-	65, // 116: geminga.admin.v1.Admin.DescribeLedger:output_type -> geminga.admin.v1.Ledger
-	71, // 117: geminga.admin.v1.Admin.GetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
-	71, // 118: geminga.admin.v1.Admin.SetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
-	73, // 119: geminga.admin.v1.Admin.CheckPolicies:output_type -> geminga.admin.v1.CheckPoliciesResponse
-	76, // 120: geminga.admin.v1.Admin.TierStatus:output_type -> geminga.admin.v1.TierStatusResponse
-	80, // 121: geminga.admin.v1.Admin.OffloadTopic:output_type -> geminga.admin.v1.TierProgress
-	80, // 122: geminga.admin.v1.Admin.VerifyTier:output_type -> geminga.admin.v1.TierProgress
-	80, // 123: geminga.admin.v1.Admin.CompactTopic:output_type -> geminga.admin.v1.TierProgress
-	85, // [85:124] is the sub-list for method output_type
-	46, // [46:85] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	1,   // 0: geminga.admin.v1.Tenant.totals:type_name -> geminga.admin.v1.TenantTotal
+	0,   // 1: geminga.admin.v1.ListTenantsResponse.tenants:type_name -> geminga.admin.v1.Tenant
+	8,   // 2: geminga.admin.v1.ListNamespacesResponse.namespaces:type_name -> geminga.admin.v1.Namespace
+	94,  // 3: geminga.admin.v1.Topic.layout:type_name -> geminga.v1.Layout
+	16,  // 4: geminga.admin.v1.Topic.segments:type_name -> geminga.admin.v1.SegmentState
+	95,  // 5: geminga.admin.v1.CreateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
+	95,  // 6: geminga.admin.v1.UpdateTopicRequest.partitioner:type_name -> geminga.v1.Partitioner
+	84,  // 7: geminga.admin.v1.ConfigureKafkaTopicRequest.set:type_name -> geminga.admin.v1.ConfigureKafkaTopicRequest.SetEntry
+	85,  // 8: geminga.admin.v1.ConfigureKafkaTopicResponse.configs:type_name -> geminga.admin.v1.ConfigureKafkaTopicResponse.ConfigsEntry
+	15,  // 9: geminga.admin.v1.SplitSegmentResponse.topic:type_name -> geminga.admin.v1.Topic
+	23,  // 10: geminga.admin.v1.SplitSegmentResponse.unordered:type_name -> geminga.admin.v1.UnorderedClient
+	15,  // 11: geminga.admin.v1.ListTopicsResponse.topics:type_name -> geminga.admin.v1.Topic
+	96,  // 12: geminga.admin.v1.Subscription.start:type_name -> geminga.v1.SubscriptionStart
+	32,  // 13: geminga.admin.v1.Subscription.cursors:type_name -> geminga.admin.v1.CursorState
+	97,  // 14: geminga.admin.v1.Subscription.settings:type_name -> geminga.v1.SubscriptionSettings
+	30,  // 15: geminga.admin.v1.Subscription.kafka_group:type_name -> geminga.admin.v1.KafkaGroup
+	98,  // 16: geminga.admin.v1.Subscription.queue:type_name -> geminga.v1.QueueSettings
+	31,  // 17: geminga.admin.v1.KafkaGroup.members:type_name -> geminga.admin.v1.KafkaMember
+	96,  // 18: geminga.admin.v1.CreateSubscriptionRequest.start:type_name -> geminga.v1.SubscriptionStart
+	97,  // 19: geminga.admin.v1.CreateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
+	98,  // 20: geminga.admin.v1.CreateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
+	97,  // 21: geminga.admin.v1.UpdateSubscriptionRequest.settings:type_name -> geminga.v1.SubscriptionSettings
+	98,  // 22: geminga.admin.v1.UpdateSubscriptionRequest.queue:type_name -> geminga.v1.QueueSettings
+	37,  // 23: geminga.admin.v1.ListDelayedResponse.messages:type_name -> geminga.admin.v1.DelayedMessage
+	99,  // 24: geminga.admin.v1.CancelDelayedRequest.ranges:type_name -> geminga.v1.OffsetRange
+	29,  // 25: geminga.admin.v1.ListSubscriptionsResponse.subscriptions:type_name -> geminga.admin.v1.Subscription
+	53,  // 26: geminga.admin.v1.Cluster.balance:type_name -> geminga.admin.v1.Balance
+	86,  // 27: geminga.admin.v1.Balance.brokers:type_name -> geminga.admin.v1.Balance.Load
+	87,  // 28: geminga.admin.v1.Balance.moves:type_name -> geminga.admin.v1.Balance.Move
+	88,  // 29: geminga.admin.v1.Balance.hot_segments:type_name -> geminga.admin.v1.Balance.HotSegment
+	54,  // 30: geminga.admin.v1.ListBrokersResponse.brokers:type_name -> geminga.admin.v1.Broker
+	53,  // 31: geminga.admin.v1.DrainBrokerResponse.balance:type_name -> geminga.admin.v1.Balance
+	89,  // 32: geminga.admin.v1.Bookie.drain:type_name -> geminga.admin.v1.Bookie.Drain
+	59,  // 33: geminga.admin.v1.ListBookiesResponse.bookies:type_name -> geminga.admin.v1.Bookie
+	59,  // 34: geminga.admin.v1.DrainBookieResponse.bookie:type_name -> geminga.admin.v1.Bookie
+	66,  // 35: geminga.admin.v1.LocateTopicResponse.segments:type_name -> geminga.admin.v1.SegmentPlace
+	90,  // 36: geminga.admin.v1.Ledger.fragments:type_name -> geminga.admin.v1.Ledger.Fragment
+	67,  // 37: geminga.admin.v1.ListLedgersResponse.ledgers:type_name -> geminga.admin.v1.Ledger
+	100, // 38: geminga.admin.v1.SetPoliciesRequest.policies:type_name -> geminga.v1.Policies
+	100, // 39: geminga.admin.v1.PoliciesResponse.own:type_name -> geminga.v1.Policies
+	100, // 40: geminga.admin.v1.PoliciesResponse.effective:type_name -> geminga.v1.Policies
+	92,  // 41: geminga.admin.v1.PoliciesResponse.sources:type_name -> geminga.admin.v1.PoliciesResponse.SourcesEntry
+	100, // 42: geminga.admin.v1.CheckPoliciesRequest.policies:type_name -> geminga.v1.Policies
+	76,  // 43: geminga.admin.v1.CheckPoliciesResponse.topics:type_name -> geminga.admin.v1.TopicRetention
+	93,  // 44: geminga.admin.v1.TopicRetention.notes:type_name -> geminga.admin.v1.TopicRetention.Note
+	79,  // 45: geminga.admin.v1.TierStatusResponse.segments:type_name -> geminga.admin.v1.SegmentTier
+	100, // 46: geminga.admin.v1.SegmentTier.in_force:type_name -> geminga.v1.Policies
+	91,  // 47: geminga.admin.v1.Ledger.Fragment.slots:type_name -> geminga.admin.v1.Ledger.Slot
+	2,   // 48: geminga.admin.v1.Admin.CreateTenant:input_type -> geminga.admin.v1.CreateTenantRequest
+	3,   // 49: geminga.admin.v1.Admin.ListTenants:input_type -> geminga.admin.v1.ListTenantsRequest
+	5,   // 50: geminga.admin.v1.Admin.DescribeTenant:input_type -> geminga.admin.v1.DescribeTenantRequest
+	6,   // 51: geminga.admin.v1.Admin.DeleteTenant:input_type -> geminga.admin.v1.DeleteTenantRequest
+	9,   // 52: geminga.admin.v1.Admin.CreateNamespace:input_type -> geminga.admin.v1.CreateNamespaceRequest
+	10,  // 53: geminga.admin.v1.Admin.ListNamespaces:input_type -> geminga.admin.v1.ListNamespacesRequest
+	12,  // 54: geminga.admin.v1.Admin.DescribeNamespace:input_type -> geminga.admin.v1.DescribeNamespaceRequest
+	13,  // 55: geminga.admin.v1.Admin.DeleteNamespace:input_type -> geminga.admin.v1.DeleteNamespaceRequest
+	17,  // 56: geminga.admin.v1.Admin.CreateTopic:input_type -> geminga.admin.v1.CreateTopicRequest
+	24,  // 57: geminga.admin.v1.Admin.ListTopics:input_type -> geminga.admin.v1.ListTopicsRequest
+	26,  // 58: geminga.admin.v1.Admin.DescribeTopic:input_type -> geminga.admin.v1.DescribeTopicRequest
+	18,  // 59: geminga.admin.v1.Admin.UpdateTopic:input_type -> geminga.admin.v1.UpdateTopicRequest
+	19,  // 60: geminga.admin.v1.Admin.ConfigureKafkaTopic:input_type -> geminga.admin.v1.ConfigureKafkaTopicRequest
+	21,  // 61: geminga.admin.v1.Admin.SplitSegment:input_type -> geminga.admin.v1.SplitSegmentRequest
+	27,  // 62: geminga.admin.v1.Admin.DeleteTopic:input_type -> geminga.admin.v1.DeleteTopicRequest
+	33,  // 63: geminga.admin.v1.Admin.CreateSubscription:input_type -> geminga.admin.v1.CreateSubscriptionRequest
+	46,  // 64: geminga.admin.v1.Admin.ListSubscriptions:input_type -> geminga.admin.v1.ListSubscriptionsRequest
+	48,  // 65: geminga.admin.v1.Admin.DescribeSubscription:input_type -> geminga.admin.v1.DescribeSubscriptionRequest
+	49,  // 66: geminga.admin.v1.Admin.DeleteSubscription:input_type -> geminga.admin.v1.DeleteSubscriptionRequest
+	34,  // 67: geminga.admin.v1.Admin.UpdateSubscription:input_type -> geminga.admin.v1.UpdateSubscriptionRequest
+	40,  // 68: geminga.admin.v1.Admin.PurgeSubscription:input_type -> geminga.admin.v1.PurgeSubscriptionRequest
+	42,  // 69: geminga.admin.v1.Admin.SkipBarrier:input_type -> geminga.admin.v1.SkipBarrierRequest
+	35,  // 70: geminga.admin.v1.Admin.ListDelayed:input_type -> geminga.admin.v1.ListDelayedRequest
+	38,  // 71: geminga.admin.v1.Admin.CancelDelayed:input_type -> geminga.admin.v1.CancelDelayedRequest
+	44,  // 72: geminga.admin.v1.Admin.CountDueMessages:input_type -> geminga.admin.v1.CountDueMessagesRequest
+	51,  // 73: geminga.admin.v1.Admin.DescribeCluster:input_type -> geminga.admin.v1.DescribeClusterRequest
+	55,  // 74: geminga.admin.v1.Admin.ListBrokers:input_type -> geminga.admin.v1.ListBrokersRequest
+	57,  // 75: geminga.admin.v1.Admin.DrainBroker:input_type -> geminga.admin.v1.DrainBrokerRequest
+	60,  // 76: geminga.admin.v1.Admin.ListBookies:input_type -> geminga.admin.v1.ListBookiesRequest
+	62,  // 77: geminga.admin.v1.Admin.DrainBookie:input_type -> geminga.admin.v1.DrainBookieRequest
+	64,  // 78: geminga.admin.v1.Admin.LocateTopic:input_type -> geminga.admin.v1.LocateTopicRequest
+	68,  // 79: geminga.admin.v1.Admin.ListLedgers:input_type -> geminga.admin.v1.ListLedgersRequest
+	70,  // 80: geminga.admin.v1.Admin.DescribeLedger:input_type -> geminga.admin.v1.DescribeLedgerRequest
+	71,  // 81: geminga.admin.v1.Admin.GetPolicies:input_type -> geminga.admin.v1.GetPoliciesRequest
+	72,  // 82: geminga.admin.v1.Admin.SetPolicies:input_type -> geminga.admin.v1.SetPoliciesRequest
+	74,  // 83: geminga.admin.v1.Admin.CheckPolicies:input_type -> geminga.admin.v1.CheckPoliciesRequest
+	77,  // 84: geminga.admin.v1.Admin.TierStatus:input_type -> geminga.admin.v1.TierStatusRequest
+	80,  // 85: geminga.admin.v1.Admin.OffloadTopic:input_type -> geminga.admin.v1.OffloadTopicRequest
+	81,  // 86: geminga.admin.v1.Admin.VerifyTier:input_type -> geminga.admin.v1.VerifyTierRequest
+	83,  // 87: geminga.admin.v1.Admin.CompactTopic:input_type -> geminga.admin.v1.CompactTopicRequest
+	0,   // 88: geminga.admin.v1.Admin.CreateTenant:output_type -> geminga.admin.v1.Tenant
+	4,   // 89: geminga.admin.v1.Admin.ListTenants:output_type -> geminga.admin.v1.ListTenantsResponse
+	0,   // 90: geminga.admin.v1.Admin.DescribeTenant:output_type -> geminga.admin.v1.Tenant
+	7,   // 91: geminga.admin.v1.Admin.DeleteTenant:output_type -> geminga.admin.v1.DeleteTenantResponse
+	8,   // 92: geminga.admin.v1.Admin.CreateNamespace:output_type -> geminga.admin.v1.Namespace
+	11,  // 93: geminga.admin.v1.Admin.ListNamespaces:output_type -> geminga.admin.v1.ListNamespacesResponse
+	8,   // 94: geminga.admin.v1.Admin.DescribeNamespace:output_type -> geminga.admin.v1.Namespace
+	14,  // 95: geminga.admin.v1.Admin.DeleteNamespace:output_type -> geminga.admin.v1.DeleteNamespaceResponse
+	15,  // 96: geminga.admin.v1.Admin.CreateTopic:output_type -> geminga.admin.v1.Topic
+	25,  // 97: geminga.admin.v1.Admin.ListTopics:output_type -> geminga.admin.v1.ListTopicsResponse
+	15,  // 98: geminga.admin.v1.Admin.DescribeTopic:output_type -> geminga.admin.v1.Topic
+	15,  // 99: geminga.admin.v1.Admin.UpdateTopic:output_type -> geminga.admin.v1.Topic
+	20,  // 100: geminga.admin.v1.Admin.ConfigureKafkaTopic:output_type -> geminga.admin.v1.ConfigureKafkaTopicResponse
+	22,  // 101: geminga.admin.v1.Admin.SplitSegment:output_type -> geminga.admin.v1.SplitSegmentResponse
+	28,  // 102: geminga.admin.v1.Admin.DeleteTopic:output_type -> geminga.admin.v1.DeleteTopicResponse
+	29,  // 103: geminga.admin.v1.Admin.CreateSubscription:output_type -> geminga.admin.v1.Subscription
+	47,  // 104: geminga.admin.v1.Admin.ListSubscriptions:output_type -> geminga.admin.v1.ListSubscriptionsResponse
+	29,  // 105: geminga.admin.v1.Admin.DescribeSubscription:output_type -> geminga.admin.v1.Subscription
+	50,  // 106: geminga.admin.v1.Admin.DeleteSubscription:output_type -> geminga.admin.v1.DeleteSubscriptionResponse
+	29,  // 107: geminga.admin.v1.Admin.UpdateSubscription:output_type -> geminga.admin.v1.Subscription
+	41,  // 108: geminga.admin.v1.Admin.PurgeSubscription:output_type -> geminga.admin.v1.PurgeSubscriptionResponse
+	43,  // 109: geminga.admin.v1.Admin.SkipBarrier:output_type -> geminga.admin.v1.SkipBarrierResponse
+	36,  // 110: geminga.admin.v1.Admin.ListDelayed:output_type -> geminga.admin.v1.ListDelayedResponse
+	39,  // 111: geminga.admin.v1.Admin.CancelDelayed:output_type -> geminga.admin.v1.CancelDelayedResponse
+	45,  // 112: geminga.admin.v1.Admin.CountDueMessages:output_type -> geminga.admin.v1.CountDueMessagesResponse
+	52,  // 113: geminga.admin.v1.Admin.DescribeCluster:output_type -> geminga.admin.v1.Cluster
+	56,  // 114: geminga.admin.v1.Admin.ListBrokers:output_type -> geminga.admin.v1.ListBrokersResponse
+	58,  // 115: geminga.admin.v1.Admin.DrainBroker:output_type -> geminga.admin.v1.DrainBrokerResponse
+	61,  // 116: geminga.admin.v1.Admin.ListBookies:output_type -> geminga.admin.v1.ListBookiesResponse
+	63,  // 117: geminga.admin.v1.Admin.DrainBookie:output_type -> geminga.admin.v1.DrainBookieResponse
+	65,  // 118: geminga.admin.v1.Admin.LocateTopic:output_type -> geminga.admin.v1.LocateTopicResponse
+	69,  // 119: geminga.admin.v1.Admin.ListLedgers:output_type -> geminga.admin.v1.ListLedgersResponse
+	67,  // 120: geminga.admin.v1.Admin.DescribeLedger:output_type -> geminga.admin.v1.Ledger
+	73,  // 121: geminga.admin.v1.Admin.GetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
+	73,  // 122: geminga.admin.v1.Admin.SetPolicies:output_type -> geminga.admin.v1.PoliciesResponse
+	75,  // 123: geminga.admin.v1.Admin.CheckPolicies:output_type -> geminga.admin.v1.CheckPoliciesResponse
+	78,  // 124: geminga.admin.v1.Admin.TierStatus:output_type -> geminga.admin.v1.TierStatusResponse
+	82,  // 125: geminga.admin.v1.Admin.OffloadTopic:output_type -> geminga.admin.v1.TierProgress
+	82,  // 126: geminga.admin.v1.Admin.VerifyTier:output_type -> geminga.admin.v1.TierProgress
+	82,  // 127: geminga.admin.v1.Admin.CompactTopic:output_type -> geminga.admin.v1.TierProgress
+	88,  // [88:128] is the sub-list for method output_type
+	48,  // [48:88] is the sub-list for method input_type
+	48,  // [48:48] is the sub-list for extension type_name
+	48,  // [48:48] is the sub-list for extension extendee
+	0,   // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_admin_proto_init() }
@@ -6387,17 +6533,17 @@ func file_geminga_admin_v1_admin_proto_init() {
 	file_geminga_admin_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[16].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[30].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[40].OneofWrappers = []any{}
-	file_geminga_admin_v1_admin_proto_msgTypes[65].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[21].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[32].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[42].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_admin_proto_rawDesc), len(file_geminga_admin_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   90,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,7 @@ const (
 	Admin_ListTopics_FullMethodName           = "/geminga.admin.v1.Admin/ListTopics"
 	Admin_DescribeTopic_FullMethodName        = "/geminga.admin.v1.Admin/DescribeTopic"
 	Admin_UpdateTopic_FullMethodName          = "/geminga.admin.v1.Admin/UpdateTopic"
+	Admin_ConfigureKafkaTopic_FullMethodName  = "/geminga.admin.v1.Admin/ConfigureKafkaTopic"
 	Admin_SplitSegment_FullMethodName         = "/geminga.admin.v1.Admin/SplitSegment"
 	Admin_DeleteTopic_FullMethodName          = "/geminga.admin.v1.Admin/DeleteTopic"
 	Admin_CreateSubscription_FullMethodName   = "/geminga.admin.v1.Admin/CreateSubscription"
@@ -80,6 +81,8 @@ type AdminClient interface {
 	// Adds segments, or switches a topic to Kafka's partitioner. Keys move to other segments; stored messages do not. A topic with hash
 	// ranges grows by splits of its widest ranges, which keep the order of each key.
 	UpdateTopic(ctx context.Context, in *UpdateTopicRequest, opts ...grpc.CallOption) (*Topic, error)
+	// Changes Kafka's configuration of a topic, as IncrementalAlterConfigs does. It needs no Kafka listener.
+	ConfigureKafkaTopic(ctx context.Context, in *ConfigureKafkaTopicRequest, opts ...grpc.CallOption) (*ConfigureKafkaTopicResponse, error)
 	// Gives the upper part of a segment's hash range to a new segment, and keeps the order of each key. Since feature level 16.
 	SplitSegment(ctx context.Context, in *SplitSegmentRequest, opts ...grpc.CallOption) (*SplitSegmentResponse, error)
 	DeleteTopic(ctx context.Context, in *DeleteTopicRequest, opts ...grpc.CallOption) (*DeleteTopicResponse, error)
@@ -244,6 +247,16 @@ func (c *adminClient) UpdateTopic(ctx context.Context, in *UpdateTopicRequest, o
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Topic)
 	err := c.cc.Invoke(ctx, Admin_UpdateTopic_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ConfigureKafkaTopic(ctx context.Context, in *ConfigureKafkaTopicRequest, opts ...grpc.CallOption) (*ConfigureKafkaTopicResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfigureKafkaTopicResponse)
+	err := c.cc.Invoke(ctx, Admin_ConfigureKafkaTopic_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -567,6 +580,8 @@ type AdminServer interface {
 	// Adds segments, or switches a topic to Kafka's partitioner. Keys move to other segments; stored messages do not. A topic with hash
 	// ranges grows by splits of its widest ranges, which keep the order of each key.
 	UpdateTopic(context.Context, *UpdateTopicRequest) (*Topic, error)
+	// Changes Kafka's configuration of a topic, as IncrementalAlterConfigs does. It needs no Kafka listener.
+	ConfigureKafkaTopic(context.Context, *ConfigureKafkaTopicRequest) (*ConfigureKafkaTopicResponse, error)
 	// Gives the upper part of a segment's hash range to a new segment, and keeps the order of each key. Since feature level 16.
 	SplitSegment(context.Context, *SplitSegmentRequest) (*SplitSegmentResponse, error)
 	DeleteTopic(context.Context, *DeleteTopicRequest) (*DeleteTopicResponse, error)
@@ -652,6 +667,9 @@ func (UnimplementedAdminServer) DescribeTopic(context.Context, *DescribeTopicReq
 }
 func (UnimplementedAdminServer) UpdateTopic(context.Context, *UpdateTopicRequest) (*Topic, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateTopic not implemented")
+}
+func (UnimplementedAdminServer) ConfigureKafkaTopic(context.Context, *ConfigureKafkaTopicRequest) (*ConfigureKafkaTopicResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfigureKafkaTopic not implemented")
 }
 func (UnimplementedAdminServer) SplitSegment(context.Context, *SplitSegmentRequest) (*SplitSegmentResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SplitSegment not implemented")
@@ -967,6 +985,24 @@ func _Admin_UpdateTopic_Handler(srv interface{}, ctx context.Context, dec func(i
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).UpdateTopic(ctx, req.(*UpdateTopicRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ConfigureKafkaTopic_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfigureKafkaTopicRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ConfigureKafkaTopic(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ConfigureKafkaTopic_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ConfigureKafkaTopic(ctx, req.(*ConfigureKafkaTopicRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1490,6 +1526,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UpdateTopic",
 			Handler:    _Admin_UpdateTopic_Handler,
+		},
+		{
+			MethodName: "ConfigureKafkaTopic",
+			Handler:    _Admin_ConfigureKafkaTopic_Handler,
 		},
 		{
 			MethodName: "SplitSegment",

@@ -114,7 +114,7 @@ func (x *VirtualHost) GetNamespace() string {
 type Exchange struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Type       string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"` // direct, fanout, topic, headers or x-modulus-hash
+	Type       string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"` // direct, fanout, topic, headers, x-modulus-hash or x-delayed-message
 	Durable    bool                   `protobuf:"varint,3,opt,name=durable,proto3" json:"durable,omitempty"`
 	AutoDelete bool                   `protobuf:"varint,4,opt,name=auto_delete,json=autoDelete,proto3" json:"auto_delete,omitempty"`
 	Internal   bool                   `protobuf:"varint,5,opt,name=internal,proto3" json:"internal,omitempty"`
@@ -124,9 +124,12 @@ type Exchange struct {
 	// The default exchange and amq.*, which every namespace has.
 	BuiltIn bool `protobuf:"varint,8,opt,name=built_in,json=builtIn,proto3" json:"built_in,omitempty"`
 	// Bindings with this exchange as their source.
-	Bindings      uint64 `protobuf:"varint,9,opt,name=bindings,proto3" json:"bindings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Bindings uint64 `protobuf:"varint,9,opt,name=bindings,proto3" json:"bindings,omitempty"`
+	// The policy that matches it, if any, and its definition.
+	PolicyName          string `protobuf:"bytes,10,opt,name=policy_name,json=policyName,proto3" json:"policy_name,omitempty"`
+	EffectiveDefinition string `protobuf:"bytes,11,opt,name=effective_definition,json=effectiveDefinition,proto3" json:"effective_definition,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Exchange) Reset() {
@@ -222,6 +225,20 @@ func (x *Exchange) GetBindings() uint64 {
 	return 0
 }
 
+func (x *Exchange) GetPolicyName() string {
+	if x != nil {
+		return x.PolicyName
+	}
+	return ""
+}
+
+func (x *Exchange) GetEffectiveDefinition() string {
+	if x != nil {
+		return x.EffectiveDefinition
+	}
+	return ""
+}
+
 type Queue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -238,7 +255,14 @@ type Queue struct {
 	Unacked   uint64 `protobuf:"varint,9,opt,name=unacked,proto3" json:"unacked,omitempty"`
 	Consumers uint32 `protobuf:"varint,10,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// Bindings with this queue as their destination.
-	Bindings      uint64 `protobuf:"varint,11,opt,name=bindings,proto3" json:"bindings,omitempty"`
+	Bindings uint64 `protobuf:"varint,11,opt,name=bindings,proto3" json:"bindings,omitempty"`
+	// The policy and the operator policy that match it, if any, and their merged definitions.
+	PolicyName          string `protobuf:"bytes,12,opt,name=policy_name,json=policyName,proto3" json:"policy_name,omitempty"`
+	OperatorPolicyName  string `protobuf:"bytes,13,opt,name=operator_policy_name,json=operatorPolicyName,proto3" json:"operator_policy_name,omitempty"`
+	EffectiveDefinition string `protobuf:"bytes,14,opt,name=effective_definition,json=effectiveDefinition,proto3" json:"effective_definition,omitempty"`
+	Type                string `protobuf:"bytes,15,opt,name=type,proto3" json:"type,omitempty"` // classic or quorum
+	// The redeliveries of a message, by its arguments and policies. Absent: no limit.
+	DeliveryLimit *uint32 `protobuf:"varint,16,opt,name=delivery_limit,json=deliveryLimit,proto3,oneof" json:"delivery_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,6 +370,41 @@ func (x *Queue) GetConsumers() uint32 {
 func (x *Queue) GetBindings() uint64 {
 	if x != nil {
 		return x.Bindings
+	}
+	return 0
+}
+
+func (x *Queue) GetPolicyName() string {
+	if x != nil {
+		return x.PolicyName
+	}
+	return ""
+}
+
+func (x *Queue) GetOperatorPolicyName() string {
+	if x != nil {
+		return x.OperatorPolicyName
+	}
+	return ""
+}
+
+func (x *Queue) GetEffectiveDefinition() string {
+	if x != nil {
+		return x.EffectiveDefinition
+	}
+	return ""
+}
+
+func (x *Queue) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Queue) GetDeliveryLimit() uint32 {
+	if x != nil && x.DeliveryLimit != nil {
+		return *x.DeliveryLimit
 	}
 	return 0
 }
@@ -1377,6 +1436,707 @@ func (x *DeleteBindingRequest) GetArguments() string {
 	return ""
 }
 
+type DescribeExchangeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeExchangeRequest) Reset() {
+	*x = DescribeExchangeRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeExchangeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeExchangeRequest) ProtoMessage() {}
+
+func (x *DescribeExchangeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeExchangeRequest.ProtoReflect.Descriptor instead.
+func (*DescribeExchangeRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *DescribeExchangeRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DescribeExchangeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type DescribeQueueRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeQueueRequest) Reset() {
+	*x = DescribeQueueRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeQueueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeQueueRequest) ProtoMessage() {}
+
+func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
+func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *DescribeQueueRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DescribeQueueRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// A policy as in RabbitMQ. Of those that match a queue or an exchange, the one with the highest priority applies.
+type AmqpPolicy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// An operator policy applies to queues beside their policy, and wins over it. It has names of its own.
+	OperatorPolicy bool `protobuf:"varint,2,opt,name=operator_policy,json=operatorPolicy,proto3" json:"operator_policy,omitempty"`
+	// A regular expression, which may match any part of a name.
+	Pattern  string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	ApplyTo  string `protobuf:"bytes,4,opt,name=apply_to,json=applyTo,proto3" json:"apply_to,omitempty"` // all, exchanges, queues, classic_queues, quorum_queues or streams
+	Priority int32  `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`
+	// With RabbitMQ's keys, such as {"max-length": 1000}.
+	Definition string `protobuf:"bytes,6,opt,name=definition,proto3" json:"definition,omitempty"`
+	// The keys of the definition that have no effect.
+	IgnoredKeys   []string `protobuf:"bytes,7,rep,name=ignored_keys,json=ignoredKeys,proto3" json:"ignored_keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AmqpPolicy) Reset() {
+	*x = AmqpPolicy{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AmqpPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AmqpPolicy) ProtoMessage() {}
+
+func (x *AmqpPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AmqpPolicy.ProtoReflect.Descriptor instead.
+func (*AmqpPolicy) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *AmqpPolicy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AmqpPolicy) GetOperatorPolicy() bool {
+	if x != nil {
+		return x.OperatorPolicy
+	}
+	return false
+}
+
+func (x *AmqpPolicy) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *AmqpPolicy) GetApplyTo() string {
+	if x != nil {
+		return x.ApplyTo
+	}
+	return ""
+}
+
+func (x *AmqpPolicy) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *AmqpPolicy) GetDefinition() string {
+	if x != nil {
+		return x.Definition
+	}
+	return ""
+}
+
+func (x *AmqpPolicy) GetIgnoredKeys() []string {
+	if x != nil {
+		return x.IgnoredKeys
+	}
+	return nil
+}
+
+type ListAmqpPoliciesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	PageSize      uint32                 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken     string                 `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAmqpPoliciesRequest) Reset() {
+	*x = ListAmqpPoliciesRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAmqpPoliciesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAmqpPoliciesRequest) ProtoMessage() {}
+
+func (x *ListAmqpPoliciesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAmqpPoliciesRequest.ProtoReflect.Descriptor instead.
+func (*ListAmqpPoliciesRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ListAmqpPoliciesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListAmqpPoliciesRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListAmqpPoliciesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type ListAmqpPoliciesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policies      []*AmqpPolicy          `protobuf:"bytes,1,rep,name=policies,proto3" json:"policies,omitempty"`
+	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAmqpPoliciesResponse) Reset() {
+	*x = ListAmqpPoliciesResponse{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAmqpPoliciesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAmqpPoliciesResponse) ProtoMessage() {}
+
+func (x *ListAmqpPoliciesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAmqpPoliciesResponse.ProtoReflect.Descriptor instead.
+func (*ListAmqpPoliciesResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ListAmqpPoliciesResponse) GetPolicies() []*AmqpPolicy {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+func (x *ListAmqpPoliciesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+type SetAmqpPolicyRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Namespace      string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	OperatorPolicy bool                   `protobuf:"varint,3,opt,name=operator_policy,json=operatorPolicy,proto3" json:"operator_policy,omitempty"`
+	Pattern        string                 `protobuf:"bytes,4,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	ApplyTo        string                 `protobuf:"bytes,5,opt,name=apply_to,json=applyTo,proto3" json:"apply_to,omitempty"` // empty: all
+	Priority       int32                  `protobuf:"varint,6,opt,name=priority,proto3" json:"priority,omitempty"`
+	Definition     string                 `protobuf:"bytes,7,opt,name=definition,proto3" json:"definition,omitempty"`
+	// Changes nothing, and answers as the call would. The namespace need not exist.
+	ValidateOnly  bool `protobuf:"varint,8,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAmqpPolicyRequest) Reset() {
+	*x = SetAmqpPolicyRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAmqpPolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAmqpPolicyRequest) ProtoMessage() {}
+
+func (x *SetAmqpPolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAmqpPolicyRequest.ProtoReflect.Descriptor instead.
+func (*SetAmqpPolicyRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *SetAmqpPolicyRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SetAmqpPolicyRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetAmqpPolicyRequest) GetOperatorPolicy() bool {
+	if x != nil {
+		return x.OperatorPolicy
+	}
+	return false
+}
+
+func (x *SetAmqpPolicyRequest) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *SetAmqpPolicyRequest) GetApplyTo() string {
+	if x != nil {
+		return x.ApplyTo
+	}
+	return ""
+}
+
+func (x *SetAmqpPolicyRequest) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *SetAmqpPolicyRequest) GetDefinition() string {
+	if x != nil {
+		return x.Definition
+	}
+	return ""
+}
+
+func (x *SetAmqpPolicyRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type SetAmqpPolicyResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Created bool                   `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
+	// It is new, or differs from the earlier one.
+	Changed       bool     `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	IgnoredKeys   []string `protobuf:"bytes,3,rep,name=ignored_keys,json=ignoredKeys,proto3" json:"ignored_keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAmqpPolicyResponse) Reset() {
+	*x = SetAmqpPolicyResponse{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAmqpPolicyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAmqpPolicyResponse) ProtoMessage() {}
+
+func (x *SetAmqpPolicyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAmqpPolicyResponse.ProtoReflect.Descriptor instead.
+func (*SetAmqpPolicyResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SetAmqpPolicyResponse) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
+func (x *SetAmqpPolicyResponse) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
+func (x *SetAmqpPolicyResponse) GetIgnoredKeys() []string {
+	if x != nil {
+		return x.IgnoredKeys
+	}
+	return nil
+}
+
+type DeleteAmqpPolicyRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Namespace      string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	OperatorPolicy bool                   `protobuf:"varint,3,opt,name=operator_policy,json=operatorPolicy,proto3" json:"operator_policy,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *DeleteAmqpPolicyRequest) Reset() {
+	*x = DeleteAmqpPolicyRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteAmqpPolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteAmqpPolicyRequest) ProtoMessage() {}
+
+func (x *DeleteAmqpPolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteAmqpPolicyRequest.ProtoReflect.Descriptor instead.
+func (*DeleteAmqpPolicyRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *DeleteAmqpPolicyRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DeleteAmqpPolicyRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DeleteAmqpPolicyRequest) GetOperatorPolicy() bool {
+	if x != nil {
+		return x.OperatorPolicy
+	}
+	return false
+}
+
+type VirtualHostSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// classic or quorum; empty: classic. For later queues without x-queue-type that are durable, and neither exclusive nor auto-delete.
+	DefaultQueueType string `protobuf:"bytes,1,opt,name=default_queue_type,json=defaultQueueType,proto3" json:"default_queue_type,omitempty"`
+	// These are kept for RabbitMQ's tools. `name` is the virtual host as they wrote it.
+	Name          string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Description   string   `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
+	Tags          []string `protobuf:"bytes,4,rep,name=tags,proto3" json:"tags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VirtualHostSettings) Reset() {
+	*x = VirtualHostSettings{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VirtualHostSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VirtualHostSettings) ProtoMessage() {}
+
+func (x *VirtualHostSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VirtualHostSettings.ProtoReflect.Descriptor instead.
+func (*VirtualHostSettings) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *VirtualHostSettings) GetDefaultQueueType() string {
+	if x != nil {
+		return x.DefaultQueueType
+	}
+	return ""
+}
+
+func (x *VirtualHostSettings) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VirtualHostSettings) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *VirtualHostSettings) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+type GetVirtualHostSettingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetVirtualHostSettingsRequest) Reset() {
+	*x = GetVirtualHostSettingsRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetVirtualHostSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetVirtualHostSettingsRequest) ProtoMessage() {}
+
+func (x *GetVirtualHostSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetVirtualHostSettingsRequest.ProtoReflect.Descriptor instead.
+func (*GetVirtualHostSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *GetVirtualHostSettingsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type SetVirtualHostSettingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Settings      *VirtualHostSettings   `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetVirtualHostSettingsRequest) Reset() {
+	*x = SetVirtualHostSettingsRequest{}
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetVirtualHostSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetVirtualHostSettingsRequest) ProtoMessage() {}
+
+func (x *SetVirtualHostSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_amqp_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetVirtualHostSettingsRequest.ProtoReflect.Descriptor instead.
+func (*SetVirtualHostSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_amqp_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *SetVirtualHostSettingsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SetVirtualHostSettingsRequest) GetSettings() *VirtualHostSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 var File_geminga_admin_v1_amqp_proto protoreflect.FileDescriptor
 
 const file_geminga_admin_v1_amqp_proto_rawDesc = "" +
@@ -1385,7 +2145,7 @@ const file_geminga_admin_v1_amqp_proto_rawDesc = "" +
 	"\x1aDescribeVirtualHostRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"+\n" +
 	"\vVirtualHost\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xf6\x01\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xca\x02\n" +
 	"\bExchange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x18\n" +
@@ -1396,7 +2156,11 @@ const file_geminga_admin_v1_amqp_proto_rawDesc = "" +
 	"\targuments\x18\x06 \x01(\tR\targuments\x12\x16\n" +
 	"\x06policy\x18\a \x01(\tR\x06policy\x12\x19\n" +
 	"\bbuilt_in\x18\b \x01(\bR\abuiltIn\x12\x1a\n" +
-	"\bbindings\x18\t \x01(\x04R\bbindings\"\xb9\x02\n" +
+	"\bbindings\x18\t \x01(\x04R\bbindings\x12\x1f\n" +
+	"\vpolicy_name\x18\n" +
+	" \x01(\tR\n" +
+	"policyName\x121\n" +
+	"\x14effective_definition\x18\v \x01(\tR\x13effectiveDefinition\"\x92\x04\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x18\n" +
@@ -1410,8 +2174,15 @@ const file_geminga_admin_v1_amqp_proto_rawDesc = "" +
 	"\aunacked\x18\t \x01(\x04R\aunacked\x12\x1c\n" +
 	"\tconsumers\x18\n" +
 	" \x01(\rR\tconsumers\x12\x1a\n" +
-	"\bbindings\x18\v \x01(\x04R\bbindingsB\b\n" +
-	"\x06_ready\"\xa3\x01\n" +
+	"\bbindings\x18\v \x01(\x04R\bbindings\x12\x1f\n" +
+	"\vpolicy_name\x18\f \x01(\tR\n" +
+	"policyName\x120\n" +
+	"\x14operator_policy_name\x18\r \x01(\tR\x12operatorPolicyName\x121\n" +
+	"\x14effective_definition\x18\x0e \x01(\tR\x13effectiveDefinition\x12\x12\n" +
+	"\x04type\x18\x0f \x01(\tR\x04type\x12*\n" +
+	"\x0edelivery_limit\x18\x10 \x01(\rH\x01R\rdeliveryLimit\x88\x01\x01B\b\n" +
+	"\x06_readyB\x11\n" +
+	"\x0f_delivery_limit\"\xa3\x01\n" +
 	"\aBinding\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1f\n" +
@@ -1497,7 +2268,61 @@ const file_geminga_admin_v1_amqp_proto_rawDesc = "" +
 	"toExchange\x12\x1f\n" +
 	"\vrouting_key\x18\x05 \x01(\tR\n" +
 	"routingKey\x12\x1c\n" +
-	"\targuments\x18\x06 \x01(\tR\targuments2\xab\a\n" +
+	"\targuments\x18\x06 \x01(\tR\targuments\"K\n" +
+	"\x17DescribeExchangeRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"H\n" +
+	"\x14DescribeQueueRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xdd\x01\n" +
+	"\n" +
+	"AmqpPolicy\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
+	"\x0foperator_policy\x18\x02 \x01(\bR\x0eoperatorPolicy\x12\x18\n" +
+	"\apattern\x18\x03 \x01(\tR\apattern\x12\x19\n" +
+	"\bapply_to\x18\x04 \x01(\tR\aapplyTo\x12\x1a\n" +
+	"\bpriority\x18\x05 \x01(\x05R\bpriority\x12\x1e\n" +
+	"\n" +
+	"definition\x18\x06 \x01(\tR\n" +
+	"definition\x12!\n" +
+	"\fignored_keys\x18\a \x03(\tR\vignoredKeys\"s\n" +
+	"\x17ListAmqpPoliciesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
+	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x03 \x01(\tR\tpageToken\"|\n" +
+	"\x18ListAmqpPoliciesResponse\x128\n" +
+	"\bpolicies\x18\x01 \x03(\v2\x1c.geminga.admin.v1.AmqpPolicyR\bpolicies\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x87\x02\n" +
+	"\x14SetAmqpPolicyRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12'\n" +
+	"\x0foperator_policy\x18\x03 \x01(\bR\x0eoperatorPolicy\x12\x18\n" +
+	"\apattern\x18\x04 \x01(\tR\apattern\x12\x19\n" +
+	"\bapply_to\x18\x05 \x01(\tR\aapplyTo\x12\x1a\n" +
+	"\bpriority\x18\x06 \x01(\x05R\bpriority\x12\x1e\n" +
+	"\n" +
+	"definition\x18\a \x01(\tR\n" +
+	"definition\x12#\n" +
+	"\rvalidate_only\x18\b \x01(\bR\fvalidateOnly\"n\n" +
+	"\x15SetAmqpPolicyResponse\x12\x18\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\bR\achanged\x12!\n" +
+	"\fignored_keys\x18\x03 \x03(\tR\vignoredKeys\"t\n" +
+	"\x17DeleteAmqpPolicyRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12'\n" +
+	"\x0foperator_policy\x18\x03 \x01(\bR\x0eoperatorPolicy\"\x8d\x01\n" +
+	"\x13VirtualHostSettings\x12,\n" +
+	"\x12default_queue_type\x18\x01 \x01(\tR\x10defaultQueueType\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
+	"\vdescription\x18\x03 \x01(\tR\vdescription\x12\x12\n" +
+	"\x04tags\x18\x04 \x03(\tR\x04tags\"=\n" +
+	"\x1dGetVirtualHostSettingsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x80\x01\n" +
+	"\x1dSetVirtualHostSettingsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12A\n" +
+	"\bsettings\x18\x02 \x01(\v2%.geminga.admin.v1.VirtualHostSettingsR\bsettings2\xea\f\n" +
 	"\x04Amqp\x12b\n" +
 	"\x13DescribeVirtualHost\x12,.geminga.admin.v1.DescribeVirtualHostRequest\x1a\x1d.geminga.admin.v1.VirtualHost\x12`\n" +
 	"\rListExchanges\x12&.geminga.admin.v1.ListExchangesRequest\x1a'.geminga.admin.v1.ListExchangesResponse\x12^\n" +
@@ -1509,7 +2334,14 @@ const file_geminga_admin_v1_amqp_proto_rawDesc = "" +
 	"\vDeleteQueue\x12$.geminga.admin.v1.DeleteQueueRequest\x1a .geminga.admin.v1.DeleteResponse\x12]\n" +
 	"\fListBindings\x12%.geminga.admin.v1.ListBindingsRequest\x1a&.geminga.admin.v1.ListBindingsResponse\x12\\\n" +
 	"\x0eDeclareBinding\x12'.geminga.admin.v1.DeclareBindingRequest\x1a!.geminga.admin.v1.DeclareResponse\x12Y\n" +
-	"\rDeleteBinding\x12&.geminga.admin.v1.DeleteBindingRequest\x1a .geminga.admin.v1.DeleteResponseb\x06proto3"
+	"\rDeleteBinding\x12&.geminga.admin.v1.DeleteBindingRequest\x1a .geminga.admin.v1.DeleteResponse\x12Y\n" +
+	"\x10DescribeExchange\x12).geminga.admin.v1.DescribeExchangeRequest\x1a\x1a.geminga.admin.v1.Exchange\x12P\n" +
+	"\rDescribeQueue\x12&.geminga.admin.v1.DescribeQueueRequest\x1a\x17.geminga.admin.v1.Queue\x12i\n" +
+	"\x10ListAmqpPolicies\x12).geminga.admin.v1.ListAmqpPoliciesRequest\x1a*.geminga.admin.v1.ListAmqpPoliciesResponse\x12`\n" +
+	"\rSetAmqpPolicy\x12&.geminga.admin.v1.SetAmqpPolicyRequest\x1a'.geminga.admin.v1.SetAmqpPolicyResponse\x12_\n" +
+	"\x10DeleteAmqpPolicy\x12).geminga.admin.v1.DeleteAmqpPolicyRequest\x1a .geminga.admin.v1.DeleteResponse\x12p\n" +
+	"\x16GetVirtualHostSettings\x12/.geminga.admin.v1.GetVirtualHostSettingsRequest\x1a%.geminga.admin.v1.VirtualHostSettings\x12p\n" +
+	"\x16SetVirtualHostSettings\x12/.geminga.admin.v1.SetVirtualHostSettingsRequest\x1a%.geminga.admin.v1.VirtualHostSettingsb\x06proto3"
 
 var (
 	file_geminga_admin_v1_amqp_proto_rawDescOnce sync.Once
@@ -1523,57 +2355,84 @@ func file_geminga_admin_v1_amqp_proto_rawDescGZIP() []byte {
 	return file_geminga_admin_v1_amqp_proto_rawDescData
 }
 
-var file_geminga_admin_v1_amqp_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_geminga_admin_v1_amqp_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_geminga_admin_v1_amqp_proto_goTypes = []any{
-	(*DescribeVirtualHostRequest)(nil), // 0: geminga.admin.v1.DescribeVirtualHostRequest
-	(*VirtualHost)(nil),                // 1: geminga.admin.v1.VirtualHost
-	(*Exchange)(nil),                   // 2: geminga.admin.v1.Exchange
-	(*Queue)(nil),                      // 3: geminga.admin.v1.Queue
-	(*Binding)(nil),                    // 4: geminga.admin.v1.Binding
-	(*DeclareResponse)(nil),            // 5: geminga.admin.v1.DeclareResponse
-	(*DeleteResponse)(nil),             // 6: geminga.admin.v1.DeleteResponse
-	(*ListExchangesRequest)(nil),       // 7: geminga.admin.v1.ListExchangesRequest
-	(*ListExchangesResponse)(nil),      // 8: geminga.admin.v1.ListExchangesResponse
-	(*DeclareExchangeRequest)(nil),     // 9: geminga.admin.v1.DeclareExchangeRequest
-	(*DeleteExchangeRequest)(nil),      // 10: geminga.admin.v1.DeleteExchangeRequest
-	(*ListQueuesRequest)(nil),          // 11: geminga.admin.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),         // 12: geminga.admin.v1.ListQueuesResponse
-	(*DeclareQueueRequest)(nil),        // 13: geminga.admin.v1.DeclareQueueRequest
-	(*DeleteQueueRequest)(nil),         // 14: geminga.admin.v1.DeleteQueueRequest
-	(*ListBindingsRequest)(nil),        // 15: geminga.admin.v1.ListBindingsRequest
-	(*ListBindingsResponse)(nil),       // 16: geminga.admin.v1.ListBindingsResponse
-	(*DeclareBindingRequest)(nil),      // 17: geminga.admin.v1.DeclareBindingRequest
-	(*DeleteBindingRequest)(nil),       // 18: geminga.admin.v1.DeleteBindingRequest
+	(*DescribeVirtualHostRequest)(nil),    // 0: geminga.admin.v1.DescribeVirtualHostRequest
+	(*VirtualHost)(nil),                   // 1: geminga.admin.v1.VirtualHost
+	(*Exchange)(nil),                      // 2: geminga.admin.v1.Exchange
+	(*Queue)(nil),                         // 3: geminga.admin.v1.Queue
+	(*Binding)(nil),                       // 4: geminga.admin.v1.Binding
+	(*DeclareResponse)(nil),               // 5: geminga.admin.v1.DeclareResponse
+	(*DeleteResponse)(nil),                // 6: geminga.admin.v1.DeleteResponse
+	(*ListExchangesRequest)(nil),          // 7: geminga.admin.v1.ListExchangesRequest
+	(*ListExchangesResponse)(nil),         // 8: geminga.admin.v1.ListExchangesResponse
+	(*DeclareExchangeRequest)(nil),        // 9: geminga.admin.v1.DeclareExchangeRequest
+	(*DeleteExchangeRequest)(nil),         // 10: geminga.admin.v1.DeleteExchangeRequest
+	(*ListQueuesRequest)(nil),             // 11: geminga.admin.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),            // 12: geminga.admin.v1.ListQueuesResponse
+	(*DeclareQueueRequest)(nil),           // 13: geminga.admin.v1.DeclareQueueRequest
+	(*DeleteQueueRequest)(nil),            // 14: geminga.admin.v1.DeleteQueueRequest
+	(*ListBindingsRequest)(nil),           // 15: geminga.admin.v1.ListBindingsRequest
+	(*ListBindingsResponse)(nil),          // 16: geminga.admin.v1.ListBindingsResponse
+	(*DeclareBindingRequest)(nil),         // 17: geminga.admin.v1.DeclareBindingRequest
+	(*DeleteBindingRequest)(nil),          // 18: geminga.admin.v1.DeleteBindingRequest
+	(*DescribeExchangeRequest)(nil),       // 19: geminga.admin.v1.DescribeExchangeRequest
+	(*DescribeQueueRequest)(nil),          // 20: geminga.admin.v1.DescribeQueueRequest
+	(*AmqpPolicy)(nil),                    // 21: geminga.admin.v1.AmqpPolicy
+	(*ListAmqpPoliciesRequest)(nil),       // 22: geminga.admin.v1.ListAmqpPoliciesRequest
+	(*ListAmqpPoliciesResponse)(nil),      // 23: geminga.admin.v1.ListAmqpPoliciesResponse
+	(*SetAmqpPolicyRequest)(nil),          // 24: geminga.admin.v1.SetAmqpPolicyRequest
+	(*SetAmqpPolicyResponse)(nil),         // 25: geminga.admin.v1.SetAmqpPolicyResponse
+	(*DeleteAmqpPolicyRequest)(nil),       // 26: geminga.admin.v1.DeleteAmqpPolicyRequest
+	(*VirtualHostSettings)(nil),           // 27: geminga.admin.v1.VirtualHostSettings
+	(*GetVirtualHostSettingsRequest)(nil), // 28: geminga.admin.v1.GetVirtualHostSettingsRequest
+	(*SetVirtualHostSettingsRequest)(nil), // 29: geminga.admin.v1.SetVirtualHostSettingsRequest
 }
 var file_geminga_admin_v1_amqp_proto_depIdxs = []int32{
 	2,  // 0: geminga.admin.v1.ListExchangesResponse.exchanges:type_name -> geminga.admin.v1.Exchange
 	3,  // 1: geminga.admin.v1.ListQueuesResponse.queues:type_name -> geminga.admin.v1.Queue
 	4,  // 2: geminga.admin.v1.ListBindingsResponse.bindings:type_name -> geminga.admin.v1.Binding
-	0,  // 3: geminga.admin.v1.Amqp.DescribeVirtualHost:input_type -> geminga.admin.v1.DescribeVirtualHostRequest
-	7,  // 4: geminga.admin.v1.Amqp.ListExchanges:input_type -> geminga.admin.v1.ListExchangesRequest
-	9,  // 5: geminga.admin.v1.Amqp.DeclareExchange:input_type -> geminga.admin.v1.DeclareExchangeRequest
-	10, // 6: geminga.admin.v1.Amqp.DeleteExchange:input_type -> geminga.admin.v1.DeleteExchangeRequest
-	11, // 7: geminga.admin.v1.Amqp.ListQueues:input_type -> geminga.admin.v1.ListQueuesRequest
-	13, // 8: geminga.admin.v1.Amqp.DeclareQueue:input_type -> geminga.admin.v1.DeclareQueueRequest
-	14, // 9: geminga.admin.v1.Amqp.DeleteQueue:input_type -> geminga.admin.v1.DeleteQueueRequest
-	15, // 10: geminga.admin.v1.Amqp.ListBindings:input_type -> geminga.admin.v1.ListBindingsRequest
-	17, // 11: geminga.admin.v1.Amqp.DeclareBinding:input_type -> geminga.admin.v1.DeclareBindingRequest
-	18, // 12: geminga.admin.v1.Amqp.DeleteBinding:input_type -> geminga.admin.v1.DeleteBindingRequest
-	1,  // 13: geminga.admin.v1.Amqp.DescribeVirtualHost:output_type -> geminga.admin.v1.VirtualHost
-	8,  // 14: geminga.admin.v1.Amqp.ListExchanges:output_type -> geminga.admin.v1.ListExchangesResponse
-	5,  // 15: geminga.admin.v1.Amqp.DeclareExchange:output_type -> geminga.admin.v1.DeclareResponse
-	6,  // 16: geminga.admin.v1.Amqp.DeleteExchange:output_type -> geminga.admin.v1.DeleteResponse
-	12, // 17: geminga.admin.v1.Amqp.ListQueues:output_type -> geminga.admin.v1.ListQueuesResponse
-	5,  // 18: geminga.admin.v1.Amqp.DeclareQueue:output_type -> geminga.admin.v1.DeclareResponse
-	6,  // 19: geminga.admin.v1.Amqp.DeleteQueue:output_type -> geminga.admin.v1.DeleteResponse
-	16, // 20: geminga.admin.v1.Amqp.ListBindings:output_type -> geminga.admin.v1.ListBindingsResponse
-	5,  // 21: geminga.admin.v1.Amqp.DeclareBinding:output_type -> geminga.admin.v1.DeclareResponse
-	6,  // 22: geminga.admin.v1.Amqp.DeleteBinding:output_type -> geminga.admin.v1.DeleteResponse
-	13, // [13:23] is the sub-list for method output_type
-	3,  // [3:13] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	21, // 3: geminga.admin.v1.ListAmqpPoliciesResponse.policies:type_name -> geminga.admin.v1.AmqpPolicy
+	27, // 4: geminga.admin.v1.SetVirtualHostSettingsRequest.settings:type_name -> geminga.admin.v1.VirtualHostSettings
+	0,  // 5: geminga.admin.v1.Amqp.DescribeVirtualHost:input_type -> geminga.admin.v1.DescribeVirtualHostRequest
+	7,  // 6: geminga.admin.v1.Amqp.ListExchanges:input_type -> geminga.admin.v1.ListExchangesRequest
+	9,  // 7: geminga.admin.v1.Amqp.DeclareExchange:input_type -> geminga.admin.v1.DeclareExchangeRequest
+	10, // 8: geminga.admin.v1.Amqp.DeleteExchange:input_type -> geminga.admin.v1.DeleteExchangeRequest
+	11, // 9: geminga.admin.v1.Amqp.ListQueues:input_type -> geminga.admin.v1.ListQueuesRequest
+	13, // 10: geminga.admin.v1.Amqp.DeclareQueue:input_type -> geminga.admin.v1.DeclareQueueRequest
+	14, // 11: geminga.admin.v1.Amqp.DeleteQueue:input_type -> geminga.admin.v1.DeleteQueueRequest
+	15, // 12: geminga.admin.v1.Amqp.ListBindings:input_type -> geminga.admin.v1.ListBindingsRequest
+	17, // 13: geminga.admin.v1.Amqp.DeclareBinding:input_type -> geminga.admin.v1.DeclareBindingRequest
+	18, // 14: geminga.admin.v1.Amqp.DeleteBinding:input_type -> geminga.admin.v1.DeleteBindingRequest
+	19, // 15: geminga.admin.v1.Amqp.DescribeExchange:input_type -> geminga.admin.v1.DescribeExchangeRequest
+	20, // 16: geminga.admin.v1.Amqp.DescribeQueue:input_type -> geminga.admin.v1.DescribeQueueRequest
+	22, // 17: geminga.admin.v1.Amqp.ListAmqpPolicies:input_type -> geminga.admin.v1.ListAmqpPoliciesRequest
+	24, // 18: geminga.admin.v1.Amqp.SetAmqpPolicy:input_type -> geminga.admin.v1.SetAmqpPolicyRequest
+	26, // 19: geminga.admin.v1.Amqp.DeleteAmqpPolicy:input_type -> geminga.admin.v1.DeleteAmqpPolicyRequest
+	28, // 20: geminga.admin.v1.Amqp.GetVirtualHostSettings:input_type -> geminga.admin.v1.GetVirtualHostSettingsRequest
+	29, // 21: geminga.admin.v1.Amqp.SetVirtualHostSettings:input_type -> geminga.admin.v1.SetVirtualHostSettingsRequest
+	1,  // 22: geminga.admin.v1.Amqp.DescribeVirtualHost:output_type -> geminga.admin.v1.VirtualHost
+	8,  // 23: geminga.admin.v1.Amqp.ListExchanges:output_type -> geminga.admin.v1.ListExchangesResponse
+	5,  // 24: geminga.admin.v1.Amqp.DeclareExchange:output_type -> geminga.admin.v1.DeclareResponse
+	6,  // 25: geminga.admin.v1.Amqp.DeleteExchange:output_type -> geminga.admin.v1.DeleteResponse
+	12, // 26: geminga.admin.v1.Amqp.ListQueues:output_type -> geminga.admin.v1.ListQueuesResponse
+	5,  // 27: geminga.admin.v1.Amqp.DeclareQueue:output_type -> geminga.admin.v1.DeclareResponse
+	6,  // 28: geminga.admin.v1.Amqp.DeleteQueue:output_type -> geminga.admin.v1.DeleteResponse
+	16, // 29: geminga.admin.v1.Amqp.ListBindings:output_type -> geminga.admin.v1.ListBindingsResponse
+	5,  // 30: geminga.admin.v1.Amqp.DeclareBinding:output_type -> geminga.admin.v1.DeclareResponse
+	6,  // 31: geminga.admin.v1.Amqp.DeleteBinding:output_type -> geminga.admin.v1.DeleteResponse
+	2,  // 32: geminga.admin.v1.Amqp.DescribeExchange:output_type -> geminga.admin.v1.Exchange
+	3,  // 33: geminga.admin.v1.Amqp.DescribeQueue:output_type -> geminga.admin.v1.Queue
+	23, // 34: geminga.admin.v1.Amqp.ListAmqpPolicies:output_type -> geminga.admin.v1.ListAmqpPoliciesResponse
+	25, // 35: geminga.admin.v1.Amqp.SetAmqpPolicy:output_type -> geminga.admin.v1.SetAmqpPolicyResponse
+	6,  // 36: geminga.admin.v1.Amqp.DeleteAmqpPolicy:output_type -> geminga.admin.v1.DeleteResponse
+	27, // 37: geminga.admin.v1.Amqp.GetVirtualHostSettings:output_type -> geminga.admin.v1.VirtualHostSettings
+	27, // 38: geminga.admin.v1.Amqp.SetVirtualHostSettings:output_type -> geminga.admin.v1.VirtualHostSettings
+	22, // [22:39] is the sub-list for method output_type
+	5,  // [5:22] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_amqp_proto_init() }
@@ -1588,7 +2447,7 @@ func file_geminga_admin_v1_amqp_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_amqp_proto_rawDesc), len(file_geminga_admin_v1_amqp_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,16 +21,23 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Amqp_DescribeVirtualHost_FullMethodName = "/geminga.admin.v1.Amqp/DescribeVirtualHost"
-	Amqp_ListExchanges_FullMethodName       = "/geminga.admin.v1.Amqp/ListExchanges"
-	Amqp_DeclareExchange_FullMethodName     = "/geminga.admin.v1.Amqp/DeclareExchange"
-	Amqp_DeleteExchange_FullMethodName      = "/geminga.admin.v1.Amqp/DeleteExchange"
-	Amqp_ListQueues_FullMethodName          = "/geminga.admin.v1.Amqp/ListQueues"
-	Amqp_DeclareQueue_FullMethodName        = "/geminga.admin.v1.Amqp/DeclareQueue"
-	Amqp_DeleteQueue_FullMethodName         = "/geminga.admin.v1.Amqp/DeleteQueue"
-	Amqp_ListBindings_FullMethodName        = "/geminga.admin.v1.Amqp/ListBindings"
-	Amqp_DeclareBinding_FullMethodName      = "/geminga.admin.v1.Amqp/DeclareBinding"
-	Amqp_DeleteBinding_FullMethodName       = "/geminga.admin.v1.Amqp/DeleteBinding"
+	Amqp_DescribeVirtualHost_FullMethodName    = "/geminga.admin.v1.Amqp/DescribeVirtualHost"
+	Amqp_ListExchanges_FullMethodName          = "/geminga.admin.v1.Amqp/ListExchanges"
+	Amqp_DeclareExchange_FullMethodName        = "/geminga.admin.v1.Amqp/DeclareExchange"
+	Amqp_DeleteExchange_FullMethodName         = "/geminga.admin.v1.Amqp/DeleteExchange"
+	Amqp_ListQueues_FullMethodName             = "/geminga.admin.v1.Amqp/ListQueues"
+	Amqp_DeclareQueue_FullMethodName           = "/geminga.admin.v1.Amqp/DeclareQueue"
+	Amqp_DeleteQueue_FullMethodName            = "/geminga.admin.v1.Amqp/DeleteQueue"
+	Amqp_ListBindings_FullMethodName           = "/geminga.admin.v1.Amqp/ListBindings"
+	Amqp_DeclareBinding_FullMethodName         = "/geminga.admin.v1.Amqp/DeclareBinding"
+	Amqp_DeleteBinding_FullMethodName          = "/geminga.admin.v1.Amqp/DeleteBinding"
+	Amqp_DescribeExchange_FullMethodName       = "/geminga.admin.v1.Amqp/DescribeExchange"
+	Amqp_DescribeQueue_FullMethodName          = "/geminga.admin.v1.Amqp/DescribeQueue"
+	Amqp_ListAmqpPolicies_FullMethodName       = "/geminga.admin.v1.Amqp/ListAmqpPolicies"
+	Amqp_SetAmqpPolicy_FullMethodName          = "/geminga.admin.v1.Amqp/SetAmqpPolicy"
+	Amqp_DeleteAmqpPolicy_FullMethodName       = "/geminga.admin.v1.Amqp/DeleteAmqpPolicy"
+	Amqp_GetVirtualHostSettings_FullMethodName = "/geminga.admin.v1.Amqp/GetVirtualHostSettings"
+	Amqp_SetVirtualHostSettings_FullMethodName = "/geminga.admin.v1.Amqp/SetVirtualHostSettings"
 )
 
 // AmqpClient is the client API for Amqp service.
@@ -54,6 +61,18 @@ type AmqpClient interface {
 	ListBindings(ctx context.Context, in *ListBindingsRequest, opts ...grpc.CallOption) (*ListBindingsResponse, error)
 	DeclareBinding(ctx context.Context, in *DeclareBindingRequest, opts ...grpc.CallOption) (*DeclareResponse, error)
 	DeleteBinding(ctx context.Context, in *DeleteBindingRequest, opts ...grpc.CallOption) (*DeleteResponse, error)
+	// EXCHANGE_NOT_FOUND if there is none.
+	DescribeExchange(ctx context.Context, in *DescribeExchangeRequest, opts ...grpc.CallOption) (*Exchange, error)
+	// TOPIC_NOT_FOUND if there is none.
+	DescribeQueue(ctx context.Context, in *DescribeQueueRequest, opts ...grpc.CallOption) (*Queue, error)
+	ListAmqpPolicies(ctx context.Context, in *ListAmqpPoliciesRequest, opts ...grpc.CallOption) (*ListAmqpPoliciesResponse, error)
+	// Creates or replaces a policy, and returns when the existing queues follow it. After DEADLINE_EXCEEDED it may be stored, and then
+	// reaches the remaining queues by itself. Since feature level 17.
+	SetAmqpPolicy(ctx context.Context, in *SetAmqpPolicyRequest, opts ...grpc.CallOption) (*SetAmqpPolicyResponse, error)
+	DeleteAmqpPolicy(ctx context.Context, in *DeleteAmqpPolicyRequest, opts ...grpc.CallOption) (*DeleteResponse, error)
+	GetVirtualHostSettings(ctx context.Context, in *GetVirtualHostSettingsRequest, opts ...grpc.CallOption) (*VirtualHostSettings, error)
+	// Replaces all of them. Since feature level 17.
+	SetVirtualHostSettings(ctx context.Context, in *SetVirtualHostSettingsRequest, opts ...grpc.CallOption) (*VirtualHostSettings, error)
 }
 
 type amqpClient struct {
@@ -164,6 +183,76 @@ func (c *amqpClient) DeleteBinding(ctx context.Context, in *DeleteBindingRequest
 	return out, nil
 }
 
+func (c *amqpClient) DescribeExchange(ctx context.Context, in *DescribeExchangeRequest, opts ...grpc.CallOption) (*Exchange, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Exchange)
+	err := c.cc.Invoke(ctx, Amqp_DescribeExchange_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *amqpClient) DescribeQueue(ctx context.Context, in *DescribeQueueRequest, opts ...grpc.CallOption) (*Queue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Queue)
+	err := c.cc.Invoke(ctx, Amqp_DescribeQueue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *amqpClient) ListAmqpPolicies(ctx context.Context, in *ListAmqpPoliciesRequest, opts ...grpc.CallOption) (*ListAmqpPoliciesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAmqpPoliciesResponse)
+	err := c.cc.Invoke(ctx, Amqp_ListAmqpPolicies_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *amqpClient) SetAmqpPolicy(ctx context.Context, in *SetAmqpPolicyRequest, opts ...grpc.CallOption) (*SetAmqpPolicyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetAmqpPolicyResponse)
+	err := c.cc.Invoke(ctx, Amqp_SetAmqpPolicy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *amqpClient) DeleteAmqpPolicy(ctx context.Context, in *DeleteAmqpPolicyRequest, opts ...grpc.CallOption) (*DeleteResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteResponse)
+	err := c.cc.Invoke(ctx, Amqp_DeleteAmqpPolicy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *amqpClient) GetVirtualHostSettings(ctx context.Context, in *GetVirtualHostSettingsRequest, opts ...grpc.CallOption) (*VirtualHostSettings, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VirtualHostSettings)
+	err := c.cc.Invoke(ctx, Amqp_GetVirtualHostSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *amqpClient) SetVirtualHostSettings(ctx context.Context, in *SetVirtualHostSettingsRequest, opts ...grpc.CallOption) (*VirtualHostSettings, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VirtualHostSettings)
+	err := c.cc.Invoke(ctx, Amqp_SetVirtualHostSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AmqpServer is the server API for Amqp service.
 // All implementations must embed UnimplementedAmqpServer
 // for forward compatibility.
@@ -185,6 +274,18 @@ type AmqpServer interface {
 	ListBindings(context.Context, *ListBindingsRequest) (*ListBindingsResponse, error)
 	DeclareBinding(context.Context, *DeclareBindingRequest) (*DeclareResponse, error)
 	DeleteBinding(context.Context, *DeleteBindingRequest) (*DeleteResponse, error)
+	// EXCHANGE_NOT_FOUND if there is none.
+	DescribeExchange(context.Context, *DescribeExchangeRequest) (*Exchange, error)
+	// TOPIC_NOT_FOUND if there is none.
+	DescribeQueue(context.Context, *DescribeQueueRequest) (*Queue, error)
+	ListAmqpPolicies(context.Context, *ListAmqpPoliciesRequest) (*ListAmqpPoliciesResponse, error)
+	// Creates or replaces a policy, and returns when the existing queues follow it. After DEADLINE_EXCEEDED it may be stored, and then
+	// reaches the remaining queues by itself. Since feature level 17.
+	SetAmqpPolicy(context.Context, *SetAmqpPolicyRequest) (*SetAmqpPolicyResponse, error)
+	DeleteAmqpPolicy(context.Context, *DeleteAmqpPolicyRequest) (*DeleteResponse, error)
+	GetVirtualHostSettings(context.Context, *GetVirtualHostSettingsRequest) (*VirtualHostSettings, error)
+	// Replaces all of them. Since feature level 17.
+	SetVirtualHostSettings(context.Context, *SetVirtualHostSettingsRequest) (*VirtualHostSettings, error)
 	mustEmbedUnimplementedAmqpServer()
 }
 
@@ -224,6 +325,27 @@ func (UnimplementedAmqpServer) DeclareBinding(context.Context, *DeclareBindingRe
 }
 func (UnimplementedAmqpServer) DeleteBinding(context.Context, *DeleteBindingRequest) (*DeleteResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteBinding not implemented")
+}
+func (UnimplementedAmqpServer) DescribeExchange(context.Context, *DescribeExchangeRequest) (*Exchange, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeExchange not implemented")
+}
+func (UnimplementedAmqpServer) DescribeQueue(context.Context, *DescribeQueueRequest) (*Queue, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeQueue not implemented")
+}
+func (UnimplementedAmqpServer) ListAmqpPolicies(context.Context, *ListAmqpPoliciesRequest) (*ListAmqpPoliciesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListAmqpPolicies not implemented")
+}
+func (UnimplementedAmqpServer) SetAmqpPolicy(context.Context, *SetAmqpPolicyRequest) (*SetAmqpPolicyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetAmqpPolicy not implemented")
+}
+func (UnimplementedAmqpServer) DeleteAmqpPolicy(context.Context, *DeleteAmqpPolicyRequest) (*DeleteResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteAmqpPolicy not implemented")
+}
+func (UnimplementedAmqpServer) GetVirtualHostSettings(context.Context, *GetVirtualHostSettingsRequest) (*VirtualHostSettings, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetVirtualHostSettings not implemented")
+}
+func (UnimplementedAmqpServer) SetVirtualHostSettings(context.Context, *SetVirtualHostSettingsRequest) (*VirtualHostSettings, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetVirtualHostSettings not implemented")
 }
 func (UnimplementedAmqpServer) mustEmbedUnimplementedAmqpServer() {}
 func (UnimplementedAmqpServer) testEmbeddedByValue()              {}
@@ -426,6 +548,132 @@ func _Amqp_DeleteBinding_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Amqp_DescribeExchange_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeExchangeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).DescribeExchange(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_DescribeExchange_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).DescribeExchange(ctx, req.(*DescribeExchangeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Amqp_DescribeQueue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeQueueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).DescribeQueue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_DescribeQueue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).DescribeQueue(ctx, req.(*DescribeQueueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Amqp_ListAmqpPolicies_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAmqpPoliciesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).ListAmqpPolicies(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_ListAmqpPolicies_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).ListAmqpPolicies(ctx, req.(*ListAmqpPoliciesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Amqp_SetAmqpPolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetAmqpPolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).SetAmqpPolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_SetAmqpPolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).SetAmqpPolicy(ctx, req.(*SetAmqpPolicyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Amqp_DeleteAmqpPolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteAmqpPolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).DeleteAmqpPolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_DeleteAmqpPolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).DeleteAmqpPolicy(ctx, req.(*DeleteAmqpPolicyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Amqp_GetVirtualHostSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetVirtualHostSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).GetVirtualHostSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_GetVirtualHostSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).GetVirtualHostSettings(ctx, req.(*GetVirtualHostSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Amqp_SetVirtualHostSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetVirtualHostSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AmqpServer).SetVirtualHostSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Amqp_SetVirtualHostSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AmqpServer).SetVirtualHostSettings(ctx, req.(*SetVirtualHostSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Amqp_ServiceDesc is the grpc.ServiceDesc for Amqp service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -472,6 +720,34 @@ var Amqp_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteBinding",
 			Handler:    _Amqp_DeleteBinding_Handler,
+		},
+		{
+			MethodName: "DescribeExchange",
+			Handler:    _Amqp_DescribeExchange_Handler,
+		},
+		{
+			MethodName: "DescribeQueue",
+			Handler:    _Amqp_DescribeQueue_Handler,
+		},
+		{
+			MethodName: "ListAmqpPolicies",
+			Handler:    _Amqp_ListAmqpPolicies_Handler,
+		},
+		{
+			MethodName: "SetAmqpPolicy",
+			Handler:    _Amqp_SetAmqpPolicy_Handler,
+		},
+		{
+			MethodName: "DeleteAmqpPolicy",
+			Handler:    _Amqp_DeleteAmqpPolicy_Handler,
+		},
+		{
+			MethodName: "GetVirtualHostSettings",
+			Handler:    _Amqp_GetVirtualHostSettings_Handler,
+		},
+		{
+			MethodName: "SetVirtualHostSettings",
+			Handler:    _Amqp_SetVirtualHostSettings_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -285,6 +285,11 @@ type OpenConsume struct {
 	// For clients that expect a classic queue: this consumer's credit is not limited by a prefetch window, its deliveries have
 	// `redelivered`, and from now on no new message of the segment overtakes a redelivery that is due.
 	AsQueue bool `protobuf:"varint,25,opt,name=as_queue,json=asQueue,proto3" json:"as_queue,omitempty"`
+	// This consumer never displaces the single active consumer of a shared subscription: its `priority` counts only when that one has gone.
+	// Brokers before feature level 17 ignore this field and the next.
+	WaitsForActive bool `protobuf:"varint,41,opt,name=waits_for_active,json=waitsForActive,proto3" json:"waits_for_active,omitempty"`
+	// A release that counts as an attempt adds its messages to the stream's total credit, at the moment at which they return.
+	RefundsReleases bool `protobuf:"varint,42,opt,name=refunds_releases,json=refundsReleases,proto3" json:"refunds_releases,omitempty"`
 	// Since feature level 17. Not with `reader`, `inbox` or `whole_batches`.
 	Feed          *Feed `protobuf:"bytes,40,opt,name=feed,proto3" json:"feed,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -499,6 +504,20 @@ func (x *OpenConsume) GetStopped() bool {
 func (x *OpenConsume) GetAsQueue() bool {
 	if x != nil {
 		return x.AsQueue
+	}
+	return false
+}
+
+func (x *OpenConsume) GetWaitsForActive() bool {
+	if x != nil {
+		return x.WaitsForActive
+	}
+	return false
+}
+
+func (x *OpenConsume) GetRefundsReleases() bool {
+	if x != nil {
+		return x.RefundsReleases
 	}
 	return false
 }
@@ -2301,6 +2320,7 @@ func (x *Assigned) GetEpoch() uint64 {
 
 // The consumer no longer holds these messages: their lease expired, an earlier message with the same key is being redelivered, or
 // the subscription was moved. Settling them is refused, and they are redelivered.
+// A feed also gets it for its accepts in a transaction, when that has ended.
 type Revoked struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Ranges []*OffsetRange         `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
@@ -2396,7 +2416,7 @@ type Delivery struct {
 	// Only with `OpenConsume.as_queue`: a consumer may have seen these messages, even if `attempt` is 1. That is so if their consumer
 	// was lost, or if an earlier owner of the segment may have delivered them.
 	Redelivered bool `protobuf:"varint,20,opt,name=redelivered,proto3" json:"redelivered,omitempty"`
-	// These three are for feeds only. Not 0: the messages are suspects. Their worker gets no jobs ahead, and may hold at most this many on
+	// These two are for feeds only. Not 0: the messages are suspects. Their worker gets no jobs ahead, and may hold at most this many on
 	// all segments together (2^32 - 1: any number). The server limits only the one `Take` to it. A suspect that must run alone also has
 	// `suspect` and `isolation_ms`; no other needs `Started`.
 	Lot uint32 `protobuf:"varint,30,opt,name=lot,proto3" json:"lot,omitempty"`
@@ -2404,7 +2424,9 @@ type Delivery struct {
 	// key (of the segment, on exclusive and failover subscriptions) that the feed holds; 0: none. The server had received no settle of that
 	// message, so the answer to one follows this frame. It may be a claimed message.
 	Follows []uint64 `protobuf:"varint,31,rep,packed,name=follows,proto3" json:"follows,omitempty"`
-	// The rest of the message's TTL, from a moment between the `Take` and this frame; 0: it does not expire.
+	// The rest of the message's TTL, from a moment between the `Take` and this frame; 0: it does not expire. Since feature level 17 also with
+	// `OpenConsume.reports_starts` on exclusive and failover subscriptions: after this time from the frame's arrival, the client releases
+	// the message without `counts` instead of starting it.
 	ExpiresInMs   []uint64 `protobuf:"varint,32,rep,packed,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4322,7 +4344,7 @@ var File_geminga_v1_subscriber_proto protoreflect.FileDescriptor
 const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\x1bgeminga/v1/subscriber.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xeb\a\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xc0\b\n" +
 	"\vOpenConsume\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -4350,7 +4372,9 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x05alone\x18\x16 \x01(\bR\x05alone\x12/\n" +
 	"\x05queue\x18\x17 \x01(\v2\x19.geminga.v1.QueueSettingsR\x05queue\x12\x18\n" +
 	"\astopped\x18\x18 \x01(\bR\astopped\x12\x19\n" +
-	"\bas_queue\x18\x19 \x01(\bR\aasQueue\x12$\n" +
+	"\bas_queue\x18\x19 \x01(\bR\aasQueue\x12(\n" +
+	"\x10waits_for_active\x18) \x01(\bR\x0ewaitsForActive\x12)\n" +
+	"\x10refunds_releases\x18* \x01(\bR\x0frefundsReleases\x12$\n" +
 	"\x04feed\x18( \x01(\v2\x10.geminga.v1.FeedR\x04feedB\f\n" +
 	"\n" +
 	"_create_at\"_\n" +

@@ -136,7 +136,7 @@ type OpenWork struct {
 	CreateTopic bool `protobuf:"varint,8,opt,name=create_topic,json=createTopic,proto3" json:"create_topic,omitempty"`
 	// Random and not 0. It is the same on all streams of one worker.
 	Instance uint64 `protobuf:"fixed64,9,opt,name=instance,proto3" json:"instance,omitempty"`
-	// From 1, and higher with each attempt to open. A stream replaces the instance's streams with lower numbers.
+	// From 1 and below 2^32, and higher with each attempt to open. A stream replaces the instance's streams with lower numbers.
 	StreamNumber uint64 `protobuf:"varint,10,opt,name=stream_number,json=streamNumber,proto3" json:"stream_number,omitempty"`
 	// The jobs of earlier streams that were started, and whose settle has no answer yet. Their handles stay valid. The other jobs of those
 	// streams are redelivered without counting as an attempt.

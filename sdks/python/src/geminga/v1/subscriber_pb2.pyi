@@ -70,7 +70,7 @@ HELD_BY_SCOUT_LIMIT: HeldBy
 HELD_BY_WAITS_FOR_PARENT: HeldBy
 
 class OpenConsume(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue", "feed")
+    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue", "waits_for_active", "refunds_releases", "feed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +97,8 @@ class OpenConsume(_message.Message):
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     STOPPED_FIELD_NUMBER: _ClassVar[int]
     AS_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_ACTIVE_FIELD_NUMBER: _ClassVar[int]
+    REFUNDS_RELEASES_FIELD_NUMBER: _ClassVar[int]
     FEED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
@@ -124,8 +126,10 @@ class OpenConsume(_message.Message):
     queue: _common_pb2.QueueSettings
     stopped: bool
     as_queue: bool
+    waits_for_active: bool
+    refunds_releases: bool
     feed: Feed
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ..., feed: _Optional[_Union[Feed, _Mapping]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ..., waits_for_active: bool = ..., refunds_releases: bool = ..., feed: _Optional[_Union[Feed, _Mapping]] = ...) -> None: ...
 
 class Feed(_message.Message):
     __slots__ = ("instance", "stream_number", "serial")

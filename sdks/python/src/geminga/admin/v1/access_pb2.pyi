@@ -1,9 +1,27 @@
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class CredentialKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CREDENTIAL_KIND_PASSWORD: _ClassVar[CredentialKind]
+    CREDENTIAL_KIND_SECRET_KEY: _ClassVar[CredentialKind]
+    CREDENTIAL_KIND_SCRAM_SHA_256: _ClassVar[CredentialKind]
+    CREDENTIAL_KIND_SCRAM_SHA_512: _ClassVar[CredentialKind]
+    CREDENTIAL_KIND_RABBITMQ_SHA_256: _ClassVar[CredentialKind]
+    CREDENTIAL_KIND_RABBITMQ_SHA_512: _ClassVar[CredentialKind]
+    CREDENTIAL_KIND_RABBITMQ_MD5: _ClassVar[CredentialKind]
+CREDENTIAL_KIND_PASSWORD: CredentialKind
+CREDENTIAL_KIND_SECRET_KEY: CredentialKind
+CREDENTIAL_KIND_SCRAM_SHA_256: CredentialKind
+CREDENTIAL_KIND_SCRAM_SHA_512: CredentialKind
+CREDENTIAL_KIND_RABBITMQ_SHA_256: CredentialKind
+CREDENTIAL_KIND_RABBITMQ_SHA_512: CredentialKind
+CREDENTIAL_KIND_RABBITMQ_MD5: CredentialKind
 
 class Grant(_message.Message):
     __slots__ = ("principal", "role", "scope")
@@ -61,17 +79,175 @@ class ListGrantsResponse(_message.Message):
     next_page_token: str
     def __init__(self, grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
+class AmqpPermissions(_message.Message):
+    __slots__ = ("principal", "namespace", "configure", "write", "read", "topics")
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    CONFIGURE_FIELD_NUMBER: _ClassVar[int]
+    WRITE_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    principal: str
+    namespace: str
+    configure: str
+    write: str
+    read: str
+    topics: _containers.RepeatedCompositeFieldContainer[AmqpTopicPermission]
+    def __init__(self, principal: _Optional[str] = ..., namespace: _Optional[str] = ..., configure: _Optional[str] = ..., write: _Optional[str] = ..., read: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[AmqpTopicPermission, _Mapping]]] = ...) -> None: ...
+
+class AmqpTopicPermission(_message.Message):
+    __slots__ = ("exchange", "write", "read")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    WRITE_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    write: str
+    read: str
+    def __init__(self, exchange: _Optional[str] = ..., write: _Optional[str] = ..., read: _Optional[str] = ...) -> None: ...
+
+class SetAmqpPermissionsRequest(_message.Message):
+    __slots__ = ("principal", "namespace", "configure", "write", "read", "topics", "keep_topics", "names", "validate_only")
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    CONFIGURE_FIELD_NUMBER: _ClassVar[int]
+    WRITE_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    principal: str
+    namespace: str
+    configure: str
+    write: str
+    read: str
+    topics: _containers.RepeatedCompositeFieldContainer[AmqpTopicPermission]
+    keep_topics: bool
+    names: _containers.RepeatedScalarFieldContainer[str]
+    validate_only: bool
+    def __init__(self, principal: _Optional[str] = ..., namespace: _Optional[str] = ..., configure: _Optional[str] = ..., write: _Optional[str] = ..., read: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[AmqpTopicPermission, _Mapping]]] = ..., keep_topics: bool = ..., names: _Optional[_Iterable[str]] = ..., validate_only: bool = ...) -> None: ...
+
+class SetAmqpPermissionsResponse(_message.Message):
+    __slots__ = ("created", "grants", "allows_less")
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    GRANTS_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_LESS_FIELD_NUMBER: _ClassVar[int]
+    created: bool
+    grants: _containers.RepeatedCompositeFieldContainer[Grant]
+    allows_less: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, created: bool = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., allows_less: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ListAmqpPermissionsRequest(_message.Message):
+    __slots__ = ("principal", "namespace", "page_size", "page_token")
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    principal: str
+    namespace: str
+    page_size: int
+    page_token: str
+    def __init__(self, principal: _Optional[str] = ..., namespace: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListAmqpPermissionsResponse(_message.Message):
+    __slots__ = ("permissions", "next_page_token")
+    PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    permissions: _containers.RepeatedCompositeFieldContainer[AmqpPermissions]
+    next_page_token: str
+    def __init__(self, permissions: _Optional[_Iterable[_Union[AmqpPermissions, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class DeleteAmqpPermissionsRequest(_message.Message):
+    __slots__ = ("principal", "namespace")
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    principal: str
+    namespace: str
+    def __init__(self, principal: _Optional[str] = ..., namespace: _Optional[str] = ...) -> None: ...
+
+class DeleteAmqpPermissionsResponse(_message.Message):
+    __slots__ = ("existed",)
+    EXISTED_FIELD_NUMBER: _ClassVar[int]
+    existed: bool
+    def __init__(self, existed: bool = ...) -> None: ...
+
 class Principal(_message.Message):
-    __slots__ = ("name", "disabled", "tokens_after_ms", "tokens")
+    __slots__ = ("name", "disabled", "tokens_after_ms", "tokens", "credentials", "home_namespace", "login_name", "tags")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DISABLED_FIELD_NUMBER: _ClassVar[int]
     TOKENS_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
+    CREDENTIALS_FIELD_NUMBER: _ClassVar[int]
+    HOME_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    LOGIN_NAME_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
     name: str
     disabled: bool
     tokens_after_ms: int
     tokens: _containers.RepeatedCompositeFieldContainer[Token]
-    def __init__(self, name: _Optional[str] = ..., disabled: bool = ..., tokens_after_ms: _Optional[int] = ..., tokens: _Optional[_Iterable[_Union[Token, _Mapping]]] = ...) -> None: ...
+    credentials: _containers.RepeatedCompositeFieldContainer[Credential]
+    home_namespace: str
+    login_name: str
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., disabled: bool = ..., tokens_after_ms: _Optional[int] = ..., tokens: _Optional[_Iterable[_Union[Token, _Mapping]]] = ..., credentials: _Optional[_Iterable[_Union[Credential, _Mapping]]] = ..., home_namespace: _Optional[str] = ..., login_name: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Credential(_message.Message):
+    __slots__ = ("id", "kind", "created_at_ms", "scram_sha_256_iterations", "scram_sha_512_iterations")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    SCRAM_SHA_256_ITERATIONS_FIELD_NUMBER: _ClassVar[int]
+    SCRAM_SHA_512_ITERATIONS_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    kind: CredentialKind
+    created_at_ms: int
+    scram_sha_256_iterations: int
+    scram_sha_512_iterations: int
+    def __init__(self, id: _Optional[str] = ..., kind: _Optional[_Union[CredentialKind, str]] = ..., created_at_ms: _Optional[int] = ..., scram_sha_256_iterations: _Optional[int] = ..., scram_sha_512_iterations: _Optional[int] = ...) -> None: ...
+
+class NewCredential(_message.Message):
+    __slots__ = ("kind", "secret", "salt", "iterations")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    SALT_FIELD_NUMBER: _ClassVar[int]
+    ITERATIONS_FIELD_NUMBER: _ClassVar[int]
+    kind: CredentialKind
+    secret: str
+    salt: bytes
+    iterations: int
+    def __init__(self, kind: _Optional[_Union[CredentialKind, str]] = ..., secret: _Optional[str] = ..., salt: _Optional[bytes] = ..., iterations: _Optional[int] = ...) -> None: ...
+
+class UserTags(_message.Message):
+    __slots__ = ("tags",)
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, tags: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class SetUserRequest(_message.Message):
+    __slots__ = ("name", "credentials", "keep_others", "remove_credentials", "home_namespace", "login_name", "tags")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CREDENTIALS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_OTHERS_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_CREDENTIALS_FIELD_NUMBER: _ClassVar[int]
+    HOME_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    LOGIN_NAME_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    credentials: _containers.RepeatedCompositeFieldContainer[NewCredential]
+    keep_others: bool
+    remove_credentials: _containers.RepeatedScalarFieldContainer[str]
+    home_namespace: str
+    login_name: str
+    tags: UserTags
+    def __init__(self, name: _Optional[str] = ..., credentials: _Optional[_Iterable[_Union[NewCredential, _Mapping]]] = ..., keep_others: bool = ..., remove_credentials: _Optional[_Iterable[str]] = ..., home_namespace: _Optional[str] = ..., login_name: _Optional[str] = ..., tags: _Optional[_Union[UserTags, _Mapping]] = ...) -> None: ...
+
+class SetUserResponse(_message.Message):
+    __slots__ = ("user", "created")
+    USER_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    user: Principal
+    created: bool
+    def __init__(self, user: _Optional[_Union[Principal, _Mapping]] = ..., created: bool = ...) -> None: ...
 
 class Token(_message.Message):
     __slots__ = ("hash", "created_at_ms", "expires_at_ms")
@@ -162,20 +338,26 @@ class WhoAmIRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("principal", "groups", "expires_at_ms", "mode", "grants", "problem")
+    __slots__ = ("principal", "groups", "expires_at_ms", "mode", "grants", "problem", "home_namespace", "login_name", "tags")
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     GRANTS_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    HOME_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    LOGIN_NAME_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
     principal: str
     groups: _containers.RepeatedScalarFieldContainer[str]
     expires_at_ms: int
     mode: str
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
     problem: str
-    def __init__(self, principal: _Optional[str] = ..., groups: _Optional[_Iterable[str]] = ..., expires_at_ms: _Optional[int] = ..., mode: _Optional[str] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., problem: _Optional[str] = ...) -> None: ...
+    home_namespace: str
+    login_name: str
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, principal: _Optional[str] = ..., groups: _Optional[_Iterable[str]] = ..., expires_at_ms: _Optional[int] = ..., mode: _Optional[str] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., problem: _Optional[str] = ..., home_namespace: _Optional[str] = ..., login_name: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CanRequest(_message.Message):
     __slots__ = ("principal", "groups", "action", "scope")

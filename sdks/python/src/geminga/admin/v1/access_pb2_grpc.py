@@ -61,6 +61,11 @@ class AccessStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.RevokeTokenRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.RevokeTokenResponse.FromString,
                 _registered_method=True)
+        self.SetUser = channel.unary_unary(
+                '/geminga.admin.v1.Access/SetUser',
+                request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetUserRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetUserResponse.FromString,
+                _registered_method=True)
         self.UpdatePrincipal = channel.unary_unary(
                 '/geminga.admin.v1.Access/UpdatePrincipal',
                 request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.UpdatePrincipalRequest.SerializeToString,
@@ -85,6 +90,21 @@ class AccessStub(object):
                 '/geminga.admin.v1.Access/Can',
                 request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.CanRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.CanResponse.FromString,
+                _registered_method=True)
+        self.SetAmqpPermissions = channel.unary_unary(
+                '/geminga.admin.v1.Access/SetAmqpPermissions',
+                request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetAmqpPermissionsRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetAmqpPermissionsResponse.FromString,
+                _registered_method=True)
+        self.ListAmqpPermissions = channel.unary_unary(
+                '/geminga.admin.v1.Access/ListAmqpPermissions',
+                request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.ListAmqpPermissionsRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.ListAmqpPermissionsResponse.FromString,
+                _registered_method=True)
+        self.DeleteAmqpPermissions = channel.unary_unary(
+                '/geminga.admin.v1.Access/DeleteAmqpPermissions',
+                request_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.DeleteAmqpPermissionsRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.DeleteAmqpPermissionsResponse.FromString,
                 _registered_method=True)
 
 
@@ -113,7 +133,7 @@ class AccessServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CreateToken(self, request, context):
-        """These five need the role admin on the cluster; for a tenant's user (user:TENANT/NAME), on that tenant.
+        """These six need the role admin on the cluster; for a tenant's user (user:TENANT/NAME), on that tenant.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -125,6 +145,13 @@ class AccessServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetUser(self, request, context):
+        """Creates or changes a user. ListPrincipals describes it, and DeletePrincipal deletes it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def UpdatePrincipal(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -132,7 +159,7 @@ class AccessServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeletePrincipal(self, request, context):
-        """Also deletes the principal's tokens and grants. For principals other than users, the server still remembers that they are
+        """Also deletes the principal's credentials and grants. For principals other than users, the server still remembers that they are
         disabled or that their tokens are void.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -153,6 +180,27 @@ class AccessServicer(object):
 
     def Can(self, request, context):
         """Answers as if auth.mode were `on`. Asking about another principal needs the role admin on the scope.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetAmqpPermissions(self, request, context):
+        """Stores RabbitMQ's permissions, and replaces the principal's grants on TENANT/NS/amqp/... by ones that allow no more than those.
+        These three need the role admin on the namespace.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListAmqpPermissions(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteAmqpPermissions(self, request, context):
+        """Also removes the principal's grants on TENANT/NS/amqp/...
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -186,6 +234,11 @@ def add_AccessServicer_to_server(servicer, server):
                     request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.RevokeTokenRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.RevokeTokenResponse.SerializeToString,
             ),
+            'SetUser': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetUser,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetUserRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetUserResponse.SerializeToString,
+            ),
             'UpdatePrincipal': grpc.unary_unary_rpc_method_handler(
                     servicer.UpdatePrincipal,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.UpdatePrincipalRequest.FromString,
@@ -210,6 +263,21 @@ def add_AccessServicer_to_server(servicer, server):
                     servicer.Can,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.CanRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.CanResponse.SerializeToString,
+            ),
+            'SetAmqpPermissions': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetAmqpPermissions,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetAmqpPermissionsRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.SetAmqpPermissionsResponse.SerializeToString,
+            ),
+            'ListAmqpPermissions': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListAmqpPermissions,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.ListAmqpPermissionsRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.ListAmqpPermissionsResponse.SerializeToString,
+            ),
+            'DeleteAmqpPermissions': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteAmqpPermissions,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_access__pb2.DeleteAmqpPermissionsRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_access__pb2.DeleteAmqpPermissionsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -360,6 +428,33 @@ class Access(object):
             _registered_method=True)
 
     @staticmethod
+    def SetUser(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Access/SetUser',
+            geminga_dot_admin_dot_v1_dot_access__pb2.SetUserRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_access__pb2.SetUserResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def UpdatePrincipal(request,
             target,
             options=(),
@@ -484,6 +579,87 @@ class Access(object):
             '/geminga.admin.v1.Access/Can',
             geminga_dot_admin_dot_v1_dot_access__pb2.CanRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_access__pb2.CanResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetAmqpPermissions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Access/SetAmqpPermissions',
+            geminga_dot_admin_dot_v1_dot_access__pb2.SetAmqpPermissionsRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_access__pb2.SetAmqpPermissionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListAmqpPermissions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Access/ListAmqpPermissions',
+            geminga_dot_admin_dot_v1_dot_access__pb2.ListAmqpPermissionsRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_access__pb2.ListAmqpPermissionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteAmqpPermissions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Access/DeleteAmqpPermissions',
+            geminga_dot_admin_dot_v1_dot_access__pb2.DeleteAmqpPermissionsRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_access__pb2.DeleteAmqpPermissionsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -189,6 +189,40 @@ class UpdateTopicRequest(_message.Message):
     strict_publish: bool
     def __init__(self, name: _Optional[str] = ..., segments: _Optional[int] = ..., partitioner: _Optional[_Union[_common_pb2.Partitioner, str]] = ..., unordered: bool = ..., strict_publish: bool = ...) -> None: ...
 
+class ConfigureKafkaTopicRequest(_message.Message):
+    __slots__ = ("name", "set", "unset", "validate_only")
+    class SetEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SET_FIELD_NUMBER: _ClassVar[int]
+    UNSET_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    set: _containers.ScalarMap[str, str]
+    unset: _containers.RepeatedScalarFieldContainer[str]
+    validate_only: bool
+    def __init__(self, name: _Optional[str] = ..., set: _Optional[_Mapping[str, str]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ...) -> None: ...
+
+class ConfigureKafkaTopicResponse(_message.Message):
+    __slots__ = ("configs", "changed")
+    class ConfigsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    CONFIGS_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    configs: _containers.ScalarMap[str, str]
+    changed: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, configs: _Optional[_Mapping[str, str]] = ..., changed: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class SplitSegmentRequest(_message.Message):
     __slots__ = ("name", "segment", "at", "dry_run", "unordered")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -95,6 +95,11 @@ class AdminStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.UpdateTopicRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.Topic.FromString,
                 _registered_method=True)
+        self.ConfigureKafkaTopic = channel.unary_unary(
+                '/geminga.admin.v1.Admin/ConfigureKafkaTopic',
+                request_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.ConfigureKafkaTopicRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.ConfigureKafkaTopicResponse.FromString,
+                _registered_method=True)
         self.SplitSegment = channel.unary_unary(
                 '/geminga.admin.v1.Admin/SplitSegment',
                 request_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.SplitSegmentRequest.SerializeToString,
@@ -305,6 +310,13 @@ class AdminServicer(object):
     def UpdateTopic(self, request, context):
         """Adds segments, or switches a topic to Kafka's partitioner. Keys move to other segments; stored messages do not. A topic with hash
         ranges grows by splits of its widest ranges, which keep the order of each key.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfigureKafkaTopic(self, request, context):
+        """Changes Kafka's configuration of a topic, as IncrementalAlterConfigs does. It needs no Kafka listener.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -547,6 +559,11 @@ def add_AdminServicer_to_server(servicer, server):
                     servicer.UpdateTopic,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.UpdateTopicRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.Topic.SerializeToString,
+            ),
+            'ConfigureKafkaTopic': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfigureKafkaTopic,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_admin__pb2.ConfigureKafkaTopicRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_admin__pb2.ConfigureKafkaTopicResponse.SerializeToString,
             ),
             'SplitSegment': grpc.unary_unary_rpc_method_handler(
                     servicer.SplitSegment,
@@ -1009,6 +1026,33 @@ class Admin(object):
             '/geminga.admin.v1.Admin/UpdateTopic',
             geminga_dot_admin_dot_v1_dot_admin__pb2.UpdateTopicRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_admin__pb2.Topic.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConfigureKafkaTopic(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Admin/ConfigureKafkaTopic',
+            geminga_dot_admin_dot_v1_dot_admin__pb2.ConfigureKafkaTopicRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_admin__pb2.ConfigureKafkaTopicResponse.FromString,
             options,
             channel_credentials,
             insecure,

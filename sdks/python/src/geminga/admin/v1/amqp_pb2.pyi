@@ -18,7 +18,7 @@ class VirtualHost(_message.Message):
     def __init__(self, namespace: _Optional[str] = ...) -> None: ...
 
 class Exchange(_message.Message):
-    __slots__ = ("name", "type", "durable", "auto_delete", "internal", "arguments", "policy", "built_in", "bindings")
+    __slots__ = ("name", "type", "durable", "auto_delete", "internal", "arguments", "policy", "built_in", "bindings", "policy_name", "effective_definition")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     DURABLE_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,8 @@ class Exchange(_message.Message):
     POLICY_FIELD_NUMBER: _ClassVar[int]
     BUILT_IN_FIELD_NUMBER: _ClassVar[int]
     BINDINGS_FIELD_NUMBER: _ClassVar[int]
+    POLICY_NAME_FIELD_NUMBER: _ClassVar[int]
+    EFFECTIVE_DEFINITION_FIELD_NUMBER: _ClassVar[int]
     name: str
     type: str
     durable: bool
@@ -37,10 +39,12 @@ class Exchange(_message.Message):
     policy: str
     built_in: bool
     bindings: int
-    def __init__(self, name: _Optional[str] = ..., type: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., internal: bool = ..., arguments: _Optional[str] = ..., policy: _Optional[str] = ..., built_in: bool = ..., bindings: _Optional[int] = ...) -> None: ...
+    policy_name: str
+    effective_definition: str
+    def __init__(self, name: _Optional[str] = ..., type: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., internal: bool = ..., arguments: _Optional[str] = ..., policy: _Optional[str] = ..., built_in: bool = ..., bindings: _Optional[int] = ..., policy_name: _Optional[str] = ..., effective_definition: _Optional[str] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "topic", "durable", "auto_delete", "exclusive", "arguments", "policy", "ready", "unacked", "consumers", "bindings")
+    __slots__ = ("name", "topic", "durable", "auto_delete", "exclusive", "arguments", "policy", "ready", "unacked", "consumers", "bindings", "policy_name", "operator_policy_name", "effective_definition", "type", "delivery_limit")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     DURABLE_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +56,11 @@ class Queue(_message.Message):
     UNACKED_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     BINDINGS_FIELD_NUMBER: _ClassVar[int]
+    POLICY_NAME_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_POLICY_NAME_FIELD_NUMBER: _ClassVar[int]
+    EFFECTIVE_DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    DELIVERY_LIMIT_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic: str
     durable: bool
@@ -63,7 +72,12 @@ class Queue(_message.Message):
     unacked: int
     consumers: int
     bindings: int
-    def __init__(self, name: _Optional[str] = ..., topic: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., exclusive: bool = ..., arguments: _Optional[str] = ..., policy: _Optional[str] = ..., ready: _Optional[int] = ..., unacked: _Optional[int] = ..., consumers: _Optional[int] = ..., bindings: _Optional[int] = ...) -> None: ...
+    policy_name: str
+    operator_policy_name: str
+    effective_definition: str
+    type: str
+    delivery_limit: int
+    def __init__(self, name: _Optional[str] = ..., topic: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., exclusive: bool = ..., arguments: _Optional[str] = ..., policy: _Optional[str] = ..., ready: _Optional[int] = ..., unacked: _Optional[int] = ..., consumers: _Optional[int] = ..., bindings: _Optional[int] = ..., policy_name: _Optional[str] = ..., operator_policy_name: _Optional[str] = ..., effective_definition: _Optional[str] = ..., type: _Optional[str] = ..., delivery_limit: _Optional[int] = ...) -> None: ...
 
 class Binding(_message.Message):
     __slots__ = ("source", "destination", "to_exchange", "routing_key", "arguments")
@@ -244,3 +258,121 @@ class DeleteBindingRequest(_message.Message):
     routing_key: str
     arguments: str
     def __init__(self, namespace: _Optional[str] = ..., source: _Optional[str] = ..., destination: _Optional[str] = ..., to_exchange: bool = ..., routing_key: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
+
+class DescribeExchangeRequest(_message.Message):
+    __slots__ = ("namespace", "name")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    name: str
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ...) -> None: ...
+
+class DescribeQueueRequest(_message.Message):
+    __slots__ = ("namespace", "name")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    name: str
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ...) -> None: ...
+
+class AmqpPolicy(_message.Message):
+    __slots__ = ("name", "operator_policy", "pattern", "apply_to", "priority", "definition", "ignored_keys")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_POLICY_FIELD_NUMBER: _ClassVar[int]
+    PATTERN_FIELD_NUMBER: _ClassVar[int]
+    APPLY_TO_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    IGNORED_KEYS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    operator_policy: bool
+    pattern: str
+    apply_to: str
+    priority: int
+    definition: str
+    ignored_keys: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., operator_policy: bool = ..., pattern: _Optional[str] = ..., apply_to: _Optional[str] = ..., priority: _Optional[int] = ..., definition: _Optional[str] = ..., ignored_keys: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ListAmqpPoliciesRequest(_message.Message):
+    __slots__ = ("namespace", "page_size", "page_token")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    page_size: int
+    page_token: str
+    def __init__(self, namespace: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListAmqpPoliciesResponse(_message.Message):
+    __slots__ = ("policies", "next_page_token")
+    POLICIES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    policies: _containers.RepeatedCompositeFieldContainer[AmqpPolicy]
+    next_page_token: str
+    def __init__(self, policies: _Optional[_Iterable[_Union[AmqpPolicy, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class SetAmqpPolicyRequest(_message.Message):
+    __slots__ = ("namespace", "name", "operator_policy", "pattern", "apply_to", "priority", "definition", "validate_only")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_POLICY_FIELD_NUMBER: _ClassVar[int]
+    PATTERN_FIELD_NUMBER: _ClassVar[int]
+    APPLY_TO_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    name: str
+    operator_policy: bool
+    pattern: str
+    apply_to: str
+    priority: int
+    definition: str
+    validate_only: bool
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., operator_policy: bool = ..., pattern: _Optional[str] = ..., apply_to: _Optional[str] = ..., priority: _Optional[int] = ..., definition: _Optional[str] = ..., validate_only: bool = ...) -> None: ...
+
+class SetAmqpPolicyResponse(_message.Message):
+    __slots__ = ("created", "changed", "ignored_keys")
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    IGNORED_KEYS_FIELD_NUMBER: _ClassVar[int]
+    created: bool
+    changed: bool
+    ignored_keys: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, created: bool = ..., changed: bool = ..., ignored_keys: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class DeleteAmqpPolicyRequest(_message.Message):
+    __slots__ = ("namespace", "name", "operator_policy")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_POLICY_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    name: str
+    operator_policy: bool
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., operator_policy: bool = ...) -> None: ...
+
+class VirtualHostSettings(_message.Message):
+    __slots__ = ("default_queue_type", "name", "description", "tags")
+    DEFAULT_QUEUE_TYPE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    default_queue_type: str
+    name: str
+    description: str
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, default_queue_type: _Optional[str] = ..., name: _Optional[str] = ..., description: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class GetVirtualHostSettingsRequest(_message.Message):
+    __slots__ = ("namespace",)
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    def __init__(self, namespace: _Optional[str] = ...) -> None: ...
+
+class SetVirtualHostSettingsRequest(_message.Message):
+    __slots__ = ("namespace", "settings")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    settings: VirtualHostSettings
+    def __init__(self, namespace: _Optional[str] = ..., settings: _Optional[_Union[VirtualHostSettings, _Mapping]] = ...) -> None: ...

@@ -86,6 +86,41 @@ class AmqpStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteBindingRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteResponse.FromString,
                 _registered_method=True)
+        self.DescribeExchange = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/DescribeExchange',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DescribeExchangeRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.Exchange.FromString,
+                _registered_method=True)
+        self.DescribeQueue = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/DescribeQueue',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DescribeQueueRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.Queue.FromString,
+                _registered_method=True)
+        self.ListAmqpPolicies = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/ListAmqpPolicies',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.ListAmqpPoliciesRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.ListAmqpPoliciesResponse.FromString,
+                _registered_method=True)
+        self.SetAmqpPolicy = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/SetAmqpPolicy',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.SetAmqpPolicyRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.SetAmqpPolicyResponse.FromString,
+                _registered_method=True)
+        self.DeleteAmqpPolicy = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/DeleteAmqpPolicy',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteAmqpPolicyRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteResponse.FromString,
+                _registered_method=True)
+        self.GetVirtualHostSettings = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/GetVirtualHostSettings',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.GetVirtualHostSettingsRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.VirtualHostSettings.FromString,
+                _registered_method=True)
+        self.SetVirtualHostSettings = channel.unary_unary(
+                '/geminga.admin.v1.Amqp/SetVirtualHostSettings',
+                request_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.SetVirtualHostSettingsRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.VirtualHostSettings.FromString,
+                _registered_method=True)
 
 
 class AmqpServicer(object):
@@ -157,6 +192,53 @@ class AmqpServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DescribeExchange(self, request, context):
+        """EXCHANGE_NOT_FOUND if there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeQueue(self, request, context):
+        """TOPIC_NOT_FOUND if there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListAmqpPolicies(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetAmqpPolicy(self, request, context):
+        """Creates or replaces a policy, and returns when the existing queues follow it. After DEADLINE_EXCEEDED it may be stored, and then
+        reaches the remaining queues by itself. Since feature level 17.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteAmqpPolicy(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetVirtualHostSettings(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetVirtualHostSettings(self, request, context):
+        """Replaces all of them. Since feature level 17.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AmqpServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -209,6 +291,41 @@ def add_AmqpServicer_to_server(servicer, server):
                     servicer.DeleteBinding,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteBindingRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteResponse.SerializeToString,
+            ),
+            'DescribeExchange': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeExchange,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DescribeExchangeRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.Exchange.SerializeToString,
+            ),
+            'DescribeQueue': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeQueue,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DescribeQueueRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.Queue.SerializeToString,
+            ),
+            'ListAmqpPolicies': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListAmqpPolicies,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.ListAmqpPoliciesRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.ListAmqpPoliciesResponse.SerializeToString,
+            ),
+            'SetAmqpPolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetAmqpPolicy,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.SetAmqpPolicyRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.SetAmqpPolicyResponse.SerializeToString,
+            ),
+            'DeleteAmqpPolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteAmqpPolicy,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteAmqpPolicyRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteResponse.SerializeToString,
+            ),
+            'GetVirtualHostSettings': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetVirtualHostSettings,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.GetVirtualHostSettingsRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.VirtualHostSettings.SerializeToString,
+            ),
+            'SetVirtualHostSettings': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetVirtualHostSettings,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.SetVirtualHostSettingsRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_amqp__pb2.VirtualHostSettings.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -483,6 +600,195 @@ class Amqp(object):
             '/geminga.admin.v1.Amqp/DeleteBinding',
             geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteBindingRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeExchange(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/DescribeExchange',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.DescribeExchangeRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.Exchange.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeQueue(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/DescribeQueue',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.DescribeQueueRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.Queue.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListAmqpPolicies(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/ListAmqpPolicies',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.ListAmqpPoliciesRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.ListAmqpPoliciesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetAmqpPolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/SetAmqpPolicy',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.SetAmqpPolicyRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.SetAmqpPolicyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteAmqpPolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/DeleteAmqpPolicy',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteAmqpPolicyRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.DeleteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetVirtualHostSettings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/GetVirtualHostSettings',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.GetVirtualHostSettingsRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.VirtualHostSettings.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetVirtualHostSettings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Amqp/SetVirtualHostSettings',
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.SetVirtualHostSettingsRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_amqp__pb2.VirtualHostSettings.FromString,
             options,
             channel_credentials,
             insecure,
