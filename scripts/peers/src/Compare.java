@@ -213,6 +213,7 @@ final class Compare {
         try (Server forKafka = new Server(); Server forNats = new Server()) {
             Kafka kafka = new Kafka(forKafka);
             Clients clients = new Clients(language, options.messages());
+            clients.run("kafka", kafka.address); // builds the program, which is no warm-up
             long begun = System.nanoTime();
             do clients.run("kafka", kafka.address); while (Machine.secondsSince(begun) < options.warmup());
             List<Rounds.Entrant> entrants = new ArrayList<>();
@@ -220,6 +221,8 @@ final class Compare {
             if (List.of("python", "go").contains(language)) {
                 Nats nats = new Nats(forNats, false);
                 entrants.add(new Rounds.Entrant(nats.name + ", JetStream, not synced", () -> clients.run("nats", "127.0.0.1:" + nats.port)));
+            }
+            if (List.of("rust", "python", "go").contains(language)) {
                 entrants.add(new Rounds.Entrant(geminga.name(), () -> geminga.serve(clients, "geminga")));
             }
             entrants.add(new Rounds.Entrant(geminga.name() + ", handler pool", () -> geminga.serve(clients, "worker")));
