@@ -25,7 +25,7 @@ const (
 )
 
 // batchBytesMax is the largest batch that a server delivers, and that is decoded here.
-const batchBytesMax = 11 << 20
+const batchBytesMax = 17 << 20
 
 // Used on whole buffers only, where they start no goroutines.
 var (

@@ -79,8 +79,8 @@ type ConsumerOptions struct {
 	// Segments are those to consume, with prefetch. Default: all, also those that the topic gains later.
 	Segments []uint32
 	// WindowMessages (at most 100,000) or WindowBytes (64 KiB to 1 GiB) makes the consumer prefetch that much of each segment; the other
-	// is then up to 20,000 or 8 MiB. Prefetched messages do not expire, yield to urgent ones, or go to idle consumers. By default the
-	// broker sends messages as the application is ready for them.
+	// is then up to 20,000 or 8 MiB. On the shared types, prefetched messages do not expire, yield to urgent ones, or go to idle
+	// consumers. By default the broker sends messages as the application is ready for them.
 	WindowMessages, WindowBytes int
 	// ProcessingTimeMax is the time for which a message's lease is extended after it was handed out. Its attempt fails when that lease
 	// has run out. Default 5 minutes; with [None] it has the lease and no more. Exclusive and failover subscriptions have no limit.

@@ -45,6 +45,8 @@ type hold struct {
 	// lease is 0 where it is held while connected. It is extended at renewAt, but not from keepUntil on.
 	lease              time.Duration
 	renewAt, keepUntil instant
+	// ttlEnd is the end of its TTL on a Consume stream; 0: none.
+	ttlEnd instant
 	// extending counts the application's extends without an answer: a renewal behind one would shorten it.
 	extending int32
 	// end is the request that ends it, once there is one.
@@ -61,7 +63,7 @@ func (h *hold) isHeld() bool { return h.state < holdAccepted }
 
 func (h *hold) expiresAt() instant {
 	if h.job == nil {
-		return never
+		return cmp.Or(h.ttlEnd, never)
 	}
 	return h.job.expiresAt
 }

@@ -30,7 +30,7 @@ const (
 	takenWithin = 5 * time.Second
 	// idleMax connections are kept without a stream: servers name new addresses for as long as a client lives.
 	idleMax       = 32
-	frameBytesMax = 16 << 20
+	frameBytesMax = 18 << 20
 )
 
 // target is where a connection leads: to an owner, or to any configured server.

@@ -65,6 +65,11 @@ func (s *source) deliver(frame *pb.Delivery, count uint64, now instant) {
 			d.holds = append(d.holds, hold{offset: offset, handle: handle, lease: lease, state: holdQueued, requests: requests})
 		}
 	}
+	for i, left := range frame.ExpiresInMs[:min(len(frame.ExpiresInMs), len(d.holds))] {
+		if left > 0 {
+			d.holds[i].ttlEnd = now.add(fromMillis(left))
+		}
+	}
 	if frame.Suspect {
 		for i := range d.holds {
 			d.holds[i].suspect = &suspect{isolation: s.feed.isolationOf(frame)}
@@ -152,7 +157,12 @@ func (s *source) advance(keep time.Duration, begins bool) (*delivery, *hold, *Er
 		if d := s.queue[0]; d.holds[d.next].isHeld() && !s.order.admits(d.holds[d.next].offset) {
 			s.wake.notify()
 			break
-		} else if h := &d.holds[d.next]; begins && h.isHeld() && !s.admit(h) {
+		} else if h := &d.holds[d.next]; h.ttlEnd != 0 && h.isHeld() && monotonic() >= h.ttlEnd {
+			// The server removes it, so the later ones do not wait for it.
+			s.step()
+			s.settleOwn(h, askGiveBack(0))
+			continue
+		} else if begins && h.isHeld() && !s.admit(h) {
 			s.awaitsAdmission = true
 			return nil, nil, nil
 		}
@@ -189,20 +199,25 @@ func (s *source) step() (*delivery, *hold) {
 func (s *source) passBy(d *delivery, h *hold, why string) Damage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer s.wake.notify()
 	damage, reject := Damage{Segment: s.segment, First: h.offset, Why: why}, rejection(why)
 	for {
 		damage.Last = h.offset
-		h.endWork()
-		if h.isHeld() && h.end == nil && !s.feed.isReader && !s.ended {
-			h.state, h.keepUntil = holdSeen, never
-			s.settles.enter(&request{ask: reject, hold: h, deadline: never, own: true})
-		}
+		s.settleOwn(h, reject)
 		if s.unpacked.err == nil || len(s.queue) == 0 || s.queue[0] != d || d.holds[d.next].offset != h.offset+1 {
 			return damage
 		}
 		_, h = s.step()
 	}
+}
+
+// settleOwn settles a message that the application does not get.
+func (s *source) settleOwn(h *hold, a ask) {
+	h.endWork()
+	if h.isHeld() && h.end == nil && !s.feed.isReader && !s.ended {
+		h.state, h.keepUntil = holdSeen, never
+		s.settles.enter(&request{ask: a, hold: h, deadline: never, own: true})
+	}
+	s.wake.notify()
 }
 
 // ask hands a request to the goroutine.

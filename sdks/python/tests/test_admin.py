@@ -36,3 +36,4 @@ def test_an_update_changes_only_the_fields_that_it_names(client: Client, topic: 
     every = asdict(settings) | asdict(queue)
     del every["type"]
     assert client.admin.update_subscription(topic, "work", **every).queue.backlog_max_messages == 9
+    assert client.admin.update_subscription(topic, "work", queue=QueueSettings()).settings.retry.attempts_max == 3

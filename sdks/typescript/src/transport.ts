@@ -60,7 +60,7 @@ export class Transport {
   readonly #token: ReturnType<typeof tokenSource>;
   readonly #logger: Logger;
   readonly #channel: ChannelOptions = {
-    "grpc.max_receive_message_length": 12_058_624,
+    "grpc.max_receive_message_length": 18 * 1024 * 1024,
     "grpc-node.flow_control_window": 4 << 20,
     "grpc.use_local_subchannel_pool": 1,
     "grpc.enable_retries": 0,

@@ -83,6 +83,11 @@ class Chain:
         self._refused, self._prev = True, pushed
         return self._answered(hi, leaves=for_good)
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether the batches in flight are behind one that was refused."""
+        return self._refused
+
     def in_flight(self, hi: int) -> Batch | None:
         return next((batch for batch in self._batches if batch.hi == hi), None) if hi in self._flying else None
 

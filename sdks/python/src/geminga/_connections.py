@@ -33,7 +33,7 @@ _HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 _NOT_SERVING = b"\x08\x02"  # its answer if the broker stops or has stepped aside
 _NO_METHOD = "/grpc.health.v1.Health/Ping"
 _OPTIONS: dict[str, int | str] = {
-    "grpc.max_receive_message_length": 16 << 20,
+    "grpc.max_receive_message_length": 18 << 20,
     "grpc.use_local_subchannel_pool": 1,  # a channel is a connection
     "grpc.min_reconnect_backoff_ms": int(_CONNECT_TIMEOUT * 1000),  # despite its name, the time to connect
     "grpc.enable_retries": 0,

@@ -24,7 +24,7 @@ from ._queues import ignored, needs_upgrade
 from ._records import offsets_of
 from ._runtime import runtime
 from ._settler import SETTLE_LINGER, SWEEP, SegmentSettler
-from ._settles import Request
+from ._settles import Ask, Request
 from ._suspects import Suspect, isolation
 from ._window import Window
 from .reasons import (
@@ -135,6 +135,14 @@ class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
             self._receiver.forget(self)
         elif self.order.is_promised and not request.finished:
             self.order.on_release(hold)
+
+    def return_expired(self, hold: Hold) -> None:
+        """The server removes the message, so the later ones do not wait for it."""
+        hold.keep_until = hold.expires_at
+        if self.over is None and not self.closing:
+            if not self.settles.waiting:
+                self.wake()
+            self.settles.request(hold, Ask("give_back"), inf)
 
     def begin(self, hold: Hold) -> bool | Outcome:
         """Starts the processing time of a message that a pool has taken.
@@ -258,6 +266,8 @@ class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
             arrival.holds, replaced = self.unsettled.add(arrival.offsets, delivery.handle, lease, now)
             if replaced:
                 self.settles.on_replaced(replaced)
+            for hold, left_ms in zip(arrival.holds, delivery.expires_in_ms, strict=False):
+                hold.expires_at = now + left_ms / 1000 if left_ms else inf
             if delivery.suspect:
                 for hold in arrival.holds:
                     hold.suspect = Suspect(delivery.isolation_ms / 1000, self._settings.processing_time_max)

@@ -316,6 +316,10 @@ class Inbox:
             if arrival.line.order.returning and not arrival.line.order.admits(offset):
                 self._set_aside(arrival.line)
                 return None
+            if hold is not None and hold.expires_at != inf and monotonic() >= hold.expires_at:
+                arrival.line.return_expired(hold)
+                self._advance(arrival, at + 1)
+                return None
             if hold is not None and keep is None:
                 hold.in_work = True
                 # No other segment overtakes a suspect, which the server may believe to be started.

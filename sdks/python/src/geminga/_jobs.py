@@ -21,8 +21,8 @@ from ._pending import Outcome
 if TYPE_CHECKING:
     from ._work_line import Run
 
-Lane = int | tuple[int, bytes]
-"""Messages that are handled one after the other: those of a segment, or of a key in a segment."""
+Lane = int | bytes
+"""Messages that are handled one after the other: those of a segment, or of a key, which a split may move."""
 
 _FAILED_MAX = 50_000
 

@@ -67,7 +67,8 @@ class Sent(Pending[Receipt]):
         if receipt is None:
             return Receipt(batch.segment, None, True, None)
         base = receipt.base_offset
-        offset = None if base == _NO_OFFSET else base + place
+        # A copy from an earlier stream still has the removed messages.
+        offset = None if base == _NO_OFFSET or (receipt.duplicate and batch.removed) else base + place
         return Receipt(batch.segment, offset, receipt.duplicate, _LEVELS.get(receipt.level))
 
 

@@ -41,7 +41,7 @@ def _line_of(message: Held) -> ConsumeLine:
 def _lane_of(message: Held) -> Lane | None:
     order = _line_of(message).order
     if order.by_key:
-        return None if message.key is None else (message.segment, message.key)
+        return message.key
     return message.segment if order.is_promised else None
 
 

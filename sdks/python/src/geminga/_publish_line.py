@@ -20,7 +20,7 @@ from ._records import Compression, compress
 from ._runtime import runtime
 from ._status import in_stream
 from ._unpack import remove_record
-from .reasons import InvalidRequest, LayoutChanged, ProducerExpired, ProducerFenced, UnexpectedFrame
+from .reasons import InvalidRequest, LayoutChanged, OutOfSequence, ProducerExpired, ProducerFenced, UnexpectedFrame
 from .v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, Route
 from .v1.publisher_pb2 import AccessMode, BatchRefused, OpenPublish, Ping, PublishFrame, PublishReply
 
@@ -90,7 +90,7 @@ class PublishLine(Line[PublishReply]):
         self._resume_token = b""
         self._held_epoch: int | None = None
         self._stream_number: int | None = None
-        self._has_opened = self._open_unanswered = False
+        self._has_opened = self._open_unanswered = self._follows_invalid = False
         self._granted_batches = self._granted_bytes = self._sent_batches = self._sent_bytes = 0
         self._hold_until = 0.0
         self._owed_since = inf
@@ -161,12 +161,15 @@ class PublishLine(Line[PublishReply]):
             return
         if isinstance(error, LayoutChanged):
             self._chain.on_stale(refused.hi_sequence)
+        self._follows_invalid = refused.HasField("record") or (self._follows_invalid and self._chain.is_refused)
         if refused.HasField("record") and self._remove_invalid(refused, error):
             return
         for_good = error.retry is Retry.NEVER
+        # A pause for each invalid message would let the valid ones time out.
+        is_innocent = self._follows_invalid and isinstance(error, OutOfSequence)
         if batch := self._chain.on_refused(refused.hi_sequence, refused.pushed_sequence, for_good):
             self._fail_all([batch], error)
-        elif not for_good and now >= self._hold_until:
+        elif not for_good and not is_innocent and now >= self._hold_until:
             self._trouble, self._hold_until = f": {error}", now + self.backoff.pause()
 
     def _remove_invalid(self, refused: BatchRefused, error: GemingaError) -> bool:

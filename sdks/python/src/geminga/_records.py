@@ -22,7 +22,7 @@ Headers = Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]]
 Compression = Literal["lz4", "zstd"]
 
 MESSAGE_BYTES_MAX = 5 * 1024 * 1024
-BATCH_BYTES_MAX = 11 * 1024 * 1024
+BATCH_BYTES_MAX = 17 * 1024 * 1024
 _HEADERS, _MORE_HEADERS = 3, 5
 _LZ4_FRAMES_MAX = 256  # each costs a copy of the rest, under the lock that all streams wait for
 

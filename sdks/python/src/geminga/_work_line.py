@@ -26,7 +26,7 @@ from ._pending import Outcome, locking
 from ._records import offsets_of, split
 from ._runtime import runtime
 from ._settler import SETTLE_LINGER, SWEEP, SegmentSettler
-from ._settles import Request, accepts
+from ._settles import Ask, Request, accepts
 from ._status import UnknownCall
 from ._suspects import CHECK_TURN, Suspect, isolation
 from .reasons import ConsumerExists, InvalidHandle, InvalidRequest, UnexpectedFrame
@@ -199,7 +199,7 @@ class WorkLine(Line[wire.WorkReply]):
             raise
         lane: Lane | None = run.segment.number if self._by_segment else None
         if self._by_key and (key := message.key) is not None:
-            lane = run.segment.number, key
+            lane = key
         if not self.jobs.start(job, lane, now):
             job.in_work = False
             return None
@@ -210,7 +210,9 @@ class WorkLine(Line[wire.WorkReply]):
         return None
 
     def _take_alone(self, segment: WorkSegment, job: Job, message: Message) -> Message | Outcome | None:
-        if not segment.holds(job):
+        if monotonic() >= job.expires_at and segment.holds(job):
+            segment.request(job, Ask("give_back"), inf)
+        if job.request is not None or not segment.holds(job):
             self._alone = None
             self.jobs.finish(job)
             return None

@@ -35,7 +35,7 @@ import java.util.function.Supplier;
 /** A channel to one server at a time. After a failure it connects anew, to the next address, which also reaches another broker behind a load balancer. */
 final class Connection extends Channel {
     private static final Metadata.Key<String> AUTHORIZATION = Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
-    private static final int FRAME_BYTES_MAX = 12_058_624;
+    private static final int FRAME_BYTES_MAX = 18 << 20;
 
     private final List<URI> servers;
     private final Supplier<ChannelCredentials> tls;

@@ -44,6 +44,8 @@ final class HeldWork {
     private final boolean isSerial;
     /** The lanes with a running handler. */
     private final Set<Object> busy = new HashSet<>();
+    /** The jobs of the running handlers, which can crash the process even after a settle or a revocation. */
+    private int handled;
     /** Completes the callers' results. */
     private final Executor answers;
     /** Started, not revoked, and without the answer to a settle. */
@@ -95,12 +97,14 @@ final class HeldWork {
             }
         }
         batch.removeIf(job -> job.state == Job.State.FINISHED);
+        if (isSerial) handled += batch.size();
         for (Job job : batch) {
             if (laneOf(job) != null) busy.add(laneOf(job));
         }
     }
 
     void onHandlerEnd(Job job) {
+        handled--;
         if (busy.remove(laneOf(job))) queue.unblock(laneOf(job));
     }
 
@@ -261,7 +265,7 @@ final class HeldWork {
     }
 
     boolean hasJobsInWork() {
-        return held.stream().anyMatch(job -> job.state != Job.State.RESERVED);
+        return handled > 0 || held.stream().anyMatch(job -> job.state != Job.State.RESERVED);
     }
 
     /** Fails the unanswered settles, and gives up all jobs. */

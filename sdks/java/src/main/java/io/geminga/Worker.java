@@ -10,12 +10,16 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** A running pool of handlers. Its threads keep the JVM alive until it is stopped or fails. */
 public final class Worker implements AutoCloseable {
+    private static final long LOG_EVERY_MS = 1_000;
+
     private final WorkStream stream;
     private final long stopTimeoutMs;
     private final List<Thread> threads = new ArrayList<>();
     /** Whether the handlers returned in time. */
     private final CompletableFuture<Boolean> drained = new CompletableFuture<>();
     private final CompletableFuture<Void> ended;
+    private long logsAt;
+    private long unlogged;
 
     Worker(WorkStream stream, long stopTimeoutMs, int handlers, int batchMax, long batchWaitMs, Handler<List<Received>> handler) {
         this.stream = stream;
@@ -72,9 +76,21 @@ public final class Worker implements AutoCloseable {
             stream.onHandlerEnd(jobs, Verbs.ACCEPT_UNAWAITED);
         } catch (Throwable error) {
             stream.onHandlerEnd(jobs, Verbs.of(Verbs.failure(error.toString()).setBacksOff(true)));
-            Tasks.LOG.log(WARNING, stream + ": the handler failed on " + (jobs.size() > 1 ? "the batch from " : "") + first, error);
+            logFailure((jobs.size() > 1 ? "the batch from " : "") + first, error);
         }
         return true;
+    }
+
+    /** Logs at most one failure a second, because a whole backlog may fail together. */
+    private void logFailure(String job, Throwable error) {
+        long earlier;
+        synchronized (threads) {
+            earlier = unlogged++;
+            if (Tasks.now() < logsAt) return;
+            logsAt = Tasks.now() + LOG_EVERY_MS;
+            unlogged = 0;
+        }
+        Tasks.LOG.log(WARNING, stream + ": the handler failed on " + job + (earlier > 0 ? " (" + earlier + " failures were not logged)" : ""), error);
     }
 
     /** Begins a graceful shutdown, and returns at once. No more handlers start, and the running ones have the stop timeout. */

@@ -71,6 +71,18 @@ class HeldWorkTest {
     }
 
     @Test
+    void aHandlerIsInWorkUntilItReturns() {
+        arriveAfter(0);
+        var batch = take(1);
+        work.handOver(batch, 1);
+        work.settle(batch.get(0), Verbs.ACCEPT, null);
+        confirm(flow().getSettles(0).getSettle().getToken());
+        assertTrue(work.hasJobsInWork());
+        work.onHandlerEnd(batch.get(0));
+        assertFalse(work.hasJobsInWork());
+    }
+
+    @Test
     void aHandlerKeepsItsKeyAfterItsAcceptAndOverABreak() {
         work.type = SubscriptionType.SUBSCRIPTION_TYPE_KEY_SHARED;
         var keyed = Message.builder().key("a").build().wire;
