@@ -165,3 +165,14 @@ def test_celery_runs_with_permissions_for_only_its_own_names(tmp_path: Path, giv
         assert '"verdict":"refused"' not in (tmp_path / "server.err").read_text()
         with log_in(server.amqp, "worker") as connection:
             assert not any(is_allowed(connection, OPERATIONS[name]) for name in ("get", "delete a queue", "declare a queue"))
+
+
+def test_guest_gets_nothing_and_a_cleared_password_ends(tmp_path: Path) -> None:
+    file = definitions(tmp_path / "definitions.json", {"guest": ALL, "root": ALL}, queues=[{"name": "jobs", "vhost": HOST}])
+    with standalone(tmp_path, ["--auth", "on", "--load-definitions", file]) as server:
+        admin: Words = ["--server", server.url, "--token-file", tmp_path / "data/admin-token"]
+        assert "guest" not in "".join(geminga(*admin, "grant", "ls") + geminga(*admin, "principal", "ls"))
+        assert is_imported(server.amqp)
+        file.write_text(json.dumps({"vhosts": [{"name": HOST}], "users": [{"name": "root", "password_hash": ""}]}))
+        geminga(*admin, "amqp", "import", file, "--users")
+        assert not is_imported(server.amqp)

@@ -269,10 +269,11 @@ impl Definition {
         self.text(DEAD_LETTER_EXCHANGE)
     }
 
-    /// Whether a stored policy has chosen its dead-letter exchange, and not its declarer.
+    /// Whether a stored policy has chosen its dead-letter exchange and routing key, and not its declarer.
     pub(crate) fn has_exchange_of_policy(&self) -> bool {
         self.declared.arguments.get(DEAD_LETTER_EXCHANGE).is_none()
             && self.applied.get(DEAD_LETTER_EXCHANGE).is_some()
+            && self.get(DEAD_LETTER_KEY) == self.applied.get(DEAD_LETTER_KEY)
     }
 
     pub(crate) fn dead_letter_key(&self) -> Option<&str> {

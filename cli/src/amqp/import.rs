@@ -54,6 +54,10 @@ pub(super) struct Report {
     /// With their virtual host, if they have one.
     pub(super) notes: Vec<(Option<String>, Note)>,
     pub(super) grants: Vec<Value>,
+    /// The imported virtual hosts, with their namespaces.
+    places: Vec<(String, NamespaceName)>,
+    /// Their permissions are not applied, because whoever has or gets such a name here is somebody else.
+    pub(super) users_left_out: BTreeSet<String>,
 }
 
 pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure> {
@@ -173,6 +177,16 @@ async fn import_hosts(
         &mut report,
     ))
     .await?;
+    for (host, namespace) in std::mem::take(&mut report.places) {
+        Box::pin(users::import_permissions(
+            admin,
+            file,
+            (host.as_str(), &namespace),
+            options,
+            &mut report,
+        ))
+        .await?;
+    }
     Ok(report)
 }
 
@@ -320,14 +334,8 @@ impl Import<'_> {
         if let Some(are_new) = stored.filter(|all| !all.is_empty()) {
             self.report.count(Some((self.host, namespace)), "policy", &are_new);
         }
-        Box::pin(users::import_permissions(
-            admin,
-            file,
-            (self.host, namespace),
-            options,
-            self.report,
-        ))
-        .await
+        self.report.places.push((self.host.to_owned(), namespace.clone()));
+        Ok(())
     }
 
     /// Stores the virtual host's settings and policies, and returns for each policy whether it is new. None if the server refuses

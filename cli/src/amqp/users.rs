@@ -85,10 +85,11 @@ pub(super) async fn import_permissions(
     options: Options,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let validate_only = options.is_dry_run || !options.has_users;
     let has_one_host = file.hosts(None, Some(host)).is_ok_and(|all| all.len() == 1);
     let (mut notes, mut are_new) = (Vec::new(), Vec::new());
     for permission in file.permissions.iter().filter(|one| is_in(one.vhost.as_deref(), host)) {
+        let is_applied = options.has_users && !report.users_left_out.contains(&permission.user);
+        let validate_only = options.is_dry_run || !is_applied;
         let note = |why: String| Note::new("permission", &permission.user, why);
         let request = SetAmqpPermissionsRequest {
             namespace: namespace.to_string(),
@@ -103,7 +104,7 @@ pub(super) async fn import_permissions(
         let mut set = match answer {
             Ok(set) => set,
             Err(why) => {
-                notes.push(Note { is_failure: options.has_users, ..note(why) });
+                notes.push(Note { is_failure: is_applied, ..note(why) });
                 continue;
             }
         };
@@ -114,7 +115,7 @@ pub(super) async fn import_permissions(
             set.grants.push((&view).into());
         }
         for grant in set.grants {
-            if options.has_users {
+            if is_applied {
                 report.grants.push(
                     json!({"principal": grant.principal, "role": grant.role, "scope": grant.scope}),
                 );
@@ -127,7 +128,7 @@ pub(super) async fn import_permissions(
             }
         }
         notes.extend(set.allows_less.into_iter().map(note));
-        are_new.push(set.created);
+        are_new.extend(is_applied.then_some(set.created));
     }
     if options.has_users {
         report.count(Some((host, namespace)), "permission", &are_new);
@@ -203,13 +204,23 @@ async fn import_user(
             quoted(&name)
         )));
     }
-    if is_dry_run {
-        return refusal(admin.principals(Some(&principal)).await.map(|found| found.is_empty()));
-    }
+    let stored = match refusal(admin.principals(Some(&principal)).await)? {
+        Ok(stored) if !is_dry_run => stored,
+        found => return Ok(found.map(|stored| stored.is_empty())),
+    };
+    // `rabbitmqctl clear_password` leaves an empty hash.
+    let is_cleared = credential.is_none() && user.password_hash.is_some();
+    let remove_credentials = stored
+        .into_iter()
+        .flat_map(|stored| stored.credentials)
+        .filter(|old| is_cleared && old.kind() != CredentialKind::SecretKey)
+        .map(|old| old.id)
+        .collect();
     let request = SetUserRequest {
         login_name: (name != format!("user:{}", user.name)).then(|| user.name.clone()),
         name,
         credentials: credential.into_iter().collect(),
+        remove_credentials,
         home_namespace: home.map(ToString::to_string),
         tags: Some(UserTags { tags: user.tags().into_iter().map(str::to_owned).collect() }),
         ..SetUserRequest::default()
@@ -242,6 +253,7 @@ pub(super) async fn import_users(
         } else if user.name == "guest" {
             let why = "by default RabbitMQ accepts it only from localhost; to accept it from anywhere, see: geminga user --help";
             notes.push(Note::new("user", &user.name, why));
+            report.users_left_out.insert(user.name.clone());
         } else if is_whole || hosts.iter().copied().any(uses) {
             // Its clients go on asking for the virtual host `/`.
             let home = target.filter(|_| hosts.contains(&"/") && uses("/"));
@@ -249,7 +261,10 @@ pub(super) async fn import_users(
                 Box::pin(import_user(admin, user, home, options.is_dry_run, &mut notes)).await?;
             match imported {
                 Ok(is_new) => are_new.push(is_new),
-                Err(why) => notes.push(Note::failure("user", &user.name, why)),
+                Err(why) => {
+                    notes.push(Note::failure("user", &user.name, why));
+                    report.users_left_out.insert(user.name.clone());
+                }
             }
         }
     }
