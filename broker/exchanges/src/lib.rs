@@ -78,6 +78,7 @@ pub use self::{
     host::{Declared, ExchangesAdmin, Queue, QueueName, VirtualHost},
     metrics::ExchangeMetrics,
     names::REPLY_TO,
+    pattern::compile as compile_pattern,
     pending::{Confirm, Outcome, Refused},
     properties::Properties,
     record::{Delivered, Message},

@@ -12,7 +12,7 @@ const CACHE_BYTES_MAX: usize = 32 << 10;
 
 /// # Errors
 /// What is wrong with it.
-pub(crate) fn compile(text: &str) -> Result<Regex, String> {
+pub fn compile(text: &str) -> Result<Regex, String> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!("it has more than {TEXT_BYTES_MAX} bytes"));
     }

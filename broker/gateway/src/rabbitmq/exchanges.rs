@@ -5,7 +5,8 @@ use geminga_runtime::boxed;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, ApiRequest, Failure, deleted, found, listing::Listing, object, stored, vhosts::Vhost,
+    Answer, ApiRequest, Failure, deleted, failure::if_found, found, listing::Listing, object,
+    stored, vhosts::Vhost,
 };
 
 /// The name of the exchange in a path, where it cannot be empty.
@@ -44,6 +45,11 @@ pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
             found(show(&host, &api.admin.describe_exchange(request).await?))
         }
         "PUT" => {
+            // A declaration replaces the arguments that an import has resolved from policies.
+            let request =
+                pb::DescribeExchangeRequest { namespace: host.namespace(), name: name.clone() };
+            let before =
+                if_found(api.admin.describe_exchange(request).await.map_err(Failure::from))?;
             let request = pb::DeclareExchangeRequest {
                 namespace,
                 name,
@@ -52,6 +58,7 @@ pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
                 auto_delete: api.flag("auto_delete")?,
                 internal: api.flag("internal")?,
                 arguments: api.table("arguments"),
+                policy: before.unwrap_or_default().policy,
                 ..Default::default()
             };
             stored(api.admin.declare_exchange(request).await?.created)

@@ -1,7 +1,8 @@
 //! The parameters of every list: `columns`, `sort`, and with `page` also `page_size`, `name` and `use_regex`.
 
 use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
-use fancy_regex::{Regex, RegexBuilder, escape};
+use fancy_regex::{Regex, escape};
+use geminga_exchanges::compile_pattern;
 use geminga_runtime::boxed;
 use serde_json::{Value, json};
 use tokio::task::coop::consume_budget;
@@ -14,8 +15,6 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The memory of a row beside its text.
 const ROW_BYTES: usize = 96;
 const PARAMETER_BYTES_MAX: usize = 2048;
-const REGEX_BYTES_MAX: usize = 256 << 10;
-const BACKTRACKS_MAX: usize = 10_000;
 
 /// Gathers the rows of an answer. They are kept as text, which is smaller, and unless they are sorted only those of the page.
 pub(super) struct Listing {
@@ -42,7 +41,7 @@ fn pointer(field: &str) -> String {
     format!("/{}", field.replace('.', "/"))
 }
 
-fn invalid_filter(error: fancy_regex::Error) -> Failure {
+fn invalid_filter(error: impl std::fmt::Display) -> Failure {
     Failure::bad_request(format!("the regular expression in `name` cannot be used: {error}"))
 }
 
@@ -60,11 +59,7 @@ impl Listing {
         let filter = api.parameter("name").filter(|_| page.is_some()).map(|name| {
             let pattern =
                 if api.is_set("use_regex") { name.to_owned() } else { escape(name).into_owned() };
-            RegexBuilder::new(&format!("(?i){pattern}"))
-                .backtrack_limit(BACKTRACKS_MAX)
-                .delegate_size_limit(REGEX_BYTES_MAX)
-                .build()
-                .map_err(invalid_filter)
+            compile_pattern(&format!("(?i){pattern}")).map_err(invalid_filter)
         });
         let is_reversed = api.is_set("sort_reverse");
         let columns = api.parameter("columns").unwrap_or_default().split_terminator(',');
@@ -92,7 +87,7 @@ impl Listing {
         consume_budget().await;
         self.total += 1;
         if let Some(filter) = &self.filter
-            && !filter.is_match(name).map_err(invalid_filter)?
+            && !filter.is_match(name.as_bytes()).map_err(invalid_filter)?
         {
             return Ok(false);
         }

@@ -39,12 +39,17 @@ pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
             found(show(&host, &queue, &rates))
         }
         ("PUT", []) => {
+            // A declaration replaces the arguments that an import has resolved from policies.
+            let request =
+                pb::DescribeQueueRequest { namespace: host.namespace(), name: name.to_owned() };
+            let before = if_found(api.admin.describe_queue(request).await.map_err(Failure::from))?;
             let request = pb::DeclareQueueRequest {
                 namespace: host.namespace(),
                 name: name.to_owned(),
                 durable: api.flag("durable")?,
                 auto_delete: api.flag("auto_delete")?,
                 arguments: api.table("arguments"),
+                policy: before.unwrap_or_default().policy,
                 ..Default::default()
             };
             stored(api.admin.declare_queue(request).await?.created)

@@ -2,8 +2,10 @@
 
 use geminga_broker::{
     BrokerConfig,
+    amqp::Credentials,
     config::{AMQP_MANAGEMENT, ListenerConfig},
 };
+use geminga_proto::admin::v1::{DeclareQueueRequest, DescribeQueueRequest};
 use serde_json::{Value, json};
 
 use crate::{
@@ -50,6 +52,25 @@ async fn a_virtual_host_is_deleted_with_its_queues_but_not_while_it_has_another_
     let topic = "/v1/topics/public/shop/events";
     assert_eq!(rest::call(cluster, "DELETE", topic, &[], b"").await.0, 200);
     run(cluster, &[], &[(204, "DELETE vhosts/shop", ""), (404, "GET vhosts/shop", "")]).await;
+}
+
+#[tokio::test]
+async fn a_repeated_declaration_keeps_the_policy_of_an_import() {
+    let cluster = &Cluster::start_with(listens).await;
+    let session = cluster.broker().accept().authenticate(Credentials::Certificate).await;
+    let admin = cluster.broker().exchanges().admin(session.expect("anonymous"));
+    let (namespace, policy) = ("public/default", r#"{"x-dead-letter-exchange":"failed"}"#);
+    let request = DeclareQueueRequest {
+        namespace: namespace.into(),
+        name: "q".into(),
+        durable: true,
+        policy: policy.into(),
+        ..Default::default()
+    };
+    admin.declare_queue(request).await.expect("declared");
+    run(cluster, &[], &[(204, "PUT queues/%2F/q", DURABLE)]).await;
+    let request = DescribeQueueRequest { namespace: namespace.into(), name: "q".into() };
+    assert_eq!(admin.describe_queue(request).await.expect("it exists").policy, policy);
 }
 
 #[tokio::test]
