@@ -128,7 +128,12 @@ def test_lists_ids_and_schemas_are_alike(secured: Secured, reference: Secured) -
         server.change("POST", f"namespaces/{n}/unsubscribe/gone")
         server.change("POST", f"namespaces/{n}/clearBacklog/kept")
         assert server.get(f"persistent/{n}/t/stats")["subscriptions"]["kept"]["msgBacklog"] == 0
-        lists = ["namespaces/lists", f"namespaces/{n}/topics", f"persistent/{n}", *(f"{it}persistent/{n}/partitioned" for it in ("", "non-"))]
+        lists = [
+            "namespaces/lists",
+            f"namespaces/{n}/topics",
+            f"persistent/{n}",
+            *(f"{it}persistent/{n}/partitioned" for it in ("", "non-")),
+        ]
         ends = ["p/partitions", "t/partitions", "t/properties", "t/subscriptions", "t/lastMessageId", "t/messageid/1", "t/compaction"]
         others = [*(f"persistent/{n}/{end}" for end in ends), f"schemas/{n}/t/schema", f"schemas/{n}/t/schemas"]
         found = {path: sorted(server.get(path)) for path in lists} | {path: server.get(path) for path in others}
