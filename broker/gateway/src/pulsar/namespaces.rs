@@ -2,7 +2,7 @@
 
 use geminga_core::{Refusal, escape};
 use geminga_proto::{
-    access::Scope,
+    access::{Action, Scope},
     admin::v1::{
         CreateNamespaceRequest, CreateTenantRequest, DeleteNamespaceRequest, DeleteTenantRequest,
         DescribeNamespaceRequest, DescribeTenantRequest, ListNamespacesRequest, ListTenantsRequest,
@@ -57,7 +57,7 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
                 session.describe_tenant(DescribeTenantRequest { name: name.clone() }).await;
             if asked.method == "POST" {
                 described?;
-                if !body.is_object() {
+                if body.get("adminRoles").is_none() {
                     return Err(Refused::request(
                         "the body must have adminRoles and allowedClusters",
                     ));
@@ -107,10 +107,13 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
             policies::apply_initial(asked, level, initial).await
         }
         ("DELETE", []) => {
-            let stored = session.scope_settings(name.clone()).await?.annotations;
-            permissions::check_revocable(asked, &level.scope(), &stored)?;
+            let described = DescribeNamespaceRequest { name: name.clone() };
+            let is_empty = session.describe_namespace(described).await?.topics == Some(0);
+            if is_empty && session.may(Action::Delete, &Scope::Tenant(namespace.tenant().clone())) {
+                let stored = session.scope_settings(name.clone()).await?.annotations;
+                permissions::revoke_all(asked, &level.scope(), &stored).await?;
+            }
             session.delete_namespace(DeleteNamespaceRequest { name }).await?;
-            permissions::revoke_all(asked, &level.scope(), &stored).await?;
             done()
         }
         ("GET", ["topics"]) => {

@@ -353,7 +353,8 @@ pub(super) async fn replace_admins(
     set(asked, tenant, all).await
 }
 
-/// Pulsar's permissions end with their namespace or topic, unlike native grants. `stored` are the annotations that it had.
+/// Pulsar's permissions end with their namespace or topic, unlike native grants. Call this before the deletion, so that an
+/// interrupted one leaves none to the next of this name.
 #[boxed]
 pub(super) async fn revoke_all(
     asked: &Asked<'_>,
@@ -368,13 +369,4 @@ pub(super) async fn revoke_all(
         }
     }
     Ok(())
-}
-
-/// Refuses a deletion that [`revoke_all`] could not follow.
-pub(super) fn check_revocable(
-    asked: &Asked<'_>,
-    scope: &Scope,
-    stored: &Annotations,
-) -> Result<(), Refused> {
-    if Permission::annotated(stored).is_empty() { Ok(()) } else { check_may_grant(asked, scope) }
 }

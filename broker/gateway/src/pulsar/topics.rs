@@ -260,9 +260,8 @@ async fn delete(asked: &Asked<'_>, target: &Target, is_partitioned: bool) -> Ans
         }
     }
     let (scope, stored) = (Level::Topic(&topic.name).scope(), &topic.kafka.annotations);
-    permissions::check_revocable(asked, &scope, stored)?;
-    session.delete_topic(DeleteTopicRequest { name: topic.name.to_string() }).await?;
     permissions::revoke_all(asked, &scope, stored).await?;
+    session.delete_topic(DeleteTopicRequest { name: topic.name.to_string() }).await?;
     session.until_cached(&Topic { deleting: true, ..topic.clone() }).await;
     // As in Pulsar, the next topic of this name may have any schema. A subject that others refer to stays as it is.
     if let Ok(Some(_)) = pulsar::find_schema(session, &topic.name, None).await {

@@ -33,7 +33,7 @@ impl Session {
         self.shared.feature_level.get() >= SCOPE_SETTINGS_SINCE
     }
 
-    /// An expiry also applies to the subscriptions that exist. If the call fails, repeating it continues with those that are left.
+    /// An expiry also applies to the subscriptions that exist. If the call fails, some may keep a longer one.
     pub fn change_scope_settings(&self, scope: String, change: ScopeChange) -> Call<'_, ()> {
         let request = WithDetail(SetPoliciesRequest { scope, ..Default::default() }, change);
         self.call(request, |s, WithDetail(r, change)| async move {
@@ -48,11 +48,11 @@ impl Session {
             // No subscription may expire sooner than the namespace says, so a longer time is stored after it has been applied.
             let old_ms = s.catalog.scope_settings(&scope).await?.subscription_expires_ms;
             if old_ms > 0 && (new_ms == 0 || new_ms > old_ms) {
-                apply_expiry(&s, name, new_ms).await?;
+                apply_expiry(&s, name, old_ms, new_ms).await?;
             }
             s.catalog.change_scope_settings(&scope, &change).await?;
             if old_ms > 0 || new_ms > 0 {
-                apply_expiry(&s, name, new_ms).await?;
+                apply_expiry(&s, name, old_ms, new_ms).await?;
             }
             Ok(())
         })
@@ -73,10 +73,12 @@ async fn check(shared: &SharedContext, change: &ScopeChange) -> Result<(), Refus
     Ok(())
 }
 
+/// A subscription that was given a time of its own never gets a shorter one.
 #[boxed]
 async fn apply_expiry(
     shared: &SharedContext,
     namespace: &NamespaceName,
+    old_ms: u64,
     expires_ms: u64,
 ) -> Result<(), Refusal> {
     let edit = move |found: &mut Subscription| -> Result<(), Refusal> {
@@ -88,8 +90,11 @@ async fn apply_expiry(
         let topics = shared.catalog.topics(namespace, &page(shared, 0, token)).await?;
         for topic in &topics.items {
             for found in shared.catalog.all_subscriptions_of(topic.id).await? {
+                let own_ms = found.queue.expires_ms;
+                let is_longer = own_ms != old_ms && (1..own_ms).contains(&expires_ms);
                 if found.flags.has_expiry_of_namespace()
-                    && found.queue.expires_ms != expires_ms
+                    && own_ms != expires_ms
+                    && !is_longer
                     && let Err(refusal) =
                         lifecycle::update_subscription(shared, topic, &found.name, edit).await
                     && refusal.reason != Reason::SubscriptionNotFound
