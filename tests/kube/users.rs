@@ -114,6 +114,18 @@ async fn rotation_and_drift(release: &Release) -> Vec<Entries> {
     release.ready("Principal", "billing", spec.clone()).await;
     let second = release.secret(SECRET).await;
     assert_eq!([release.logins(&first).await, release.logins(&second).await], [ALL, ALL]);
+    let noted = async || {
+        release.kubernetes.get("Principal", "billing").await.expect("there")["status"]["secret"]
+            .clone()
+    };
+    let before = noted().await;
+    release.offer(SECRET, "added by another tool", "").await;
+    let after = eventually("the edit is seen", async || {
+        Some(noted().await).filter(|now| now["version"] != before["version"])
+    })
+    .await;
+    assert_eq!(after["changedAtMs"], before["changedAtMs"]);
+    let second = release.secret(SECRET).await;
     spec["secret"]["graceMs"] = json!(0);
     release.ready("Principal", "billing", spec).await;
     assert_eq!([release.logins(&second).await, release.logins(&first).await], [ALL, ""]);

@@ -176,8 +176,11 @@ impl User {
                 .token_hashes
                 .retain(|old| *old != hash && user.tokens.iter().any(|it| it.hash == *old));
             noted.token_hashes.push(hash);
+            // An edit of the Secret's metadata must not extend the grace period.
+            if noted.credentials != ids(&user) || seen.live.data != secret.data {
+                noted.changed_at_ms = context.clock.now().0.cast_signed();
+            }
             noted.credentials = ids(&user);
-            noted.changed_at_ms = context.clock.now().0.cast_signed();
             noted.version.clear();
             kubernetes.write_status::<crd::Principal>(&self.owner.name, &*status).await?;
             let version = kubernetes.write_secret(&secret, false).await?;
@@ -186,7 +189,7 @@ impl User {
         })
         .await;
         if done.is_err() {
-            // A user has room for few credentials, and each attempt generates new ones.
+            // A user may have only a few credentials, and each attempt generates new ones.
             let (old, mut new) = (ids(&seen.user), ids(&user));
             new.retain(|id| !old.contains(id));
             remove(&*server, &name, new, &new_tokens).await?;
