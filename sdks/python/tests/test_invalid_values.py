@@ -39,7 +39,7 @@ def test_an_invalid_value_keeps_its_transaction_from_committing(client: Client, 
     first = client.peek(topic).next_offset
     with client.producer(topic) as producer, pytest.raises(SchemaViolation), client.transaction() as txn:
         for value in values:
-            txn.enqueue(producer, value)
+            txn.send(producer, value)
     assert not client.peek(topic, start=geminga.Offset(first)).messages
 
 
