@@ -81,7 +81,9 @@ def test_an_export_is_imported_repeatably_and_routes_as_before(reference: Rabbit
     assert [(row["source"], row["destination"]) for row in amqp("ls", "bindings")] == [("shop/orders", "billing ü")]
 
 
-def test_the_default_queue_type_is_for_later_queues_and_a_dry_run_names_each_queue_that_a_policy_reaches(server: Standalone, tmp_path: Path) -> None:
+def test_the_default_queue_type_is_for_later_queues_and_a_dry_run_names_each_queue_that_a_policy_reaches(
+    server: Standalone, tmp_path: Path
+) -> None:
     file = tmp_path / "definitions.json"
 
     def imported(policies: list[object], *flags: str) -> Any:

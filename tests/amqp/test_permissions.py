@@ -72,7 +72,9 @@ def definitions(file: Path, users: dict[str, Permissions], **more: object) -> Pa
     hashed = base64.b64encode(b"salt" + hashlib.sha256(b"salt" + PASSWORD.encode()).digest()).decode()
     content = {
         "vhosts": [{"name": HOST}],
-        "users": [{"name": name, "password_hash": hashed, "hashing_algorithm": "rabbit_password_hashing_sha256", "tags": []} for name in users],
+        "users": [
+            {"name": name, "password_hash": hashed, "hashing_algorithm": "rabbit_password_hashing_sha256", "tags": []} for name in users
+        ],
         "permissions": [{"user": name, "vhost": HOST, "configure": c, "write": w, "read": r} for name, (c, w, r) in users.items()],
     }
     file.write_text(json.dumps({**content, **more}))

@@ -14,6 +14,7 @@ const ORDER: &[&str] = &[
     "errors",
     "retry",
     "escapes",
+    "regexes",
     "traffic",
     "metrics",
     "config",

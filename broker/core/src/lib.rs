@@ -82,6 +82,7 @@ mod peers;
 mod presence;
 mod publish;
 pub mod pulsar;
+pub mod regexes;
 mod relay;
 mod restore;
 mod retry;

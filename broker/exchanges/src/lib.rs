@@ -13,7 +13,6 @@
 
 // The layers, from the bottom up. A module may use only modules of lower layers, which `broker/core/src/layers.rs` checks.
 
-mod pattern;
 mod spread;
 
 mod metrics;
@@ -71,6 +70,8 @@ mod tests;
 #[cfg(test)]
 mod value_tests;
 
+pub use geminga_core::regexes::compile as compile_pattern;
+
 pub use self::{
     arguments::QueueDeclaration,
     errors::reply,
@@ -78,7 +79,6 @@ pub use self::{
     host::{Declared, ExchangesAdmin, Queue, QueueName, VirtualHost},
     metrics::ExchangeMetrics,
     names::REPLY_TO,
-    pattern::compile as compile_pattern,
     pending::{Confirm, Outcome, Refused},
     properties::Properties,
     record::{Delivered, Message},

@@ -2,6 +2,7 @@
 //! to change. Pure.
 
 use geminga_core::Refusal;
+use geminga_core::regexes::may_backtrack;
 use geminga_metadata::keys::AmqpEntry as Entry;
 use geminga_proto::storage::v1::{
     AmqpBinding, AmqpExchange, AmqpHost, AmqpQueue, AmqpStoredPolicy,
@@ -16,7 +17,6 @@ use crate::{
         MATCH_MODES,
     },
     names::{RESERVED, check_short, hash},
-    pattern::may_backtrack,
     policy::key_of,
     table::{Table, Value},
     topology::{Edit, FORMAT, Topology},

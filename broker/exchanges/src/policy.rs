@@ -7,14 +7,13 @@ use std::{
 };
 
 use fancy_regex::Regex;
-use geminga_core::Refusal;
+use geminga_core::{Refusal, regexes};
 use geminga_proto::storage::v1::AmqpStoredPolicy;
 
 use crate::{
     arguments::{self, ARGUMENTS_BYTES_MAX, Definition, as_limit},
     exchange::{ALTERNATE, alternate_in},
     names::check_short,
-    pattern,
     table::Table,
 };
 
@@ -65,12 +64,12 @@ impl Policy {
             return Err(Refusal::request(message));
         }
         let definition = Table::of_json("definition", &stored.definition)?;
-        let may_backtrack = pattern::may_backtrack(&stored.pattern);
+        let may_backtrack = regexes::may_backtrack(&stored.pattern);
         Ok(Self { stored, definition, may_backtrack, pattern: OnceLock::new() })
     }
 
     fn pattern(&self) -> Result<&Regex, &String> {
-        self.pattern.get_or_init(|| pattern::compile(&self.stored.pattern)).as_ref()
+        self.pattern.get_or_init(|| regexes::compile(&self.stored.pattern)).as_ref()
     }
 
     /// # Errors

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use geminga_core::regexes;
 use geminga_proto::{storage::v1::AmqpStoredPolicy, v1::Overflow};
 
 use crate::{
     arguments::{Definition, QueueDeclaration},
-    delay, pattern,
+    delay,
     policy::{Policies, Policy, key_of},
     tests::table,
 };
@@ -87,13 +88,13 @@ fn a_wrong_value_is_refused_and_a_key_without_effect_is_named() {
 #[test]
 fn a_pattern_is_bounded_in_size_and_in_steps() {
     for usual in [r"^((?!\.dlq).)*$", r".*(?<!_error)$", r"^\w{1,255}$", "(?i)^[^.]+"] {
-        let compiled = pattern::compile(usual).expect(usual);
+        let compiled = regexes::compile(usual).expect(usual);
         assert!(compiled.is_match("orders").expect(usual), "{usual}");
     }
-    assert_eq!([r"^(a|b)\.\w+.*$", "^(?!a)"].map(pattern::may_backtrack), [false, true]);
+    assert_eq!([r"^(a|b)\.\w+.*$", "^(?!a)"].map(regexes::may_backtrack), [false, true]);
     let long = "a".repeat(2_000);
     for wrong in ["(", "((?=a){9999}){9999}", "(a{999}){999}", r"(a\g<1>?)", long.as_str()] {
-        assert!(pattern::compile(wrong).is_err(), "{wrong}");
+        assert!(regexes::compile(wrong).is_err(), "{wrong}");
     }
     let exponential = policies(vec![policy("p", "^((?=a)a|a)*(?=b)", 0, "")]);
     assert!(exponential.of_exchange(&"a".repeat(255)).is_none());

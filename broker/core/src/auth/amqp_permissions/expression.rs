@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use fancy_regex::{Assertion, Expr, RegexBuilder};
+use fancy_regex::{Assertion, Expr};
 use geminga_proto::{access::Pattern, names::NAME_BYTES_MAX};
 
-use crate::escapes::escape;
+use crate::{escapes::escape, regexes};
 
 /// The most grants for one expression.
 pub(super) const PATTERNS_MAX: usize = 500;
-const BACKTRACKS_MAX: usize = 2_000;
-const COMPILED_BYTES_MAX: usize = 1 << 20;
+/// The most names to try with an expression that may backtrack.
+const SLOW_MATCHES_MAX: usize = 1_000;
 
 pub(super) struct Expression<'a> {
     text: &'a str,
@@ -40,18 +40,15 @@ impl<'a> Expression<'a> {
         Ok(this)
     }
 
-    /// The names that it is certain to match. Our engine reads characters where PCRE reads bytes, so only ASCII is tried.
+    /// The names that it is certain to match. Only ASCII is tried, on which our engine and PCRE agree.
     pub(super) fn select<'n>(&self, names: impl Iterator<Item = &'n str>) -> Vec<&'n str> {
         let is_plain = |text: &str| text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         if !is_plain(self.text) || !is_portable(self.text) {
             return Vec::new();
         }
-        let built = RegexBuilder::new(self.text)
-            .backtrack_limit(BACKTRACKS_MAX)
-            .delegate_size_limit(COMPILED_BYTES_MAX)
-            .build();
-        let Ok(regex) = built else { return Vec::new() };
+        let Ok(regex) = regexes::compile(self.text) else { return Vec::new() };
         names
+            .take(if regexes::may_backtrack(self.text) { SLOW_MATCHES_MAX } else { usize::MAX })
             .filter(|name| name.len() <= NAME_BYTES_MAX && is_plain(name))
             .map_while(|name| Some(regex.is_match(name).ok()?.then_some(name)))
             .flatten()

@@ -64,6 +64,7 @@ fn usual_expressions_become_patterns_and_others_the_known_names() {
         ("^é@.$", "[~C3~A9~40?]", false),
         ("^job-[0-9]+$", "[job-1]", true),
         (r"^(?!amq\.)", "[job-1, job-x]", true),
+        ("((?!x)j?){99999}", "[]", true),
         ("^é?job", "[]", true),
         (r"\<job", "[]", true),
         ("^[a[j]]ob", "[]", true),

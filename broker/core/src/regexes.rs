@@ -1,4 +1,4 @@
-//! The pattern of a policy: a regular expression over bytes, as in RabbitMQ, with bounded memory and time. Pure.
+//! The pattern of a policy or a permission: a regular expression over bytes, as in RabbitMQ, with bounded memory and time. Pure.
 
 use fancy_regex::{Assertion, BytesMode, Expr, Regex, RegexBuilder};
 
@@ -30,7 +30,8 @@ pub fn compile(text: &str) -> Result<Regex, String> {
 }
 
 /// False if it is certain to be matched in one pass over a name.
-pub(crate) fn may_backtrack(text: &str) -> bool {
+#[must_use]
+pub fn may_backtrack(text: &str) -> bool {
     let is_hard = |expr: &Expr| {
         !matches!(
             expr,
