@@ -33,7 +33,18 @@ SUITES: dict[str, Suite] = {
     "flink": ours("flink java etcd", "test_flink.py"),
 }
 SETS = {
-    "quick": ["java", "franz-go", "kafka-go", "transactions", "kafka-python", "differential", "kcat", "confluent-kafka", "schemas", "logins"],
+    "quick": [
+        "java",
+        "franz-go",
+        "kafka-go",
+        "transactions",
+        "kafka-python",
+        "differential",
+        "kcat",
+        "confluent-kafka",
+        "schemas",
+        "logins",
+    ],
     "applications": ["mirror-maker", "moving-logins", "connect", "streams", "share-groups", "converter"],
     "exactly-once": ["franz-go-transactions", "streams-exactly-once", "connect-exactly-once", "flink"],
     "all": list(SUITES),

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from typing import Any
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException
@@ -33,7 +34,8 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WithUsers]:
 
 def logs_in(users: WithUsers, name: str, password: str, mechanism: str) -> bool:
     errors: list[KafkaError] = []
-    client = AdminClient({"bootstrap.servers": users.kafka, "log_level": 0, "error_cb": errors.append, **sasl(name, password, mechanism)})
+    settings: dict[str, Any] = {"bootstrap.servers": users.kafka, "log_level": 0, "error_cb": errors.append}
+    client = AdminClient(settings | sasl(name, password, mechanism))
     deadline = time.monotonic() + TIMEOUT
     while not any("the user or the password is wrong" in error.str() for error in errors):
         try:
@@ -56,7 +58,12 @@ def test_both_passwords_and_a_token_work_until_the_rotation_ends(users: WithUser
 
 
 def test_a_tenant_s_user_keeps_its_bare_name_for_logins_passwords_and_acls(users: WithUsers) -> None:
-    for line in ("tenant create acme", "namespace create acme/prod", "topic create acme/prod/orders", "grant add user:acme/boss admin acme"):
+    for line in (
+        "tenant create acme",
+        "namespace create acme/prod",
+        "topic create acme/prod/orders",
+        "grant add user:acme/boss admin acme",
+    ):
         users.geminga(*line.split())
     users.geminga("user", "set", "acme/shop", "--login-name", "shop", "--home", "acme/prod")
     users.set_user("acme/boss", "word", "--home", "acme/prod")

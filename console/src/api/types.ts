@@ -11,7 +11,15 @@ export type Me = { principal: string; groups: string[]; expires_at_ms: number; m
 export type Token = { hash: string; created_at_ms: number; expires_at_ms: number };
 export type Credential = { id: string; kind: string; created_at_ms: number };
 /** An older broker sends none of the optional fields. */
-export type Principal = { name: string; disabled: boolean; tokens_after_ms: number; tokens: Token[]; credentials?: Credential[]; home_namespace?: string; login_name?: string };
+export type Principal = {
+  name: string;
+  disabled: boolean;
+  tokens_after_ms: number;
+  tokens: Token[];
+  credentials?: Credential[];
+  home_namespace?: string;
+  login_name?: string;
+};
 
 /** Statistics cover the reported segments. A broker without that field reports only the loaded ones. */
 export type SegmentCounts = { segments: number; segments_loaded: number; segments_reported?: number };

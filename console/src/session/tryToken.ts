@@ -4,7 +4,8 @@ import { keepToken, type Renewal } from '../api/token';
 import type { Me } from '../api/types';
 
 /** In the mode `observe` an invalid token is let through, with the reason. */
-export const unaccepted = (problem: string) => new Failure('UNAUTHENTICATED', problem, 'Log in with a valid password or token.', 401);
+export const unaccepted = (problem: string) =>
+  new Failure('UNAUTHENTICATED', problem, 'Log in with a valid password or token.', 401);
 
 /** Keeps the token if the broker accepts it. */
 export async function tryToken(token: string, renewal?: Renewal) {

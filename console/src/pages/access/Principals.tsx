@@ -34,15 +34,20 @@ export function Principals({ tenant }: { tenant?: string }) {
     return `Created a token for ${principal}.`;
   }
   const button = changes && (
-<><SetUser tenant={tenant} />
-    <Change label="Create a token" title="Create a token" verb="Create" small run={create}>
-      <Field label="Principal" hint={tenant ? `user:${tenant}/NAME` : 'user:NAME, or user:TENANT/NAME for a user of one tenant'}>
-        <input name="principal" required defaultValue={tenant ? `user:${tenant}/` : 'user:'} />
-      </Field>
-      <Field label="Valid for" hint="Such as 12h or 90d. Empty: until it is revoked.">
-        <input name="valid" defaultValue="90d" />
-      </Field>
-    </Change></>
+    <>
+      <SetUser tenant={tenant} />
+      <Change label="Create a token" title="Create a token" verb="Create" small run={create}>
+        <Field
+          label="Principal"
+          hint={tenant ? `user:${tenant}/NAME` : 'user:NAME, or user:TENANT/NAME for a user of one tenant'}
+        >
+          <input name="principal" required defaultValue={tenant ? `user:${tenant}/` : 'user:'} />
+        </Field>
+        <Field label="Valid for" hint="Such as 12h or 90d. Empty: until it is revoked.">
+          <input name="valid" defaultValue="90d" />
+        </Field>
+      </Change>
+    </>
   );
   return (
     <Section title={tenant ? `Users and tokens of ${tenant}` : 'Principals and tokens'} actions={button}>
@@ -64,16 +69,44 @@ export function Principals({ tenant }: { tenant?: string }) {
                   : 'No principals are stored. Principals that an issuer or a CA authenticates need no record.'
               }
               columns={[
-                { title: 'Principal', look: 'words', cell: (p) => <>{p.name}{p.login_name && <div class="quiet">logs in as {p.login_name}</div>}{p.home_namespace && <div class="quiet">home {p.home_namespace}</div>}</> },
+                {
+                  title: 'Principal',
+                  look: 'words',
+                  cell: (p) => (
+                    <>
+                      {p.name}
+                      {p.login_name && <div class="quiet">logs in as {p.login_name}</div>}
+                      {p.home_namespace && <div class="quiet">home {p.home_namespace}</div>}
+                    </>
+                  ),
+                },
                 {
                   title: 'State',
                   cell: (p) => (p.disabled ? <Badge tone="bad">disabled</Badge> : <Badge tone="good">enabled</Badge>),
                 },
                 {
                   title: 'Credentials',
-                  cell: (p) => <>{p.credentials?.map((one) => <CredentialLine key={one.id} of={p} credential={one} changes={changes} />)}{p.tokens.map((token) => <TokenLine key={token.hash} of={p} token={token} changes={changes} />)}</>,
+                  cell: (p) => (
+                    <>
+                      {p.credentials?.map((one) => (
+                        <CredentialLine key={one.id} of={p} credential={one} changes={changes} />
+                      ))}
+                      {p.tokens.map((token) => (
+                        <TokenLine key={token.hash} of={p} token={token} changes={changes} />
+                      ))}
+                    </>
+                  ),
                 },
-                changes && { title: 'Change', look: 'buttons', cell: (p) => <>{p.name.startsWith('user:') && <SetUser user={p} />}<Switch {...p} /></> },
+                changes && {
+                  title: 'Change',
+                  look: 'buttons',
+                  cell: (p) => (
+                    <>
+                      {p.name.startsWith('user:') && <SetUser user={p} />}
+                      <Switch {...p} />
+                    </>
+                  ),
+                },
               ]}
             />
             <Onward next={next_page_token} name={pageName} />

@@ -59,7 +59,15 @@ export function CredentialLine({ of, credential, changes }: { of: Principal; cre
   return (
     <div class="token">
       <span title={id}>{what}</span>
-      <span class="quiet minor">{created_at_ms < of.tokens_after_ms ? 'void' : <>set <Time ms={created_at_ms} /></>}</span>
+      <span class="quiet minor">
+        {created_at_ms < of.tokens_after_ms ? (
+          'void'
+        ) : (
+          <>
+            set <Time ms={created_at_ms} />
+          </>
+        )}
+      </span>
       {changes && (
         <Change label="Revoke" title={`Revoke the ${what} ${id.slice(0, 12)} of ${of.name}`} small danger run={revoke}>
           <p>The {what} is removed, and its connections are closed.</p>
