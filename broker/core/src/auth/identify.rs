@@ -191,8 +191,9 @@ impl Authorizer {
         tokio::select! {
             biased;
             Ok(caller) = self.bearer(token, address) => Ok(caller),
-            Ok(caller) = by_login => Ok(caller),
-            else => Err(unauthenticated(UNKNOWN_TOKEN)),
+            shown = by_login => {
+                shown.map_err(|why| if why.retry_safe() { why } else { unauthenticated(UNKNOWN_TOKEN) })
+            }
         }
     }
 
