@@ -1,7 +1,7 @@
 package geminga
 
 import (
-	"cmp"
+	"container/heap"
 	"slices"
 
 	pb "geminga.io/sdks/go/gemingav1"
@@ -22,8 +22,9 @@ type jobs struct {
 	base, last uint64
 	// runs may have waiting jobs. The oldest is first.
 	runs []*jobRun
-	// arrived were ready at once, and freed became so later. Both are sorted, and may have jobs that were returned since.
-	arrived, freed   []*job
+	// arrived were ready at once, and freed became so later. Both have the lowest number first, and may have jobs that were returned since.
+	arrived          []*job
+	freed            jobHeap
 	waiting, blocked int
 	// known are the jobs that a new one may have to wait for, or be returned for.
 	known index
@@ -131,18 +132,19 @@ func (q *jobs) find(number uint64) *job {
 // next returns the first job that may start, or nil.
 func (q *jobs) next(now instant) *job {
 	for {
-		queue := &q.arrived
+		var j *job
 		if len(q.freed) > 0 && (len(q.arrived) == 0 || q.freed[0].number < q.arrived[0].number) {
-			queue = &q.freed
-		}
-		if len(*queue) == 0 {
+			if j = q.freed[0]; j.stage != jobReady {
+				heap.Pop(&q.freed)
+				continue
+			}
+		} else if len(q.arrived) == 0 {
 			return nil
+		} else if j = q.arrived[0]; j.stage != jobReady {
+			popFront(&q.arrived)
+			continue
 		}
-		if j := (*queue)[0]; j.stage != jobReady && len(*queue) == 1 {
-			(*queue)[0], *queue = nil, (*queue)[:0] // keeps its memory for the next follower
-		} else if j.stage != jobReady {
-			popFront(queue)
-		} else if now >= min(j.run.returnAt, j.expiresAt) {
+		if now >= min(j.run.returnAt, j.expiresAt) {
 			q.fail(j)
 		} else {
 			return j
@@ -203,8 +205,23 @@ func (q *jobs) freeFollower(j *job) {
 }
 
 func (q *jobs) free(j *job) {
-	at, _ := slices.BinarySearchFunc(q.freed, j, func(a, b *job) int { return cmp.Compare(a.number, b.number) })
-	j.stage, q.freed = jobReady, slices.Insert(q.freed, at, j)
+	j.stage = jobReady
+	heap.Push(&q.freed, j)
+}
+
+// jobHeap is a [heap.Interface] by number.
+type jobHeap []*job
+
+func (h *jobHeap) Len() int           { return len(*h) }
+func (h *jobHeap) Less(a, b int) bool { return (*h)[a].number < (*h)[b].number }
+func (h *jobHeap) Swap(a, b int)      { (*h)[a], (*h)[b] = (*h)[b], (*h)[a] }
+func (h *jobHeap) Push(j any)         { *h = append(*h, j.(*job)) }
+
+func (h *jobHeap) Pop() any {
+	last := len(*h) - 1
+	j := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return j
 }
 
 // forget is for a job that is settled.

@@ -19,7 +19,7 @@ const (
 	workFramesMax = 16
 	workHeartbeat = time.Second
 	// flowLinger is the least time between two reports that nobody waits for.
-	flowLinger = time.Millisecond
+	flowLinger = settleLinger
 	// These keep frames within the server's limits for bytes, settles and ranges.
 	flowBytesMax, heldBytesMax = 8 << 10, 128 << 10
 )
@@ -160,7 +160,7 @@ func (s *working) step(now instant) (due instant) {
 	if s.isOpen {
 		due = min(due, s.report(isPaused, now))
 	}
-	s.lingers, s.starves = due <= now.add(admitEvery), false
+	s.lingers, s.starves = due <= now.add(flowLinger), false
 	return min(due, s.due(true))
 }
 
