@@ -198,7 +198,9 @@ def test_policies(both: Both) -> None:
     both(204, "PUT policies/v/p", {"pattern": "er$", "apply-to": "queues", "priority": -1, "definition": definition})
     both(201, "PUT operator-policies/v/p", {"pattern": "^later", "apply-to": "queues", "definition": {"max-length": 4}})
     both(201, "PUT queues/v/later", DURABLE)
-    both.read("policies policies/v operator-policies operator-policies/v operator-policies/v/p queues/v/earlier queues/v/later exchanges/v/x")
+    both.read(
+        "policies policies/v operator-policies operator-policies/v operator-policies/v/p queues/v/earlier queues/v/later exchanges/v/x"
+    )
     both(201, "PUT policies/v/unlimited", {"pattern": "", "apply-to": "quorum_queues", "definition": {"delivery-limit": -1}})
     assert both(200, "GET queues/v/earlier")["delivery_limit"] == "unlimited"
     for wrong in ({"pattern": "a"}, {"definition": definition}, {"pattern": "(", "definition": definition}):
