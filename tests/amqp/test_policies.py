@@ -21,7 +21,9 @@ TO_DEAD = {"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}
 
 def call(address: str, method: str, path: str, body: Table | None = None) -> Any:
     headers = {"content-type": "application/json", "authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
-    request = urllib.request.Request(f"http://{address}/api/{path}", None if body is None else json.dumps(body).encode(), headers, method=method)
+    request = urllib.request.Request(
+        f"http://{address}/api/{path}", None if body is None else json.dumps(body).encode(), headers, method=method
+    )
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT) as answer:
         return json.loads(answer.read() or "null")
 
@@ -106,7 +108,9 @@ def test_a_running_consumer_rejects_into_the_exchange_of_a_later_policy(host: Ho
 
 @pytest.mark.parametrize(("kind", "first"), [("classic", "6"), ("quorum", "0")])
 def test_an_argument_beats_a_policy_except_for_the_overflow_of_a_quorum_queue(host: Host, kind: str, first: str) -> None:
-    host.policy("p", "^q", {"max-length": 2, "overflow": "reject-publish", "dead-letter-exchange": "missing", "dead-letter-routing-key": "dead"})
+    host.policy(
+        "p", "^q", {"max-length": 2, "overflow": "reject-publish", "dead-letter-exchange": "missing", "dead-letter-routing-key": "dead"}
+    )
     host.declare("q", {"x-queue-type": kind, "x-overflow": "drop-head"})
     assert host.kept("q")[0] == first
     host.declare("q2", {"x-queue-type": kind, "x-dead-letter-exchange": "", "x-message-ttl": 1})
