@@ -53,6 +53,9 @@ pub(crate) async fn choose_queues(
     let (named, generated) = (definition.declared.name.as_str(), generated_name(&topic));
     let (namespace, queue) =
         (topic.namespace(), if named.is_empty() { generated.as_str() } else { named });
+    // Otherwise a publisher could choose any topic by its routing key, under the rights of a policy's author.
+    let reaches_topics =
+        !definition.has_exchange_of_policy() || definition.dead_letter_key().is_some();
     let now_ms = shared.core.handle().now_ms();
     let time_s = now_ms / 1_000;
     let (mut routes, mut dropped) = (BTreeMap::<TopicName, Vec<RoutedLetter>>::new(), 0);
@@ -71,7 +74,9 @@ pub(crate) async fn choose_queues(
             copies = Copies { passed: copies.passed, ..Copies::default() };
         }
         let ((delay, mut queues), lease) = read_under(shared, namespace, |topology| {
-            let unlisted = |key: &str| unlisted(shared, namespace, key);
+            let unlisted = |key: &str| {
+                unlisted(shared, namespace, key).filter(|to| reaches_topics || to.id.is_none())
+            };
             let queues = topology.route(&message, &copies, unlisted);
             Ok((topology.delay((&message, &copies), &queues, unlisted), queues))
         })

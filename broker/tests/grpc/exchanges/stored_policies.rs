@@ -96,6 +96,27 @@ async fn a_policy_reaches_earlier_and_later_queues_and_running_consumers_at_anot
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_default_exchange_of_a_policy_lets_publishers_choose_only_queues() {
+    let cluster = Cluster::start().await;
+    let (admin, host) = (admin(cluster.broker()).await, connect(cluster.broker()).await);
+    cluster.client().await.topic(&format!("{NAMESPACE}/events"), 1).await;
+    admin
+        .set_amqp_policy(policy("^q", r#"{"message-ttl": 0, "dead-letter-exchange": ""}"#))
+        .await
+        .expect("set");
+    for name in ["q", "dead"] {
+        host.declare_queue(durable(name, &[])).await.expect("declared");
+    }
+    host.bind(binding("amq.fanout", "q", "")).await.expect("bound");
+    for key in ["events", "dead"] {
+        publish(&host, "amq.fanout", key).await;
+    }
+    receive(&host, "dead", 1).await;
+    let dropped = r#"geminga_broker_amqp_routed_messages_total{outcome="dead_letter_dropped"}"#;
+    assert_eq!(cluster.metric(dropped), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn queues_that_are_declared_during_a_change_follow_it_once_both_are_answered() {
     let pair = Pair::start(|_| {}).await;
     let (admin, host) = (admin(pair.cluster.broker()).await, connect(&pair.other).await);
