@@ -65,6 +65,14 @@ spec:
                     maxLength: 253
                     pattern: ^[^\s,]+$
                     type: string
+                  encryptionKeySecret:
+                    description: |-
+                      Secret whose entry `keys` encrypts users' RocketMQ secret keys; absent or empty: none. If it does not exist when it is first
+                      named, the operator generates it.
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^([a-z0-9][-.a-z0-9]*)?$
+                    type: string
                   issuers:
                     description: OIDC issuers whose tokens are accepted.
                     items:
@@ -135,6 +143,50 @@ spec:
                     - observe
                     - "on"
                     type: string
+                  pulsarPublicKeys:
+                    description: The same for Pulsar's tokenPublicKey.
+                    items:
+                      description: One value of a Secret in the same namespace.
+                      properties:
+                        key:
+                          description: The key in the Secret.
+                          maxLength: 253
+                          pattern: ^[-._A-Za-z0-9]+$
+                          type: string
+                        name:
+                          description: The Secret's name.
+                          maxLength: 253
+                          pattern: ^[a-z0-9][-.a-z0-9]*$
+                          type: string
+                      required:
+                      - key
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
+                  pulsarSecretKeys:
+                    description: >-
+                      Pulsar's tokenSecretKey files. A JWT that one of them signed logs in as the
+                      user that its subject names.
+                    items:
+                      description: One value of a Secret in the same namespace.
+                      properties:
+                        key:
+                          description: The key in the Secret.
+                          maxLength: 253
+                          pattern: ^[-._A-Za-z0-9]+$
+                          type: string
+                        name:
+                          description: The Secret's name.
+                          maxLength: 253
+                          pattern: ^[a-z0-9][-.a-z0-9]*$
+                          type: string
+                      required:
+                      - key
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
                   weights:
                     additionalProperties:
                       maximum: 16.0
@@ -352,6 +404,10 @@ spec:
                     - message: write it as HOST:PORT, such as kafka.example:9092
                       rule: >-
                         self.matches(r'^([A-Za-z0-9][-.A-Za-z0-9]*|\[[0-9A-Fa-f:.]+\]):[1-9][0-9]{0,4}$') && int(self.substring(self.lastIndexOf(':') + 1)) <= 65535
+                  management:
+                    description: "Only for AMQP. true: the pods and the Service have port 15672, with RabbitMQ's management API. false: that API is off."
+                    nullable: true
+                    type: boolean
                   namespace:
                     default: public/default
                     description: >-
@@ -484,6 +540,10 @@ spec:
                         - message: write it as HOST:PORT, such as kafka.example:9092
                           rule: >-
                             self.matches(r'^([A-Za-z0-9][-.A-Za-z0-9]*|\[[0-9A-Fa-f:.]+\]):[1-9][0-9]{0,4}$') && int(self.substring(self.lastIndexOf(':') + 1)) <= 65535
+                      management:
+                        description: "Only for AMQP. true: the pods and the Service have port 15672, with RabbitMQ's management API. false: that API is off."
+                        nullable: true
+                        type: boolean
                       namespace:
                         default: public/default
                         description: >-
@@ -641,6 +701,10 @@ spec:
                         - message: write it as HOST:PORT, such as kafka.example:9092
                           rule: >-
                             self.matches(r'^([A-Za-z0-9][-.A-Za-z0-9]*|\[[0-9A-Fa-f:.]+\]):[1-9][0-9]{0,4}$') && int(self.substring(self.lastIndexOf(':') + 1)) <= 65535
+                      management:
+                        description: "Only for AMQP. true: the pods and the Service have port 15672, with RabbitMQ's management API. false: that API is off."
+                        nullable: true
+                        type: boolean
                       namespace:
                         default: public/default
                         description: >-
@@ -738,6 +802,10 @@ spec:
                         - message: write it as HOST:PORT, such as kafka.example:9092
                           rule: >-
                             self.matches(r'^([A-Za-z0-9][-.A-Za-z0-9]*|\[[0-9A-Fa-f:.]+\]):[1-9][0-9]{0,4}$') && int(self.substring(self.lastIndexOf(':') + 1)) <= 65535
+                      management:
+                        description: "Only for AMQP. true: the pods and the Service have port 15672, with RabbitMQ's management API. false: that API is off."
+                        nullable: true
+                        type: boolean
                       namespace:
                         default: public/default
                         description: >-

@@ -76,18 +76,19 @@ spec:
                 pattern: ^(anonymous|(user|k8s|oidc|group|cert):.+)$
                 type: string
               role:
-                description: view, publish, consume, manage or admin.
+                description: view, publish, consume, declare, manage or admin.
                 enum:
                 - view
                 - publish
                 - consume
+                - declare
                 - manage
                 - admin
                 type: string
               scope:
-                description: >-
-                  / (the cluster), TENANT, TENANT/NS, TENANT/NS/TOPIC, TENANT/NS/PREFIX* or
-                  TENANT/NS/TOPIC:SUBSCRIPTION.
+                description: |-
+                  / (the cluster), TENANT, TENANT/NS, TENANT/NS/TOPIC, TENANT/NS/TOPIC:SUBSCRIPTION, TENANT/NS/PATTERN, or TENANT/NS/KIND/PATTERN
+                  with the kind amqp, group or transaction.
                 maxLength: 1024
                 minLength: 1
                 type: string
@@ -193,6 +194,32 @@ spec:
                 items:
                   type: string
                 type: array
+              secret:
+                description: Present while the credentials in the Secret of a Principal may be valid.
+                nullable: true
+                properties:
+                  changedAtMs:
+                    default: 0
+                    description: The start of the grace period, in Unix ms.
+                    format: int64
+                    type: integer
+                  credentials:
+                    default: []
+                    description: The server's ids of the user's passwords and secret keys.
+                    items:
+                      type: string
+                    type: array
+                  tokenHashes:
+                    default: []
+                    description: SHA-256 of each generated token that is not revoked yet.
+                    items:
+                      type: string
+                    type: array
+                  version:
+                    default: ""
+                    description: The resourceVersion of the Secret whose credentials the server has.
+                    type: string
+                type: object
             type: object
         required:
         - spec

@@ -38,11 +38,11 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Registers static tokens for a user of a Geminga cluster, or disables a
+          Gives a user of a Geminga cluster a Secret or static tokens, or disables a
           principal of any kind.
         properties:
           spec:
-            description: A user's tokens, or the disabling of any principal.
+            description: A user's credentials, or the disabling of any principal.
             properties:
               clusterRef:
                 description: The cluster it belongs to. It cannot be changed.
@@ -71,11 +71,93 @@ spec:
                   Refuse the principal regardless of its grants. It stays disabled when this
                   object is deleted.
                 type: boolean
+              homeNamespace:
+                description: tenant/namespace, which applies wherever the user's client names no namespace.
+                nullable: true
+                pattern: ^[A-Za-z0-9._~-]{1,200}/[A-Za-z0-9._~-]{1,200}$
+                type: string
+              loginName:
+                description: >-
+                  A second name to log in with, such as the bare name of a tenant's user. It
+                  needs the role admin on the cluster.
+                maxLength: 200
+                nullable: true
+                pattern: ^[^\s/:]+$
+                type: string
               name:
                 description: Its name on the server, such as user:billing. It cannot be changed.
                 maxLength: 512
                 pattern: ^(user|k8s|oidc|group|cert):.+$
                 type: string
+              secret:
+                description: >-
+                  A Secret that the operator generates, with credentials for every protocol. They
+                  replace the user's other passwords and secret keys.
+                nullable: true
+                properties:
+                  graceMs:
+                    default: 86400000
+                    description: The time for which replaced credentials stay valid, in milliseconds.
+                    format: int64
+                    minimum: 0.0
+                    type: integer
+                  name:
+                    description: >-
+                      The Secret's name. A Secret that was not generated for this object is left
+                      alone.
+                    maxLength: 253
+                    pattern: ^[a-z0-9][-.a-z0-9]*$
+                    type: string
+                  passwordFrom:
+                    description: "An existing password; absent: a random one. Its Secret needs the annotation geminga.io/principal with this object's name."
+                    nullable: true
+                    properties:
+                      key:
+                        description: The key in the Secret.
+                        maxLength: 253
+                        pattern: ^[-._A-Za-z0-9]+$
+                        type: string
+                      name:
+                        description: The Secret's name.
+                        maxLength: 253
+                        pattern: ^[a-z0-9][-.a-z0-9]*$
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                  rocketmq:
+                    default: true
+                    description: >-
+                      Whether the user gets a secret key for RocketMQ. The cluster needs an
+                      encryption key for that.
+                    type: boolean
+                  rotation:
+                    default: 0
+                    description: Change this number to replace the generated credentials.
+                    format: int64
+                    type: integer
+                  secretKeyFrom:
+                    description: The same for RocketMQ's secret key.
+                    nullable: true
+                    properties:
+                      key:
+                        description: The key in the Secret.
+                        maxLength: 253
+                        pattern: ^[-._A-Za-z0-9]+$
+                        type: string
+                      name:
+                        description: The Secret's name.
+                        maxLength: 253
+                        pattern: ^[a-z0-9][-.a-z0-9]*$
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                required:
+                - name
+                type: object
               tokenHashes:
                 description: |-
                   SHA-256 of each of the user's tokens; the hashes are not secret. Removing a hash revokes its token, and deleting this object
@@ -190,6 +272,32 @@ spec:
                 items:
                   type: string
                 type: array
+              secret:
+                description: Present while the credentials in the Secret of a Principal may be valid.
+                nullable: true
+                properties:
+                  changedAtMs:
+                    default: 0
+                    description: The start of the grace period, in Unix ms.
+                    format: int64
+                    type: integer
+                  credentials:
+                    default: []
+                    description: The server's ids of the user's passwords and secret keys.
+                    items:
+                      type: string
+                    type: array
+                  tokenHashes:
+                    default: []
+                    description: SHA-256 of each generated token that is not revoked yet.
+                    items:
+                      type: string
+                    type: array
+                  version:
+                    default: ""
+                    description: The resourceVersion of the Secret whose credentials the server has.
+                    type: string
+                type: object
             type: object
         required:
         - spec

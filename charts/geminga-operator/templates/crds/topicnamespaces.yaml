@@ -64,6 +64,11 @@ spec:
                 x-kubernetes-validations:
                 - message: it cannot move to another cluster
                   rule: self == oldSelf
+              defaultQueueType:
+                description: "classic or quorum, for the AMQP queues that are declared later without a type; absent: it keeps its own."
+                nullable: true
+                pattern: ^(classic|quorum)$
+                type: string
               deletionPolicy:
                 default: Retain
                 description: >-

@@ -74,6 +74,10 @@ spec:
                 - Retain
                 - Delete
                 type: string
+              kafkaConfig:
+                description: "Kafka's topic configuration, such as cleanup.policy: compact. A name that is removed returns to its default, like a policy."
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               name:
                 description: "Its name on the server; absent: this object's name. It cannot be changed."
                 maxLength: 200

@@ -1,0 +1,254 @@
+{{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- if .Values.crds.install }}
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: amqpbindings.geminga.io
+spec:
+  group: geminga.io
+  names:
+    categories:
+    - geminga
+    kind: AmqpBinding
+    plural: amqpbindings
+    shortNames:
+    - gbinding
+    singular: amqpbinding
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.source
+      name: Source
+      type: string
+    - jsonPath: .spec.destination
+      name: Destination
+      type: string
+    - jsonPath: .spec.routingKey
+      name: Key
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          A binding from an AMQP exchange to a queue or another exchange. Only its
+          deletionPolicy can be changed.
+        properties:
+          spec:
+            description: A binding from an AMQP exchange to a queue or another exchange.
+            properties:
+              arguments:
+                default: {}
+                description: Its arguments, such as x-match and the headers to match.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                x-kubernetes-validations:
+                - message: "a binding cannot be changed: create another, and delete this one"
+                  rule: self == oldSelf
+              clusterRef:
+                description: The cluster it belongs to. It cannot be changed.
+                properties:
+                  kind:
+                    default: GemingaCluster
+                    description: GemingaCluster, or GemingaConnection for a cluster outside Kubernetes.
+                    enum:
+                    - GemingaCluster
+                    - GemingaConnection
+                    type: string
+                  name:
+                    description: Its name in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                type: object
+                x-kubernetes-validations:
+                - message: it cannot move to another cluster
+                  rule: self == oldSelf
+              deletionPolicy:
+                default: Retain
+                description: >-
+                  The effect on the server of deleting this object. With Retain the binding keeps
+                  routing.
+                enum:
+                - Retain
+                - Delete
+                type: string
+              destination:
+                description: The destination's name on the server.
+                maxLength: 255
+                minLength: 1
+                type: string
+                x-kubernetes-validations:
+                - message: "a binding cannot be changed: create another, and delete this one"
+                  rule: self == oldSelf
+              destinationType:
+                default: queue
+                description: queue or exchange.
+                enum:
+                - queue
+                - exchange
+                type: string
+                x-kubernetes-validations:
+                - message: "a binding cannot be changed: create another, and delete this one"
+                  rule: self == oldSelf
+              namespace:
+                default: public/default
+                description: >-
+                  The virtual host's namespace on the server, tenant/namespace. It cannot be
+                  changed.
+                maxLength: 401
+                pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
+                type: string
+                x-kubernetes-validations:
+                - message: it cannot move to another namespace
+                  rule: self == oldSelf
+              routingKey:
+                default: ""
+                description: The routing key or pattern.
+                maxLength: 255
+                type: string
+                x-kubernetes-validations:
+                - message: "a binding cannot be changed: create another, and delete this one"
+                  rule: self == oldSelf
+              source:
+                description: The exchange's name on the server.
+                maxLength: 255
+                minLength: 1
+                type: string
+                x-kubernetes-validations:
+                - message: "a binding cannot be changed: create another, and delete this one"
+                  rule: self == oldSelf
+            required:
+            - clusterRef
+            - destination
+            - source
+            type: object
+          status:
+            default:
+              observedGeneration: -1
+            description: The observed state of a resource on the server.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: Ready, Reconciling and Stalled.
+                items:
+                  description: One condition.
+                  properties:
+                    lastTransitionTime:
+                      description: When the status of this condition last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      description: The reason, as a sentence.
+                      type: string
+                    observedGeneration:
+                      description: The generation of the spec that this condition describes.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: The reason, as one word.
+                      enum:
+                      - AsSpecified
+                      - Paused
+                      - DryRun
+                      - InvalidSpec
+                      - ClusterNotFound
+                      - ServerUnreachable
+                      - ServerRefused
+                      - ApiRefused
+                      - ClusterChanged
+                      - ParentNotFound
+                      - Conflict
+                      - Incompatible
+                      - NotEmpty
+                      - Applying
+                      - Starting
+                      - PodFailing
+                      - Rolling
+                      - RollBlocked
+                      - WaitingForBookies
+                      - Draining
+                      - DrainBlocked
+                      - GrowingVolumes
+                      - VolumesNeverShrink
+                      - SegmentsNeverShrink
+                      - OrderAtRisk
+                      - Deleting
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: The type of the condition.
+                      enum:
+                      - Ready
+                      - Reconciling
+                      - Stalled
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - observedGeneration
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              managedPolicies:
+                description: >-
+                  The policies that this object has set. A policy that is removed from the spec
+                  is unset on the server.
+                items:
+                  type: string
+                type: array
+                x-kubernetes-list-type: set
+              observedGeneration:
+                default: 0
+                description: The generation of the spec that this status is about.
+                format: int64
+                type: integer
+              plan:
+                description: "With geminga.io/dry-run: what would be done, in order."
+                items:
+                  type: string
+                type: array
+              removedPolicies:
+                additionalProperties:
+                  format: int64
+                  type: integer
+                description: When each policy left the spec, in Unix ms. It is unset 5 minutes later.
+                type: object
+              serverName:
+                default: ""
+                description: Its full name on the server.
+                type: string
+            type: object
+        required:
+        - spec
+        title: AmqpBinding
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+{{- end }}
