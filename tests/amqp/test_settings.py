@@ -7,6 +7,7 @@ from pathlib import Path
 import pika
 import pytest
 
+from cluster import started_cluster
 from connections import connect, next_of, pump
 from standalone import Standalone, standalone
 
@@ -35,6 +36,23 @@ def test_a_message_of_16_mib_is_delivered_and_dead_lettered(tmp_path: Path) -> N
         assert [copy == body for copy in (native, delivered, next_of(channel, "dead")[2])] == [True] * 3
         with pytest.raises(pika.exceptions.ChannelClosedByBroker, match=r"406.*amqp\.message_bytes"):
             channel.basic_publish("", "q", body + b"x")
+
+
+def test_a_message_of_16_mib_is_relayed_and_read_back_from_the_bookies(tmp_path: Path) -> None:
+    body = os.urandom(16 << 20)
+    with started_cluster(tmp_path, protocol="amqp", broker_flags=["--amqp-message-bytes=16MiB"]) as cluster:
+        for address in cluster.amqp.split(","):
+            with connect(address) as connection:
+                channel = connection.channel()
+                channel.confirm_delivery()
+                channel.queue_declare("q", durable=True)
+                channel.basic_publish("", "q", body)
+        cluster.roll(lambda: None)
+        intact = []
+        for address in cluster.amqp.split(","):
+            with connect(address) as connection:
+                intact.append(next_of(connection.channel(), "q")[2] == body)
+        assert intact == [True, True]
 
 
 @pytest.mark.parametrize("is_exclusive", [False, True])

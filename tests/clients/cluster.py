@@ -32,7 +32,8 @@ def http(url: str, method: str = "GET", body: object = None) -> str | None:
 
 
 class Cluster:
-    def __init__(self, directory: Path, processes: ExitStack, lease_ms: int, protocol: str) -> None:
+    def __init__(self, directory: Path, processes: ExitStack, lease_ms: int, protocol: str, broker_flags: Words = ()) -> None:
+        self._broker_flags = broker_flags
         self._directory, self._processes = directory, processes
         self._addresses = {name: {flag: reserve_address() for flag in ("broker", "broker-health", protocol)} for name in BROKERS}
         self.kafka, self.pulsar, self.amqp = (self._listeners(name) for name in ("kafka", "pulsar", "amqp"))
@@ -62,7 +63,7 @@ class Cluster:
 
     def _start_broker(self, name: str) -> Running:
         flags = [f"--{flag}-listen={address}" for flag, address in self._addresses[name].items()]
-        return self._start_role("broker", name, [*flags, *(["--broker-auto-create-topics=true"] if self.pulsar else [])])
+        return self._start_role("broker", name, [*flags, *self._broker_flags, *(["--broker-auto-create-topics=true"] if self.pulsar else [])])
 
     def _wait_for_brokers(self) -> None:
         for name, broker in self._brokers.items():
@@ -103,11 +104,11 @@ class Cluster:
 
 
 @contextmanager
-def started_cluster(directory: Path, lease_ms: int = 15_000, protocol: str = "kafka") -> Iterator[Cluster]:
+def started_cluster(directory: Path, lease_ms: int = 15_000, protocol: str = "kafka", broker_flags: Words = ()) -> Iterator[Cluster]:
     """A long lease keeps a starved broker from being taken for dead. Fails at the end if a process has panicked. The logs stay."""
     try:
         with ExitStack() as processes:
-            yield Cluster(directory, processes, lease_ms, protocol)
+            yield Cluster(directory, processes, lease_ms, protocol, broker_flags)
             assert not [log for log in directory.glob("*.err") if "panicked" in log.read_text()]
     finally:
         shutil.rmtree(directory / "data", ignore_errors=True)

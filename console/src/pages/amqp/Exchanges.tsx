@@ -22,10 +22,10 @@ export function Exchanges({ namespace, mayDelete }: { namespace: string; mayDele
               { title: 'Type', cell: (x) => x.type },
               { title: 'Flags', look: 'minor', cell: flags },
               { title: 'Arguments', look: 'least words', cell: (x) => <Arguments of={x.arguments} /> },
-              exchanges.some((x) => x.policy) && {
+              exchanges.some((x) => x.effective_definition || x.policy) && {
                 title: 'Policy',
                 look: 'least words',
-                cell: (x) => <Arguments of={x.policy} />,
+                cell: (x) => <Arguments of={x.effective_definition || x.policy} />,
               },
               {
                 title: 'Bindings',

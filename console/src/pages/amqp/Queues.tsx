@@ -29,7 +29,11 @@ export function Queues({ namespace, mayDelete }: { namespace: string; mayDelete:
               },
               { title: 'Flags', look: 'minor', cell: flags },
               { title: 'Arguments', look: 'least words', cell: (q) => <Arguments of={q.arguments} /> },
-              queues.some((q) => q.policy) && { title: 'Policy', look: 'least words', cell: (q) => <Arguments of={q.policy} /> },
+              queues.some((q) => q.effective_definition || q.policy) && {
+                title: 'Policy',
+                look: 'least words',
+                cell: (q) => <Arguments of={q.effective_definition || q.policy} />,
+              },
               { title: 'Ready', look: 'number', cell: counted((q) => q.ready ?? 0) },
               { title: 'Unacked', look: 'number minor', cell: counted((q) => q.unacked) },
               { title: 'Consumers', look: 'number minor', cell: counted((q) => q.consumers) },

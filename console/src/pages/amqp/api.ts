@@ -3,8 +3,16 @@ import { amqpPath, type Query, withQuery } from '../../api/paths';
 import { usePoll } from '../../api/poll';
 import { useQuery } from '../../ui/query';
 
-/** `arguments` and `policy` are JSON objects as text, or empty. */
-type Declared = { name: string; durable: boolean; auto_delete: boolean; arguments: string; policy: string; bindings: number };
+/** `arguments`, `policy` and `effective_definition` are JSON objects as text, or empty. */
+type Declared = {
+  name: string;
+  durable: boolean;
+  auto_delete: boolean;
+  arguments: string;
+  policy: string;
+  effective_definition: string;
+  bindings: number;
+};
 export type Exchange = Declared & { type: string; internal: boolean; built_in: boolean };
 export type Queue = Declared & { topic: string; exclusive: boolean; ready?: number | null; unacked: number; consumers: number };
 export type Binding = { source: string; destination: string; to_exchange: boolean; routing_key: string; arguments: string };
