@@ -209,6 +209,12 @@ pub(super) fn refusal<T>(answer: Result<T, Error>) -> Result<Result<T, String>, 
     };
     match answer {
         Ok(value) => Ok(Ok(value)),
+        // The answer to an unknown call has no text.
+        Err(Error::Refused(why))
+            if why.reason == Reason::InvalidRequest && why.message.is_empty() =>
+        {
+            Ok(Err("the server is too old for this: upgrade it".to_owned()))
+        }
         Err(error) if error.reason().is_some_and(is_of_object) => Ok(Err(error.to_string())),
         Err(error) => {
             let mut failure = Failure::from(error);

@@ -127,6 +127,12 @@ pub(super) async fn import_permissions(
                 )));
             }
         }
+        if is_applied && file.users.iter().all(|user| user.name != permission.user) {
+            notes.push(note(
+                "its user is not in the file: check the name, or create it with geminga user set"
+                    .to_owned(),
+            ));
+        }
         notes.extend(set.allows_less.into_iter().map(note));
         are_new.extend(is_applied.then_some(set.created));
     }
