@@ -195,6 +195,7 @@ rows! {
     }
     Standalone served {
         exclusive_keeps_order_and_refuses_a_second_consumer + thin,
+        an_exclusive_consumer_opens_right_after_its_predecessor_was_killed + thin,
         failover_hands_over_what_was_not_accepted + thin,
         shared_gives_each_message_to_one_consumer + thin,
         key_shared_keeps_each_key_with_one_consumer_in_order + thin,

@@ -94,6 +94,17 @@ pub(super) async fn exclusive_keeps_order_and_refuses_a_second_consumer(language
     assert_eq!((again.offset(), again.number("attempt")), (400, 1), "closing costs no attempt");
 }
 
+pub(super) async fn an_exclusive_consumer_opens_right_after_its_predecessor_was_killed(
+    language: Language,
+) {
+    let it = Served::start(language, 1, json!({"type": "exclusive"})).await;
+    it.publish(1).await;
+    let killed = Sdk::at(language, &it.server.address).await;
+    killed.open("consumer", of_s(json!({}))).await;
+    drop(killed);
+    assert_eq!(it.sdk.receive(it.consumer(json!({})).await).await.offset(), 0);
+}
+
 pub(super) async fn failover_hands_over_what_was_not_accepted(language: Language) {
     let it = Served::start(language, 1, json!({"type": "failover"})).await;
     let both = [it.consumer(json!({"name": "a"})).await, it.consumer(json!({"name": "b"})).await];

@@ -93,7 +93,14 @@ impl<'a> WorkStream<'a> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
         let now = Instant::now();
         self.worker.now_ms = (now - self.began).as_millis() as u64;
-        self.read_feeds(context, now)?;
+        if let Err(refusal) = self.read_feeds(context, now) {
+            // The client's next stream may outrun the end of this one. The other segments wait for it too (WK7).
+            if refusal.reason == Reason::ConsumerReplaced && self.worker.is_unused() {
+                self.worker.enter(Phase::Lost);
+                self.feeds.send(&mut self.worker);
+            }
+            return Poll::Ready(Err(refusal));
+        }
         self.answer_open(now)?;
         self.read_client(context, now);
         if self.ending.is_none() && (self.read_layouts(context)? || self.is_old(now)) {

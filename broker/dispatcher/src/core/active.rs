@@ -50,7 +50,8 @@ impl<B: Batch> Core<B> {
 
     /// The active consumer, as long as it takes messages; then the one that came first.
     fn longest_attached(&self) -> Option<u64> {
-        let takes = |known: &Consumer| known.is_here() && !known.is_stopped();
+        let takes =
+            |known: &Consumer| (known.is_here() || known.is_awaited()) && !known.is_stopped();
         let stays = |id: &u64| self.members.get(*id).is_some_and(takes);
         self.assignment.active().filter(stays).or_else(|| {
             let others = self.members.iter().filter(|of| takes(of.1));

@@ -127,7 +127,7 @@ impl<B: Batch> Core<B> {
         let earlier = self.members.named(name);
         if self.terms.kind() == Kind::Exclusive {
             for (id, other) in self.members.iter() {
-                if self.is_connected(other) && Some(id) != earlier {
+                if (self.is_connected(other) || other.is_awaited()) && Some(id) != earlier {
                     return Err(AttachRefused::Taken(other.name().to_owned()));
                 }
             }

@@ -19,6 +19,11 @@ impl<B: Batch> Core<B> {
             !known.held().is_empty()
         });
         let Some(holds) = holds else { return };
+        // An SDK may change its streams at a consumer's first use.
+        let is_idle_worker = self.feed(consumer).is_some_and(|feed| feed.lost_with == Some(0));
+        if is_idle_worker && !holds && !self.terms.is_shared() {
+            return self.change_feed(consumer, |feed| feed.is_awaited = true);
+        }
         let keeps_place = match self.terms.kind() {
             Kind::Exclusive => false,
             Kind::KeyShared => true,

@@ -6,6 +6,8 @@ import type { JobTable } from "./jobs.js";
 import type { Demand, Settles } from "./settles.js";
 
 const SILENCE_MS = 3000;
+/** The broker may still keep the place of a crashed predecessor. */
+const EXISTING_CONSUMER_WAIT_MS = 2000;
 
 interface Owner {
   readonly jobs: JobTable;
@@ -65,6 +67,9 @@ export class WorkStream {
   }
 
   async #run(): Promise<void> {
+    const waitsUntil = now() + EXISTING_CONSUMER_WAIT_MS;
+    const mayOpen = (error: GemingaError): boolean =>
+      error.reason === "CONSUMER_EXISTS" ? now() < waitsUntil : isTransient(error);
     while (!this.#ending.signal.aborted) {
       const error = await this.#stream().then(() => undefined, typed);
       const hasLeft = this.#isLeaving && ((!error && !this.#write) || this.owner.jobs.held.size === 0);
@@ -74,7 +79,7 @@ export class WorkStream {
       this.owner.jobs.onBreak();
       this.owner.settles.onBreak();
       if (hasLeft) return this.#end();
-      if (error && !(this.#hasOpened ? error.retry !== "never" || error.details.feature_level : isTransient(error)))
+      if (error && !(this.#hasOpened ? error.retry !== "never" || error.details.feature_level : mayOpen(error)))
         return this.#end(error);
       if (this.#failures === 6 && this.#hasOpened) this.owner.warn(`reconnecting: ${error?.message ?? "the stream has ended"}`);
       if (this.#failures++ > 0) await backOff(this.#failures, 0, this.#ending.signal);

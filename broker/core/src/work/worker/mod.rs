@@ -269,6 +269,10 @@ impl Worker {
         self.counts.returned += end - start;
     }
 
+    pub(super) fn is_unused(&self) -> bool {
+        self.last_number == 0 && self.table.unsettled() == 0
+    }
+
     /// A worker never goes back to an earlier phase.
     pub(super) fn enter(&mut self, phase: Phase) {
         if phase > self.phase {

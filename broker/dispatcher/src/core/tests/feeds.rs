@@ -489,3 +489,28 @@ proptest! {
         prop_assert_eq!((done.len() as u64, workers.offers.len()), (workers.log.end(), 0));
     }
 }
+
+#[test]
+fn rivals_wait_briefly_for_a_worker_that_changes_its_streams() {
+    for (kind, feeds) in [(Kind::Exclusive, 1), (Kind::Failover, 2)] {
+        for next in ["work", "consume", "none"] {
+            let mut workers = Workers::new(kind, 0, feeds);
+            let name = workers.core.active_name().expect("one is active").to_owned();
+            let (id, rival) = if name == "w1" { (1, 2) } else { (2, 1) };
+            workers.core.on_worker_lost(id, &[], 0);
+            workers.core.detach(id, false);
+            workers.wait(LIMITS.grace_ms / 10 - 1);
+            assert_eq!(workers.open(rival, 1, false).is_ok(), kind == Kind::Failover);
+            assert_eq!(workers.core.active_name(), None, "{kind:?}");
+            match next {
+                "work" => workers.open(id, 2, false).expect("its place"),
+                "consume" => drop(workers.core.attach(9, &name, &[]).expect("its place")),
+                _ => {}
+            }
+            workers.wait(1);
+            let _refused = workers.open(rival, 1, false);
+            let expected = if next == "none" { format!("w{rival}") } else { name };
+            assert_eq!(workers.core.active_name(), Some(expected.as_str()), "{kind:?}, {next}");
+        }
+    }
+}

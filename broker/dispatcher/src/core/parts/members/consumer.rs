@@ -140,6 +140,10 @@ impl Consumer {
         !matches!(self.link, Link::Broken { .. })
     }
 
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.feed.as_ref().is_some_and(|feed| feed.is_awaited)
+    }
+
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped
     }
@@ -373,7 +377,7 @@ impl Consumer {
             Kind::KeyShared => {
                 !matches!(self.link, Link::Pull { share_until, .. } if share_until <= now_ms)
             }
-            Kind::Failover => self.is_here(),
+            Kind::Failover => self.is_here() || self.is_awaited(),
             Kind::Exclusive | Kind::Shared => false,
         }
     }
@@ -405,6 +409,10 @@ impl Consumer {
                 let window = self.window.as_ref().and_then(Window::next_time);
                 let phase = self.feed.as_deref().and_then(Feed::next_time);
                 window.or(phase).into_iter().chain(self.lot.next_time()).min()
+            }
+            // Less than the time for which an SDK waits for its crashed predecessor.
+            Link::Broken { since } if self.is_awaited() => {
+                Some(since.saturating_add(grace_ms / 10))
             }
             Link::Broken { since } => Some(since.saturating_add(grace_ms)),
             Link::Pull { until, share_until, .. } => {

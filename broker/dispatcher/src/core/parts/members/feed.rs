@@ -52,6 +52,8 @@ pub(crate) struct Feed {
     pub(crate) followers: u64,
     /// Its worker is lost, and had this many messages on all segments.
     pub(crate) lost_with: Option<u32>,
+    /// It has lost its stream without any jobs, and rivals wait for its next one (WK7).
+    pub(crate) is_awaited: bool,
     /// The size of the failed batch whose messages it is about to release.
     pub(crate) failed_with: u32,
 }

@@ -22,6 +22,8 @@ final class WorkStream {
     private static final long TICK_MS = 100;
     private static final int SILENT_TICKS = 30;
     private static final long POLL_MS = 5_000;
+    /** The broker may still keep the place of a crashed predecessor. */
+    private static final long EXISTING_CONSUMER_WAIT_MS = 2_000;
 
     final Client client;
     final OpenWork open;
@@ -29,6 +31,7 @@ final class WorkStream {
     final CompletableFuture<Void> ended = new CompletableFuture<>();
     private final boolean hasBatchHandler;
     private final HeldWork work;
+    private final long createdAt = Tasks.now();
 
     /** Null between attempts. */
     private Connection.Call<WorkFrame, WorkReply> call;
@@ -289,9 +292,10 @@ final class WorkStream {
         call = null;
         lastError = error;
         work.onBroken();
+        boolean awaitsPlace = error.is(Reason.CONSUMER_EXISTS) && Tasks.now() < createdAt + EXISTING_CONSUMER_WAIT_MS;
         if (isLeaving && failures >= 3 && !work.hasUnansweredSettles() && !work.hasJobsInWork()) {
             end(null);
-        } else if (opened.isDone() ? error.retry() != Retry.NEVER || Errors.isTooOld(error) : Errors.isTransient(error)) {
+        } else if (opened.isDone() ? error.retry() != Retry.NEVER || Errors.isTooOld(error) : awaitsPlace || Errors.isTransient(error)) {
             if (failures == 5) warn("reconnecting: " + error.getMessage());
             Tasks.after(failures++ == 0 ? 0 : Math.min(1_000, Errors.pauseMs(failures, error)), this::connect);
         } else {
