@@ -345,7 +345,7 @@ impl Described for TopicNamespace {
 
 fn kafka_config(topic: &Topic, policies: &PolicyValues) -> Result<KafkaConfig, String> {
     let mut config = KafkaConfig::new();
-    for (name, value) in &topic.spec.kafka_config.0 {
+    for (name, value) in topic.spec.kafka_config.iter().flat_map(|fields| &fields.0) {
         let text = match value {
             Value::String(text) => text.clone(),
             Value::Number(_) | Value::Bool(_) => value.to_string(),

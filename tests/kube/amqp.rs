@@ -74,9 +74,9 @@ async fn a_topology_is_declared_in_any_order_and_only_a_deletion_policy_deletes_
     })
     .await;
 
-    let definition = json!({"definition": {"delivery-limit": 7, "ha-mode": "all"}});
+    let definition = json!({"definition": {"delivery-limit": 7, "federation-upstream": "a"}});
     let status = settles(&world, "AmqpPolicy", definition, "AsSpecified").await;
-    assert!(status.contains("without effect: ha-mode"), "{status}");
+    assert!(status.contains("without effect: federation-upstream"), "{status}");
     assert_eq!(queue().await.delivery_limit, Some(7));
     settles(&world, "AmqpPolicy", json!({"pattern": "("}), "ServerRefused").await;
     settles(&world, "AmqpExchange", json!({"type": "fanout"}), "Conflict").await;

@@ -68,8 +68,8 @@ pub struct TopicSpec {
     #[x_kube(validation = Rule::new(super::policies::has_no_totals()).message("totals are policies of tenants"))]
     pub policies: Option<PolicySpec>,
     /// Kafka's topic configuration, such as cleanup.policy: compact. A name that is removed returns to its default, like a policy.
-    #[serde(default, skip_serializing_if = "Fields::is_empty")]
-    pub kafka_config: Fields,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka_config: Option<Fields>,
     /// The effect on the server of deleting this object. Retain keeps the topic with its messages and subscriptions.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,

@@ -76,6 +76,7 @@ spec:
                 type: string
               kafkaConfig:
                 description: "Kafka's topic configuration, such as cleanup.policy: compact. A name that is removed returns to its default, like a policy."
+                nullable: true
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               name:
