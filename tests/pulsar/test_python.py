@@ -4,6 +4,7 @@ import json
 import os
 import random
 import sys
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -165,3 +166,16 @@ def test_the_manuals_copier_keeps_schemas_keys_order_and_large_messages(
             assert (copy.partition_key(), copy.ordering_key()) == (f"key-{n}", f"order-{n}")
             assert (copy.properties(), copy.event_timestamp()) == ({"n": str(n)}, n + 1)
             assert copy.has_null_value() if note is None else copy.value() == {"count": 0} | note
+
+
+def test_a_stalled_consumer_of_a_non_persistent_topic_loses_the_oldest(server: Standalone, client: pulsar.Client, topic: str) -> None:
+    name = f"non-persistent://public/default/{topic}"
+    consumer, producer = client.subscribe(name, "slow", receiver_queue_size=1), client.create_producer(name)
+    for number in range(24):
+        producer.send(bytes([number]) * (1 << 20))
+    stats, deadline = f"{server.url}/admin/v2/non-persistent/public/default/{topic}/stats", time.monotonic() + TIMEOUT
+    while (backlog := json.loads(http(stats) or "")["backlogSize"]) > 16 << 20:
+        assert time.monotonic() < deadline, backlog
+        time.sleep(0.1)
+    received = list(iter(lambda: consumer.receive(WAIT_MS).data()[0], 23))
+    assert received == sorted(received) and 0 < len(received) < 20
