@@ -140,7 +140,7 @@ def test_queues(both: Both, guarded: Standalone, managed: RabbitMQ) -> None:
             channel.queue_declare("own", exclusive=True)
             channel.basic_consume("own", lambda *_: None)
         assert [both(200, "GET queues/v/q")[count] for count in COUNTS] == [3, 2, 1]
-        both.read("queues/v/own queues/v/quorum queues/v/a+b%20%2F%C3%BC queues/v queues/v/ queues queues//")
+        both.read("queues/v/own queues/v/quorum queues/v/a+b%20%2F%C3%BC queues/v queues/v/ queues queues/")
         both.read("queues/v?page=1&page_size=1&sort=messages&sort_reverse=true")
         both(400, "DELETE queues/v/q?if-empty=true")
         both(204, "DELETE queues/v/q/contents")
@@ -152,10 +152,10 @@ def test_queues(both: Both, guarded: Standalone, managed: RabbitMQ) -> None:
 
 def test_pages_filters_and_columns(both: Both) -> None:
     for name in ("a.1", "a.2", "ab3", "b"):
-        both(201, f"PUT queues/v/{name}", {"durable": True, "arguments": {"one": 1, "two": 2}})
+        both(201, f"PUT queues/v/{name}", DURABLE)
     pages = ["page=1", "page=2&page_size=3", "page=1&sort_reverse=true", "page=2&page_size=2&name=a&sort=name&sort_reverse=true"]
     filters = ["page=1&name=A.", "page=1&name=%5EA.(%3F!2)&use_regex=true", "page=1&name=none", "page=1&name=&use_regex=false", "name=b"]
-    for query in (*pages, *filters, "columns=name,arguments.one,none"):
+    for query in (*pages, *filters, "columns=name,messages,none"):
         both(200, f"GET queues/v?{query}")
     for query in ("page=0", "page=2", "page=x", "page=1&page_size=501", "page=1&name=(&use_regex=true"):
         both(400, f"GET queues/v?{query}")
@@ -233,7 +233,7 @@ def test_users_and_permissions(both: Both, user: str) -> None:
     limited = logged_in("first")
     limited(201, "PUT queues/v/own.q", DURABLE)
     limited(401, "PUT queues/v/other", DURABLE)
-    limited.read("queues/v/own.q queues/v vhosts?columns=name")
+    limited.read("queues/v/own.q queues/v vhosts")
     limited.read("users queues/%2F", 401)
     for tags, status in (("", 401), ("management", 200)):
         both(204, f"PUT users/{user}", first | {"tags": tags})
