@@ -105,7 +105,8 @@ impl<B: Batch> Core<B> {
         if !self.passes_distant() {
             return;
         }
-        while self.timers.may_go_on() && self.taker().is_some() {
+        // Expiry looks past them even without a consumer.
+        while self.timers.may_go_on() && (self.terms.expires() || self.taker().is_some()) {
             let from = self.offsets.frontier();
             let Some(page) = self.timers.index.page(from) else { return };
             let end = (from + 1).next_multiple_of(PAGE_OFFSETS);

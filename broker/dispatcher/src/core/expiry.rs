@@ -1,6 +1,6 @@
 //! Message TTLs. Each delivery tests its messages, and one timer runs for the first message that waits for a consumer. So nothing
 //! expired is delivered, but behind a message that lives longer it leaves the backlog late. Held messages do not expire, nor do new ones
-//! on their way to a consumer that was ready for them.
+//! on their way to a consumer that was ready for them. A message that is not due holds back no other.
 
 use super::{Batch, Cause, Core, ReadOf, parts::First, priorities::place};
 
@@ -88,6 +88,9 @@ impl<B: Batch> Core<B> {
             let capacity = self.drop_capacity();
             let Some(batch) = self.reading.any_at(first).filter(|_| capacity > 0) else { return };
             let end = end.min(batch.end()).min(first + capacity);
+            if self.park_first(&batch, first, end) {
+                continue;
+            }
             let alive = (first..end).find(|offset| !self.has_expired(&batch, *offset, attempt));
             if alive == Some(first) {
                 self.expiry.first = self.expiry_of(&batch, first, attempt);
@@ -100,7 +103,23 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Reads the batch of the first message, if its expiry is unknown. The reads double while everything in them has expired.
+    /// Moves the frontier past the first message if that is not due, as a delivery would. Returns whether it did.
+    fn park_first(&mut self, batch: &B, first: u64, end: u64) -> bool {
+        let parks = self.terms.is_shared()
+            && batch.deliver_at(place(batch, first)) > self.terms.now()
+            && first == self.offsets.frontier()
+            && first < self.fresh_until()
+            && self.offsets.state(first).is_none();
+        if parks {
+            let next = self.park_from(batch, first, end.min(self.fresh_until()));
+            self.expiry.expired += next - first;
+            self.offsets.looked_until(next);
+            self.skip_settled();
+        }
+        parks
+    }
+
+    /// Reads the batch of the first message, if its expiry is unknown. The reads double while everything in them has expired or is not due.
     pub(super) fn read_first(&mut self) {
         if self.expiry.first != First::Unread || self.read_pause_end().is_some() {
             return;

@@ -85,7 +85,10 @@ impl<B: Batch> Core<B> {
 
     /// Whether the rules have work to do, now or later, even without consumers.
     pub(super) fn rules_have_work(&self) -> bool {
-        matches!(self.expiry.first, First::Known(_, Some(_))) || self.rules_have_work_now()
+        let may_expire_once_due = self.terms.expires() && self.offsets.waiting() > 0;
+        matches!(self.expiry.first, First::Known(_, Some(_)))
+            || may_expire_once_due
+            || self.rules_have_work_now()
     }
 
     pub(super) fn rules_have_work_now(&self) -> bool {

@@ -59,10 +59,9 @@ async fn neither_a_ttl_nor_a_length_limit_makes_a_message_early_as_a_dead_letter
         let host = connect(cluster.broker()).await;
         declare(&host, &[(limit, Value::U8(0)), ("x-dead-letter-exchange", Value::text(""))]).await;
         host.declare_queue(durable("other", &[])).await.expect("declared");
-        let began = Instant::now();
-        publish(&host, "later", 1_000).await;
-        assert_eq!(bodies(&receive(&host, "other", 1).await), ["1000"], "{limit}");
-        assert!(began.elapsed() >= Duration::from_secs(1), "{limit}");
+        publish(&host, "later", HOUR_MS).await;
+        publish(&host, "later", 100).await;
+        assert_eq!(bodies(&receive(&host, "other", 1).await), ["100"], "{limit}");
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Expiry {
     postponed: Option<(u64, u64)>,
     /// Earlier messages whose transactions have ended since.
     decided: RangeSet,
-    /// The messages that have expired since the last read for the first one began, and the time of that read.
+    /// The messages that have expired or were parked since the last read for the first one began, and the time of that read.
     pub(crate) expired: u64,
     pub(crate) read_ms: u64,
 }

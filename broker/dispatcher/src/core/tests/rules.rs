@@ -237,6 +237,23 @@ fn the_first_message_expires_by_its_timer_and_later_ones_when_they_are_reached()
 }
 
 #[test]
+fn a_delayed_message_holds_back_no_expiry_and_expires_itself_without_a_consumer() {
+    for kind in [Kind::Shared, Kind::KeyShared] {
+        let mut run = Run::of(kind, LIMITS, Rules { ttl_ms: Some(100), ..Rules::default() });
+        run.log.published.insert(0, run.now);
+        run.log.append(3, 300, vec![900_000, 2_000, 0], None);
+        run.log.report_to(&mut run.core);
+        for (ms, expired) in [(0, 0), (100, 1), (999, 0), (1, 1), (600_000, 0)] {
+            run.wait(ms);
+            assert_eq!(run.core.take_tally().expired, expired, "{kind:?} at {}", run.now);
+        }
+        assert!(!run.core.is_idle() && run.core.next_time().is_some(), "{kind:?}");
+        run.wait(300_000);
+        assert_eq!(run.core.take_tally().expired, 1, "{kind:?}");
+    }
+}
+
+#[test]
 fn a_ttl_of_zero_is_delivered_only_if_there_is_credit_when_the_message_appears() {
     for kind in [Kind::Exclusive, Kind::Failover, Kind::Shared, Kind::KeyShared] {
         let mut run = Run::of(kind, LIMITS, Rules { ttl_ms: Some(0), ..Rules::default() });
