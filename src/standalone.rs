@@ -260,6 +260,7 @@ impl Standalone {
                 quorum: quorum(count),
                 wrapping_producer_idle: settings.broker.kafka.producer_expires,
                 generation: cluster.generation,
+                message_bytes_max: settings.broker.amqp.message_bytes,
                 ..settings.memory.standalone_ledgers()
             },
             metrics: registry.with(ManagedLedgerMetrics::register),

@@ -274,6 +274,7 @@ fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, Se
         idle_after: settings.time("ledger.idle_ms")?,
         wrapping_producer_idle: settings.time("kafka.producer_expires_ms")?,
         uploads_max: uploads_max(settings)?,
+        message_bytes_max: settings.bytes("amqp.message_bytes")?,
         ..Memory::of_role(settings)?.managed_ledgers()
     })
 }

@@ -83,6 +83,8 @@ pub struct ManagedLedgerConfig {
     pub offload_bytes: u64,
     /// The number of concurrent uploads, which then get the memory that they need; 0: as many as fit into `offload_bytes`.
     pub uploads_max: u32,
+    /// The largest message that a setting allows, in bytes. An upload's memory grows with it above 10 MiB.
+    pub message_bytes_max: u64,
     /// Blocks of offloaded ledgers kept in memory for readers, bytes, all segments together.
     pub object_block_bytes: u64,
     /// The memory for cached object indexes, which locate blocks, in bytes over all segments.
@@ -146,6 +148,7 @@ impl Default for ManagedLedgerConfig {
             tombstones_kept: Duration::from_secs(24 * 3600),
             offload_bytes: 160 << 20,
             uploads_max: 0,
+            message_bytes_max: 0,
             object_block_bytes: 64 << 20,
             object_index_bytes: 8 << 20,
             offload_retry: Duration::from_secs(30),

@@ -35,12 +35,20 @@ const CHAPTERS_BYTES: u64 = 8 << 20;
 /// The most bytes that an upload asks from bookies at a time.
 pub(crate) const UPLOAD_READ_BYTES: usize = 4 << 20;
 
-/// An upper bound for the memory of an upload with entries of up to 12 MiB, in bytes. Larger ones need a raised message size, and can
-/// take 24 MiB more; counting that always would halve the uploads of a broker with the default memory.
-pub(crate) fn upload_memory_bytes(cold: &ColdStorage) -> u64 {
-    // An answer may exceed what was asked for by one entry.
-    let read = 2 * (UPLOAD_READ_BYTES + (12 << 20));
-    (read + (26 << 20) + 2 * cold.config().part_bytes) as u64
+/// An upper bound for an entry, in bytes. Kafka's batches reach 12 MiB with any settings.
+fn entry_bytes(config: &ManagedLedgerConfig) -> u64 {
+    config.message_bytes_max.saturating_add(2 << 20).clamp(12 << 20, 18 << 20)
+}
+
+/// The most memory that a read of an upload or a check holds, in bytes: an answer may exceed what was asked for by one entry.
+pub(crate) fn read_memory_bytes(config: &ManagedLedgerConfig) -> u64 {
+    UPLOAD_READ_BYTES as u64 + entry_bytes(config)
+}
+
+/// An upper bound for the memory of an upload, in bytes: two reads, two blocks and two parts.
+pub(crate) fn upload_memory_bytes(cold: &ColdStorage, config: &ManagedLedgerConfig) -> u64 {
+    let block = (1 << 20) + entry_bytes(config);
+    2 * (read_memory_bytes(config) + block + cold.config().part_bytes as u64)
 }
 
 /// The dependencies of managed ledgers.
@@ -100,7 +108,7 @@ impl Resources {
         let base = generation_base_64(config.generation);
         let offload_bytes = match &cold {
             Some(cold) if config.uploads_max > 0 => {
-                u64::from(config.uploads_max) * upload_memory_bytes(cold)
+                u64::from(config.uploads_max) * upload_memory_bytes(cold, &config)
             }
             _ => config.offload_bytes,
         };

@@ -15,9 +15,6 @@ use crate::{
     resources::UPLOAD_READ_BYTES,
 };
 
-/// The most memory that a check holds, bytes: one read, which may exceed its size by one entry.
-pub(crate) const CHECK_MEMORY_BYTES: u64 = UPLOAD_READ_BYTES as u64 + (18 << 20);
-
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {

@@ -24,13 +24,13 @@ use crate::{
     config::LOG_START_SINCE,
     list::Listed,
     offload::{
-        check::{CHECK_MEMORY_BYTES, Verdict, check},
+        check::{Verdict, check},
         plan::{self, CROWDED, Plan, Situation},
         upload::Upload,
     },
     policy::TierPolicy,
     policy_keys::PolicyKeys,
-    resources::upload_memory_bytes,
+    resources::{read_memory_bytes, upload_memory_bytes},
     types::TierProgress,
 };
 
@@ -246,9 +246,9 @@ impl Owner {
             bytes_before,
             bytes_total,
         };
+        let bytes = upload_memory_bytes(&upload.cold, self.shared.config());
         let run = async move {
             // An upload that would exceed the budget waits. A single upload always fits.
-            let bytes = upload_memory_bytes(&upload.cold).min(budget.total());
             let _permit = budget.acquire(bytes).await;
             upload.run().await
         };
@@ -260,9 +260,10 @@ impl Owner {
         let (ledger, resources) = (listed.id, &self.shared.resources);
         let (view, budget) = (Arc::clone(&self.shared.view), resources.offload_bytes.clone());
         let cold = resources.cold_storage().cloned();
+        let bytes = read_memory_bytes(self.shared.config());
         let run = async move {
             let Some(cold) = cold else { return Verdict::Unavailable(NO_COLD_STORAGE.to_owned()) };
-            let _permit = budget.acquire(CHECK_MEMORY_BYTES.min(budget.total())).await;
+            let _permit = budget.acquire(bytes).await;
             check(&view, &cold, listed).await
         };
         self.old_ledgers.checks.begin(ledger, resources.tasks.spawn_returning("object check", run));

@@ -86,12 +86,15 @@ async fn a_grown_ledger_takes_batches_in_an_outage_and_is_rolled_in_time_without
 }
 
 /// The requests that a slow object store gets while eight segments have a ledger to upload.
-async fn concurrent_uploads(uploads_max: u32) -> u64 {
+async fn concurrent_uploads(uploads_max: u32, message_mib: u64) -> u64 {
     let mut world = World::new().await;
     let objects = FaultyObjects::new(Arc::new(InMemory::new()));
     let config = ColdStorageConfig::default();
     world.cold = Some(ColdStorage::over_parts(Arc::new(objects.clone()), "", "test", config));
-    let node = world.node_with(|config| config.uploads_max = uploads_max);
+    let node = world.node_with(|config| {
+        config.uploads_max = uploads_max;
+        config.message_bytes_max = message_mib << 20;
+    });
     let mut logs = Vec::new();
     for segment in 1..=8 {
         let id = SegmentId { segment, ..SEGMENT };
@@ -111,7 +114,8 @@ async fn concurrent_uploads(uploads_max: u32) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn the_number_of_concurrent_uploads_follows_the_setting_or_else_the_memory() {
-    assert_eq!(concurrent_uploads(0).await, 2);
-    assert_eq!(concurrent_uploads(1).await, 1);
-    assert_eq!(concurrent_uploads(6).await, 6);
+    assert_eq!(concurrent_uploads(0, 10).await, 2);
+    assert_eq!(concurrent_uploads(0, 16).await, 1);
+    assert_eq!(concurrent_uploads(1, 5).await, 1);
+    assert_eq!(concurrent_uploads(6, 16).await, 6);
 }
