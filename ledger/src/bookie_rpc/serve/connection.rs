@@ -5,6 +5,7 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     io,
+    sync::atomic::Ordering,
     task::{Context, Poll},
 };
 
@@ -17,15 +18,12 @@ use tokio::{
 };
 
 use super::{Held, Server};
-use crate::{
-    bookie_rpc::{
-        AddAnswer, AddReply, AddRequest, Adds, ReadRequest,
-        frame::{Frame, FrameError, Inbox, Kind, Outbox},
-        transfer::{ping, transfer},
-        wire::{Reply, Request},
-        wire_batches::{StoredIds, decode_writes},
-    },
-    entry::ENTRY_PAYLOAD_BYTES_MAX,
+use crate::bookie_rpc::{
+    AddAnswer, AddReply, AddRequest, Adds, EntryAnswer, ReadRequest,
+    frame::{Frame, FrameError, Inbox, Kind, Outbox},
+    transfer::{ping, transfer},
+    wire::{Reply, Request},
+    wire_batches::{StoredIds, decode_writes},
 };
 
 /// The bytes that a request is charged besides its own size.
@@ -307,7 +305,8 @@ impl<'a> Connection<'a> {
     fn begin_reads(&mut self) -> Result<(), End> {
         loop {
             let own = self.reads_held + self.outbox.remaining();
-            self.of_answers.resize(own + self.reads_running * ENTRY_PAYLOAD_BYTES_MAX);
+            let entry_bytes = self.shared.entry_bytes.load(Ordering::Relaxed);
+            self.of_answers.resize(own + self.reads_running * entry_bytes);
             let Some((_, next)) = self.reads_waiting.front() else { return Ok(()) };
             let capacity = self.shared.config.connection_bytes_max / 2;
             let fits = next.fence || own + read_charge(next) <= capacity;
@@ -361,6 +360,12 @@ impl<'a> Connection<'a> {
         if read {
             self.reads_held -= charge;
             self.reads_running -= 1;
+        }
+        // An entry that exceeds a read's size ends its answer.
+        if let Reply::Read(answer) = &reply
+            && let Some(EntryAnswer::Held(last)) = answer.entries.last()
+        {
+            self.shared.entry_bytes.fetch_max(last.payload.len(), Ordering::Relaxed);
         }
         self.shared.metrics.frames_out.inc();
         Ok(reply.encode(id, &mut self.outbox)?)

@@ -96,10 +96,15 @@ struct Server {
     memory: Arc<InFlight>,
     /// See [`ServeConfig::answers_bytes_max`].
     answers: Arc<InFlight>,
+    /// What a running read counts for its last entry: the largest payload that was read so far, and at least [`USUAL_ENTRY_BYTES_MAX`].
+    entry_bytes: AtomicUsize,
     connections: Arc<AtomicUsize>,
     closing: CancellationToken,
     buffers: Buffers,
 }
+
+/// The largest payload of an entry unless a broker's message size is raised: 11.5 MiB.
+const USUAL_ENTRY_BYTES_MAX: usize = 23 << 19;
 
 impl Server {
     fn new(
@@ -112,7 +117,18 @@ impl Server {
             Arc::new(InFlight::new(config.total_bytes_max, metrics.in_flight_bytes.clone()));
         let answers = Arc::new(InFlight::new(config.answers_bytes_max, Default::default()));
         let (buffers, connections) = (Buffers::new(config.buffer_bytes), Arc::default());
-        Self { bookie, config, metrics, memory, answers, connections, closing, buffers }
+        let entry_bytes = AtomicUsize::new(USUAL_ENTRY_BYTES_MAX);
+        Self {
+            bookie,
+            config,
+            metrics,
+            memory,
+            answers,
+            entry_bytes,
+            connections,
+            closing,
+            buffers,
+        }
     }
 }
 

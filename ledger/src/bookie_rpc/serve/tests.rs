@@ -229,7 +229,7 @@ async fn unwritten_answers_stop_further_reads_but_not_those_of_another_connectio
 #[tokio::test(start_paused = true)]
 async fn a_running_read_counts_with_the_largest_entry_and_each_connection_can_run_a_few() {
     let (silent, mut calls) = ScriptedBookies::new();
-    let six = 6 * crate::entry::ENTRY_PAYLOAD_BYTES_MAX;
+    let six = 6 * USUAL_ENTRY_BYTES_MAX;
     let shared = shared(silent.bookie(ME), |config| config.answers_bytes_max = six);
     let mut running = Vec::new();
     for (fence, expected) in [(false, 6), (false, 4), (true, 16)] {
@@ -238,6 +238,19 @@ async fn a_running_read_counts_with_the_largest_entry_and_each_connection_can_ru
         let arrived = settle(&mut calls).await;
         assert_eq!(arrived.len(), expected);
         running.push((stream, arrived));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_count_for_more_only_after_an_unusually_large_entry() {
+    let shared = shared(Arc::new(MemoryBookie::new(ME)), |_| {});
+    let ((mut stream, _ended), mut inbox) = (connect(&shared, 1 << 20), Inbox::default());
+    for (id, size, counted) in [(0, 100, USUAL_ENTRY_BYTES_MAX), (1, 12 << 20, 12 << 20)] {
+        for request in [add(id, size), read(id, id, false, 1)] {
+            stream.write_all(&bytes([request])).await.expect("open");
+            next_reply(&mut stream, &mut inbox).await;
+        }
+        assert_eq!(shared.entry_bytes.load(Ordering::Relaxed), counted);
     }
 }
 
