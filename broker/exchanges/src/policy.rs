@@ -3,7 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use fancy_regex::Regex;
@@ -166,7 +166,7 @@ impl Policies {
         alternate_in(&self.of_exchange(exchange)?.definition)
     }
 
-    pub(crate) fn give_dead_letter_exchange(&self, queue: &str, is_quorum: bool) -> bool {
+    fn give_dead_letter_exchange(&self, queue: &str, is_quorum: bool) -> bool {
         let object = if is_quorum { Object::Quorum } else { Object::Classic };
         self.best(queue, object, false)
             .is_some_and(|it| it.definition.get("dead-letter-exchange").is_some())
@@ -179,6 +179,22 @@ impl Policies {
             policy: self.best(name, object, false),
             of_operator: self.best(name, object, true),
         }
+    }
+}
+
+/// Whether policies give one queue a dead-letter exchange. Their patterns are tried once after each change.
+#[derive(Debug, Default)]
+pub(crate) struct DeadLetterLookup(parking_lot::Mutex<(Weak<Policies>, bool)>);
+
+impl DeadLetterLookup {
+    pub(crate) fn get(&self, policies: &Arc<Policies>, queue: &str, is_quorum: bool) -> bool {
+        let mut last = self.0.lock();
+        // `Arc::make_mut` moves a value that has a weak reference.
+        if !std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(policies)) {
+            *last =
+                (Arc::downgrade(policies), policies.give_dead_letter_exchange(queue, is_quorum));
+        }
+        last.1
     }
 }
 

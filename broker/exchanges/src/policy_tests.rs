@@ -8,7 +8,7 @@ use geminga_proto::{storage::v1::AmqpStoredPolicy, v1::Overflow};
 use crate::{
     arguments::{Definition, QueueDeclaration},
     delay,
-    policy::{Policies, Policy, key_of},
+    policy::{DeadLetterLookup, Policies, Policy, key_of},
     tests::table,
 };
 
@@ -39,6 +39,17 @@ fn queue(policies: &Policies, name: &str, arguments: &str) -> Definition {
     };
     let queue = Definition { declared, ..Definition::default() };
     Definition { applied: policies.of_queue(&queue).arguments(), ..queue }
+}
+
+#[test]
+fn a_reject_tries_the_patterns_again_only_after_a_change() {
+    let routes =
+        |pattern| policies(vec![policy("a", pattern, 0, r#"{"dead-letter-exchange": "x"}"#)]);
+    let (mut all, lookup) = (Arc::new(routes("^other")), DeadLetterLookup::default());
+    assert!(!lookup.get(&all, "q", false));
+    assert!(!lookup.get(&all, "other", false), "the name is not matched again");
+    *Arc::make_mut(&mut all) = routes("^q");
+    assert!(lookup.get(&all, "q", false));
 }
 
 #[test]

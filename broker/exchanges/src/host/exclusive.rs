@@ -39,7 +39,7 @@ pub(super) struct Exclusive {
     pub inbox: Inbox,
     /// As it was declared, without policies.
     pub definition: Definition,
-    shared: SharedContext,
+    pub shared: SharedContext,
     /// The number of this broker's evictions before it was created.
     evictions: u64,
     /// Set before its entry is written.

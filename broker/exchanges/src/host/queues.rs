@@ -33,6 +33,7 @@ use crate::{
     enforce,
     errors::Named,
     names::{self, GENERATED, REPLY_TO, RESERVED},
+    policy::DeadLetterLookup,
     queues::{self, Stored},
     table::Table,
     topology::Topology,
@@ -73,6 +74,7 @@ pub struct Queue {
     pub keeps_active_consumer: bool,
     auto_delete: bool,
     source: Source,
+    by_policy: Arc<DeadLetterLookup>,
     /// None for an inbox.
     topic_id: Option<TopicId>,
     /// The inbox of direct reply-to, which no other value keeps.
@@ -109,16 +111,19 @@ impl Queue {
     #[must_use]
     pub fn dead_letters(&self) -> bool {
         // A policy that was just set may not have reached the cache or the inbox.
+        let has_policy = |shared: &SharedContext| {
+            let policies = enforce::known_policies(shared, self.topic.namespace());
+            self.by_policy.get(&policies, &self.name, self.counts_deliveries)
+        };
         self.settling().dead_letters
             || match &self.source {
                 Source::Inbox(own) => own.upgrade().is_some_and(|own| {
-                    own.follow_policies();
+                    if has_policy(&own.shared) {
+                        own.follow_policies();
+                    }
                     own.inbox.routes_dead_letters()
                 }),
-                Source::Subscription(shared, ..) => {
-                    enforce::known_policies(shared, self.topic.namespace())
-                        .give_dead_letter_exchange(&self.name, self.counts_deliveries)
-                }
+                Source::Subscription(shared, ..) => has_policy(shared),
             }
     }
 
@@ -152,6 +157,7 @@ impl Queue {
             topic_id: None,
             kind: SubscriptionType::Shared,
             source: Source::Inbox(Weak::new()),
+            by_policy: Arc::default(),
             counts_deliveries: false,
             keeps_active_consumer: definition.settings().1.keeps_active,
             auto_delete: definition.declared.auto_delete,
@@ -178,6 +184,7 @@ impl Queue {
                 subscription.revision,
                 Settling::of(&subscription),
             ),
+            by_policy: Arc::default(),
             counts_deliveries: is_quorum,
             keeps_active_consumer: !is_quorum && subscription.queue.keeps_active,
             auto_delete: definition.is_some_and(|definition| definition.declared.auto_delete),

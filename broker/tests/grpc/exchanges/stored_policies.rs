@@ -68,6 +68,7 @@ async fn a_policy_reaches_earlier_and_later_queues_and_running_consumers_at_anot
         host.declare_queue(earlier.clone()).await.expect("declared");
         let consumed = host.queue(&earlier.name).await.expect("found");
         publish_numbers(&host, &earlier.name, 3).await;
+        assert!(!consumed.dead_letters());
         let set = admin.set_amqp_policy(policy("^q", EXPIRING)).await.expect("set");
         assert!(consumed.dead_letters());
         assert_eq!((set.created, set.ignored_keys), (true, vec!["ha-mode".to_owned()]));
