@@ -98,6 +98,8 @@ pub(crate) const TOTALS: Sample = sample!("6ac9ca9", "totals");
 pub(crate) const TIMERS: Sample = sample!("78efb3b", "timers");
 /// The messages that a queue has delivered, and a lease whose expiry counts.
 pub(crate) const DELIVERED: Sample = sample!("d47ba01", "delivered");
+/// Credentials, grants with patterns, AMQP policies, Pulsar's annotations and a queue's delivery bound.
+pub(crate) const USERS: Sample = sample!("0facd1b", "users");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
