@@ -178,3 +178,16 @@ def test_guest_gets_nothing_and_a_cleared_password_ends(tmp_path: Path) -> None:
         file.write_text(json.dumps({"vhosts": [{"name": HOST}], "users": [{"name": "root", "password_hash": ""}]}))
         geminga(*admin, "amqp", "import", file, "--users")
         assert not is_imported(server.amqp)
+
+
+def test_a_user_that_loses_its_management_tag_loses_the_view_that_came_with_it(tmp_path: Path) -> None:
+    file = definitions(tmp_path / "definitions.json", {"root": ALL})
+    tagged = tmp_path / "tagged.json"
+    tagged.write_text(file.read_text().replace('"tags": []', '"tags": ["monitoring"]'))
+    with standalone(tmp_path) as server:
+        admin: Words = ["--server", server.url, "-o", "json"]
+        geminga(*admin, "grant", "add", "user:root", "view", "public/default")
+        for source, viewed in [(tagged, {"public/default", f"public/{HOST}"}), (file, {"public/default"})]:
+            geminga(*admin, "amqp", "import", source, "--users")
+            grants = json.loads("".join(geminga(*admin, "grant", "ls")))
+            assert {grant["scope"] for grant in grants if grant["role"] == "view"} == viewed, source.name

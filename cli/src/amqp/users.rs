@@ -75,7 +75,26 @@ fn view_of(file: &Definitions, name: &str, namespace: &NamespaceName) -> Option<
     let user = file.users.iter().find(|user| user.name == name)?;
     let principal = Principal::parse(&principal_of(name)).ok()?;
     let grant = Grant { principal, role: Role::View, scope: Scope::Namespace(namespace.clone()) };
-    user.tags().iter().any(|tag| VIEWING_TAGS.contains(tag)).then_some(grant)
+    may_view(user).then_some(grant)
+}
+
+fn may_view(user: &User) -> bool {
+    user.tags().iter().any(|tag| VIEWING_TAGS.contains(tag))
+}
+
+/// Removes the grants that [`view_of`] gave to a user.
+async fn remove_views(admin: &Admin, user: &Principal) -> Result<(), Failure> {
+    for one in admin.grants(Some(user), &Scope::Cluster).await? {
+        if let Ok(grant) = Grant::parse(&one.principal, &one.role, &one.scope)
+            && let (Role::View, Scope::Namespace(namespace)) = (grant.role, &grant.scope)
+        {
+            let permissions = admin.amqp_permissions(namespace).await?;
+            if permissions.iter().any(|stored| stored.principal == one.principal) {
+                admin.remove_grant(&grant).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn import_permissions(
@@ -214,6 +233,12 @@ async fn import_user(
         Ok(stored) if !is_dry_run => stored,
         found => return Ok(found.map(|stored| stored.is_empty())),
     };
+    let could_view =
+        stored.iter().flat_map(|old| &old.tags).any(|tag| VIEWING_TAGS.contains(&tag.as_str()));
+    // Before the tags change, so that a repeated import completes an interrupted one.
+    if could_view && !may_view(user) {
+        Box::pin(remove_views(admin, &principal)).await?;
+    }
     // `rabbitmqctl clear_password` leaves an empty hash.
     let is_cleared = credential.is_none() && user.password_hash.is_some();
     let remove_credentials = stored
