@@ -6,7 +6,7 @@ import pulsar
 
 import jdk
 from machine import HERE, run
-from standalone import Standalone
+from standalone import Standalone, geminga
 
 
 def test_the_sink_writes_each_number_once(server: Standalone, client: pulsar.Client, topic: str, tmp_path: Path) -> None:
@@ -16,5 +16,9 @@ def test_the_sink_writes_each_number_once(server: Standalone, client: pulsar.Cli
     run([*jvm, jars, "com.sun.tools.javac.Main", "-proc:none", "-d", tmp_path / "classes", HERE / "SinkJob.java"]).lines()
     job = run([*jvm, f"{jars}:{tmp_path}/classes", "SinkJob", f"pulsar://{server.pulsar}", topic], limit=400)
     assert "the task fails" in job.lines()
+    # A failed task closes its client before it aborts its transaction, which would hold consumers up until its timeout.
+    for row in geminga("--server", server.url, "txn", "ls"):
+        if row.split()[1:2] == ["open"]:
+            geminga("--server", server.url, "txn", "abort", row.split()[0])
     client.create_producer(topic).send(b"end")
     assert [int(value) for value in iter(lambda: consumer.receive(60_000).data(), b"end")] == list(range(500))

@@ -1,27 +1,25 @@
 """docs/clients/pulsar-migration.md with authentication on. The script, the application and its tokens are the same on both servers."""
 
 import re
-from pathlib import Path
 
 import pulsar
 import pytest
 
+import jdk
 from admin_api import SUPERUSER, Secured, connected, token
-from machine import HERE, install, run
-from tools import environment
+from machine import HERE, run
 
 ORDERS, PRICES = "persistent://acme/shop/orders", "non-persistent://acme/shop/prices"
 WAIT_MS = 60_000
 
 
-def prepare(server: Secured, directory: Path) -> None:
+def prepare(server: Secured) -> None:
     """Runs the page's script."""
     page = (HERE / "../../docs/clients/pulsar-migration.md").read_text()
     lines = re.findall(r"^\$admin (.*)$", page.partition("### Dead-letter topics")[0], re.MULTILINE)
     plugin, secret = "org.apache.pulsar.client.impl.auth.AuthenticationToken", f"token:{token(server.key, SUPERUSER)}"
-    flags = ["--admin-url", server.url, "--auth-plugin", plugin, "--auth-params", secret]
-    for line in lines:
-        run([install("java") / "bin/pulsar-admin", *flags, *line.split()], env=environment(directory)).lines()
+    flags = f"--admin-url {server.url} --auth-plugin {plugin} --auth-params {secret}"
+    run([*jdk.jvm("java"), HERE / "AdminScript.java", *(f"{flags} {line}" for line in lines)], limit=240).lines()
     server.change("PUT", "non-persistent/acme/shop/prices/partitions", 2, role="ops")
 
 
@@ -60,12 +58,12 @@ def check_prices_and_limits(server: Secured) -> None:
         assert server.request("POST", f"namespaces/{namespace}/permissions/shop", ["consume"], role)[0] in (401, 403)
 
 
-def test_an_application_moves_by_changing_only_its_address(secured: Secured, reference: Secured, tmp_path: Path) -> None:
-    prepare(reference, tmp_path)
+def test_an_application_moves_by_changing_only_its_address(secured: Secured, reference: Secured) -> None:
+    prepare(reference)
     shop(reference, range(20))
     check_prices_and_limits(reference)
 
-    prepare(secured, tmp_path)
+    prepare(secured)
     shop(secured, range(20, 40))
     billed = billing(reference, 20) + billing(secured, 20)
     for customer in range(5):
