@@ -62,10 +62,10 @@ mod maintain;
 mod service;
 
 #[cfg(test)]
-mod policy_tests;
+mod tests;
 
 #[cfg(test)]
-mod tests;
+mod policy_tests;
 
 #[cfg(test)]
 mod value_tests;
