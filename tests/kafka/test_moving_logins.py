@@ -54,7 +54,7 @@ def bill_one_order(kafka: str) -> None:
         order = consumer.poll(TIMEOUT)
         assert order and not order.error(), order and order.error()
         Client(kafka, login).write("invoices", [Row("key", f"for {(order.value() or b'').decode()}")])
-        consumer.commit(asynchronous=False)
+        consumer.commit(message=order, asynchronous=False)
     with pytest.raises(AssertionError, match="TOPIC_AUTHORIZATION_FAILED"):
         Client(kafka, login).write("orders", [Row("key", "forbidden")])
 
