@@ -134,7 +134,7 @@ fn laid_out(round: Round, workers: u64) -> Option<Vec<JobPlan>> {
         Round::Trickle => (0..=workers).map(|n| job(0, only_if(n == 0, Effect::Slow))).collect(),
         Round::Urgent => {
             let urgent = JobPlan { priority: 2, ..job(0, Effect::Long) };
-            (0..20 * workers).flat_map(|n| [job(n, Effect::Long), urgent]).collect()
+            (0..32 * workers).flat_map(|n| [job(n, Effect::Long), urgent]).collect()
         }
         Round::OneKill => (0..3 * workers).map(|n| job(n, Effect::Slow)).collect(),
         Round::NewRule => (0..8).map(|n| job(n, Effect::Usual)).collect(),
