@@ -1,6 +1,7 @@
 //! Authorized operations (KIP-430): a client's rights as a set of Kafka's operations, one bit for each.
 
 pub(super) use geminga_core::kafka_acl::{ALL, READ, WRITE};
+use geminga_core::kafka_acl::{ALTER, ALTER_CONFIGS, CREATE, DELETE, DESCRIBE_CONFIGS};
 use geminga_proto::{
     access::{Action, Scope},
     names::TopicName,
@@ -9,14 +10,9 @@ use geminga_proto::{
 use super::client::Client;
 
 /// Kafka's numbers of operations.
-const CREATE: i8 = 5;
-const DELETE: i8 = 6;
-const ALTER: i8 = 7;
 pub(super) const DESCRIBE: i8 = 8;
 const CLUSTER_ACTION: i8 = 9;
-const DESCRIBE_CONFIGS: i8 = 10;
-const ALTER_CONFIGS: i8 = 11;
-pub(super) const IDEMPOTENT_WRITE: i8 = 12;
+const IDEMPOTENT_WRITE: i8 = 12;
 
 /// The answer to a request that does not ask.
 const NOT_ASKED: i32 = i32::MIN;

@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Authorized, Authorizer, Caller, Pass, accesses::Access, audit::Event};
+use super::{Authorized, Authorizer, Caller, Pass, accesses::Access, audit::Event, kafka_acl};
 use crate::{config::Mode, errors::Refusal};
 
 /// The shortest interval between a stream's permission checks, however many grants change; and the longest, for expiry and file
@@ -21,6 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(4);
 /// The reason why a request is allowed.
 pub(crate) enum Allowed {
     Grant(Grant),
+    KafkaAcl,
     Settings,
     Broker,
 }
@@ -50,6 +51,7 @@ impl Authorizer {
             }
             _ => self.rights().allowing(caller, action, scope).map(Allowed::Grant),
         };
+        let allowed = allowed.or_else(|| self.by_kafka_acl(caller, action, scope));
         if matches!(allowed, Some(Allowed::Grant(_))) {
             self.check_group(caller, action, scope)?;
         }
@@ -77,6 +79,21 @@ impl Authorizer {
                     .with("resource", resource);
             missing.into_iter().fold(refusal, |refusal, grant| refusal.with("missing_grant", grant))
         })
+    }
+
+    /// Kafka's entries for single operations add to a grant on the topic, so a principal without grants has no rights.
+    fn by_kafka_acl(&self, caller: &Caller, action: Action, scope: &Scope) -> Option<Allowed> {
+        let Scope::Topic(topic) = scope else { return None };
+        let principals: Vec<String> = {
+            let rights = self.rights();
+            rights.allowing(caller, Action::Lookup, scope)?;
+            let enabled = caller.names().filter(|name| !rights.is_disabled(name));
+            enabled.map(kafka_acl::kafka_principal).collect()
+        };
+        let acls = self.acls.get()?.cached_acls(topic.namespace())?;
+        (caller.principal.can_have_rights_on(scope)
+            && kafka_acl::allow_on_topic(&acls, &principals, action, topic.topic()))
+        .then_some(Allowed::KafkaAcl)
     }
 
     /// The scopes within which a caller may do this.

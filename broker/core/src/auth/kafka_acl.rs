@@ -1,7 +1,7 @@
-//! Kafka's ACL entries for groups and transactional ids, and the grants that mean the same. Pure.
+//! Kafka's ACL entries: the grants that mean the same for groups and transactional ids, and the operations that no role matches. Pure.
 
 use geminga_proto::{
-    access::{Grant, Pattern, Principal, ResourceKind, Role, Scope},
+    access::{Action, Grant, Pattern, Principal, ResourceKind, Role, Scope},
     names::NamespaceName,
     storage::v1::KafkaAcl,
 };
@@ -9,7 +9,11 @@ use geminga_proto::{
 use crate::escapes::{escape, unescape};
 
 /// A resource type.
+pub const TOPIC: i8 = 2;
+/// A resource type.
 pub const GROUP: i8 = 3;
+/// A resource type.
+pub const CLUSTER: i8 = 4;
 /// A resource type.
 pub const TRANSACTIONAL_ID: i8 = 5;
 /// A pattern type.
@@ -22,6 +26,16 @@ pub const ALL: i8 = 2;
 pub const READ: i8 = 3;
 /// An operation.
 pub const WRITE: i8 = 4;
+/// An operation.
+pub const CREATE: i8 = 5;
+/// An operation.
+pub const DELETE: i8 = 6;
+/// An operation.
+pub const ALTER: i8 = 7;
+/// An operation.
+pub const DESCRIBE_CONFIGS: i8 = 10;
+/// An operation.
+pub const ALTER_CONFIGS: i8 = 11;
 /// The principal of a client without credentials.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
@@ -43,6 +57,44 @@ pub fn principal_of(text: &str) -> Option<Principal> {
         name => Principal::parse(&format!("user:{name}")),
     };
     parsed.ok().filter(|principal| kafka_principal(principal) == text)
+}
+
+/// Whether an entry applies to every name.
+pub(super) fn is_wildcard(acl: &KafkaAcl) -> bool {
+    acl.pattern_type != i32::from(PREFIXED) && acl.resource_name == "*"
+}
+
+pub(super) fn covers(acl: &KafkaAcl, name: &str) -> bool {
+    if acl.pattern_type == i32::from(PREFIXED) {
+        name.starts_with(&acl.resource_name)
+    } else {
+        name == acl.resource_name || is_wildcard(acl)
+    }
+}
+
+/// Whether these principals have entries for every operation that an action on a topic includes.
+pub(super) fn allow_on_topic(
+    acls: &[KafkaAcl],
+    principals: &[String],
+    action: Action,
+    topic: &str,
+) -> bool {
+    let has = |resource_type: i8, name: &str, operation: i8| {
+        acls.iter().any(|acl| {
+            [acl.resource_type, acl.operation] == [resource_type, operation].map(i32::from)
+                && principals.contains(&acl.principal)
+                && covers(acl, name)
+        })
+    };
+    let on_topic = |operation: i8| has(TOPIC, topic, operation);
+    let on_cluster = |operation: i8| has(CLUSTER, "kafka-cluster", operation);
+    match action {
+        Action::Create => on_topic(CREATE) || on_cluster(CREATE) || on_cluster(ALL),
+        Action::Delete => on_topic(DELETE),
+        Action::Describe => on_topic(DESCRIBE_CONFIGS) || on_topic(ALTER_CONFIGS),
+        Action::Configure => on_topic(ALTER) && on_topic(ALTER_CONFIGS),
+        _ => false,
+    }
 }
 
 /// Each resource type and operation that allows the use of a name, with its grant.

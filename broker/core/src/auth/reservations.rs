@@ -14,7 +14,7 @@ use geminga_proto::{
 
 use super::{
     Authorizer, Caller, Pass,
-    kafka_acl::{PREFIXED, kafka_principal, role_of},
+    kafka_acl::{covers, is_wildcard, kafka_principal, role_of},
 };
 use crate::{
     config::Mode,
@@ -33,11 +33,6 @@ impl fmt::Debug for dyn CachedAcls {
     }
 }
 
-/// Such an entry lets its principal use every name, and reserves none.
-fn is_wildcard(acl: &KafkaAcl) -> bool {
-    acl.pattern_type != i32::from(PREFIXED) && acl.resource_name == "*"
-}
-
 /// Whether an entry would reserve a transactional id if it were added again.
 pub(crate) fn is_unenforced(acl: &KafkaAcl) -> bool {
     matches!(role_of(acl), Some((ResourceKind::Transaction, _)))
@@ -46,12 +41,7 @@ pub(crate) fn is_unenforced(acl: &KafkaAcl) -> bool {
 }
 
 fn allows(acl: &KafkaAcl, kind: ResourceKind, name: &str) -> bool {
-    role_of(acl).is_some_and(|(own, _)| own == kind)
-        && if acl.pattern_type == i32::from(PREFIXED) {
-            name.starts_with(&acl.resource_name)
-        } else {
-            name == acl.resource_name || is_wildcard(acl)
-        }
+    role_of(acl).is_some_and(|(own, _)| own == kind) && covers(acl, name)
 }
 
 impl Authorizer {

@@ -1,4 +1,4 @@
-//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace. `auth::reservations` has their effect.
+//! Kafka ACL entries that have no equivalent grant. They are stored with their namespace. `auth` has their effect.
 
 use geminga_metadata::keys;
 use geminga_proto::{
@@ -49,7 +49,7 @@ impl Catalog {
             value.kafka_acls.extend(is_wanted.then(|| acl.clone()));
             if is_wanted && value.encoded_len() > RECORD_BYTES_MAX {
                 return Err(Refusal::request(format!(
-                    "the group and transactional id ACLs of {name} would exceed {RECORD_BYTES_MAX} bytes: delete some, or use prefixes"
+                    "the ACLs of {name} that are not grants would exceed {RECORD_BYTES_MAX} bytes: delete some, or use prefixes"
                 )));
             }
             if self.commit(&put_if_unchanged(key.clone(), revision, &value)).await? {

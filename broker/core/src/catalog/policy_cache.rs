@@ -143,9 +143,12 @@ impl PolicyCache {
     }
 
     /// The namespaces that have such an ACL entry, as last seen.
-    pub(crate) fn namespaces_with(&self, is_such: fn(&KafkaAcl) -> bool) -> Vec<NamespaceName> {
+    pub(crate) fn namespaces_with(
+        &self,
+        is_such: impl Fn(&KafkaAcl) -> bool,
+    ) -> Vec<NamespaceName> {
         let has_one = |level: &Level| {
-            level.kafka_acls.as_deref().is_some_and(|acls| acls.iter().any(is_such))
+            level.kafka_acls.as_deref().is_some_and(|acls| acls.iter().any(&is_such))
         };
         let levels = self.levels.lock();
         let found = levels.iter().filter(|(_, level)| has_one(level));

@@ -3,7 +3,8 @@
 //! An entry is accepted only if it reads back exactly as it was given, and never gives more than it says.
 
 use geminga_core::kafka_acl::{
-    GROUP, LITERAL, PREFIXED, TRANSACTIONAL_ID, entry_of, kafka_principal, principal_of,
+    CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, entry_of, kafka_principal,
+    principal_of,
 };
 use geminga_kafka_protocol::messages::{AclCreation, AclFilter};
 use geminga_proto::{
@@ -12,13 +13,10 @@ use geminga_proto::{
     storage::v1::KafkaAcl,
 };
 
-use crate::operations::{ALL, DESCRIBE, IDEMPOTENT_WRITE, READ, WRITE};
+use crate::operations::{ALL, DESCRIBE, READ, WRITE};
 
 /// In a filter, for the resource type, pattern type, operation and permission type.
 const ANY: i8 = 1;
-/// Resource types.
-const TOPIC: i8 = 2;
-const CLUSTER: i8 = 4;
 /// Pattern types. `MATCH` selects every entry that applies to a name.
 const MATCH: i8 = 2;
 const ALLOW: i8 = 3;
@@ -48,9 +46,16 @@ pub(super) fn to_stored(acl: &AclCreation, namespace: &NamespaceName) -> Result<
         return Err("the pattern type must be LITERAL or PREFIXED".to_owned());
     }
     let principal = principal(&acl.principal)?;
-    let stored = match (acl.resource_type, acl.operation) {
-        (TOPIC, _) => Stored::Grant(grant(acl, &principal, namespace)?),
-        (GROUP | TRANSACTIONAL_ID, ALL..) | (CLUSTER, IDEMPOTENT_WRITE) => {
+    let role = ROLES.iter().find(|row| row.0 == acl.operation).map(|row| row.1);
+    let stored = match (acl.resource_type, acl.operation, role) {
+        (TOPIC, _, Some(role)) => Stored::Grant(grant(acl, &principal, role, namespace)?),
+        (TOPIC, ..) if acl.resource_name.contains('/') => {
+            return Err(
+                "this operation takes only short topic names: log in as USER@TENANT/NAMESPACE"
+                    .into(),
+            );
+        }
+        (TOPIC | GROUP | CLUSTER | TRANSACTIONAL_ID, ALL.., _) => {
             if !(1..=NAME_BYTES_MAX).contains(&acl.resource_name.len()) {
                 return Err(format!("the resource name must have 1 to {NAME_BYTES_MAX} bytes"));
             }
@@ -86,11 +91,9 @@ fn principal(text: &str) -> Result<Principal, String> {
 fn grant(
     acl: &AclCreation,
     principal: &Principal,
+    role: Role,
     namespace: &NamespaceName,
 ) -> Result<Grant, String> {
-    let (_, role) = ROLES.iter().find(|(operation, _)| *operation == acl.operation).ok_or(
-        "a topic takes READ, WRITE, DESCRIBE and ALL. DESCRIBE includes DESCRIBE_CONFIGS; only ALL allows creating, deleting and altering",
-    )?;
     let name = &acl.resource_name;
     let full = if name.contains('/') { name.clone() } else { format!("{namespace}/{name}") };
     let scope = match acl.resource_pattern_type {
@@ -195,8 +198,8 @@ mod tests {
         for entry in [
             AclCreation { permission_type: 2, ..good() },
             AclCreation { host: "192.0.2.1".into(), ..good() },
-            AclCreation { resource_type: CLUSTER, operation: ALL, ..good() },
-            acl("User:x", 5, LITERAL, "t"),
+            AclCreation { resource_type: CLUSTER, operation: ANY, ..good() },
+            acl("User:x", 5, LITERAL, "c/d/t"),
             acl("User:x", READ, MATCH, "t"),
             acl("User:x", READ, LITERAL, "t*"),
             acl("User:x", READ, LITERAL, "t:s"),

@@ -10,8 +10,9 @@ use geminga_broker::{
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     admin::v1::{
-        DeleteAmqpPolicyRequest, DescribeQueueRequest, ListAmqpPoliciesRequest,
-        SetAmqpPolicyRequest, SetVirtualHostSettingsRequest, VirtualHostSettings,
+        DeclareQueueRequest, DeleteAmqpPolicyRequest, DescribeQueueRequest,
+        ListAmqpPoliciesRequest, SetAmqpPolicyRequest, SetVirtualHostSettingsRequest,
+        VirtualHostSettings,
     },
     names::NamespaceName,
 };
@@ -207,5 +208,18 @@ async fn a_policy_needs_rights_on_the_whole_namespace_and_its_dead_letters_none_
     {
         let own = durable("q2", &[(argument, Value::text("amq.direct"))]);
         assert_eq!(code(app.declare_queue(own).await), expected);
+    }
+
+    // With the default exchange, whoever chooses the key chooses the queue.
+    of_owner.set_amqp_policy(policy("^q", r#"{"dead-letter-exchange": ""}"#)).await.expect("set");
+    for (key, expected) in [("dead", 403), ("q", 200)] {
+        let request = DeclareQueueRequest {
+            namespace: NAMESPACE.into(),
+            name: "q3".into(),
+            durable: true,
+            policy: format!(r#"{{"x-dead-letter-routing-key": "{key}"}}"#),
+            ..Default::default()
+        };
+        assert_eq!(code(of_app.declare_queue(request).await), expected, "{key}");
     }
 }

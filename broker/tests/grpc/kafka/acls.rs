@@ -9,9 +9,11 @@ use crate::{
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
+const CLUSTER: i8 = 4;
 const TRANSACTIONAL_ID: i8 = 5;
 const READ: i8 = 3;
 const WRITE: i8 = 4;
+const CREATE: i8 = 5;
 const ANY: i8 = 1;
 
 async fn with_access_control() -> Cluster {
@@ -97,7 +99,6 @@ async fn an_admin_gives_reads_and_takes_rights_by_acls_within_its_own_scope() {
     assert_eq!(described(&mut app).await, Err(denied));
     assert_eq!(delete_all(&mut app).await, Err(denied));
     assert_eq!(create(&mut admin, TOPIC, "public/elsewhere/t", WRITE).await, denied);
-    assert_eq!(create(&mut admin, TOPIC, "t", 6).await, Code::INVALID_REQUEST, "DELETE alone");
     for _ in 0..2 {
         assert_eq!(create(&mut admin, TOPIC, "t", WRITE).await, Code::NONE);
         assert_eq!(create(&mut admin, GROUP, "g", READ).await, Code::NONE);
@@ -113,6 +114,51 @@ async fn an_admin_gives_reads_and_takes_rights_by_acls_within_its_own_scope() {
     assert_eq!(delete_all(&mut admin).await, Ok(2));
     assert_eq!(described(&mut admin).await, Ok(Vec::new()), "and it is still an admin");
     assert_eq!(app.produce("t", 0, plain(&["x"])).await.0, Code::TOPIC_AUTHORIZATION_FAILED);
+}
+
+#[tokio::test]
+async fn an_acl_for_a_single_operation_adds_only_that_operation_to_a_grant() {
+    let cluster = with_access_control().await;
+    let mut admin = user(&cluster, "admin", &["admin public/default"]).await;
+    let mut app = user(&cluster, "app", &["publish public/default/t*"]).await;
+    let mut other = user(&cluster, "other", &["publish public/default"]).await;
+    let denied = Code::TOPIC_AUTHORIZATION_FAILED;
+    assert_eq!(create(&mut admin, TOPIC, "t", CREATE).await, Code::NONE);
+    assert!(described(&mut admin).await.expect("listed").contains(&(
+        TOPIC,
+        "t".to_owned(),
+        CREATE
+    )));
+    assert_eq!(other.create("t", 1, &[]).await, denied);
+    assert_eq!(app.create("t2", 1, &[]).await, denied);
+    assert_eq!(app.create("t", 1, &[]).await, Code::NONE);
+
+    // Then ALTER, DESCRIBE_CONFIGS, DELETE and ALTER_CONFIGS.
+    let mut expected = 0;
+    for (operation, added) in
+        [(CREATE, vec![4, 5, 8]), (7, vec![]), (10, vec![10]), (6, vec![6]), (11, vec![7, 11])]
+    {
+        assert_eq!(create(&mut admin, TOPIC, "t", operation).await, Code::NONE);
+        expected += added.iter().map(|n: &i32| 1 << n).sum::<i32>();
+        let request = MetadataRequest {
+            topics: Some(vec![MetadataTopic { name: Some("t".into()), topic_id: 0 }]),
+            include_topic_authorized_operations: true,
+            ..Default::default()
+        };
+        assert_eq!(app.ask(request).await.topics[0].topic_authorized_operations, expected);
+    }
+
+    assert_eq!(create(&mut admin, CLUSTER, "kafka-cluster", CREATE).await, Code::NONE);
+    assert_eq!(app.create("t2", 1, &[]).await, Code::NONE);
+    assert_eq!(app.create("u", 1, &[]).await, denied, "it has no grant there");
+    assert_eq!(delete_all(&mut admin).await, Ok(8));
+    cluster.grant("user:app publish public/default").await;
+    assert_eq!(app.create("t3", 1, &[]).await, denied);
+
+    assert_eq!(create(&mut admin, TOPIC, "t", CREATE).await, Code::NONE);
+    let request = geminga_proto::admin::v1::DeletePrincipalRequest { name: "user:app".into() };
+    cluster.client().await.access().delete_principal(request).await.expect("deleted");
+    assert_eq!(described(&mut admin).await, Ok(Vec::new()));
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use geminga_runtime::secret::unguessable;
 use tokio::time::sleep;
 
 use crate::{
-    auth::{Allowed, Caller, credentials, scope_or_cluster},
+    auth::{Allowed, Caller, credentials, kafka_acl::kafka_principal, scope_or_cluster},
     errors::Refusal,
     rights,
     session::{Call, Session, admin::page},
@@ -213,7 +213,17 @@ impl Session {
         request: pb::DeletePrincipalRequest,
     ) -> Call<'_, pb::DeletePrincipalResponse> {
         self.call(request, |s, r| async move {
-            let existed = rights::delete_principal(&s, &Principal::parse(&r.name)?).await?;
+            let name = Principal::parse(&r.name)?;
+            let existed = rights::delete_principal(&s, &name).await?;
+            // The next principal of this name must not inherit Kafka's entries.
+            let own = kafka_principal(&name);
+            for namespace in s.services.policies.namespaces_with(|acl| acl.principal == own) {
+                for acl in s.catalog.kafka_acls(&namespace).await? {
+                    if acl.principal == own {
+                        s.catalog.set_kafka_acl(&namespace, &acl, false).await?;
+                    }
+                }
+            }
             Ok(pb::DeletePrincipalResponse { existed })
         })
     }
@@ -278,6 +288,7 @@ impl Session {
                     format!("by the grant {grant}, which covers {}", scope.in_words()),
                     Some(grant),
                 ),
+                Ok(Allowed::KafkaAcl) => (true, "by a Kafka ACL".to_owned(), None),
                 Ok(Allowed::Settings) => (true, "admin by the broker's settings".to_owned(), None),
                 Ok(Allowed::Broker) => (true, "as a broker of the cluster".to_owned(), None),
                 Err(refusal) => {

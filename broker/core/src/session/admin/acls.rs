@@ -44,7 +44,7 @@ impl Session {
         Ok((grants, entries))
     }
 
-    /// Adds or removes an entry that is not for a topic. Once every node is upgraded, one for a group or a transactional id is added
+    /// Adds or removes an entry that is no role on a topic. Once every node is upgraded, one for a group or a transactional id is added
     /// as a grant, which replaces a stored entry for that id.
     ///
     /// # Errors
@@ -57,8 +57,7 @@ impl Session {
         is_wanted: bool,
     ) -> Result<(), Refusal> {
         let shared = &self.shared;
-        let words =
-            "ACLs for groups and transactional ids cannot be stored until every node is upgraded";
+        let words = "this ACL cannot be stored until every node is upgraded";
         let store = shared.catalog.store();
         let request = SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_wanted };
         let connection = self.connection.for_request();
