@@ -157,7 +157,10 @@ async fn an_acl_for_a_single_operation_adds_only_that_operation_to_a_grant() {
 
     assert_eq!(create(&mut admin, TOPIC, "t", CREATE).await, Code::NONE);
     let request = geminga_proto::admin::v1::DeletePrincipalRequest { name: "user:app".into() };
-    cluster.client().await.access().delete_principal(request).await.expect("deleted");
+    geminga_proto::admin::v1::access_client::AccessClient::new(cluster.client().await.channel)
+        .delete_principal(request)
+        .await
+        .expect("deleted");
     assert_eq!(described(&mut admin).await, Ok(Vec::new()));
 }
 
