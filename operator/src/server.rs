@@ -50,7 +50,12 @@ impl From<Error> for ServerError {
     fn from(error: Error) -> Self {
         match error {
             Error::Refused(refused) if !passes(refused.reason) => {
-                Self::Refused { reason: refused.reason, message: refused.message }
+                let (reason, mut message) = (refused.reason, refused.message);
+                // gRPC's answer to an unknown method.
+                if reason == ServerReason::InvalidRequest && message.is_empty() {
+                    message.push_str("it does not have this call: upgrade the cluster");
+                }
+                Self::Refused { reason, message }
             }
             error => Self::Unreachable(error.to_string()),
         }
@@ -679,6 +684,8 @@ mod tests {
     fn a_refusal_of_the_moment_is_no_refusal_of_the_request() {
         let of = |reason| ServerError::from(Error::refused(reason, "words"));
         assert!(matches!(of(ServerReason::MetadataUnavailable), ServerError::Unreachable(_)));
+        let unknown = ServerError::from(Error::refused(ServerReason::InvalidRequest, ""));
+        assert!(unknown.to_string().ends_with("upgrade the cluster"));
         assert!(matches!(of(ServerReason::NotEmpty), ServerError::Refused { .. }));
         assert!(matches!(of(ServerReason::NotEnoughBookies), ServerError::Refused { .. }));
     }

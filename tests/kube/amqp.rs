@@ -101,6 +101,11 @@ async fn a_topology_is_declared_in_any_order_and_only_a_deletion_policy_deletes_
     delete("AmqpPolicy").await;
     let last = queue().await;
     assert_eq!((last.bindings, last.policy_name.as_str()), (0, ""));
+    settles(&world, "AmqpBinding", json!({"arguments": {"a": 1}}), "AsSpecified").await;
+    if let Ok(name) = apply(&world, "AmqpBinding", json!({"arguments": {"b": 1}})).await {
+        world.kubernetes.settles("AmqpBinding", &name, "False", "InvalidSpec").await;
+    }
+    assert_eq!(queue().await.bindings, 1, "a renamed argument adds no binding");
     delete("AmqpExchange").await;
     delete("AmqpQueue").await;
     assert!(admin.exchanges(&shop).await.expect("listed").iter().all(|one| one.built_in));

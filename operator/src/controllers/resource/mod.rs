@@ -16,7 +16,7 @@ use crate::{
     crd::{ClusterRef, DeletionPolicy, ResourceStatus},
     kubernetes::Namespace,
     server::ServerError,
-    server_resource::{Described, Wish},
+    server_resource::{Described, ServerResource, Wish},
 };
 
 fn nothing_found(target: Target) -> Observed {
@@ -110,6 +110,17 @@ async fn planned(
     before: ResourceStatus,
     context: &Context,
 ) -> Result<Planned<Action, ResourceStatus>, Error> {
+    // Kubernetes does not notice a renamed argument when it compares a binding with its earlier version.
+    let wish = wish.and_then(|wish| {
+        let was = &before.server_name;
+        if matches!(wish.resource, ServerResource::Amqp(_))
+            && !was.is_empty()
+            && *was != wish.resource.full_name()
+        {
+            return Err(format!("it stands for {was}: undo the change, and create another object"));
+        }
+        Ok(wish)
+    });
     // The server is not asked about objects that are left alone, or whose deletion changes nothing there.
     let deletes = wish.as_ref().is_ok_and(|wish| wish.deletion == DeletionPolicy::Delete);
     let looks = if marks.deleting_since_ms.is_some() {
