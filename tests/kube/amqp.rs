@@ -80,6 +80,7 @@ async fn a_topology_is_declared_in_any_order_and_only_a_deletion_policy_deletes_
     assert_eq!(queue().await.delivery_limit, Some(7));
     settles(&world, "AmqpPolicy", json!({"pattern": "("}), "ServerRefused").await;
     settles(&world, "AmqpExchange", json!({"type": "fanout"}), "Conflict").await;
+    settles(&world, "AmqpQueue", json!({"arguments": {}}), "AsSpecified").await; // the default type
     let shorter = json!({"arguments": {"x-queue-type": "quorum", "x-max-length": 1}});
     assert!(settles(&world, "AmqpQueue", shorter, "Conflict").await.contains("x-max-length"));
     for change in [json!({"routingKey": "other"}), json!({"arguments": {"a": 1}})] {

@@ -446,13 +446,13 @@ impl ExchangesAdmin {
                     created: host.declare_queue_with(asked, Some(&policy)).await?.1,
                 });
             }
-            let declared = host.definition(asked, Some(&policy))?.declared;
-            let Some(Found::Stored(stored)) = host.find(&declared.name).await? else {
+            let asked = host.definition(asked, Some(&policy))?;
+            let Some(Found::Stored(stored)) = host.find(&asked.declared.name).await? else {
                 return Ok(DeclareResponse { created: true });
             };
-            stored
-                .definition()
-                .map_or(Ok(()), |current| current.agrees(&declared, &request.namespace))?;
+            if let Some(current) = stored.definition() {
+                host.check_equivalent(&current, &asked).await?;
+            }
             Ok(DeclareResponse { created: stored.subscription.is_none() })
         })
     }

@@ -390,7 +390,7 @@ impl VirtualHost {
             }
         };
         if let Some(mut current) = stored.definition() {
-            current.agrees(&asked.declared, host)?;
+            self.check_equivalent(&current, asked).await?;
             let mut policy = policy.cloned();
             // A queue keeps its type, unless the new policy names one.
             if let Some(policy) = &mut policy
@@ -429,6 +429,23 @@ impl VirtualHost {
             self.renew(&topic).await?;
         }
         Ok((Declared::new(name, counts), is_new))
+    }
+
+    /// A declaration without a type also agrees with a queue that names the virtual host's default type.
+    #[boxed]
+    pub(super) async fn check_equivalent(
+        &self,
+        current: &Definition,
+        asked: &Definition,
+    ) -> Result<(), Refusal> {
+        let Err(refusal) = current.agrees(&asked.declared, &self.0.name) else { return Ok(()) };
+        let new = self.with_host_settings(asked).await?;
+        let (mut typed, kind) = (asked.declared.clone(), new.policy.get(TYPE));
+        let Some(kind) = kind.filter(|_| typed.arguments.get(TYPE).is_none()) else {
+            return Err(refusal);
+        };
+        typed.arguments.set(TYPE, kind.clone());
+        current.agrees(&typed, &self.0.name).map_err(|_| refusal)
     }
 
     /// A new queue with its virtual host's default type and policies.
