@@ -23,6 +23,9 @@ const READER: &str = "geminga.io/principal";
 const GENERATED_FOR: &str = "geminga.io/generated-for";
 const ROTATION: &str = "geminga.io/rotation";
 
+/// The server's limit on a user's passwords and secret keys.
+const CREDENTIALS_MAX: usize = 8;
+
 pub(super) const PASSWORD: &str = "password";
 pub(super) const SECRET_KEY: &str = "secret-key";
 pub(super) const TOKEN: &str = "token";
@@ -122,6 +125,23 @@ impl Seen {
             .collect()
     }
 
+    /// Keeps the old credentials, since writing the Secret may fail. Without a grace period the oldest make room, so that the
+    /// server's limit never blocks a rotation after a leak.
+    pub(super) fn issue_request(&self, name: &str, grace_ms: i64) -> pb::SetUserRequest {
+        let (credentials, old) = (self.credentials(), &self.user.credentials);
+        let excess = (old.len() + credentials.len()).saturating_sub(CREDENTIALS_MAX);
+        let replaced = old.iter().enumerate().filter(|(place, it)| {
+            grace_ms <= 0 && old[place + 1..].iter().any(|newer| newer.kind == it.kind)
+        });
+        pb::SetUserRequest {
+            name: name.to_owned(),
+            credentials,
+            keep_others: true,
+            remove_credentials: replaced.take(excess).map(|(_, it)| it.id.clone()).collect(),
+            ..Default::default()
+        }
+    }
+
     /// Versions and ids show drift, so the server hashes no password while nothing changes.
     pub(super) fn next(
         &self,
@@ -155,4 +175,25 @@ impl Seen {
 /// The ids of a user's passwords and secret keys.
 pub(super) fn ids(user: &pb::Principal) -> Vec<String> {
     user.credentials.iter().map(|credential| credential.id.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn issuing_keeps_the_current_password_even_without_a_grace_period() {
+        for (count, grace_ms, removed) in [(1, 0, ""), (8, 1, ""), (8, 0, "0")] {
+            let (mut wanted, mut user) = (Secret::default(), pb::Principal::default());
+            set(&mut wanted, PASSWORD, Some("new"));
+            user.credentials.resize_with(count, Default::default);
+            for (id, credential) in user.credentials.iter_mut().enumerate() {
+                credential.id = id.to_string();
+            }
+            let seen = Seen { live: Secret::default(), wanted, user };
+            let request = seen.issue_request("user:a", grace_ms);
+            assert!(request.keep_others);
+            assert_eq!(request.remove_credentials.concat(), removed);
+        }
+    }
 }

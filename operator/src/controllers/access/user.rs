@@ -85,7 +85,7 @@ impl User {
             Some(Action::Retire) => {
                 self.retire(&seen, status.secret.get_or_insert_default(), context).await
             }
-            Some(_) => self.issue(seen, spec.grace_ms > 0, status, context).await,
+            Some(_) => self.issue(seen, spec, status, context).await,
             None => Ok(()),
         }
     }
@@ -151,20 +151,14 @@ impl User {
     async fn issue(
         &self,
         seen: Seen,
-        keep_others: bool,
+        spec: &SecretSpec,
         status: &mut AccessStatus,
         context: &Context,
     ) -> Result<(), Error> {
         let (server, name) = self.reach(context).await?;
         let kubernetes = Namespace::new(&context.client, &self.namespace);
         kubernetes.write_secret(&seen.wanted, true).await?;
-        let request = SetUserRequest {
-            name: self.name.clone(),
-            credentials: seen.credentials(),
-            keep_others,
-            ..Default::default()
-        };
-        let user = server.set_user(request).await?;
+        let user = server.set_user(seen.issue_request(&self.name, spec.grace_ms)).await?;
         let (mut secret, mut new_tokens) = (seen.wanted, Vec::new());
         let done: Result<(), Error> = Box::pin(async {
             if text(&secret, TOKEN).is_none() {
