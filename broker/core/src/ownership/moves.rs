@@ -130,6 +130,10 @@ impl Ownership {
     async fn hand_over_all(&self, moves: Vec<Move>, drain: Duration) {
         let slots = &Semaphore::new(MOVES_AT_ONCE);
         let over = moves.into_iter().map(|(bundle, to, member)| async move {
+            let _turn = self.inner.turns.move_of(bundle).await;
+            if !self.inner.claims.is_held(bundle) {
+                return;
+            }
             match self.hand_over(bundle, &member, drain, slots).await {
                 Ok(()) => {
                     self.inner.parts.metrics.bundles_moved.inc();
@@ -190,7 +194,7 @@ impl Ownership {
         };
         join(self.close_all_moved(used, None, to, drain), yield_if_stuck).await;
         if !inner.claims.release(bundle).await? {
-            return Err(Refusal::internal("a bundle that was handed over was not held"));
+            return Err(Refusal::new(Reason::NotOwner, "the claim was lost during the move"));
         }
         for segment in segments {
             let (this, address) = (self.clone(), to.address.clone());

@@ -1,9 +1,10 @@
 //! Limits concurrent segment loads. Thousands at once would queue in the metadata store ahead of all brokers' claims and leases.
 
-use std::{pin::pin, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
+use geminga_proto::ids::Bundle;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{Mutex, OwnedMutexGuard, Semaphore, SemaphorePermit},
     time::timeout,
 };
 
@@ -21,6 +22,7 @@ pub(super) struct Turns {
     loads: Semaphore,
     unasked: Semaphore,
     pauses: Semaphore,
+    moves: parking_lot::Mutex<BTreeMap<Bundle, Arc<Mutex<()>>>>,
 }
 
 impl Default for Turns {
@@ -29,6 +31,7 @@ impl Default for Turns {
             loads: Semaphore::new(LOADS_MAX),
             unasked: Semaphore::new(UNASKED_MAX),
             pauses: Semaphore::new(1),
+            moves: parking_lot::Mutex::default(),
         }
     }
 }
@@ -42,6 +45,12 @@ impl Turns {
     /// A permit for a move that pauses clients: several such moves at once would each take longer.
     pub(super) async fn pause(&self) -> Option<SemaphorePermit<'_>> {
         timeout(PAUSE_TURN_MAX, self.pauses.acquire()).await.ok()?.ok()
+    }
+
+    /// A bundle has one move at a time: a broker may begin to stop during a rebalance.
+    pub(super) async fn move_of(&self, bundle: Bundle) -> OwnedMutexGuard<()> {
+        let turn = Arc::clone(self.moves.lock().entry(bundle).or_default());
+        turn.lock_owned().await
     }
 
     /// Asks for a load that no client waits for.
@@ -81,6 +90,16 @@ mod tests {
         waited.retain(|waited| !waited.is_zero());
         assert_eq!(waited.len(), 1);
         waited[0]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_move_waits_only_for_another_move_of_its_bundle() {
+        let turns = Turns::default();
+        let first = turns.move_of(Bundle(1)).await;
+        assert!(timeout(TURN_MAX, turns.move_of(Bundle(1))).await.is_err());
+        assert!(timeout(TURN_MAX, turns.move_of(Bundle(2))).await.is_ok());
+        drop(first);
+        assert!(timeout(TURN_MAX, turns.move_of(Bundle(1))).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
