@@ -53,6 +53,7 @@ pub(super) struct Throttle {
     queues: Mutex<Queues>,
     /// Kept apart from the queues, so that a client cannot end its pause by disconnecting.
     paused_until: Cache<QueueKey, Instant>,
+    fast_path_closed_until: Cache<QueueKey, Instant>,
 }
 
 /// One login's place in the queue of its name and in that of its source.
@@ -65,7 +66,29 @@ pub(super) struct Place<'a> {
 
 impl Throttle {
     pub(super) fn new() -> Self {
-        Self { queues: Mutex::default(), paused_until: Cache::new(PAUSES_MAX) }
+        Self {
+            queues: Mutex::default(),
+            paused_until: Cache::new(PAUSES_MAX),
+            fast_path_closed_until: Cache::new(PAUSES_MAX),
+        }
+    }
+
+    /// Runs `check` ahead of the queue. A miss is a guess too, so it closes this path for the length of a pause.
+    pub(super) fn fast_path<T>(
+        &self,
+        source: IpAddr,
+        name_hash: Vec<u8>,
+        check: impl FnOnce() -> Option<T>,
+    ) -> Option<T> {
+        let key = (source, Some(name_hash));
+        if self.fast_path_closed_until.get(&key).is_some_and(|until| until > Instant::now()) {
+            return None;
+        }
+        let found = check();
+        if found.is_none() {
+            self.fast_path_closed_until.insert(key, Instant::now() + FAILURE_PAUSE);
+        }
+        found
     }
 
     /// None if too many are waiting.
@@ -111,6 +134,10 @@ impl Place<'_> {
         THREADS.run_or_unwind(job).await
     }
 
+    pub(super) fn passed(&self) {
+        self.throttle.paused_until.remove(&self.keys[0]);
+    }
+
     pub(super) fn failed(&self) {
         self.throttle.paused_until.insert(self.keys[0].clone(), Instant::now() + FAILURE_PAUSE);
     }
@@ -145,6 +172,22 @@ mod tests {
             drop(enter(&throttle, host, name).unwrap().turn().await);
             assert_eq!(begun.elapsed() >= FAILURE_PAUSE, is_delayed);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_miss_closes_the_fast_path_for_one_pause_also_to_the_right_password() {
+        let throttle = Throttle::new();
+        let passes = |host: u8, name: u8, is_right: bool| {
+            let source = IpAddr::from([192, 0, 2, host]);
+            throttle.fast_path(source, vec![name], || is_right.then_some(())).is_some()
+        };
+        assert_eq!(
+            [true, true, false, true].map(|it| passes(1, 1, it)),
+            [true, true, false, false]
+        );
+        assert!(passes(2, 1, true) && passes(1, 2, true));
+        tokio::time::advance(FAILURE_PAUSE).await;
+        assert!(passes(1, 1, true));
     }
 
     #[test]

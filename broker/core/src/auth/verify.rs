@@ -1,7 +1,8 @@
 //! The one verification of a login name and its secret, for every protocol.
 //!
-//! A credential that has logged in from a source passes at once. Every other attempt waits for its turn in the [`Throttle`], also
-//! a right one: otherwise the lack of a quick answer would show that a guess is wrong.
+//! A credential that has logged in from a source passes at once, unless another attempt for its name has just missed there. Every
+//! other attempt waits for its turn in the [`Throttle`], also a right one: otherwise the lack of a quick answer would show that a guess
+//! is wrong. A repeated failure is no new guess, so it is refused without delaying anyone.
 
 use std::{
     fmt,
@@ -41,6 +42,7 @@ use super::{
 use crate::{config::Mode, errors::Refusal};
 
 const REMEMBERED_MAX: usize = 50_000;
+const FAILURE_TTL: Duration = Duration::from_secs(10);
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A client's evidence that it knows a secret.
@@ -72,6 +74,8 @@ pub(super) struct Logins {
     throttle: Throttle,
     /// Keyed hashes of what has logged in, and from where.
     remembered: Cache<Vec<u8>, ()>,
+    /// Keyed hashes of failed attempts, with their times.
+    failures: Cache<Vec<u8>, Instant>,
     key: [u8; 32],
 }
 
@@ -86,6 +90,7 @@ impl Logins {
         Self {
             throttle: Throttle::new(),
             remembered: Cache::new(REMEMBERED_MAX),
+            failures: Cache::new(REMEMBERED_MAX),
             key: unguessable(),
         }
     }
@@ -98,6 +103,34 @@ impl Logins {
     fn password_mark(&self, credential: &Credential, password: &str) -> Vec<u8> {
         let stored = credential.encode_length_delimited_to_vec();
         Hash::Sha256.hmac(&self.key, &[&b"password"[..], &stored[..], password.as_bytes()].concat())
+    }
+
+    /// Equal for attempts that must have the same result. No two SCRAM proofs are alike.
+    fn attempt_mark(
+        &self,
+        login: &str,
+        user: Option<&User>,
+        evidence: Evidence<'_>,
+        source: IpAddr,
+    ) -> Option<Vec<u8>> {
+        let (kind, signed, secret): (&str, &[u8], &[u8]) = match evidence {
+            Evidence::Password(password) => ("password", &[], password.as_bytes()),
+            Evidence::Signature { signed, signature } => ("signature", signed, signature),
+            Evidence::Scram(_) => return None,
+        };
+        let stored = user.map(|(_, user)| user.encode_to_vec()).unwrap_or_default();
+        let head = format!(
+            "attempt {kind} {source} {:?}{login}",
+            [login.len(), stored.len(), signed.len()]
+        );
+        Some(
+            Hash::Sha256
+                .hmac(&self.key, &[head.as_bytes(), stored.as_slice(), signed, secret].concat()),
+        )
+    }
+
+    fn has_failed(&self, mark: Option<&[u8]>) -> bool {
+        mark.and_then(|mark| self.failures.get(mark)).is_some_and(|at| at.elapsed() < FAILURE_TTL)
     }
 
     fn has(&self, mark: &[u8]) -> bool {
@@ -141,18 +174,29 @@ impl Authorizer {
             if user.is_none() && !is_enforced {
                 break;
             }
-            if let Some(known) = self.without_hashing(user.as_ref(), evidence)
-                && self.logins.has(&self.logins.source_mark(source, &known.id))
-            {
-                return Ok(known);
-            }
-            let attempt = self.in_turn(login, user.as_ref(), evidence, source);
-            let attempt =
-                timeout(QUEUE_TIMEOUT, attempt.instrument(tracing::debug_span!("login.verify")))
-                    .await;
-            if let Some(verified) = attempt.unwrap_or_else(|_| Err(self.throttled()))? {
-                self.logins.remembered.insert(self.logins.source_mark(source, &verified.id), ());
-                return Ok(verified);
+            let mark = self.logins.attempt_mark(login, user.as_ref(), evidence, source);
+            if !self.logins.has_failed(mark.as_deref()) {
+                let name_hash = Hash::Sha256.digest(login.as_bytes());
+                let known = self.logins.throttle.fast_path(source, name_hash, || {
+                    self.without_hashing(user.as_ref(), evidence).filter(|known| {
+                        self.logins.has(&self.logins.source_mark(source, &known.id))
+                    })
+                });
+                if let Some(known) = known {
+                    return Ok(known);
+                }
+                let attempt = self.in_turn(login, user.as_ref(), evidence, source, mark);
+                let attempt = timeout(
+                    QUEUE_TIMEOUT,
+                    attempt.instrument(tracing::debug_span!("login.verify")),
+                )
+                .await;
+                if let Some(verified) = attempt.unwrap_or_else(|_| Err(self.throttled()))? {
+                    self.logins
+                        .remembered
+                        .insert(self.logins.source_mark(source, &verified.id), ());
+                    return Ok(verified);
+                }
             }
             let mut rights = self.rights.clone();
             let changed =
@@ -207,12 +251,21 @@ impl Authorizer {
         user: Option<&User>,
         evidence: Evidence<'_>,
         source: IpAddr,
+        mark: Option<Vec<u8>>,
     ) -> Result<Option<Verified>, Refusal> {
         let place = self.logins.throttle.enter(source, Hash::Sha256.digest(login.as_bytes()));
         let place = place.ok_or_else(|| self.throttled())?;
         let _turn = place.turn().await;
         if let Some(verified) = self.without_hashing(user, evidence) {
             return Ok(Some(verified));
+        }
+        if self.logins.has_failed(mark.as_deref()) {
+            return Ok(None);
+        }
+        let is_enforced = self.mode() == Mode::On;
+        if is_enforced {
+            // In advance, because the client may disconnect as soon as it sees that its password is not the cached one.
+            place.failed();
         }
         match (evidence, user) {
             (Evidence::Password(password), _) => {
@@ -221,14 +274,18 @@ impl Authorizer {
                 let given = password.as_bytes().to_vec();
                 if let Some(found) = place.hash(move || find_password(stored, &given)).await {
                     self.logins.remembered.insert(self.logins.password_mark(&found, password), ());
+                    place.passed();
                     return Ok(Some(Verified::by(&found)));
                 }
             }
             (Evidence::Signature { .. }, Some(user)) => self.report_undecryptable(user),
             _ => {}
         }
-        if self.mode() == Mode::On {
+        if is_enforced {
             place.failed();
+            if let Some(mark) = mark {
+                self.logins.failures.insert(mark, Instant::now());
+            }
         }
         Ok(None)
     }

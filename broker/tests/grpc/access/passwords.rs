@@ -70,6 +70,18 @@ async fn a_password_works_under_its_own_name_is_hashed_once_and_is_not_audited()
 }
 
 #[tokio::test]
+async fn a_repeated_wrong_password_counts_once_and_works_when_it_is_set() {
+    let cluster = Cluster::start_with(on).await;
+    set(&cluster, user("a", "right")).await;
+    let stale = (0..20).map(|_| who(&cluster, basic("a:stale")));
+    assert_eq!(futures::future::join_all(stale).await, [WRONG; 20]);
+    assert_eq!(cluster.metric("geminga_broker_auth_password_hashes_total"), 1);
+    assert_eq!(who(&cluster, basic("a:right")).await, "user:a");
+    set(&cluster, user("a", "stale")).await;
+    assert_eq!(who(&cluster, basic("a:stale")).await, "user:a");
+}
+
+#[tokio::test]
 async fn a_rotation_ends_only_the_relayed_streams_of_the_old_password() {
     let pair = Pair::start(on).await;
     let cluster = &pair.cluster;
