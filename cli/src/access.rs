@@ -1,7 +1,7 @@
 //! `geminga auth`, `grant`, `token` and `principal`.
 
 use clap::Subcommand;
-use geminga_client::access::{Action, Grant, Principal, Scope, TokenHash};
+use geminga_client::permissions::{Action, Grant, Principal, Scope, TokenHash};
 use geminga_proto::{admin::v1 as pb, names::TenantName};
 use geminga_runtime::units::Period;
 use serde_json::{Value, json};

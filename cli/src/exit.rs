@@ -4,7 +4,7 @@ use std::{io, process::ExitCode};
 
 use geminga_client::{
     Error, Reason,
-    access::{Grant, TOKEN_PREFIX},
+    permissions::{Grant, TOKEN_PREFIX},
 };
 
 use super::output::printable;
@@ -113,7 +113,7 @@ impl From<Error> for Failure {
                 Self::new(
                     code_of(reason),
                     message,
-                    error.missing_grant().map_or_else(|| next_of(reason), add),
+                    error.missing_permission().map_or_else(|| next_of(reason), add),
                 )
             }
             Error::Unavailable(words) => {

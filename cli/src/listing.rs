@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_client::{
-    Admin, Error, NamespaceName, Reason, SubscriptionName, TopicName,
-    access::{Action, Role, Scope},
-    namespace_name, topic_name,
+    Admin, Error, NamespaceName, Reason, SubscriptionName, TopicName, namespace_name,
+    permissions::{Action, Role, Scope},
+    topic_name,
 };
 use geminga_proto::admin::v1::{Subscription, Topic};
 
@@ -22,7 +22,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn topics(admin: &Admin, namespace: Option<&str>) -> Result<Vec<Topic>, Failure> {
     let refusal = match admin.topics(&namespace_name(namespace.unwrap_or("public/default"))?).await
     {
-        Err(error) if namespace.is_none() && error.missing_grant().is_some() => error,
+        Err(error) if namespace.is_none() && error.missing_permission().is_some() => error,
         listed => return Ok(listed?),
     };
     let namespaces = granted_namespaces(admin).await?;

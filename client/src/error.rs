@@ -65,9 +65,15 @@ pub(crate) fn because(trouble: Option<&str>) -> String {
 }
 
 impl Error {
+    /// Like [`Self::missing_permission`], but `None` if [`crate::access`] lacks the role or scope.
+    #[must_use]
+    pub fn missing_grant(&self) -> Option<crate::access::Grant> {
+        crate::access::Grant::of_full(self.missing_permission()?).ok()
+    }
+
     /// The smallest grant that would allow a denied request.
     #[must_use]
-    pub fn missing_grant(&self) -> Option<Grant> {
+    pub fn missing_permission(&self) -> Option<Grant> {
         Grant::of_text(self.to_string().rsplit_once(MISSING_GRANT)?.1)
     }
 

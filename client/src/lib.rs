@@ -40,6 +40,7 @@
 //! (`producer/batcher.rs`). That segment's task sends batches and tracks their sequence numbers (`producer/chain.rs`); both are plain
 //! synchronous code. The SDK deliberately knows nothing of ledgers, brokers or bookies: it sees segments and offsets.
 
+pub mod access;
 mod address;
 mod admin;
 mod backoff;
@@ -61,6 +62,7 @@ mod heartbeat;
 mod layout;
 mod message;
 mod pattern;
+pub mod permissions;
 mod places;
 mod processor;
 mod producer;
@@ -86,7 +88,7 @@ pub use consumer::{
 pub use damage::Damage;
 pub use error::{Error, Refused};
 pub use geminga_proto::{
-    SUBJECT_HEADER, access,
+    SUBJECT_HEADER,
     index::PRIORITY_MAX,
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     outputs::OUTPUTS_MAX,

@@ -9,7 +9,7 @@ use geminga_proto::{
 };
 
 use super::{Admin, PAGE_ITEMS, PAGES_MAX};
-use crate::{connection::Channel, error::Error};
+use crate::{connection::Channel, error::Error, permissions::ToFull};
 
 fn text(principal: Option<&Principal>) -> String {
     principal.map(ToString::to_string).unwrap_or_default()
@@ -21,14 +21,14 @@ impl Admin {
     }
 
     /// Adds a grant.
-    pub async fn add_grant(&self, grant: &Grant) -> Result<(), Error> {
-        let pb::Grant { principal, role, scope } = grant.into();
+    pub async fn add_grant(&self, grant: &impl ToFull<Grant>) -> Result<(), Error> {
+        let pb::Grant { principal, role, scope } = pb::Grant::from(&grant.to_full());
         call!(self.access, add_grant, pb::AddGrantRequest { principal, role, scope }).map(drop)
     }
 
     /// Revokes a grant, also for open streams. Returns false if it did not exist.
-    pub async fn remove_grant(&self, grant: &Grant) -> Result<bool, Error> {
-        let pb::Grant { principal, role, scope } = grant.into();
+    pub async fn remove_grant(&self, grant: &impl ToFull<Grant>) -> Result<bool, Error> {
+        let pb::Grant { principal, role, scope } = pb::Grant::from(&grant.to_full());
         Ok(call!(self.access, remove_grant, pb::RemoveGrantRequest { principal, role, scope })?
             .existed)
     }
@@ -37,13 +37,13 @@ impl Admin {
     pub async fn grants(
         &self,
         of: Option<&Principal>,
-        within: &Scope,
+        within: &impl ToFull<Scope>,
     ) -> Result<Vec<pb::Grant>, Error> {
         listing!(
             self.access,
             list_grants,
             grants,
-            ListGrantsRequest { principal: text(of), scope: within.to_string() }
+            ListGrantsRequest { principal: text(of), scope: within.to_full().to_string() }
         )
     }
 
@@ -160,14 +160,14 @@ impl Admin {
         who: Option<&Principal>,
         groups: &[Principal],
         action: Action,
-        scope: &Scope,
+        scope: &impl ToFull<Scope>,
     ) -> Result<pb::CanResponse, Error> {
         let groups = groups.iter().map(ToString::to_string).collect();
         let request = pb::CanRequest {
             principal: text(who),
             groups,
             action: action.to_string(),
-            scope: scope.to_string(),
+            scope: scope.to_full().to_string(),
         };
         call!(self.access, can, request)
     }

@@ -1,6 +1,7 @@
 //! The SDK against a scripted server: over real connections, and the test decides what is answered, and when.
 
 mod accepts;
+mod access;
 mod bad_deliveries;
 mod calls;
 mod chaos;

@@ -55,7 +55,7 @@ async fn a_client_without_any_grant_learns_the_grant_that_it_needs() {
     let cluster = Cluster::start_with(on).await;
     let token = cluster.user("a", &[]).await;
     let client = cluster.sdk().token(&token).build().await.expect("a client");
-    let missing = |error: Option<geminga_client::Error>| error?.missing_grant();
+    let missing = |error: Option<geminga_client::Error>| error?.missing_permission();
     assert_eq!(
         missing(client.producer(TOPIC).build().await.err()),
         Some(grant("user:a publish public/default/t"))

@@ -139,7 +139,11 @@ async fn the_sdk_goes_on_with_a_renewed_token_and_names_the_grant_that_it_has_lo
         .expect("in time")
         .expect("one")
         .expect_err("refused");
-    assert_eq!(error.missing_grant(), Some(grant("user:a consume public/default/t:s")), "{error}");
+    assert_eq!(
+        error.missing_permission(),
+        Some(grant("user:a consume public/default/t:s")),
+        "{error}"
+    );
     // A batch sent before the end may be stored, and must not be reported as refused.
     cluster.cut_bookies_off(true);
     let pending = producer.send(Message::new("in doubt")).await.expect("taken");
@@ -148,7 +152,7 @@ async fn the_sdk_goes_on_with_a_renewed_token_and_names_the_grant_that_it_has_lo
     let error = timeout(TIMEOUT, pending).await.expect("in time").expect_err("no receipt");
     assert!(matches!(error, Error::Indeterminate(_)), "{error:?}");
     assert_eq!(
-        send().await.expect_err("refused").missing_grant(),
+        send().await.expect_err("refused").missing_permission(),
         Some(grant("user:a publish public/default/t"))
     );
 }

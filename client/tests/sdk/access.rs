@@ -1,0 +1,57 @@
+//! Programs that match every role and scope of `access` keep compiling.
+
+use geminga_client::{
+    Admin, Error, Reason,
+    access::{Action, Grant, MISSING_GRANT, Role, Scope},
+    permissions,
+};
+
+async fn _admin_accepts_them(admin: &Admin, grant: &&Grant) -> Result<bool, Error> {
+    admin.add_grant(grant).await?;
+    admin.grants(None, &Scope::Cluster).await?;
+    admin.can(None, &[], Action::List, &grant.scope).await?;
+    admin.remove_grant(*grant).await
+}
+
+fn denied(grant: &str) -> Error {
+    Error::refused(Reason::PermissionDenied, format!("{MISSING_GRANT}{grant}"))
+}
+
+#[test]
+fn full_matches_cover_every_role_and_scope() {
+    for role in Role::ALL {
+        let word = match role {
+            Role::View => "view",
+            Role::Publish => "publish",
+            Role::Consume => "consume",
+            Role::Manage => "manage",
+            Role::Admin => "admin",
+        };
+        for scope in ["/", "a", "a/b", "a/b/t*", "a/b/t", "a/b/t:s"] {
+            let text = format!("user:x {word} {scope}");
+            let grant: Grant = denied(&text).missing_grant().expect("a grant");
+            let matched = match &grant.scope {
+                Scope::Cluster => "/".to_owned(),
+                Scope::Tenant(name) => name.to_string(),
+                Scope::Namespace(name) => name.to_string(),
+                Scope::Prefix(namespace, prefix) => format!("{namespace}/{prefix}*"),
+                Scope::Topic(name) => name.to_string(),
+                Scope::Subscription(topic, name) => format!("{topic}:{name}"),
+            };
+            assert_eq!((grant.role, matched.as_str(), grant.to_string()), (*role, scope, text));
+            let least = Grant::least(&grant.principal, Action::Create, &grant.scope);
+            assert_eq!(least.expect("a grant").role, Role::Manage);
+        }
+    }
+}
+
+#[test]
+fn a_newer_role_or_scope_is_refused_with_the_module_that_has_it() {
+    for (role, scope) in [("declare", "a/b"), ("consume", "a/b/group/g")] {
+        let error = Grant::parse("user:x", role, scope).expect_err("not in this module");
+        assert!(error.to_string().contains("geminga_client::permissions"), "{error}");
+        let full = permissions::Grant::parse("user:x", role, scope).expect("a grant");
+        let error = denied(&full.to_string());
+        assert_eq!((error.missing_grant(), error.missing_permission()), (None, Some(full)));
+    }
+}
