@@ -11,7 +11,7 @@ const AUTOMATON_BYTES_MAX: usize = 256 << 10;
 const CACHE_BYTES_MAX: usize = 32 << 10;
 
 /// # Errors
-/// What is wrong with it.
+/// The reason why it is invalid.
 pub fn compile(text: &str) -> Result<Regex, String> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!("it has more than {TEXT_BYTES_MAX} bytes"));

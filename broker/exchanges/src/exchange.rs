@@ -59,7 +59,7 @@ impl Kind {
         ("x-modulus-hash", Self::ModulusHash),
     ];
 
-    /// How an exchange with this type and these arguments routes.
+    /// The routing of an exchange with this type and these arguments.
     pub(crate) fn of(kind: &str, arguments: &Table) -> Option<Self> {
         let text = if kind == DELAYED { arguments.get(DELAYED_TYPE)?.as_str()? } else { kind };
         Self::NAMES.iter().find(|(name, _)| *name == text).map(|(_, kind)| *kind)

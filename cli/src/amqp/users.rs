@@ -178,7 +178,7 @@ pub(super) fn credential_of(user: &User) -> Result<Option<NewCredential>, String
     NewCredential::rabbitmq(algorithm, hash).map(Some).map_err(|why| why.to_string())
 }
 
-/// Where a user is not as it was in RabbitMQ.
+/// The differences from the user in RabbitMQ.
 fn differences(user: &User, who: &str) -> Vec<String> {
     let mut all = Vec::new();
     for (tag, grant) in [

@@ -105,7 +105,7 @@ impl Logins {
         Hash::Sha256.hmac(&self.key, &[&b"password"[..], &stored[..], password.as_bytes()].concat())
     }
 
-    /// Equal for attempts that must have the same result. No two SCRAM proofs are alike.
+    /// Equal for attempts that must have the same result. No two SCRAM responses are alike.
     fn attempt_mark(
         &self,
         login: &str,

@@ -28,7 +28,7 @@ impl<B: Batch> Core<B> {
                 self.take_up_cached();
             }
             if self.terms.kind() == Kind::Shared && self.members.feeds().waiting() > 0 {
-                self.wake_before_standing_credit();
+                self.wake_before_prefetch_credit();
             }
             let before = (self.offsets.frontier(), self.offsets.dropped());
             if let Some(delivery) = self.next_delivery() {

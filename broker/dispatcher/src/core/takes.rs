@@ -125,20 +125,22 @@ impl<B: Batch> Core<B> {
         }
     }
 
-    /// Standing credit does not mean an idle handler, so waiting feeds are asked first. Only a consumer that holds nothing takes turns
+    /// Prefetch credit does not mean an idle handler, so waiting feeds are asked first. Only a consumer that holds nothing takes turns
     /// with them.
-    pub(super) fn wake_before_standing_credit(&mut self) {
-        let Some(next) = self.members.next_free().and_then(|id| self.standing(id)) else { return };
+    pub(super) fn wake_before_prefetch_credit(&mut self) {
+        let Some(next) = self.members.next_free().and_then(|id| self.prefetcher(id)) else {
+            return;
+        };
         let has_turn = next.held().is_empty() && self.is_feed(self.members.served());
         let takers = self.members.feeds().taking().len() as u64 + u64::from(has_turn);
         self.wake_in_turn(self.deliverable().saturating_sub(takers));
     }
 
-    /// The free consumer whose turn it is on a shared subscription. Standing credit waits for the answers of woken feeds, and for the
+    /// The free consumer whose turn it is on a shared subscription. Prefetch credit waits for the answers of woken feeds, and for the
     /// first delivery of each take.
     pub(super) fn next_beside_feeds(&self) -> Option<u64> {
         let (next, feeds) = (self.members.next_free()?, self.members.feeds());
-        if feeds.is_empty() || self.standing(next).is_none() {
+        if feeds.is_empty() || self.prefetcher(next).is_none() {
             return Some(next);
         }
         let is_free = |id: &u64| self.members.is_free(*id);
@@ -150,7 +152,7 @@ impl<B: Batch> Core<B> {
     }
 
     /// The consumer, if its credit outlasts a take or a call.
-    fn standing(&self, consumer: u64) -> Option<&Consumer> {
+    fn prefetcher(&self, consumer: u64) -> Option<&Consumer> {
         let known = self.members.get(consumer)?;
         (known.feed.is_none() && known.link() == Link::Stream && !known.is_stopped())
             .then_some(known)

@@ -81,7 +81,7 @@ pub struct Queue {
     _replies: Option<Arc<Inbox>>,
 }
 
-/// Where to find the settings that a policy can change under a running consumer.
+/// The source of the settings that a policy can change under a running consumer.
 #[derive(Clone, Debug)]
 enum Source {
     Inbox(Weak<Exclusive>),

@@ -1,4 +1,4 @@
-//! What tools ask before they begin: the version, feature flags and health checks.
+//! The first requests of tools: the version, feature flags and health checks.
 
 use axum::{Json, http::StatusCode, response::IntoResponse};
 use geminga_exchanges::RABBITMQ_VERSION;

@@ -96,7 +96,7 @@ struct Server {
     memory: Arc<InFlight>,
     /// See [`ServeConfig::answers_bytes_max`].
     answers: Arc<InFlight>,
-    /// What a running read counts for its last entry: the largest payload that was read so far, and at least [`USUAL_ENTRY_BYTES_MAX`].
+    /// The bytes that a running read counts for its last entry: the largest payload that was read so far, and at least [`USUAL_ENTRY_BYTES_MAX`].
     entry_bytes: AtomicUsize,
     connections: Arc<AtomicUsize>,
     closing: CancellationToken,

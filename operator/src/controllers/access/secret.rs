@@ -125,7 +125,7 @@ impl Seen {
             .collect()
     }
 
-    /// Keeps the old credentials, since writing the Secret may fail. Without a grace period the oldest make room, so that the
+    /// Keeps the old credentials, since writing the Secret may fail. Without a grace period the oldest are removed, so that the
     /// server's limit never blocks a rotation after a leak.
     pub(super) fn issue_request(&self, name: &str, grace_ms: i64) -> pb::SetUserRequest {
         let (credentials, old) = (self.credentials(), &self.user.credentials);

@@ -237,7 +237,7 @@ fn consumers_with_credit_share_a_burst_and_get_a_backlog_in_whole_batches() {
 }
 
 #[test]
-fn standing_credit_waits_for_woken_feeds_and_takes_turns_with_them_while_it_holds_nothing() {
+fn prefetch_credit_waits_for_woken_feeds_and_takes_turns_with_them_while_it_holds_nothing() {
     let mut workers = Workers::new(Kind::Shared, 0, 1);
     workers.core.attach(2, "released", &[]).expect("free");
     workers.core.on_credit(2, 1_000, u64::MAX);
@@ -256,7 +256,7 @@ fn standing_credit_waits_for_woken_feeds_and_takes_turns_with_them_while_it_hold
 }
 
 #[test]
-fn takes_change_states_by_runs_as_standing_credit_does_and_scan_no_further() {
+fn takes_change_states_by_runs_as_prefetch_credit_does_and_scan_no_further() {
     const BATCHES: u64 = 12;
     for kind in ORDERED.into_iter().chain([Kind::Shared]) {
         let mut workers = Workers::new(kind, 0, 1);
@@ -266,7 +266,7 @@ fn takes_change_states_by_runs_as_standing_credit_does_and_scan_no_further() {
             assert_eq!(workers.take(1, 900, 900).len(), 900, "{kind:?}");
             assert!(workers.core.offsets.ready() < 400, "only the rest of a batch waits");
         }
-        // Standing credit needs one for each batch, and two more where it ends inside one.
+        // Prefetch credit needs one for each batch, and two more where it ends inside one.
         assert!(workers.core.members.changes() <= BATCHES + 2 * 5 + 2, "{kind:?}");
     }
 }
