@@ -10,7 +10,7 @@ use clap::Subcommand;
 use geminga_client::{Admin, access::Principal};
 use geminga_proto::{
     admin::v1::{self as pb, CredentialKind},
-    names::{NameError, TenantName},
+    names::TenantName,
 };
 use geminga_runtime::{reread::text_of, secret::Secret};
 use serde_json::{Value, json};
@@ -51,9 +51,8 @@ pub enum UserCommand {
 
 #[derive(Debug, clap::Args)]
 pub struct UserName {
-    /// NAME, or TENANT/NAME for a tenant's user; the prefix user: is optional.
-    #[arg(value_parser = parse_user)]
-    user: Principal,
+    /// NAME, or TENANT/NAME for a tenant's user; the prefix user: is optional. A cluster admin can also give a login name.
+    user: String,
 }
 
 #[derive(Debug, clap::Args)]
@@ -77,8 +76,20 @@ pub struct SetArgs {
     login_name: Option<String>,
 }
 
-fn parse_user(text: &str) -> Result<Principal, NameError> {
-    Principal::parse(&format!("user:{}", text.trim_start_matches("user:")))
+impl UserName {
+    /// A login name has no slash or colon, and is never another user's own name.
+    async fn resolve(&self, admin: &Admin) -> Result<Principal, Failure> {
+        let mut name = format!("user:{}", self.user.trim_start_matches("user:"));
+        if !self.user.is_empty() && !self.user.contains(['/', ':']) {
+            let all = admin.principals(None).await?;
+            if let Some(user) = all.into_iter().find(|user| user.login_name == self.user) {
+                name = user.name;
+            }
+        }
+        Principal::parse(&name).map_err(|why| {
+            Failure::usage(format!("{why}; other names need --login-name"), "user set")
+        })
+    }
 }
 
 /// The secret in a file's text, without the line's ending. Spaces belong to it.
@@ -112,7 +123,7 @@ fn read_secret(path: &Path) -> Result<Secret, String> {
     Ok(secret_of(&text_of(&bytes))?)
 }
 
-fn request_of(args: SetArgs) -> Result<pb::SetUserRequest, Failure> {
+fn request_of(user: &Principal, args: SetArgs) -> Result<pb::SetUserRequest, Failure> {
     let mut credentials = Vec::new();
     for (flag, kind, file) in [
         ("--password-file", CredentialKind::Password, args.password_file),
@@ -125,7 +136,7 @@ fn request_of(args: SetArgs) -> Result<pb::SetUserRequest, Failure> {
         }
     }
     Ok(pb::SetUserRequest {
-        name: args.name.user.to_string(),
+        name: user.to_string(),
         credentials,
         keep_others: args.keep_old,
         home_namespace: args.home,
@@ -179,10 +190,14 @@ async fn find(admin: &Admin, name: &Principal) -> Result<pb::Principal, Failure>
 pub(crate) async fn run(command: UserCommand, global: &Global) -> Result<(), Failure> {
     let admin = global.client().await?.admin();
     let user = match command {
-        UserCommand::Set(args) => admin.set_user(request_of(args)?).await?.user.unwrap_or_default(),
-        UserCommand::Describe(name) => find(&admin, &name.user).await?,
+        UserCommand::Set(args) => {
+            let user = args.name.resolve(&admin).await?;
+            admin.set_user(request_of(&user, args)?).await?.user.unwrap_or_default()
+        }
+        UserCommand::Describe(name) => find(&admin, &name.resolve(&admin).await?).await?,
         UserCommand::Revoke { name, id } => {
-            let pb::Principal { name, credentials, .. } = find(&admin, &name.user).await?;
+            let pb::Principal { name, credentials, .. } =
+                find(&admin, &name.resolve(&admin).await?).await?;
             if credentials.iter().all(|one| one.id != id) {
                 let why = format!("{name} has no password or secret key with this id");
                 return Err(Failure::new(
@@ -195,7 +210,8 @@ pub(crate) async fn run(command: UserCommand, global: &Global) -> Result<(), Fai
                 pb::SetUserRequest { name, remove_credentials: vec![id], ..Default::default() };
             admin.set_user(request).await?.user.unwrap_or_default()
         }
-        UserCommand::Rm(UserName { user }) => {
+        UserCommand::Rm(name) => {
+            let user = name.resolve(&admin).await?;
             return removed(admin.delete_principal(&user).await?, "user", user);
         }
         UserCommand::Ls { tenant } => {

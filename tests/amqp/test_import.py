@@ -98,3 +98,18 @@ def test_the_default_queue_type_is_for_later_queues_and_a_dry_run_names_each_que
     for flags in (["--dry-run"], []):
         assert [(row["name"], row["to"]) for row in imported([policy], *flags)["changed_policies"]] == [("later", {"x-max-length": 1})]
     assert imported([])["changed_policies"] == [], "a policy that has left the file stays"
+
+
+def test_a_file_may_have_only_logins_and_a_dry_run_names_those_that_are_left_out(server: Standalone, tmp_path: Path) -> None:
+    file = tmp_path / "definitions.json"
+    permissions = [{"user": "ann", "vhost": "/", "configure": "", "write": "", "read": ".*"}]
+
+    def dry_run(**definitions: object) -> tuple[list[str], list[str]]:
+        file.write_text(json.dumps({"permissions": permissions, **definitions}))
+        ran = run([os.environ["GEMINGA_EXECUTABLE"], "--server", server.url, "-o", "json", "amqp", "import", file, "--users", "--dry-run"])
+        report = json.loads(ran.out)
+        return [row["scope"] for row in report["grants"]], [f"{row['kind']} {row['name']}" for row in report["not_imported"]]
+
+    users = [{"name": name, "password": "word"} for name in ("ann", "svc:x")]
+    assert dry_run(users=users) == (["public/default/amqp/*"], ["user svc:x"])
+    assert dry_run(vhosts=[{"name": "other"}]) == ([], ["permission ann"])

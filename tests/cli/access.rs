@@ -211,4 +211,7 @@ fn a_user_gets_its_secrets_from_files_and_no_answer_repeats_them() {
     let last = user(&["revoke", "ann", first["credentials"][0]["id"].as_str().unwrap()]);
     assert_eq!([&last["passwords"], &last["secret_keys"]], [1, 1]);
     assert_eq!(user(&["describe", "ann"]), last);
+    let named = user(&["set", "ann", "--login-name", "ann@example.com"]);
+    assert_eq!(user(&["set", "ann@example.com", "--password-file", &file]), named);
+    assert_eq!(user(&["describe", "ann@example.com"]), named);
 }

@@ -180,7 +180,10 @@ impl Definitions {
                 .to_owned());
         }
         let file: Self = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-        let has_objects = !file.vhosts.is_empty() || file.hosts_of_objects().next().is_some();
+        let has_objects = !file.vhosts.is_empty()
+            || !file.users.is_empty()
+            || !file.permissions.is_empty()
+            || file.hosts_of_objects().next().is_some();
         if file.rabbit_version.is_none() && !has_objects {
             return Err(format!("it has no definitions of RabbitMQ: {EXPORT}"));
         }
@@ -205,6 +208,9 @@ impl Definitions {
         let listed = self.vhosts.iter().map(|host| host.name.as_str());
         let mut named = BTreeSet::from_iter(listed.chain(self.hosts_of_objects().flatten()));
         named.extend(self.original_vhost_name.as_deref());
+        if named.is_empty() && self.hosts_of_objects().next().is_none() {
+            named.extend(self.permissions.iter().filter_map(|one| one.vhost.as_deref()));
+        }
         if named.len() > 1 && self.hosts_of_objects().any(|host| host.is_none()) {
             return Err(
                 "it has several virtual hosts, and objects without a `vhost`: add that field"

@@ -212,6 +212,10 @@ async fn import_user(
     is_dry_run: bool,
     notes: &mut Vec<Note>,
 ) -> Result<Result<bool, String>, Failure> {
+    // Checked here, because a dry run does not ask the server.
+    if user.name.contains(['/', ':']) {
+        return Ok(Err("a login name has no slash or colon: rename the user".to_owned()));
+    }
     let name = principal_of(&user.name);
     let (principal, credential) =
         match (Principal::parse(&name).map_err(|why| why.to_string()), credential_of(user)) {
@@ -267,8 +271,15 @@ pub(super) async fn import_users(
     options: Options,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let is_whole = file.hosts(None, Some("/")).is_ok_and(|all| all.len() == hosts.len());
+    let all = file.hosts(None, hosts.first().copied()).unwrap_or_default();
+    let is_whole = all.len() == hosts.len();
     let (mut notes, mut are_new) = (Vec::new(), Vec::new());
+    for one in &file.permissions {
+        if let Some(host) = one.vhost.as_deref().filter(|host| !all.contains(host)) {
+            let why = format!("its virtual host {host} is not in the file: add it to `vhosts`");
+            notes.push(Note::new("permission", &one.user, why));
+        }
+    }
     for user in &file.users {
         let uses = |host: &str| {
             file.permissions
