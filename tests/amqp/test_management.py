@@ -178,6 +178,8 @@ def test_exchanges_and_bindings(both: Both) -> None:
             both(201, f"POST bindings/v/e/x/{kind}/q", binding)
     both.read("bindings bindings/v bindings/v/e/x/q/q bindings/v/e/x/e/q bindings/v/e/x/q/q/~ bindings/v/e/x/q/none queues/v/q/bindings")
     both.read("exchanges/v/x/bindings/source exchanges/v/q/bindings/destination")
+    both(201, "POST bindings/v/e/x/q/q", {"routing_key": "a.*.#"})
+    both(204, "DELETE bindings/v/e/x/q/q/a.*.%23")
     both(400, "DELETE exchanges/v/x?if-unused=true")
     for kind in "qe":
         for binding in bindings:

@@ -14,6 +14,7 @@ use super::{
     Answer, ApiRequest, Failure, deleted, exchanges::name_in_path, found, listing::Listing, object,
     vhosts::Vhost,
 };
+use crate::percent;
 
 /// The ends of the bindings that a path selects. None: any.
 #[derive(Clone, Copy, Default)]
@@ -69,10 +70,11 @@ pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
         }
         ("GET" | "DELETE", [_, host, _, _, _, _, key]) => {
             let host = Vhost::open(api, host).await?;
+            let wanted = decoded(key);
             let binding = between(api, &host, ends)
                 .await?
                 .into_iter()
-                .find(|one| properties_key(&one.routing_key, &one.arguments) == *key)
+                .find(|one| decoded(&properties_key(&one.routing_key, &one.arguments)) == wanted)
                 .ok_or_else(|| Failure::missing("binding", key))?;
             if api.method == "GET" {
                 return found(show(&host, &binding));
@@ -147,6 +149,11 @@ fn properties_key(routing_key: &str, arguments: &str) -> String {
     format!("{key}~{}", URL_SAFE_NO_PAD.encode(&hash[..9]))
 }
 
+/// Keys are compared in this form, because scripts write `orders.*` for `orders.%2A`, which RabbitMQ accepts.
+fn decoded(key: &str) -> Vec<Option<String>> {
+    key.split('~').map(|part| percent::decode(part.replace('+', " ").as_bytes()).ok()).collect()
+}
+
 /// Encodes like a form's field.
 fn quote(text: &str) -> String {
     let encode = |byte: u8| match byte {
@@ -168,5 +175,7 @@ mod tests {
         assert_eq!(properties_key("", ""), "~");
         assert_eq!(properties_key("a.# b~*/ü-_", "{}"), "a.%23+b%7E%2A%2F%C3%BC-_");
         assert_eq!(properties_key("k", r#"{"b": "x", "a": 1}"#), "k~7PnpjsBkHiMR");
+        assert_eq!(decoded(&properties_key("a.* #", "")), decoded("a.* #"));
+        assert_ne!(decoded(&properties_key("~", "")), decoded("~"));
     }
 }
