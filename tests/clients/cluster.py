@@ -63,7 +63,9 @@ class Cluster:
 
     def _start_broker(self, name: str) -> Running:
         flags = [f"--{flag}-listen={address}" for flag, address in self._addresses[name].items()]
-        return self._start_role("broker", name, [*flags, *self._broker_flags, *(["--broker-auto-create-topics=true"] if self.pulsar else [])])
+        return self._start_role(
+            "broker", name, [*flags, *self._broker_flags, *(["--broker-auto-create-topics=true"] if self.pulsar else [])]
+        )
 
     def _wait_for_brokers(self) -> None:
         for name, broker in self._brokers.items():

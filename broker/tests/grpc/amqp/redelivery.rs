@@ -1,6 +1,5 @@
 //! The order and the flag of redeliveries: a single active consumer, requeues and restarts.
 
-
 use super::*;
 
 fn of_type(kind: &str, argument: (&str, Value)) -> QueueDeclare {
