@@ -35,7 +35,7 @@ const CHAPTERS_BYTES: u64 = 8 << 20;
 /// The most bytes that an upload asks from bookies at a time.
 pub(crate) const UPLOAD_READ_BYTES: usize = 4 << 20;
 
-/// An upper bound for an entry, in bytes. Kafka's batches reach 12 MiB with any settings.
+/// An upper bound for an entry, in bytes. A batch can reach 12 MiB with any settings.
 fn entry_bytes(config: &ManagedLedgerConfig) -> u64 {
     config.message_bytes_max.saturating_add(2 << 20).clamp(12 << 20, 18 << 20)
 }
