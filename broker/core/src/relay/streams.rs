@@ -330,8 +330,8 @@ where
     }
 }
 
-/// Queues a frame: within the budget, or beyond it once the transport has taken all earlier ones. Its owner may not read it for long,
-/// so no stream waits for the budget, and half of that is left to single calls.
+/// Queues a frame: within the budget, or beyond it, and then waits until the transport has taken it. Its owner may not read it for
+/// long, so no stream waits for the budget, and half of that is left to single calls.
 fn send<F: Weighed + Send + 'static>(
     line: mpsc::Sender<Queued<F>>,
     frame: F,
@@ -343,10 +343,9 @@ fn send<F: Weighed + Send + 'static>(
         let fits = bytes > 0 && budget.in_use() + bytes <= budget.total() / 2;
         let take = || tenant.try_take(Pool::RelayBytes, bytes).zip(budget.try_acquire(bytes));
         let permit = fits.then(take).flatten();
-        if bytes > 0 && permit.is_none() && line.reserve_many(FRAMES_MAX).await.is_err() {
-            return false;
-        }
-        line.send((frame, permit)).await.is_ok()
+        let is_in_budget = bytes == 0 || permit.is_some();
+        let is_queued = line.send((frame, permit)).await.is_ok();
+        is_queued && (is_in_budget || line.reserve_many(FRAMES_MAX).await.is_ok())
     })
 }
 
@@ -382,5 +381,30 @@ async fn reservation<R>(held: &mut Option<(R, Making)>) -> Option<Permit> {
     match held {
         Some((_, making)) => making.as_mut().await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Weighed for u64 {
+        fn payload_bytes(&self) -> u64 {
+            *self
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_takes_no_further_frame_while_it_holds_one_beyond_the_budget() {
+        let (line, queue) = mpsc::channel(FRAMES_MAX);
+        let (mut transport, budget) = (ToOwner(queue), ByteBudget::new(100));
+        let relay = |bytes: u64| send(line.clone(), bytes, Tenant::default(), budget.clone());
+        assert_eq!(relay(40).now_or_never(), Some(true));
+        let mut beyond = relay(60);
+        for bytes in [40, 60] {
+            assert_eq!(beyond.as_mut().now_or_never(), None);
+            assert_eq!(transport.next().await, Some(bytes));
+        }
+        assert_eq!(beyond.now_or_never(), Some(true));
     }
 }
