@@ -11,7 +11,7 @@ use geminga_ledger::bookie_rpc::{
 use geminga_metadata::{MetadataStore, Txn};
 use geminga_proto::ids::{Incarnation, Offset, SegmentId};
 use object_store::memory::InMemory;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{harness::*, offload::eager};
 use crate::{
@@ -92,14 +92,22 @@ async fn objects_are_read_once_in_large_parallel_requests_but_not_for_a_peek() {
     let stored: u64 = world.list().await.data.iter().map(|listed| listed.counts.entries).sum();
     objects.fail_reads([ObjectFault::Slow(LATENCY); 1_000]);
     // The caches of a broker and of a standalone.
-    for (cache_mib, trips_max) in [(256, 24), (24, 40)] {
+    for (cache_mib, trips_max, in_flight_min) in [(256, 24, 8), (24, 40, 2)] {
         let node = broker(&world, cache_mib * MIB);
         let log = node.load().await;
         let counts = || (objects.requests(), node.metrics.object_entries.get());
         let before = counts();
-        let trips = drain(&node, &log, MIB).await;
+        let (mut draining, mut in_flight) = (Box::pin(drain(&node, &log, MIB)), 0_u64);
+        let trips = loop {
+            match timeout(LATENCY / 2, &mut draining).await {
+                Ok(trips) => break trips,
+                Err(_) => in_flight = in_flight.max(node.ledgers.0.catch_up.requests()),
+            }
+        };
+        drop(draining);
         let (requests, entries) = (counts().0 - before.0, counts().1 - before.1);
         println!("cache of {cache_mib} MiB: {requests} requests in {trips} round trips");
+        assert!(in_flight >= in_flight_min, "at most {in_flight} requests were in flight");
         assert!(requests <= BACKLOG_MIB / 4 && trips <= trips_max);
         assert!((stored - 10..=stored).contains(&entries), "{entries} of {stored}");
 
