@@ -6,7 +6,7 @@ mod principal;
 mod scope;
 mod token;
 
-use std::fmt;
+use std::{fmt, ops::Deref};
 
 pub use pattern::{KEPT_NAME_BYTES, Pattern};
 pub use principal::Principal;
@@ -177,6 +177,31 @@ impl fmt::Display for Grant {
 impl From<&Grant> for pb::Grant {
     fn from(Grant { principal, role, scope }: &Grant) -> Self {
         Self { principal: principal.to_string(), role: role.to_string(), scope: scope.to_string() }
+    }
+}
+
+/// Converts to this module's `T`, so that a function also accepts the types of `geminga_client::access`.
+pub trait ToFull<T> {
+    /// The same value in the full model.
+    fn to_full(&self) -> T;
+}
+
+impl ToFull<Grant> for Grant {
+    fn to_full(&self) -> Grant {
+        self.clone()
+    }
+}
+
+impl ToFull<Scope> for Scope {
+    fn to_full(&self) -> Scope {
+        self.clone()
+    }
+}
+
+// A generic parameter gets no deref coercion.
+impl<T, P: Deref<Target: ToFull<T>>> ToFull<T> for P {
+    fn to_full(&self) -> T {
+        P::Target::to_full(self)
     }
 }
 

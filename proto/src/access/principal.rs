@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Scope, not_of};
+use super::{Scope, ToFull, not_of};
 use crate::names::{NameError, check};
 
 const FORM: &str = "user:NAME, user:TENANT/NAME, k8s:NAMESPACE:ACCOUNT, oidc:ISSUER:SUBJECT, group:ISSUER:NAME, cert:NAME or anonymous";
@@ -129,8 +129,9 @@ impl Principal {
     /// False for a tenant's user outside that tenant. The tenant's admins issue its tokens, so any right that it had elsewhere
     /// would be theirs.
     #[must_use]
-    pub fn can_have_rights_on(&self, scope: &Scope) -> bool {
-        self.tenant().is_none_or(|own| scope.tenant().is_some_and(|tenant| tenant.as_str() == own))
+    pub fn can_have_rights_on(&self, scope: &impl ToFull<Scope>) -> bool {
+        self.tenant()
+            .is_none_or(|own| scope.to_full().tenant().is_some_and(|tenant| tenant.as_str() == own))
     }
 
     /// ISSUER in `oidc:ISSUER:SUBJECT` and `group:ISSUER:NAME`.
