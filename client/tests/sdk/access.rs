@@ -1,4 +1,6 @@
-//! Programs that match every role and scope of `access` keep compiling.
+//! Programs written for the `access` module of 0.3.0 keep compiling.
+
+use std::{borrow::Cow, sync::LazyLock};
 
 use geminga_client::{
     Admin, Error, Reason,
@@ -11,6 +13,30 @@ async fn _admin_accepts_them(admin: &Admin, grant: &&Grant) -> Result<bool, Erro
     admin.grants(None, &Scope::Cluster).await?;
     admin.can(None, &[], Action::List, &grant.scope).await?;
     admin.remove_grant(*grant).await
+}
+
+static GRANT: LazyLock<Grant> =
+    LazyLock::new(|| Grant::parse("user:a/x", "view", "a/b").expect("a grant"));
+
+async fn _admin_accepts_any_pointer(
+    admin: &Admin,
+    scope: tokio::sync::MutexGuard<'_, Scope>,
+) -> Result<bool, Error> {
+    admin.add_grant(&GRANT).await?;
+    admin.grants(None, &scope).await?;
+    admin.can(None, &[], Action::List, &scope).await?;
+    admin.remove_grant(&GRANT).await
+}
+
+#[test]
+fn a_principal_takes_the_scopes_of_both_modules() {
+    for (text, can) in [("a/b", true), ("b/a", false), ("/", false)] {
+        let scope = Scope::parse(text).expect("a scope");
+        let full = permissions::Scope::parse(text).expect("a scope");
+        assert_eq!(GRANT.principal.can_have_rights_on(&scope), can, "{text}");
+        assert_eq!(GRANT.principal.can_have_rights_on(&Cow::Borrowed(&scope)), can, "{text}");
+        assert_eq!(GRANT.principal.can_have_rights_on(&full), can, "{text}");
+    }
 }
 
 fn denied(grant: &str) -> Error {
