@@ -321,10 +321,7 @@ pub(crate) async fn add_first_admin(
         if rights.version > 1 {
             return Ok(Vec::new());
         }
-        Ok(vec![
-            Op::put(keys::principal(name), user.encode_to_vec()),
-            Op::put(keys::grant(&grant), GrantValue { format: FORMAT }.encode_to_vec()),
-        ])
+        Ok(vec![Op::put(keys::principal(name), user.encode_to_vec()), put_grant(&grant)])
     };
     change(context, None, plan).await
 }
