@@ -3,8 +3,10 @@
 use std::{io::Write, ops::Range, process::Stdio};
 
 use geminga_client::{Schemas, namespace_name, schemas::avro};
+use geminga_proto::admin::v1::{WhoAmIRequest, access_client::AccessClient};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tonic::{Request, transport::Endpoint};
 
 use crate::harness::{Cluster, ClusterSpec, Load, client, eventually, geminga};
 
@@ -96,6 +98,24 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     assert!(load.finish(&cluster).await > 0);
 }
 
+/// Checks that `secret` works as the password and as the RocketMQ secret key of `user:ak`.
+async fn check_logins(cluster: &Cluster) {
+    let signed = "MQv2-HMAC-SHA1 Credential=ak, SignedHeaders=x-mq-date-time, Signature=F362C6EEE72C80EF5F7B762C1B09229C3C8E8747";
+    let url = format!("http://{}", cluster.address(&cluster.brokers()[0]));
+    let channel = Endpoint::from_shared(url).expect("a URL").connect_lazy();
+    for authorization in ["Basic YWs6c2VjcmV0", signed] {
+        eventually(authorization, async || {
+            let mut request = Request::new(WhoAmIRequest {});
+            let headers = request.metadata_mut();
+            headers.insert("authorization", authorization.parse().expect("ASCII"));
+            headers.insert("x-mq-date-time", "20260101T000000Z".parse().expect("ASCII"));
+            let me = AccessClient::new(channel.clone()).who_am_i(request).await.ok()?;
+            (me.into_inner().principal == "user:ak").then_some(())
+        })
+        .await;
+    }
+}
+
 /// Publishes these lines.
 async fn produce(cluster: &Cluster, topic: &str, lines: Range<u32>) {
     let mut command = geminga();
@@ -138,14 +158,25 @@ async fn consume(cluster: &Cluster, topic: &str, count: usize) -> Vec<u32> {
 async fn without_etcd_and_any_old_bookie_what_was_offloaded_is_back() {
     let cold = tempfile::tempdir().expect("a temporary directory");
     let url = format!("file://{}", cold.path().display());
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let [key, secret] = ["key", "secret"].map(|name| files.path().join(name).display().to_string());
+    std::fs::write(&key, "k".repeat(32)).expect("written");
+    std::fs::write(&secret, "secret").expect("written");
     let spec = ClusterSpec {
-        settings: vec![("tier-url", url.clone()), ("backup-interval-ms", "2000".into())],
+        settings: vec![
+            ("tier-url", url.clone()),
+            ("backup-interval-ms", "2000".into()),
+            ("auth-encryption-key-file", key),
+        ],
         ..ClusterSpec::default()
     };
     let mut cluster = Cluster::start(spec).await;
     cluster.cli(&["topic", "create", "orders"]).await;
     cluster.cli(&["sub", "create", "orders", "billing", "--from", "earliest"]).await;
     assert_eq!(schema_id(&cluster, "int").await, 1);
+    cluster
+        .cli(&["user", "set", "ak", "--password-file", &secret, "--secret-key-file", &secret])
+        .await;
     on_store(&cluster, &url, &["backup", "now"]).await.expect("written");
     produce(&cluster, "orders", 0..200).await;
     assert_eq!(consume(&cluster, "orders", 50).await.len(), 50);
@@ -199,6 +230,7 @@ async fn without_etcd_and_any_old_bookie_what_was_offloaded_is_back() {
         (schema_id(&cluster, "long").await, schema_id(&cluster, "int").await),
         (1_000_002, 1)
     );
+    check_logins(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

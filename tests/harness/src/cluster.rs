@@ -195,6 +195,7 @@ impl Cluster {
             !key.starts_with(not)
                 && !(broker_only
                     && (key.starts_with("tier-")
+                        || key.starts_with("auth-")
                         || key.starts_with("backup-")
                         || key.starts_with("kafka-")
                         || key.starts_with("ledger-idle")
