@@ -16,6 +16,8 @@ pub(crate) struct Client {
     pub host: VirtualHost,
     pub out: Outgoing,
     pub library: Library,
+    /// The user name that the client logged in with.
+    pub user: String,
     /// The values that a message's `user-id` may have.
     pub user_names: Vec<String>,
     /// The bytes of the commands that are not carried out yet, and of the messages that are not stored yet.

@@ -37,7 +37,7 @@ use crate::{
 const PASS_BYTES: u64 = 256 << 10;
 /// A connection counts as blocked when its publishes have waited this long.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
-/// The longest time between two checks of a connection's token and exclusive queues.
+/// The longest time between two checks of a connection's exclusive queues.
 const TICK_MAX: Duration = Duration::from_secs(5);
 /// The time for a silent client to answer `connection.close`, and to read the last frames.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -358,8 +358,6 @@ impl Connection {
             return Ok(());
         }
         self.tick_at = now + self.tick;
-        let is_valid = self.client.host.session().check_credentials();
-        is_valid.map_err(|refusal| Failure::new(CONNECTION_FORCED, refusal.message))?;
         self.router.check_unfinished_messages(now)?;
         // A broker that stops has stopped the consumers, and gives its own reason.
         if self.client.amqp.acks_until.borrow().is_none() {

@@ -1,4 +1,4 @@
-//! The handshake, and the renewal of a token.
+//! The handshake, and the renewal of a token or password.
 
 use std::{
     future::poll_fn,
@@ -89,7 +89,7 @@ impl Handshake<'_> {
         // Only now is the tenant known that the connection counts for.
         let session = self.accepted.log_in(Credentials::Of(&session), host.namespace()).await;
         let session = session.map_err(not_allowed)?;
-        let user_names = user_names(&session, user);
+        let user_names = user_names(&session, user.clone());
         host.set_session(session);
         self.accepted.allow_streams(STREAMS_MAX);
         let client = Client {
@@ -98,6 +98,7 @@ impl Handshake<'_> {
             host,
             out: Outgoing::new(frame_max),
             library,
+            user,
             user_names,
             queued_bytes: Total::default(),
             waiting_publishes: Total::default(),
@@ -256,11 +257,12 @@ fn tuned(asked: &ConnectionTuneOk) -> Result<(usize, Tuning), Failure> {
     Ok((frame_max as usize, Tuning { channel_max, heartbeat }))
 }
 
-/// Replaces the connection's token. Its streams get the new one when the core asks them to reopen, before the old one expires.
+/// Replaces the connection's token or password. Its streams get the new one when they reopen.
 pub(crate) async fn renew(client: &Client, secret: &[u8]) -> Result<(), Failure> {
     let not_allowed = |refusal| Failure::of(NOT_ALLOWED, &refusal).at(ConnectionUpdateSecret::ID);
-    let token = Secret::new(String::from_utf8_lossy(secret));
-    let session = client.accepted.log_in(Credentials::Token(token), client.host.namespace()).await;
+    let password = Secret::new(String::from_utf8_lossy(secret));
+    let credentials = Credentials::Password { user: client.user.clone(), password };
+    let session = client.accepted.log_in(credentials, client.host.namespace()).await;
     let session = session.map_err(not_allowed)?;
     if session.principal() != client.host.session().principal() {
         let why = "a renewed token cannot change the principal";

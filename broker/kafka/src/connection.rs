@@ -164,9 +164,12 @@ impl Reading {
         queue: mpsc::Sender<Waiting>,
     ) -> io::Result<()> {
         loop {
-            let Ok(beginning) = timeout(IDLE_MAX, Beginning::read(&mut from)).await else {
-                return Ok(());
+            let read = tokio::select! {
+                biased;
+                read = timeout(IDLE_MAX, Beginning::read(&mut from)) => read,
+                error = self.login.revoked() => return Err(error),
             };
+            let Ok(beginning) = read else { return Ok(()) };
             let (beginning, arrived) = (beginning?, Instant::now());
             self.login.check_tls()?;
             let (frame, reservation) = match beginning.is_greeting() {

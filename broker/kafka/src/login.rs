@@ -1,6 +1,6 @@
 //! The SASL requests of a connection. A client that sends none is authenticated by its certificate, or is anonymous.
 
-use std::{io, sync::Arc};
+use std::{future::pending, io, sync::Arc};
 
 use bytes::Bytes;
 use geminga_kafka_protocol::{
@@ -11,6 +11,7 @@ use geminga_kafka_protocol::{
     },
 };
 use geminga_proto::{names::NamespaceName, reason::Reason};
+use geminga_runtime::waits::PollOnWake;
 
 use super::{Kafka, client::Client};
 use geminga_core::{Accepted, Credentials, Refusal, Sasl, SaslStep};
@@ -20,6 +21,7 @@ pub(super) struct Login {
     accepted: Accepted,
     exchange: Option<Sasl>,
     client: Option<Client>,
+    revoked: PollOnWake<'static, Refusal>,
 }
 
 fn refused(refusal: &Refusal) -> io::Error {
@@ -32,7 +34,12 @@ fn unauthenticated(why: &str) -> Refusal {
 
 impl Login {
     pub(super) fn new(kafka: Arc<Kafka>, accepted: Accepted) -> Self {
-        Self { kafka, accepted, exchange: None, client: None }
+        Self { kafka, accepted, exchange: None, client: None, revoked: PollOnWake::new(pending()) }
+    }
+
+    /// Resolves when the credentials of the last login are revoked. The connection must end then. Cancel-safe.
+    pub(super) async fn revoked(&mut self) -> io::Error {
+        refused(&(&mut self.revoked).await)
     }
 
     /// Checked before any response, so that no client sends its token in plain text.
@@ -59,7 +66,7 @@ impl Login {
     }
 
     async fn log_in(
-        &self,
+        &mut self,
         credentials: Credentials<'_>,
         namespace: Option<NamespaceName>,
     ) -> Result<Client, Refusal> {
@@ -67,6 +74,7 @@ impl Login {
         let namespace = namespace.or_else(|| known.home_namespace());
         let namespace = namespace.unwrap_or_else(|| self.kafka.config().namespace.clone());
         let session = self.accepted.log_in(Credentials::Of(&known), &namespace).await?;
+        self.revoked = session.revoked();
         let (share, fetches) = self
             .client
             .as_ref()

@@ -128,6 +128,9 @@ impl Connection {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
         }
         self.router.poll(context)?;
+        if let Poll::Ready(refusal) = self.router.login.revoked.poll_unpin(context) {
+            return Poll::Ready(Err(login::refused(&refusal)));
+        }
         let due = self.router.login.challenge_at.map_or(self.ping_at, |at| at.min(self.ping_at));
         // Without consumers nothing that the sends wait for is behind them, and the socket slows the client down.
         let blocked_at = self.incoming.blocked_at().filter(|_| self.router.has_consumers());

@@ -8,7 +8,7 @@ use geminga_core::{
     Accepted, Credentials, Refusal, Session, Socket, config::Mode, pulsar::DEFAULT_NAMESPACE,
 };
 use geminga_proto::names::NamespaceName;
-use geminga_runtime::secret::Secret;
+use geminga_runtime::{secret::Secret, waits::PollOnWake};
 use parking_lot::Mutex;
 use tokio::{
     io::AsyncWriteExt,
@@ -38,9 +38,10 @@ pub(crate) struct Login {
     /// The authentication method, if the client can renew its credentials.
     renews_by: Option<String>,
     pub challenge_at: Option<Instant>,
+    pub revoked: PollOnWake<'static, Refusal>,
 }
 
-fn refused(refusal: &Refusal) -> io::Error {
+pub(crate) fn refused(refusal: &Refusal) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, refusal.message.clone())
 }
 
@@ -68,7 +69,7 @@ pub(crate) async fn greet(
     accepted.allow_streams(STREAMS_MAX);
     let can_renew = connect.features.as_ref().is_some_and(pb::Features::auth_refresh);
     let renews_by = can_renew.then(|| connect.auth_method().to_owned());
-    let mut login = Login { accepted, renews_by, challenge_at: None };
+    let mut login = Login { accepted, renews_by, challenge_at: None, revoked: session.revoked() };
     login.plan_challenge(&session);
     let connected = connected(pulsar, &connect);
     let client = Client {
@@ -248,6 +249,7 @@ impl Login {
             return Err(refused(&self.accepted.failed(why.to_owned())));
         }
         self.plan_challenge(&session);
+        self.revoked = session.revoked();
         *client.session.lock() = session;
         Ok(())
     }

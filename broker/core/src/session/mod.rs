@@ -43,7 +43,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use geminga_proto::access::Principal;
-use geminga_runtime::telemetry::Visitor;
+use geminga_runtime::{telemetry::Visitor, waits::PollOnWake};
 use tonic::{Extensions, codegen::http::HeaderMap, metadata::MetadataMap};
 
 pub use self::{
@@ -199,6 +199,15 @@ impl Session {
     /// UNAUTHENTICATED.
     pub fn check_credentials(&self) -> Result<(), Refusal> {
         self.counted(self.shared.authorizer.still_valid(self.connection.pass()))
+    }
+
+    /// Resolves when the credentials are revoked, so that an idle connection ends too. Expiry does not count, since some clients
+    /// renew a token only before their next request.
+    #[must_use]
+    pub fn revoked(&self) -> PollOnWake<'static, Refusal> {
+        let (shared, mut pass) = (Arc::clone(&self.shared), self.connection.pass().fork());
+        pass.caller.expires_at_ms = None;
+        PollOnWake::new(async move { shared.authorizer.lapsed(&pass).await })
     }
 
     /// The time until the credentials expire, if they do and that ends the session.

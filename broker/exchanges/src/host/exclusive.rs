@@ -231,8 +231,8 @@ impl VirtualHost {
         Ok(())
     }
 
-    /// Resolves if this connection has lost its exclusive queues, by an eviction or with a grant that they need. The connection must
-    /// close then, so that its client declares them again. Cancel-safe.
+    /// Resolves if this connection has lost its credentials, or its exclusive queues by an eviction or with a grant that they need. The
+    /// connection must close then, so that its client logs in and declares them again. Cancel-safe.
     pub async fn lost(&self) -> Refusal {
         tokio::select! {
             biased;
@@ -241,8 +241,10 @@ impl VirtualHost {
         }
     }
 
-    /// Checks that the caller could still declare and bind its exclusive queues.
+    /// Checks that the caller could still log in, and declare and bind its exclusive queues.
     fn check_grants(&self) -> Result<(), Refusal> {
+        // Token expiry is routine, so it is not audited.
+        self.session().check_credentials()?;
         let queues: Vec<_> = self.0.exclusive.lock().values().cloned().collect();
         for queue in queues {
             let name = queue.name();
@@ -255,8 +257,6 @@ impl VirtualHost {
             needs.extend(self.permissions(&self.session()).exclusive_queue(name));
             // It may have been deleted meanwhile.
             if self.own(name).is_some_and(|own| Arc::ptr_eq(&own, &queue)) {
-                // Token expiry is routine, so it is not audited.
-                self.session().check_credentials()?;
                 needs.into_iter().try_for_each(|need| self.check(need))?;
             }
         }

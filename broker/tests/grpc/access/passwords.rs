@@ -1,9 +1,10 @@
 //! Logins by name: passwords, RocketMQ's signatures and Pulsar's JWTs.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use geminga_proto::{
+    access::TokenHash,
     admin::v1::{
         CredentialKind, NewCredential, SetUserRequest, WhoAmIRequest, access_client::AccessClient,
     },
@@ -19,6 +20,10 @@ use super::{Headers, TOPIC, name, on};
 use crate::{
     harness::{Cluster, Pair, refused},
     newer::kill_and_hold_level,
+    pulsar::{
+        self,
+        client::{JAVA, Wire},
+    },
 };
 
 const WRONG: &str = "the user or the password is wrong";
@@ -103,6 +108,21 @@ async fn a_rotation_ends_only_the_relayed_streams_of_the_old_password() {
     assert_eq!(refused(old.raw.reply().await), Reason::AccessEnded);
     assert_eq!(who(cluster, basic("a:old")).await, WRONG);
     new.publish(1, "x").await;
+}
+
+#[tokio::test]
+async fn a_revocation_ends_an_idle_pulsar_connection_before_its_next_ping() {
+    let cluster = Cluster::start_with(|config| {
+        on(config);
+        pulsar::listens(config);
+        config.limits.keepalive_interval = Duration::from_secs(600);
+    })
+    .await;
+    let token = cluster.user("a", &["view public"]).await;
+    let mut idle = Wire::connect(cluster.broker(), JAVA, Some(&token)).await.expect("connected");
+    let hash = TokenHash::of(&token);
+    assert!(cluster.admin().await.revoke_token(&name("user:a"), &hash).await.expect("revoked"));
+    assert!(idle.next_of(&[]).await.is_none());
 }
 
 #[tokio::test]

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use geminga_proto::access::Principal;
+use geminga_proto::{
+    access::Principal,
+    admin::v1::{CredentialKind, NewCredential, SetUserRequest},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -84,6 +87,36 @@ async fn a_connection_ends_with_its_token_unless_it_has_renewed_that() {
     assert_eq!(expiring.closed(0).await, 320);
     renewed.send(1, &ack(1)).await;
     assert_eq!(renewed.deliveries(1, 1).await, ["2:later"]);
+}
+
+#[tokio::test]
+async fn a_connection_ends_with_its_password_unless_it_has_sent_the_new_one() {
+    let cluster = Cluster::start_with(|config| {
+        on(config);
+        listens(config);
+    })
+    .await;
+    let set = async |password: &str, keep_others: bool| {
+        let credentials = vec![NewCredential::new(CredentialKind::Password, password)];
+        let name = "user:guest".to_owned();
+        let request = SetUserRequest { name, credentials, keep_others, ..Default::default() };
+        cluster.admin().await.set_user(request).await.expect("set");
+    };
+    cluster.grant("user:guest manage public/default").await;
+    set("old", false).await;
+    let mut idle = Wire::connect(cluster.broker(), Login::plain("old")).await.expect("connected");
+    let mut renewed =
+        Wire::connect(cluster.broker(), Login::plain("old")).await.expect("connected");
+    let secret = |text: &'static str| ConnectionUpdateSecret {
+        new_secret: text.into(),
+        ..Default::default()
+    };
+    set("new", true).await;
+    renewed.ok(0, &secret("new")).await;
+    set("new", false).await;
+    assert_eq!(idle.closed(0).await, 320);
+    renewed.ok(1, &queue("q")).await;
+    assert_eq!(renewed.call(0, &secret("old")).await, Err(530));
 }
 
 #[tokio::test]

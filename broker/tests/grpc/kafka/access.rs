@@ -258,6 +258,5 @@ async fn a_connection_without_valid_credentials_ends() {
         .delete_principal(gone)
         .await
         .expect("deleted");
-    wire.send(&MetadataRequest::default()).await;
-    assert_eq!(wire.answer().await, None);
+    assert_eq!(wire.answer().await, None, "it ends without a further request");
 }
