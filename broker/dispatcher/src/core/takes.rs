@@ -59,7 +59,10 @@ impl<B: Batch> Core<B> {
     /// Ends the takes that wait for no read, and wakes feeds. Call it when there is nothing to deliver.
     pub(super) fn serve_feeds(&mut self) {
         self.sort_for_offers();
-        for consumer in self.members.feeds().taking().clone() {
+        let mut next = self.members.feeds().taking().first().copied();
+        while let Some(consumer) = next {
+            next =
+                self.members.feeds().taking().range(consumer..).copied().find(|id| *id > consumer);
             let offer = self.offer_for(consumer);
             let Some(feed) = self.feed(consumer) else { continue };
             let is_owed = offer.is_some_and(|offer| !offer.only_followers || feed.followers > 0);
