@@ -16,6 +16,7 @@ impl<B: Batch> Core<B> {
         earlier: Option<u64>,
         claims: &[Claimed],
     ) -> Vec<(u32, Vec<(u64, u64)>)> {
+        self.note_claimed_retries(to, claims);
         let mut granted = Vec::new();
         // A whole batch may have exceeded the limit.
         let mut left = if self.terms.whole_batches() {
@@ -60,6 +61,21 @@ impl<B: Batch> Core<B> {
         granted
     }
 
+    /// Comes before any grant, because the claim of a retry may follow that of the later messages of its key.
+    fn note_claimed_retries(&mut self, by: u64, claims: &[Claimed]) {
+        for claim in claims.iter().filter(|claim| claim.presented.earlier) {
+            let runs =
+                claim.runs.iter().copied().filter(|run| run.1 > run.0.max(self.doubts.first()));
+            let found = self.states_of(runs);
+            for (start, end, state) in found {
+                if matches!(state, State::Kept { attempt, .. } if attempt == claim.presented.attempt)
+                {
+                    self.doubts.on_claimed(by, start, end);
+                }
+            }
+        }
+    }
+
     /// Frees the messages that were kept for a consumer that has resumed without claiming them. It has never seen them.
     pub(super) fn free_kept(&mut self, name: &str) {
         let runs = self.members.take_kept(name);
@@ -101,7 +117,8 @@ impl<B: Batch> Core<B> {
         (start, end): (u64, u64),
         attempt: u32,
     ) -> Vec<(u64, u64)> {
-        let end = end.min(self.keys.doubt()).min(self.first_pending_of_others(by));
+        let end = if self.terms.by_key() { end } else { end.min(self.doubts.first()) };
+        let end = end.min(self.first_pending_of_others(by));
         if start >= end {
             return Vec::new();
         }
@@ -116,6 +133,10 @@ impl<B: Batch> Core<B> {
             runs.extend(self.offsets.fresh(start, end));
         }
         runs.sort_unstable();
-        if self.terms.by_key() { self.keys.without_those_of_others(by, runs) } else { runs }
+        if !self.terms.by_key() {
+            return runs;
+        }
+        let doubted = self.doubts.among(by, &runs);
+        self.keys.claimable(by, runs, &doubted)
     }
 }

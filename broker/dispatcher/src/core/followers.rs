@@ -1,6 +1,8 @@
 //! Keeps key order on key-shared subscriptions: a message that was delivered before an earlier message of its key was finished is
 //! redelivered after that message.
 
+use std::collections::BTreeMap;
+
 use super::{Batch, Core, parts::StateRun};
 
 impl<B: Batch> Core<B> {
@@ -9,22 +11,32 @@ impl<B: Batch> Core<B> {
         if !self.terms.by_key() || self.terms.whole_batches() {
             return;
         }
-        for run in runs {
-            if !self.keys.are_known(run.0, run.1) {
-                self.revoke_all_behind(*run);
+        // For each consumer, the end of its first run that was claimed and not scanned since.
+        let mut unscanned: BTreeMap<u64, u64> = BTreeMap::new();
+        for &(start, end, state) in runs {
+            if self.keys.are_known(start, end) {
+                self.doubts.on_ended(start, end);
+                continue;
             }
+            self.doubts.add(start, end);
+            if let Some(by) = state.holder() {
+                let from = unscanned.entry(by).or_insert(end);
+                *from = end.min(*from);
+            }
+        }
+        for (by, from) in unscanned {
+            self.revoke_doubted(by, from);
         }
         for offset in self.keys.held_behind(runs) {
             self.revoke_one(offset);
         }
     }
 
-    /// Revokes everything that the consumer of these messages holds after them. Some of their keys are unknown, because they were
-    /// claimed and not read since, so any later message may have the same key.
-    fn revoke_all_behind(&mut self, (start, end, state): StateRun) {
-        self.keys.doubt_from(start);
-        let Some(known) = state.holder().and_then(|by| self.members.get(by)) else { return };
-        let behind = self.states_of(known.held().within(end, u64::MAX));
+    /// Revokes the messages from this offset on that a consumer holds, and that may have the key of a redelivery.
+    fn revoke_doubted(&mut self, by: u64, from: u64) {
+        let Some(known) = self.members.get(by) else { return };
+        let held: Vec<(u64, u64)> = known.held().within(from, u64::MAX).collect();
+        let behind = self.states_of(self.doubts.among(by, &held).iter());
         self.revoke(&behind);
     }
 

@@ -5,6 +5,7 @@ use super::{
     Action, Batch, Core, Lease, Presented, State, Verb,
     parts::{Consumer, Link, NAMELESS, StateRun},
 };
+use crate::RangeSet;
 
 /// The name under which lasting leases are logged. No consumer can choose it.
 const LASTING: &str = "pull#lasting";
@@ -36,9 +37,37 @@ impl<B: Batch> Core<B> {
         self.members.may_come_back(consumer, name, runs);
     }
 
+    /// The messages whose keys decide the claims at a new key-shared owner: the leased ones, and the redeliveries before them.
+    #[must_use]
+    pub fn inherited(&self) -> RangeSet {
+        let mut all = RangeSet::default();
+        if self.terms.by_key() && !self.terms.stopping() {
+            let mut leased_end = 0;
+            for (start, end, state) in self.offsets.all() {
+                all.insert(start, end);
+                if matches!(state, State::Held { .. } | State::Kept { .. }) {
+                    leased_end = end;
+                }
+            }
+            all.remove(leased_end, u64::MAX);
+        }
+        all
+    }
+
+    /// Learns the keys of a batch with [`Self::inherited`] messages. Call it only before the first consumer and the first step.
+    pub fn on_inherited(&mut self, batch: &B) {
+        for (start, end, _) in self.offsets.within(batch.base(), batch.end()) {
+            for offset in start..end {
+                self.doubts.learn(offset, batch.key_hash((offset - batch.base()) as u32));
+            }
+        }
+    }
+
     /// Whether a restored lease may follow a redelivery of the same key. Once its keys are read, such a lease has been revoked.
     pub(super) fn is_in_doubt(&self, by: u64, (start, end): (u64, u64)) -> bool {
-        self.has_lasting_leases(by) && end > self.keys.doubt() && !self.keys.are_known(start, end)
+        self.has_lasting_leases(by)
+            && !self.doubts.among(by, &[(start, end)]).is_empty()
+            && !self.keys.are_known(start, end)
     }
 
     /// Call it before a settle outside a stream. The log may have lost the lease that a caller extends (L2), so an extension beyond

@@ -112,9 +112,9 @@ pub use types::{
 use bursts::Burst;
 use delivered::DeliveredOffsets;
 use parts::{
-    Assignment, Chunks, DeadLetters, Drops, Expiry, Joined, Keys, LastErrors, Levels, Members,
-    Offsets, Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms, Throttled,
-    Timers, Unawaited, Undecided,
+    Assignment, Chunks, DeadLetters, Doubts, Drops, Expiry, Joined, Keys, LastErrors, Levels,
+    Members, Offsets, Outgoing, PendingAcks, Reading, Records, Scout, Sizes, State, Terms,
+    Throttled, Timers, Unawaited, Undecided,
 };
 use splits::SplitBarrier;
 
@@ -127,6 +127,7 @@ pub struct Core<B> {
     assignment: Assignment,
     burst: Burst,
     keys: Keys,
+    doubts: Doubts,
     chunks: Chunks,
     joined: Joined,
     rate: Throttled,
@@ -182,6 +183,7 @@ impl<B: Batch> Core<B> {
             members: Members::new(grace_until),
             assignment,
             keys: Keys::new(restored.keys),
+            doubts: Doubts::default(),
             burst: Burst::default(),
             chunks: Chunks::default(),
             joined: Joined::default(),
@@ -226,7 +228,7 @@ impl<B: Batch> Core<B> {
             let is_held = self.offsets.within(start, end).any(|run| run.2.is_held())
                 && self.offsets.within(start, end).all(|run| run.2.is_held());
             if self.terms.by_key() && !is_held {
-                self.keys.doubt_from(start);
+                self.doubts.add(start, end);
             }
         }
         for letter in dead {
@@ -241,6 +243,7 @@ impl<B: Batch> Core<B> {
             return Some(action);
         }
         self.last_errors.forget_below(self.offsets.mark_delete());
+        self.doubts.forget_below(self.offsets.mark_delete());
         self.shed_timers();
         self.retry_records();
         self.record_decision();

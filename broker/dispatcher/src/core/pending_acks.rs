@@ -331,7 +331,7 @@ impl<B: Batch> Core<B> {
         if let Some(first) =
             runs.first().filter(|_| !self.terms.is_shared() && !self.terms.whole_batches())
         {
-            self.keys.doubt_from(first.0);
+            self.doubts.add(first.0, first.1);
             let behind = self.offsets.runs_where(first.0, u64::MAX, State::is_held);
             self.revoke(&behind);
         }

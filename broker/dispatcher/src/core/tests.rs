@@ -6,6 +6,7 @@ mod coming;
 mod costs;
 mod cursor;
 mod delays;
+mod doubts;
 mod explained;
 mod feeds;
 mod lasting_leases;

@@ -327,6 +327,7 @@ impl Dispatcher {
         commands: &mut mpsc::Receiver<Command>,
         leave: impl Fn(&mut mpsc::Receiver<Command>) -> bool,
     ) -> Option<Refusal> {
+        Box::pin(self.read_inherited_keys()).await;
         let mut sources = self.sources(commands);
         self.take_limits();
         loop {

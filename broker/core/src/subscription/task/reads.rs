@@ -10,7 +10,7 @@ use geminga_proto::{ids::Offset, reason::Reason, v1::PayloadFormat};
 use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::{
     task::yield_now,
-    time::{sleep, timeout},
+    time::{sleep, timeout, timeout_at},
 };
 
 use super::{
@@ -33,6 +33,10 @@ const DRAINED_MAX: usize = 16;
 const POSTPONED_MAX: Duration = Duration::from_millis(250);
 /// The reads in flight for scattered redeliveries.
 const READS_AT_ONCE: usize = 16;
+/// The longest wait of consumers for the keys of inherited messages. It is a part of their grace.
+const INHERITED_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The most runs that one read of inherited messages looks for.
+const INHERITED_RUNS_MAX: usize = 1_024;
 
 /// The result of a read.
 pub(super) struct ReadDone {
@@ -48,6 +52,37 @@ enum Outcome {
 }
 
 impl Dispatcher {
+    /// Reads the keys that decide the claims at a new key-shared owner (L4). If that fails or is slow, more messages are redelivered.
+    pub(super) async fn read_inherited_keys(&mut self) {
+        let (mut unread, deadline) = (self.core.inherited(), self.began + INHERITED_WAIT_MAX);
+        let (shared, segment, id) = (&self.shared, &self.segment, self.id);
+        let (ledger, format) = (segment.ledger(), self.mode.whole_batches);
+        while let Some(from) = unread.next_inside(0) {
+            let runs: Vec<(u64, u64)> = unread.iter().take(INHERITED_RUNS_MAX).collect();
+            let reader = read_budget::reader_of(segment, Some(id));
+            let turn = shared.large_reads.turn(reader, ledger.uncached_batch_bytes(Offset(from)));
+            let Ok(_turn) = timeout_at(deadline, turn).await else { return };
+            let held = read_budget::share(
+                &shared.dispatch_bytes,
+                shared.config.limits.read_ahead_bytes_max,
+            );
+            let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
+            let read = Box::pin(read_runs(ledger, format, from, &runs, bytes_max));
+            let Ok(Ok(batches)) = timeout_at(deadline, read).await else { return };
+            for stored in batches {
+                unread.remove(stored.base_offset.0, stored.end().0);
+                self.core.on_inherited(&queued(
+                    Arc::new(stored),
+                    (id, ledger.stable_offset()),
+                    None,
+                ));
+            }
+            if unread.contains(from) {
+                return;
+            }
+        }
+    }
+
     /// Hands batches from the tail cache to the core at once. Other reads end in [`Self::read_done`].
     pub(super) fn read(
         &mut self,

@@ -5,6 +5,7 @@
 //! - `members`: the consumers with their credit and messages, and those that may reconnect;
 //! - `assignment`: which consumer of a failover subscription is the active one;
 //! - `keys`: which messages of a key-shared subscription may go to which consumer;
+//! - `doubts`: the messages that may follow a redelivery, and so cannot be claimed from an earlier owner;
 //! - `chunks`: the first delivered chunk of each chunked message;
 //! - `joined`: the earlier chunks of messages that consumers get whole;
 //! - `reading`: batches in memory, and reads in flight;
@@ -26,6 +27,7 @@
 mod assignment;
 mod chunks;
 mod dead_letters;
+mod doubts;
 mod drops;
 mod expiry;
 mod joined;
@@ -51,6 +53,7 @@ mod undecided;
 pub(crate) use assignment::Assignment;
 pub(crate) use chunks::Chunks;
 pub(crate) use dead_letters::DeadLetters;
+pub(crate) use doubts::Doubts;
 pub(crate) use drops::Drops;
 pub(crate) use expiry::{Expiry, First};
 pub(crate) use joined::{Joined, KeptChunk};

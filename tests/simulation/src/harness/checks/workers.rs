@@ -55,8 +55,6 @@ pub(crate) enum Promises {
     Safety,
     /// Also: only a job's own failures count as attempts.
     Attempts,
-    /// Also: only a failed job, or a later one of its segment, starts again. A new key-shared owner does not know its key (L4).
-    RepeatsAfterFailures,
     /// Also: only a failed job starts again.
     NoRepeats,
     /// Also: no handler idles, and urgent jobs come first.
@@ -171,14 +169,7 @@ impl WorkerChecks {
         self.found(one.message, one.at)?;
         self.jobs[one.message as usize].has_started = true;
         let job = &self.jobs[one.message as usize];
-        let has_failed_before = |other: &Job| {
-            other.failures > 0 && other.at.is_some_and(|at| at.0 == one.at.0 && at.1 <= one.at.1)
-        };
-        let may_start = match self.promises {
-            _ if !job.is_taken => true,
-            Promises::RepeatsAfterFailures => self.jobs[self.first..].iter().any(has_failed_before),
-            promises => promises < Promises::NoRepeats,
-        };
+        let may_start = !job.is_taken || self.promises < Promises::NoRepeats;
         must!("twice", may_start, "{one:?} starts again: {job:?}");
         let is_fair = one.attempt <= job.failures + 1 || self.promises < Promises::Attempts;
         must!("innocent", is_fair, "{one:?} has lost an attempt: {job:?}");

@@ -110,9 +110,6 @@ impl Run {
     fn promises(&self, round: Round) -> Promises {
         match round {
             Round::Calm | Round::HotKey | Round::Trickle | Round::Urgent => Promises::Timely,
-            Round::Drain if self.kind == SubscriptionType::KeyShared => {
-                Promises::RepeatsAfterFailures
-            }
             Round::Deploys | Round::Breaks | Round::Splits | Round::Drain | Round::Stutter => {
                 Promises::NoRepeats
             }

@@ -89,7 +89,7 @@ impl Keys {
         self.looked_past -= u64::from(before == Some(true));
     }
 
-    /// Handles a seek: all messages become fresh. The doubt offset and the table are kept.
+    /// Handles a seek: all messages become fresh. The table is kept.
     pub(crate) fn forget_messages(&mut self) {
         self.hash_of.clear();
         self.held.clear();

@@ -53,9 +53,6 @@ pub(crate) struct Keys {
     /// The feeds, and those whose deliverable messages may have changed since they were last examined.
     watched: BTreeSet<u64>,
     touched: BTreeSet<u64>,
-    /// Handles of an earlier owner are invalid from this offset on. The attempt of a message whose key is not known yet has ended,
-    /// and later messages may have the same key (L4).
-    doubt: u64,
     /// A message may be delivered while its consumer holds later ones of its key, because those are never revoked.
     allows_overtaking: bool,
 }
@@ -81,7 +78,6 @@ impl Keys {
             turns: Turns::default(),
             watched: BTreeSet::new(),
             touched: BTreeSet::new(),
-            doubt: u64::MAX,
             allows_overtaking: false,
         }
     }
@@ -231,15 +227,6 @@ impl Keys {
         self.hash_of.range(start..end).count() as u64 >= end - start
     }
 
-    /// Records that the attempt of a message with an unknown key has ended, at or after this offset.
-    pub(crate) fn doubt_from(&mut self, offset: u64) {
-        self.doubt = self.doubt.min(offset);
-    }
-
-    pub(crate) fn doubt(&self) -> u64 {
-        self.doubt
-    }
-
     /// The held messages that have the keys of these messages and follow the first one of each key.
     pub(crate) fn held_behind(&self, runs: &[StateRun]) -> Vec<u64> {
         let mut firsts: BTreeMap<u32, u64> = BTreeMap::new();
@@ -271,11 +258,13 @@ impl Keys {
         known.filter(|(at, hash)| too_early(**at, **hash)).map(|(at, _)| *at).collect()
     }
 
-    /// These runs, without the messages whose key has a message held by another consumer. Those must come after that message.
-    pub(crate) fn without_those_of_others(
+    /// These runs, without the `doubted` messages and those whose key has a message held by another consumer. Those must come after
+    /// that message.
+    pub(crate) fn claimable(
         &self,
         by: u64,
         runs: Vec<(u64, u64)>,
+        doubted: &RangeSet,
     ) -> Vec<(u64, u64)> {
         let mut left = RangeSet::default();
         for (start, end) in runs {
@@ -286,6 +275,7 @@ impl Keys {
                 }
             }
         }
+        doubted.iter().for_each(|(start, end)| left.remove(start, end));
         left.iter().collect()
     }
 }

@@ -1,0 +1,71 @@
+//! At a new key-shared owner, a failed message costs only the later messages of its own key (L4). Messages 0 and 5 share a key.
+
+use super::*;
+
+/// An attempt, and the run that has it.
+type Leased = (u32, (u64, u64));
+
+const RETRY: Redelivery = Redelivery { start: 0, end: 1, attempt: 2, due_ms: 0, suspect: None };
+
+/// A new owner of ten messages, which has read the keys of the run `read`.
+fn next_owner(pending: Vec<Redelivery>, held: &[Leased], read: (u64, u64)) -> Core<Stored> {
+    let leases = held.iter().map(|&(attempt, run)| Lease {
+        consumer: 7,
+        name: "a".to_owned(),
+        runs: vec![run],
+        attempt,
+        left_ms: 0,
+    });
+    let restored = Restored { pending, leases: leases.collect(), ..Restored::default() };
+    let policy = Policy { kind: Kind::KeyShared, ..with_one(0).1 };
+    let mut core: Core<Stored> = Core::new(policy, LIMITS, OWNER, restored, (10, 1));
+    assert_eq!(core.inherited().iter().collect::<Vec<_>>(), [(0, 10)]);
+    let count = (read.1 - read.0) as u32;
+    core.on_inherited(&Stored { base: read.0, count, bytes: 1, delays: Vec::new() });
+    core
+}
+
+fn earlier(attempt: u32) -> Presented {
+    Presented { consumer: 7, attempt, earlier: true }
+}
+
+fn granted(core: &mut Core<Stored>, held: &[Leased]) -> Vec<(u64, u64)> {
+    let claims: Vec<Claimed> = held
+        .iter()
+        .map(|&(attempt, run)| Claimed { presented: earlier(attempt), runs: vec![run] })
+        .collect();
+    let attached = core.resume(7, "a", &claims).expect("free");
+    attached.granted.into_iter().flat_map(|claim| claim.1).collect()
+}
+
+#[test]
+fn a_waiting_retry_voids_only_the_claims_that_may_have_its_key() {
+    let held = [(1, (1, 10))];
+    let kept = |read| granted(&mut next_owner(vec![RETRY], &held, read), &held);
+    assert_eq!(kept((0, 10)), [(1, 5), (6, 10)]);
+    assert_eq!(kept((0, 3)), [(1, 3)]);
+    assert!(kept((1, 10)).is_empty());
+}
+
+#[test]
+fn a_running_retry_keeps_its_followers_only_if_it_is_claimed() {
+    let held = [(1, (1, 10)), (2, (0, 1))];
+    let owner = || next_owner(vec![RETRY], &held, (0, 10));
+    assert_eq!(granted(&mut owner(), &held), [(1, 10), (0, 1)]);
+    assert_eq!(granted(&mut owner(), &held[..1]), [(1, 5), (6, 10)]);
+}
+
+#[test]
+fn a_failure_before_the_scan_revokes_only_its_own_key() {
+    let held = [(1, (0, 10))];
+    let mut core = next_owner(Vec::new(), &held, (0, 10));
+    assert_eq!(granted(&mut core, &held), [(0, 10)]);
+    let (runs, reason) = (vec![(0, 1)], String::new());
+    let release = Verb::Release { runs, delay_ms: None, counts: true, reason, backs_off: false };
+    core.settle(earlier(1), release).expect("held");
+    for offset in 1..10 {
+        assert_eq!(core.offsets.state(offset).is_some_and(State::is_held), offset != 5);
+        let accepted = core.settle(earlier(1), Verb::Accept { runs: vec![(offset, offset + 1)] });
+        assert_eq!(accepted.is_ok(), offset != 5, "{offset}");
+    }
+}
