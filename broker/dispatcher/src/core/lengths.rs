@@ -32,24 +32,25 @@ impl<B: Batch> Core<B> {
         seeks || (scouts && self.scout.is_near())
     }
 
-    /// Removes the oldest messages while a limit is exceeded. Only scouted messages count, and new ones only once consumers have
-    /// taken what they can.
+    /// Removes the oldest messages while a limit is exceeded. Only scouted messages that are due count, and new ones only once
+    /// consumers have taken what they can.
     pub(super) fn drop_excess(&mut self) {
         self.sizes.count(&self.offsets);
         if !self.terms.drops_oldest() {
             return;
         }
         let (rules, end) = (self.terms.rules(), self.offsets.end());
-        let (credit, new) = (self.wanted().0, end.saturating_sub(self.expiry.new_from()));
+        let (credit, new) = (self.wanted().0, self.expiry.count_new(end));
         let exempt = if credit == 0 { 0 } else { new.min(credit.saturating_add(EXEMPT_MAX)) };
         let unscouted = end.saturating_sub(self.next_to_scout());
-        let messages = self.length().messages.saturating_sub(unscouted.max(exempt));
+        let due = self.length().messages.saturating_sub(self.sizes.undue.unheld().len());
+        let messages = due.saturating_sub(unscouted.max(exempt));
         let by_count = rules.messages_max.map_or(0, |max| messages.saturating_sub(max));
         let by_bytes = rules.bytes_max.map_or(0, |max| self.sizes.messages_above(max));
         let excess = by_count.max(by_bytes.saturating_sub(exempt));
         let (mut left, mut from) = (excess.min(self.drop_capacity()), self.offsets.mark_delete());
         while left > 0
-            && let Some((start, end, attempt)) = self.offsets.first_unheld(from)
+            && let Some((start, end, attempt)) = self.sizes.undue.first_due(from, &self.offsets)
         {
             from = end.min(start + left);
             left -= from - start;

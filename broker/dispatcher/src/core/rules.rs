@@ -12,11 +12,13 @@ impl<B: Batch> Core<B> {
         if rules == *self.terms.rules() {
             return false;
         }
+        let dropped_oldest = self.terms.drops_oldest();
         let before = self.terms.set_rules(rules);
         let rules = self.terms.rules();
         let reads_again = before.filter != rules.filter
             || before.filters_on_demand != rules.filters_on_demand
             || before.priority_max != rules.priority_max
+            || dropped_oldest != self.terms.drops_oldest()
             || before.bytes_max.is_some() != rules.bytes_max.is_some();
         if before.keeps_active != rules.keeps_active {
             self.line_up_consumers();
@@ -88,6 +90,7 @@ impl<B: Batch> Core<B> {
         let may_expire_once_due = self.terms.expires() && self.offsets.waiting() > 0;
         matches!(self.expiry.first, First::Known(_, Some(_)))
             || may_expire_once_due
+            || self.sizes.undue.next_time().is_some()
             || self.rules_have_work_now()
     }
 

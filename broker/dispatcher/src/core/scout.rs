@@ -1,5 +1,5 @@
 //! The scout reads each batch once, ahead of the frontier and without credit. It drops the messages that do not match the filter,
-//! sorts the others by priority, and notes their sizes. It runs only with a filter, priorities or a length limit, or once a policy of
+//! sorts the others by priority, and notes sizes and delays. It runs only with a filter, priorities or a length limit, or once a policy of
 //! the topic makes dead letters. It stops at the last stable offset, and does not apply a filter that works on demand.
 //!
 //! ```text
@@ -73,16 +73,22 @@ impl<B: Batch> Core<B> {
         self.offsets.log_ends_at(batch.end());
         self.scout.pass(batch.end());
         let weighs = self.terms.rules().bytes_max.is_some();
+        let has_delays = batch.has_delays() && self.terms.is_shared() && self.terms.drops_oldest();
         // A gap in a compacted view may have billions of offsets.
-        if (!weighs && self.terms.priority_max() == 0) || batch.absent() == [(base, batch.end())] {
+        if (!weighs && !has_delays && self.terms.priority_max() == 0)
+            || batch.absent() == [(base, batch.end())]
+        {
             return;
         }
         let mut urgent = Vec::new();
         for offset in self.offsets.unsettled(from, batch.end()).flat_map(|run| run.0..run.1) {
+            let at = (offset - base) as u32;
+            if has_delays && batch.deliver_at(at) > self.terms.now() {
+                self.sizes.add_undue(offset, batch.deliver_at(at));
+            }
             if matches!(self.offsets.state(offset), Some(State::Dropped | State::Gone)) {
                 continue;
             }
-            let at = (offset - base) as u32;
             let level = batch.priority(at).min(self.terms.priority_max());
             urgent.extend((level > 0).then_some((offset, level)));
             if weighs {

@@ -14,6 +14,7 @@ impl<B: Batch> Core<B> {
             return;
         }
         self.come_due();
+        self.expiry.note_due(self.sizes.on_time(now_ms), now_ms);
         self.timers.on_time();
         while let Some(page) = self.offsets.deferred_mut().fire(now_ms) {
             self.leave_distant_blocks(page);
@@ -72,6 +73,7 @@ impl<B: Batch> Core<B> {
             self.offsets.first_lease_end(),
             self.members.next_time(),
             self.next_expiry(),
+            self.sizes.undue.next_time(),
             self.drops.due_ms(),
             self.joined.next_time(),
             in_grace.then(|| self.members.grace_until()),

@@ -28,6 +28,8 @@ pub(crate) struct Expiry {
     postponed: Option<(u64, u64)>,
     /// Earlier messages whose transactions have ended since.
     decided: RangeSet,
+    /// The number of messages that have come due since, for a length limit, and the time of the last.
+    came_due: (u64, u64),
     /// The messages that have expired or were parked since the last read for the first one began, and the time of that read.
     pub(crate) expired: u64,
     pub(crate) read_ms: u64,
@@ -41,13 +43,20 @@ impl Expiry {
             new_after_ms: now_ms,
             postponed: None,
             decided: RangeSet::default(),
+            came_due: (0, 0),
             expired: 0,
             read_ms: 0,
         }
     }
 
-    pub(crate) fn new_from(&self) -> u64 {
-        self.new_from
+    pub(crate) fn count_new(&self, end: u64) -> u64 {
+        end.saturating_sub(self.new_from) + self.came_due.0
+    }
+
+    pub(crate) fn note_due(&mut self, messages: u64, now_ms: u64) {
+        if messages > 0 {
+            self.came_due = (self.came_due.0 + messages, now_ms);
+        }
     }
 
     pub(crate) fn is_new(&self, offset: u64, due_ms: u64) -> bool {
@@ -62,6 +71,9 @@ impl Expiry {
     pub(crate) fn age(&mut self, end: u64, now_ms: u64) {
         (self.new_from, self.new_after_ms) = (end, now_ms);
         self.postponed = None;
+        if self.came_due.1 <= now_ms {
+            self.came_due.0 = 0;
+        }
         if !self.decided.is_empty() {
             self.decided = RangeSet::default();
         }

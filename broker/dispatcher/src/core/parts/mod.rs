@@ -14,7 +14,7 @@
 //! - `records`: records in flight to the cursor log;
 //! - `unawaited`: accepts whose records are held back;
 //! - `dead_letters`: the decisions to dead-letter messages and their copies, each in order; `last_errors`: why attempts failed;
-//! - `scout`: the scout's position; `levels`, `sizes`: the priorities and the sizes that it has found;
+//! - `scout`: the scout's position; `levels`, `sizes`, `undue`: the priorities, sizes and delays that it has found;
 //! - `requeues`: the messages that went to the back of their priority level;
 //! - `expiry`: the timer of the first message, and which messages are new;
 //! - `drops`: dropped messages whose record is held back;
@@ -49,6 +49,7 @@ mod terms;
 mod timers;
 mod unawaited;
 mod undecided;
+mod undue;
 
 pub(crate) use assignment::Assignment;
 pub(crate) use chunks::Chunks;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Offsets;
+use super::{Offsets, undue::Undue};
 use crate::RangeSet;
 
 /// Up to this many pages only messages of the same size share one, so the sum is exact.
@@ -18,9 +18,15 @@ struct Page {
     bytes: u64,
     /// Its messages that no consumer held at the last count.
     unheld: u64,
+    /// Those of them that are not [`Undue`].
+    due: u64,
 }
 
 impl Page {
+    fn due_bytes(&self) -> u64 {
+        self.bytes * self.due / self.messages.max(1)
+    }
+
     fn unheld_bytes(&self) -> u64 {
         self.bytes * self.unheld / self.messages.max(1)
     }
@@ -33,6 +39,8 @@ pub(crate) struct Sizes {
     pages: BTreeMap<u64, Page>,
     changed: RangeSet,
     bytes: u64,
+    due_bytes: u64,
+    pub(crate) undue: Undue,
 }
 
 impl Sizes {
@@ -57,27 +65,47 @@ impl Sizes {
         let start = last.map_or(offset, |last| *last.0);
         let page = self.pages.entry(start).or_default();
         self.bytes -= page.unheld_bytes();
-        (page.end, page.unheld) = (offset + 1, 0);
+        self.due_bytes -= page.due_bytes();
+        (page.end, page.unheld, page.due) = (offset + 1, 0, 0);
         (page.messages, page.bytes) = (page.messages + 1, page.bytes + bytes);
         self.changed.insert(offset, offset + 1);
     }
 
+    pub(crate) fn add_undue(&mut self, offset: u64, due_ms: u64) {
+        self.undue.add(offset, due_ms);
+        self.changed.insert(offset, offset + 1);
+    }
+
+    /// Returns the number of messages that have come due.
+    pub(crate) fn on_time(&mut self, now_ms: u64) -> u64 {
+        let mut messages = 0;
+        while let Some((start, end)) = self.undue.fire(now_ms) {
+            messages += self.undue.unheld().count(start, end);
+            self.changed.insert(start, end);
+        }
+        messages
+    }
+
     pub(crate) fn note_change(&mut self, start: u64, end: u64) {
-        if !self.pages.is_empty() {
+        if !self.pages.is_empty() || !self.undue.is_empty() {
             self.changed.insert(start, end);
         }
     }
 
     /// Counts the pages that have changed, and forgets those that are settled.
     pub(crate) fn count(&mut self, offsets: &Offsets) {
+        self.changed.iter().for_each(|run| self.undue.count(run, offsets));
         let (mut counted, mut settled) = (0, Vec::new());
         for (from, until) in std::mem::take(&mut self.changed).iter() {
             let first = self.pages.range(..=from).next_back().map_or(from, |page| *page.0);
             for (&start, page) in self.pages.range_mut(first.max(counted).min(until)..until) {
                 let unheld = offsets.unheld(start, page.end);
                 self.bytes -= page.unheld_bytes();
+                self.due_bytes -= page.due_bytes();
                 page.unheld = unheld.iter().map(|run| run.1 - run.0).sum();
+                page.due = page.unheld.saturating_sub(self.undue.unheld().count(start, page.end));
                 self.bytes += page.unheld_bytes();
+                self.due_bytes += page.due_bytes();
                 counted = page.end;
                 if offsets.next_unsettled(start) >= page.end {
                     settled.push(start);
@@ -89,14 +117,14 @@ impl Sizes {
         }
     }
 
-    /// The number of the oldest messages that must go, so that at most this many bytes are left.
+    /// The number of the oldest due messages that must go, so that at most this many of their bytes are left.
     pub(crate) fn messages_above(&self, bytes_max: u64) -> u64 {
-        let (mut excess, mut messages) = (self.bytes.saturating_sub(bytes_max), 0);
+        let (mut excess, mut messages) = (self.due_bytes.saturating_sub(bytes_max), 0);
         for page in self.pages.values() {
-            if excess <= page.unheld_bytes() {
+            if excess <= page.due_bytes() {
                 return messages + (excess * page.messages).div_ceil(page.bytes.max(1));
             }
-            (excess, messages) = (excess - page.unheld_bytes(), messages + page.unheld);
+            (excess, messages) = (excess - page.due_bytes(), messages + page.due);
         }
         messages
     }

@@ -317,6 +317,38 @@ fn a_length_limit_removes_the_oldest_messages_that_are_not_held() {
 }
 
 #[test]
+fn a_length_limit_neither_counts_nor_drops_a_message_before_it_is_due() {
+    // The sizes are 1, 11, 21, 1, 11, 21.
+    for (messages_max, bytes_max) in [(Some(2), None), (None, Some(32))] {
+        for kind in [Kind::Shared, Kind::KeyShared] {
+            let mut run = Run::of(kind, LIMITS, filter(100));
+            run.log.append(6, 300, vec![0, 9_000, 0, 900_000, 0, 0], None);
+            run.log.report_to(&mut run.core);
+            run.work();
+            run.set_rules(Rules { messages_max, bytes_max, dead_letters: true, ..filter(100) });
+            run.work();
+            run.wait(7_999);
+            assert_eq!(run.letters, [(2, Cause::Overflowed)], "{kind:?}");
+            assert_eq!(run.core.next_time(), Some(9_000), "{kind:?}");
+            run.wait(1);
+            assert_eq!(run.letters[1..], [(1, Cause::Overflowed)], "{kind:?}");
+            assert_eq!(run.core.length().messages, 3, "{kind:?}");
+        }
+    }
+}
+
+#[test]
+fn a_length_limit_drops_nothing_that_comes_due_for_a_ready_consumer() {
+    let mut run = Run::new(Rules { messages_max: Some(1), ..Rules::default() });
+    run.attach(1);
+    run.core.on_credit(1, 3, u64::MAX);
+    run.log.append(5, 300, vec![2_000; 5], None);
+    run.log.report_to(&mut run.core);
+    assert_eq!((run.work(), run.wait(1_000)), (vec![], vec![0, 1, 2]));
+    assert_eq!(run.take(5), [4]);
+}
+
+#[test]
 fn what_a_policy_takes_becomes_dead_letters_unless_it_is_held_or_does_not_match() {
     let mut run = Run::new(Rules { expects_ttls: true, dead_letters: true, ..filter(4) });
     run.publish(8);

@@ -123,6 +123,10 @@ impl Model {
         Ok(())
     }
 
+    fn counts_for_limit(&self, offset: u64) -> bool {
+        !self.policy.kind.is_shared() || self.deliver_at(offset) <= self.now
+    }
+
     fn scout_is_free(&self) -> bool {
         holes_max(self.policy) == usize::MAX && !self.core.reading.failed()
     }
@@ -137,7 +141,7 @@ impl Model {
             let has_reason = !self.log.matches(offset)
                 || self.has_expired(offset)
                 || self.ttl_of(offset) == Some(0)
-                || self.core.terms.drops_oldest();
+                || (self.core.terms.drops_oldest() && self.counts_for_limit(offset));
             let is_new = self.dropped.insert(offset);
             prop_assert!(!is_new || has_reason, "{offset} is lost");
         }
@@ -152,10 +156,11 @@ impl Model {
         }
         let (unheld, length) = (self.unheld(self.end), self.core.length());
         prop_assert_eq!(length.messages, unheld.len() as u64);
-        prop_assert!(rules.messages_max.is_none_or(|max| length.messages <= max));
+        let due = Vec::from_iter(unheld.iter().copied().filter(|at| self.counts_for_limit(*at)));
+        prop_assert!(rules.messages_max.is_none_or(|max| max >= due.len() as u64));
         if let Some(max) = rules.bytes_max {
             prop_assert_eq!(length.bytes, unheld.iter().map(|at| bytes_of(*at)).sum::<u64>());
-            prop_assert!(length.bytes <= max);
+            prop_assert!(due.into_iter().map(bytes_of).sum::<u64>() <= max);
         }
         let fresh = self.core.offsets.fresh(self.core.frontier(), self.end);
         for offset in fresh.flat_map(|run| run.0..run.1) {
