@@ -127,6 +127,7 @@ pub use self::{
     retry::retrying,
     schemas::{PulsarReader, SchemaReader, value_subject},
     session::*,
+    spans::trace_call,
     start::{BrokerParts, Connections, Core, Held, StartError},
     traffic::TrafficMeter,
 };

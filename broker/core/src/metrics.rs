@@ -38,6 +38,11 @@ pub struct CallOf {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct ApiOf {
+    pub api: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct RefusedFor {
     pub reason: &'static str,
 }
@@ -64,6 +69,7 @@ geminga_runtime::metrics! {
         pub refused: Family<RefusedFor, Counter> = "geminga_broker_refused", "Refused calls, batches and settles";
         /// `call`: send, receive, done or request.
         pub messages_calls: Family<CallOf, Counter> = "geminga_broker_messages_calls", "Calls to the Messages service, over gRPC or REST";
+        pub http_requests: Family<ApiOf, Counter> = "geminga_broker_http_requests", "Authenticated requests to the HTTP APIs of other systems, by API";
         /// Without duplicates.
         pub publish_messages: Counter = "geminga_broker_publish_messages", "Messages stored";
         /// As sent.
@@ -173,9 +179,16 @@ impl Metrics {
         for call in ["send", "receive", "done"] {
             let _at_zero = self.messages_calls.get_or_create(&CallOf { call });
         }
+        for api in ["amqp_management", "pulsar_admin", "schema_registry"] {
+            let _at_zero = self.http_requests.get_or_create(&ApiOf { api });
+        }
         for reason in geminga_proto::reason::Reason::ALL {
             let _at_zero = self.refused.get_or_create(&RefusedFor { reason: reason.as_str() });
         }
+    }
+
+    pub fn count_http_request(&self, api: &'static str) {
+        self.http_requests.get_or_create(&ApiOf { api }).inc();
     }
 
     /// Counts a stream of this kind as open until the guard is dropped.

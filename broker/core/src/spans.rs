@@ -36,9 +36,20 @@ pub(crate) fn end_transaction(
     Some(span)
 }
 
-/// The span of a call to a schema registry, as a child of the caller's span.
-pub(crate) fn schema_call(traceparent: &str, name: &'static str) -> Option<MessageSpan> {
-    MessageSpan::below(&TraceContext::parse(traceparent).ok()?, name, SpanKind::Server, "process")
+/// Runs a call in a span below the caller's. `traceparent` is the caller's trace context, or empty.
+pub async fn trace_call<T, E: std::fmt::Display>(
+    name: &'static str,
+    traceparent: &str,
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let mut span = TraceContext::parse(traceparent)
+        .ok()
+        .and_then(|parent| MessageSpan::below(&parent, name, SpanKind::Server, "process"));
+    let answer = call.await;
+    if let (Some(span), Err(error)) = (&mut span, &answer) {
+        span.failed(error.to_string());
+    }
+    answer
 }
 
 fn begin(

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream::MapErr};
 use geminga_core::{
-    CoreHandle, Inbound, OutboxStream, Refusal, Session, Steps, trace_schema_call, unreadable,
+    CoreHandle, Inbound, OutboxStream, Refusal, Session, Steps, trace_call, unreadable,
 };
 use geminga_exchanges::{Exchanges, ExchangesAdmin};
 use geminga_proto::{
@@ -201,7 +201,7 @@ macro_rules! schemas {
                 let (headers, extensions, request) = request.into_parts();
                 let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
                 let (session, name) = (self.0.session_of(&extensions), concat!("schemas.", stringify!($rpc)));
-                let answer = trace_schema_call(name, traceparent.unwrap_or_default(), session.$call(request)).await;
+                let answer = trace_call(name, traceparent.unwrap_or_default(), session.$call(request)).await;
                 Ok(Response::new(answer?))
             })*
         }

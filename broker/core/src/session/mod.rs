@@ -66,7 +66,7 @@ pub use self::{
     publish::producer::*,
     redirects::Redirects,
     relay::*,
-    schemas::{PulsarVersion, trace_schema_call},
+    schemas::PulsarVersion,
     socket::Socket,
     transactions::*,
     write_buffer::WriteBuffer,

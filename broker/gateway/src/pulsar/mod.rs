@@ -69,6 +69,7 @@ pub(crate) fn websocket() -> Response {
 }
 
 async fn serve(gateway: &Gateway, request: Request) -> Answer {
+    gateway.core.metrics().count_http_request("pulsar_admin");
     let taken = guard::take(gateway, request).await?;
     let mut parts = Vec::new();
     for part in taken.parts.uri.path().split('/').filter(|part| !part.is_empty()) {

@@ -37,7 +37,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use geminga_core::{CoreHandle, Refusal, trace_schema_call};
+use geminga_core::{CoreHandle, Refusal, trace_call};
 use geminga_exchanges::Exchanges;
 use geminga_proto::{access::Action, reason::Reason};
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ pub fn management_router(core: &CoreHandle, exchanges: &Exchanges) -> Router {
                 Err(Refusal::new(Reason::DeadlineExceeded, message).into())
             })
         });
-        trace_schema_call("amqp.management", &parent, served).await
+        trace_call("amqp.management", &parent, served).await
     })
 }
 
@@ -74,6 +74,7 @@ pub fn management_refused(refusal: Refusal) -> Response {
 }
 
 async fn serve(gateway: &Gateway, request: Request) -> Answer {
+    gateway.core.metrics().count_http_request("amqp_management");
     let Some(path) = request.uri().path().strip_prefix("/api/") else {
         return Err(Failure::not_found(
             "this port serves RabbitMQ's management API below /api/; the web console is /console/ on the gRPC port, 8650 by default",

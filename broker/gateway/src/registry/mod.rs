@@ -18,7 +18,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::any,
 };
-use geminga_core::{Session, basic_credentials, trace_schema_call};
+use geminga_core::{Session, basic_credentials, trace_call};
 use geminga_proto::names::NamespaceName;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ pub(crate) fn routes(gateway: &Gateway) -> Router {
     let gateway = gateway.clone();
     let handler = any(async move |request: Request| {
         let traceparent = header(request.headers(), "traceparent").unwrap_or_default().to_owned();
-        trace_schema_call("schemas.rest", &traceparent, Box::pin(serve(&gateway, request))).await
+        trace_call("schemas.rest", &traceparent, Box::pin(serve(&gateway, request))).await
     });
     let paths =
         ROOTS.iter().flat_map(|root| ["", "/", "/{*rest}"].map(|rest| format!("/{root}{rest}")));
@@ -85,6 +85,7 @@ fn namespace_of_login(headers: &HeaderMap) -> Option<String> {
 }
 
 async fn serve(gateway: &Gateway, request: Request) -> Answer {
+    gateway.core.metrics().count_http_request("schema_registry");
     let taken = guard::take(gateway, request).await?;
     let mut parts = Vec::new();
     // Split first: a subject may contain %2F.

@@ -55,6 +55,19 @@ async fn a_virtual_host_is_deleted_with_its_queues_but_not_while_it_has_another_
 }
 
 #[tokio::test]
+async fn each_http_api_counts_its_requests() {
+    let cluster = &Cluster::start_with(listens).await;
+    run(cluster, &[], &[(200, "GET vhosts", ""), (404, "GET vhosts/shop", "")]).await;
+    for path in ["/admin/v2/tenants", "/subjects"] {
+        assert_eq!(rest::call(cluster, "GET", path, &[], b"").await.0, 200, "{path}");
+    }
+    for (api, requests) in [("amqp_management", 2), ("pulsar_admin", 1), ("schema_registry", 1)] {
+        let series = format!("geminga_broker_http_requests_total{{api=\"{api}\"}}");
+        assert_eq!(cluster.metric(&series), requests, "{api}");
+    }
+}
+
+#[tokio::test]
 async fn a_repeated_declaration_keeps_the_policy_of_an_import() {
     let cluster = &Cluster::start_with(listens).await;
     let session = cluster.broker().accept().authenticate(Credentials::Certificate).await;

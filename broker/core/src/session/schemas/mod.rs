@@ -27,25 +27,10 @@ use crate::{
     auth::Needs,
     errors::Refusal,
     schemas::{self, SchemaReader, View, decide::check_subject},
-    spans,
 };
 
 const DECODED_RECORDS_MAX: usize = 1_000;
 const DECODED_BYTES: usize = 1 << 20;
-
-/// Runs a call to a schema registry in a span below the caller's. `traceparent` is the caller's trace context, or empty.
-pub async fn trace_schema_call<T, E: std::fmt::Display>(
-    name: &'static str,
-    traceparent: &str,
-    call: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    let mut span = spans::schema_call(traceparent, name);
-    let answer = call.await;
-    if let (Some(span), Err(error)) = (&mut span, &answer) {
-        span.failed(error.to_string());
-    }
-    answer
-}
 
 fn settings_of(view: &View, subject: &str) -> SchemaSettingsResponse {
     let state = view.state();
