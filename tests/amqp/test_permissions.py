@@ -184,10 +184,12 @@ def test_a_user_that_loses_its_management_tag_loses_the_view_that_came_with_it(t
     file = definitions(tmp_path / "definitions.json", {"root": ALL})
     tagged = tmp_path / "tagged.json"
     tagged.write_text(file.read_text().replace('"tags": []', '"tags": ["monitoring"]'))
-    with standalone(tmp_path) as server:
-        admin: Words = ["--server", server.url, "-o", "json"]
+    with standalone(tmp_path, ["--auth", "on"]) as server:
+        admin: Words = ["--server", server.url, "--token-file", tmp_path / "data/admin-token"]
         geminga(*admin, "grant", "add", "user:root", "view", "public/default")
+        token = tmp_path / "token"
+        token.write_text("".join(geminga(*admin, "token", "create", "user:root")))
         for source, viewed in [(tagged, {"public/default", f"public/{HOST}"}), (file, {"public/default"})]:
             geminga(*admin, "amqp", "import", source, "--users")
-            grants = json.loads("".join(geminga(*admin, "grant", "ls")))
+            grants = json.loads("".join(geminga("--server", server.url, "--token-file", token, "-o", "json", "auth", "whoami")))["grants"]
             assert {grant["scope"] for grant in grants if grant["role"] == "view"} == viewed, source.name

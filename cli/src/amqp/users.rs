@@ -2,7 +2,7 @@
 
 use geminga_client::{Admin, NamespaceName};
 use geminga_proto::{
-    access::{Grant, Principal, Role, Scope},
+    access::{Principal, Scope},
     admin::v1::{
         AmqpTopicPermission, CredentialKind, NewCredential, SetAmqpPermissionsRequest,
         SetUserRequest, UserTags,
@@ -19,8 +19,6 @@ use crate::Failure;
 
 /// The server's limit.
 const NAMES_MAX: usize = 10_000;
-/// With one of these tags, a user of RabbitMQ sees the objects of its virtual hosts.
-const VIEWING_TAGS: [&str; 4] = ["management", "policymaker", "monitoring", "administrator"];
 
 /// Different names get different principals, and none gets a tenant's user.
 pub(super) fn principal_of(name: &str) -> String {
@@ -70,33 +68,6 @@ fn request_of(
     }
 }
 
-/// The grant `view`, for a user with a tag of the management API.
-fn view_of(file: &Definitions, name: &str, namespace: &NamespaceName) -> Option<Grant> {
-    let user = file.users.iter().find(|user| user.name == name)?;
-    let principal = Principal::parse(&principal_of(name)).ok()?;
-    let grant = Grant { principal, role: Role::View, scope: Scope::Namespace(namespace.clone()) };
-    may_view(user).then_some(grant)
-}
-
-fn may_view(user: &User) -> bool {
-    user.tags().iter().any(|tag| VIEWING_TAGS.contains(tag))
-}
-
-/// Removes the grants that [`view_of`] gave to a user.
-async fn remove_views(admin: &Admin, user: &Principal) -> Result<(), Failure> {
-    for one in admin.grants(Some(user), &Scope::Cluster).await? {
-        if let Ok(grant) = Grant::parse(&one.principal, &one.role, &one.scope)
-            && let (Role::View, Scope::Namespace(namespace)) = (grant.role, &grant.scope)
-        {
-            let permissions = admin.amqp_permissions(namespace).await?;
-            if permissions.iter().any(|stored| stored.principal == one.principal) {
-                admin.remove_grant(&grant).await?;
-            }
-        }
-    }
-    Ok(())
-}
-
 pub(super) async fn import_permissions(
     admin: &Admin,
     file: &Definitions,
@@ -120,19 +91,13 @@ pub(super) async fn import_permissions(
         } else {
             Err("it does not name its virtual host: add the field `vhost`".to_owned())
         };
-        let mut set = match answer {
+        let set = match answer {
             Ok(set) => set,
             Err(why) => {
                 notes.push(Note { is_failure: is_applied, ..note(why) });
                 continue;
             }
         };
-        if let Some(view) = view_of(file, &permission.user, namespace) {
-            if !validate_only {
-                admin.add_grant(&view).await?;
-            }
-            set.grants.push((&view).into());
-        }
         for grant in set.grants {
             if is_applied {
                 report.grants.push(
@@ -227,7 +192,7 @@ async fn import_user(
     let grants =
         refusal(admin.grants(Some(&principal), &Scope::Cluster).await)?.unwrap_or_default();
     let is_amqp = |scope: &str| Scope::parse(scope).is_ok_and(|scope| scope.is_amqp());
-    if grants.iter().any(|grant| grant.role != Role::View.as_str() && !is_amqp(&grant.scope)) {
+    if grants.iter().any(|grant| !is_amqp(&grant.scope)) {
         notes.push(note(format!(
             "it keeps other grants that it has here; see: geminga grant ls --principal {}",
             quoted(&name)
@@ -237,12 +202,6 @@ async fn import_user(
         Ok(stored) if !is_dry_run => stored,
         found => return Ok(found.map(|stored| stored.is_empty())),
     };
-    let could_view =
-        stored.iter().flat_map(|old| &old.tags).any(|tag| VIEWING_TAGS.contains(&tag.as_str()));
-    // Before the tags change, so that a repeated import completes an interrupted one.
-    if could_view && !may_view(user) {
-        Box::pin(remove_views(admin, &principal)).await?;
-    }
     // `rabbitmqctl clear_password` leaves an empty hash.
     let is_cleared = credential.is_none() && user.password_hash.is_some();
     let remove_credentials = stored

@@ -17,6 +17,8 @@ use super::Caller;
 use crate::errors::Refusal;
 
 pub(crate) const FORMAT: u32 = 1;
+/// With one of these tags, a user has `view` on the namespaces in which it has RabbitMQ's permissions.
+const VIEWING_TAGS: [&str; 4] = ["management", "policymaker", "monitoring", "administrator"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Rights {
@@ -25,6 +27,8 @@ pub(crate) struct Rights {
     /// Those of them that reserve groups or transactional ids.
     reservations: BTreeMap<NamespaceName, BTreeSet<Grant>>,
     pub amqp_permissions: BTreeMap<(Principal, NamespaceName), AmqpPermissionsValue>,
+    /// For each of them, the grant that [`VIEWING_TAGS`] would give. These are not stored.
+    views: BTreeSet<Grant>,
     /// Users by the hashes of their tokens, and by the ids of their other credentials.
     pub users: BTreeMap<String, Principal>,
     /// Users by the login names that they were given.
@@ -43,6 +47,14 @@ fn credential_ids(user: &PrincipalValue) -> impl Iterator<Item = &String> {
     user.tokens.iter().map(|token| &token.hash).chain(others)
 }
 
+fn of_principal<'a>(
+    grants: &'a BTreeSet<Grant>,
+    name: &'a Principal,
+) -> impl Iterator<Item = &'a Grant> {
+    let first = Grant { principal: name.clone(), scope: Scope::Cluster, role: Role::ALL[0] };
+    grants.range(first..).take_while(move |grant| grant.principal == *name)
+}
+
 impl Rights {
     pub(super) fn empty() -> Self {
         Self { version: version_of(None), ..Self::default() }
@@ -56,6 +68,7 @@ impl Rights {
                 let key = (name, namespace);
                 self.amqp_permissions.remove(&key);
                 let value = value.and_then(|value| AmqpPermissionsValue::decode(value).ok());
+                self.set_view(&key, value.is_some());
                 self.amqp_permissions.extend(value.map(|value| (key, value)));
             }
             Some(ParsedKey::Grant(grant)) => {
@@ -115,6 +128,16 @@ impl Rights {
         }
     }
 
+    /// A tenant sets the tags of its own users, so those give nothing in another tenant.
+    fn set_view(&mut self, (name, namespace): &(Principal, NamespaceName), exists: bool) {
+        let scope = Scope::Namespace(namespace.clone());
+        let view = Grant { principal: name.clone(), scope, role: Role::View };
+        self.views.remove(&view);
+        if exists && name.tenant().is_none_or(|own| own == namespace.tenant().as_str()) {
+            self.views.insert(view);
+        }
+    }
+
     /// A grant on `*` allows every name, and reserves none.
     fn set_reservation(&mut self, grant: &Grant, exists: bool) {
         let Scope::Matching(namespace, _, pattern) = &grant.scope else { return };
@@ -144,13 +167,28 @@ impl Rights {
     }
 
     pub(crate) fn grants_of<'a>(&'a self, name: &'a Principal) -> impl Iterator<Item = &'a Grant> {
-        let first = Grant { principal: name.clone(), scope: Scope::Cluster, role: Role::ALL[0] };
-        self.grants.range(first..).take_while(move |grant| grant.principal == *name)
+        of_principal(&self.grants, name)
+    }
+
+    /// As [`Self::grants_of`], with those that a tag gives.
+    pub(crate) fn effective_grants_of<'a>(
+        &'a self,
+        name: &'a Principal,
+    ) -> impl Iterator<Item = &'a Grant> {
+        let has_tag = self
+            .principals
+            .get(name)
+            .is_some_and(|user| user.tags.iter().any(|tag| VIEWING_TAGS.contains(&tag.as_str())));
+        let views = has_tag.then(|| of_principal(&self.views, name)).into_iter().flatten();
+        self.grants_of(name).chain(views.filter(move |view| !self.grants.contains(*view)))
     }
 
     /// The grants of a caller and of its groups.
     pub(super) fn held_by<'a>(&'a self, caller: &'a Caller) -> impl Iterator<Item = &'a Grant> {
-        caller.names().filter(|name| !self.is_disabled(name)).flat_map(|name| self.grants_of(name))
+        caller
+            .names()
+            .filter(|name| !self.is_disabled(name))
+            .flat_map(|name| self.effective_grants_of(name))
     }
 
     pub(super) fn allowing(&self, caller: &Caller, action: Action, scope: &Scope) -> Option<Grant> {

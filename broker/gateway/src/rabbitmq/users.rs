@@ -2,7 +2,7 @@
 
 use geminga_core::{Refusal, escape};
 use geminga_proto::{
-    access::{Principal, Role},
+    access::Principal,
     admin::v1::{self as pb, CredentialKind, NewCredential},
 };
 use geminga_runtime::boxed;
@@ -15,8 +15,6 @@ use super::{
 
 /// The most queues and exchanges that `SetAmqpPermissions` takes.
 const NAMES_MAX: usize = 10_000;
-/// As in an import, one of these tags and permissions in a virtual host translate to the grant `view` on its namespace.
-const VIEWING_TAGS: [&str; 4] = ["management", "policymaker", "monitoring", "administrator"];
 
 #[boxed]
 pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
@@ -80,9 +78,8 @@ async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
     };
     let before = list(api, principal.clone()).await?.pop().unwrap_or_default();
     let tags = api.tags()?;
-    let may_view = has_viewing_tag(&tags);
     let mut request = pb::SetUserRequest {
-        name: principal.clone(),
+        name: principal,
         login_name,
         tags: Some(pb::UserTags { tags }),
         ..Default::default()
@@ -108,19 +105,7 @@ async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
         }
         _ => return Err(Failure::bad_request("send `password` or `password_hash`, not both")),
     }
-    // In this order, a repeated request completes an interrupted one.
-    if !may_view && has_viewing_tag(&before.tags) {
-        set_view(api, &principal, "", false).await?;
-    }
-    let is_new = api.session.set_user(request).await?.created;
-    if may_view {
-        set_view(api, &principal, "", true).await?;
-    }
-    stored(is_new)
-}
-
-fn has_viewing_tag(tags: &[String]) -> bool {
-    tags.iter().any(|tag| VIEWING_TAGS.contains(&tag.as_str()))
+    stored(api.session.set_user(request).await?.created)
 }
 
 /// The permissions of a principal in a namespace. Either may be empty, for all.
@@ -135,26 +120,6 @@ async fn permissions_of(
     Ok(all_pages!(api.session, list_amqp_permissions(request).permissions))
 }
 
-/// Adds or removes the grant `view` for each of [`permissions_of`].
-#[boxed]
-async fn set_view(
-    api: &ApiRequest<'_>,
-    principal: &str,
-    namespace: &str,
-    is_granted: bool,
-) -> Result<(), Failure> {
-    for one in permissions_of(api, principal, namespace).await? {
-        let (principal, role, scope) =
-            (one.principal, Role::View.as_str().to_owned(), one.namespace);
-        if is_granted {
-            api.session.add_grant(pb::AddGrantRequest { principal, role, scope }).await?;
-        } else {
-            api.session.remove_grant(pb::RemoveGrantRequest { principal, role, scope }).await?;
-        }
-    }
-    Ok(())
-}
-
 /// Deletes a principal's permissions, or all if it is empty. False if there were none.
 #[boxed]
 pub(super) async fn delete_permissions(
@@ -163,7 +128,6 @@ pub(super) async fn delete_permissions(
     host: &Vhost,
 ) -> Result<bool, Failure> {
     let (namespace, mut has_existed) = (host.namespace(), false);
-    set_view(api, principal, &namespace, false).await?;
     for one in permissions_of(api, principal, &namespace).await? {
         let request =
             pb::DeleteAmqpPermissionsRequest { principal: one.principal, namespace: one.namespace };
@@ -223,7 +187,7 @@ async fn put_permissions(api: &ApiRequest<'_>, host: &str, user: &str) -> Answer
     names.retain(|name| !name.is_empty());
     names.truncate(NAMES_MAX);
     let request = pb::SetAmqpPermissionsRequest {
-        principal: user.name.clone(),
+        principal: user.name,
         namespace: host.namespace(),
         configure: api.text("configure")?,
         write: api.text("write")?,
@@ -232,9 +196,5 @@ async fn put_permissions(api: &ApiRequest<'_>, host: &str, user: &str) -> Answer
         names,
         ..Default::default()
     };
-    let is_new = api.session.set_amqp_permissions(request).await?.created;
-    if has_viewing_tag(&user.tags) {
-        set_view(api, &user.name, &host.namespace(), true).await?;
-    }
-    stored(is_new)
+    stored(api.session.set_amqp_permissions(request).await?.created)
 }

@@ -112,6 +112,31 @@ async fn bad_requests_and_foreign_pages_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
+async fn a_tag_gives_view_with_permissions_and_takes_no_grant_with_it() {
+    let cluster = &Cluster::start_with(|config| {
+        listens(config);
+        on(config);
+    })
+    .await;
+    let token = format!("Bearer {ADMIN_TOKEN}");
+    let admin = [("authorization", token.as_str())];
+    // shop:secret
+    let user = [("authorization", "Basic c2hvcDpzZWNyZXQ=")];
+    let tag = (201, "PUT users/shop", r#"{"password":"secret","tags":"management"}"#);
+    let permit = (201, "PUT permissions/%2F/shop", r#"{"configure":"^own","write":"","read":""}"#);
+    let forbid = (204, "DELETE permissions/%2F/shop", "");
+    run(cluster, &admin, &[(201, "PUT queues/%2F/q", DURABLE), tag, permit]).await;
+    run(cluster, &user, &[(200, "GET queues/%2F/q", "")]).await;
+    run(cluster, &admin, &[forbid]).await;
+    run(cluster, &user, &[(401, "GET queues/%2F/q", "")]).await;
+
+    let view = br#"{"principal":"user:shop","role":"view","scope":"public/default"}"#;
+    assert_eq!(rest::call(cluster, "POST", "/v1/grants", &admin, view).await.0, 200);
+    run(cluster, &admin, &[permit, forbid]).await;
+    run(cluster, &user, &[(200, "GET queues/%2F/q", "")]).await;
+}
+
+#[tokio::test]
 async fn a_user_may_change_only_what_its_grants_allow_whatever_its_tags_are() {
     let cluster = &Cluster::start_with(|config| {
         listens(config);

@@ -256,7 +256,7 @@ impl Session {
     pub fn who_am_i(&self, request: pb::WhoAmIRequest) -> Call<'_, pb::WhoAmIResponse> {
         self.call_with(request, |s, connection, _| async move {
             let (caller, rights) = (&connection.pass().caller, s.authorizer.rights());
-            let grants = caller.names().flat_map(|name| rights.grants_of(name));
+            let grants = caller.names().flat_map(|name| rights.effective_grants_of(name));
             let PrincipalValue { home_namespace, login_name, tags, .. } =
                 rights.principals.get(&caller.principal).cloned().unwrap_or_default();
             Ok(pb::WhoAmIResponse {
