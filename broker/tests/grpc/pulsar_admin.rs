@@ -415,3 +415,21 @@ async fn no_policy_of_a_script_is_dropped_or_turned_into_one_that_loses_messages
     .await;
     assert_eq!(get(cluster, "namespaces/public/tables/compactionThreshold").await, 1000);
 }
+
+async fn backlog_of(cluster: &Cluster, subscription: &str) -> Value {
+    get(cluster, &format!("{T}/stats")).await["subscriptions"][subscription]["msgBacklog"].clone()
+}
+
+#[tokio::test]
+async fn commands_on_a_namespace_leave_other_protocols_subscriptions_alone() {
+    let cluster = &Cluster::start().await;
+    let client = cluster.client().await;
+    run(cluster, &[(204, "PUT @/subscription/s", "")]).await;
+    let _native = client.consumer(TOPIC, "native").await;
+    publish(cluster, 3).await;
+    for command in ["clearBacklog", "clearBacklog/native", "unsubscribe/native?force=true"] {
+        answer(cluster, 204, &format!("POST namespaces/public/default/{command}"), "").await;
+        assert_eq!(backlog_of(cluster, "native").await, 3, "{command}");
+    }
+    assert_eq!(backlog_of(cluster, "s").await, 0);
+}

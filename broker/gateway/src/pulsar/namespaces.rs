@@ -130,7 +130,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
     }
 }
 
-/// Leaves out the broker's dead-letter topics, which Pulsar's tools do not list.
+/// The caller has named no topic, so other protocols' subscriptions and the broker's dead-letter topics keep their messages.
 async fn on_each_topic(asked: &Asked<'_>, namespace: String, path: &[&str]) -> Answer {
     let mut request = ListTopicsRequest { namespace, ..Default::default() };
     let only = path.get(1).copied().map(escape);
@@ -143,15 +143,12 @@ async fn on_each_topic(asked: &Asked<'_>, namespace: String, path: &[&str]) -> A
             if path == ["unload"] {
                 asked.session.unload_topic(&target.topic, None).await?;
             } else if !target.topic.holds_dead_letters() {
-                for one in subscriptions::list(asked, target).await? {
+                for one in subscriptions::of_pulsar(asked, target).await? {
                     match path {
-                        _ if only.as_ref().is_some_and(|only| *only != one.name) => {}
-                        ["unsubscribe", _] => {
-                            subscriptions::delete(asked, target, one.name).await?
-                        }
+                        _ if only.as_ref().is_some_and(|only| *only != one) => {}
+                        ["unsubscribe", _] => subscriptions::delete(asked, target, one).await?,
                         _ => {
-                            subscriptions::seek(asked, target, &one.name, subscriptions::LATEST)
-                                .await?
+                            subscriptions::seek(asked, target, &one, subscriptions::LATEST).await?
                         }
                     }
                 }

@@ -107,6 +107,20 @@ pub(super) async fn list(asked: &Asked<'_>, target: &Target) -> Result<Vec<Subsc
     }
 }
 
+/// The names of those that Pulsar's clients and tools have created.
+#[boxed]
+pub(super) async fn of_pulsar(asked: &Asked<'_>, target: &Target) -> Result<Vec<String>, Refused> {
+    let mut names = Vec::new();
+    for one in list(asked, target).await? {
+        let name = SubscriptionName::parse(&one.name).map_err(Refusal::from)?;
+        let stored = asked.session.stored_subscription(&target.topic, &name).await?;
+        if stored.is_some_and(|stored| stored.flags.is_untyped) {
+            names.push(one.name);
+        }
+    }
+    Ok(names)
+}
+
 /// Creates the subscription on the partitions that do not have it. Its first consumer chooses the type. A missing topic is created if a consumer would create it.
 pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -> Answer {
     if !pulsar::is_persistent(&topic.topic) {
