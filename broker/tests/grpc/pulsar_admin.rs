@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use geminga_broker::config::{ListenerConfig, PULSAR};
+use geminga_managed_ledger::ColdStorage;
 use geminga_proto::{
     admin::v1::{DescribeTopicRequest, GetPoliciesRequest},
     policies::TIME_MAX_MS,
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use crate::{
     access::on,
     harness::{Cluster, Pair, eventually},
-    rest,
+    rest, tier,
 };
 
 const TOPIC: &str = "public/default/t";
@@ -245,6 +246,7 @@ async fn any_broker_reports_compacts_and_unloads_every_partition() {
     assert_eq!(status().await, "NOT_RUN");
     run(cluster, &[(204, "PUT @/compaction", "")]).await;
     eventually("the compaction is done", async || status().await == "SUCCESS").await;
+    run(cluster, &[(412, "DELETE @/truncate", "")]).await;
 
     let epochs = async || -> Vec<u64> {
         let topic =
@@ -381,6 +383,8 @@ async fn lookup_and_administration_follow_the_callers_grants() {
         ("GET", "/admin/v2/tenants", 403),
         ("GET", "/admin/v2/@/lastMessageId", 403),
         ("PUT", "/admin/v2/@/unload", 403),
+        ("PUT", "/admin/v2/@/offload", 403),
+        ("DELETE", "/admin/v2/@/truncate", 403),
         ("POST", "/admin/v2/@/messageTTL?messageTTL=1", 403),
         ("DELETE", "/admin/v2/@?force=true", 403),
     ] {
@@ -432,4 +436,35 @@ async fn commands_on_a_namespace_leave_other_protocols_subscriptions_alone() {
         assert_eq!(backlog_of(cluster, "native").await, 3, "{command}");
     }
     assert_eq!(backlog_of(cluster, "s").await, 0);
+}
+
+#[tokio::test]
+async fn truncating_deletes_the_earlier_messages_and_keeps_later_ones() {
+    let cluster = &Cluster::start().await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    run(cluster, &[(204, "PUT @/subscription/s", "")]).await;
+    publish(cluster, 3).await;
+    run(cluster, &[(204, "DELETE @/truncate", "")]).await;
+    assert_eq!(backlog_of(cluster, "s").await, 0);
+    publish(cluster, 2).await;
+    let earliest = r#"{"ledgerId":-1,"entryId":-1}"#;
+    run(cluster, &[(204, "PUT @/unload", ""), (204, "PUT @/subscription/new", earliest)]).await;
+    eventually("only the later ones are left", async || backlog_of(cluster, "new").await == 2)
+        .await;
+    assert_eq!(backlog_of(cluster, "s").await, 2);
+}
+
+#[tokio::test]
+async fn an_offload_uploads_the_closed_ledgers_and_shows_in_its_status() {
+    let cluster = &Cluster::start_as(tier::small(&ColdStorage::in_memory())).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    publish(cluster, 3).await;
+    run(cluster, &[(204, "PUT @/unload", "")]).await;
+    publish(cluster, 1).await;
+    let status = async || get(cluster, &format!("{T}/offload")).await["status"].clone();
+    assert_eq!(status().await, "NOT_RUN");
+    run(cluster, &[(204, "PUT @/offload", r#"{"ledgerId":1,"entryId":0}"#)]).await;
+    eventually("the offload is done", async || status().await == "SUCCESS").await;
+    assert!(tier::one(&client, TOPIC).await.bytes_objects > 0);
 }

@@ -14,11 +14,11 @@ const INSTEAD: &[(&str, &str)] = &[
     ),
     ("analyzeBacklog", "run: geminga sub explain TOPIC SUB"),
     ("examinemessage", "run: geminga topic peek TOPIC"),
+    ("trim", "retention deletes messages by itself; run: geminga policy get TOPIC"),
     (
-        "truncate trim",
-        "run geminga sub seek TOPIC SUB --to latest for each subscription; retention then deletes the messages",
+        "offloadPolicies",
+        "use set-offload-threshold, or run: geminga policy set TOPIC --offload-above-bytes SIZE",
     ),
-    ("offload offloadPolicies", "run: geminga tier offload TOPIC, or geminga tier status TOPIC"),
     (
         "persistence",
         "ledgers follow the settings ledger.ensemble, ledger.write_quorum and ledger.ack_quorum",

@@ -1,4 +1,4 @@
-//! Topics: listing, creation, partitions, deletion, unloading and compaction.
+//! Topics: listing, creation, partitions, deletion, truncation, unloading, compaction and offloading.
 
 use std::time::Duration;
 
@@ -9,10 +9,15 @@ use geminga_core::{
     pulsar::{self, COORDINATOR_PARTITIONS, PulsarTopic, partitions_of},
 };
 use geminga_proto::{
-    admin::v1::{CompactTopicRequest, DeleteTopicRequest, DescribeNamespaceRequest},
+    access::Action,
+    admin::v1::{
+        CompactTopicRequest, DeleteTopicRequest, DescribeNamespaceRequest, OffloadTopicRequest,
+        TierStatusRequest,
+    },
     names::NamespaceName,
     reason::Reason,
 };
+use geminga_runtime::boxed;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -25,8 +30,8 @@ use crate::answer::Refused;
 
 /// The names in one list, which has no pages.
 const NAMES_MAX: usize = 200_000;
-/// A longer compaction goes on after the answer. `pulsar-admin` waits a minute for that.
-const COMPACTION_WAIT: Duration = Duration::from_secs(20);
+/// A longer compaction or offload goes on after the answer. `pulsar-admin` waits a minute for that.
+const STEPS_WAIT: Duration = Duration::from_secs(20);
 
 /// An existing topic, or one of its partitions.
 pub(super) struct Target {
@@ -122,7 +127,19 @@ async fn serve_existing(asked: &Asked<'_>, target: &Target, path: &[&str]) -> An
             session.unload_topic(topic, target.partition).await?;
             done()
         }
-        ("PUT", ["compaction"]) => compact(asked, topic).await,
+        ("DELETE", ["truncate"]) => truncate(asked, target).await,
+        // The message id in the body names no real ledger.
+        ("PUT", ["offload"]) => {
+            let request = OffloadTopicRequest { topic: topic.name.to_string(), roll: false };
+            let steps = session.offload_topic(request).await?;
+            wait_for(asked, "offload", steps).await
+        }
+        ("GET", ["offload"]) => offload_status(asked, target).await,
+        ("PUT", ["compaction"]) => {
+            let request = CompactTopicRequest { topic: topic.name.to_string() };
+            let steps = session.compact_topic(request).await?;
+            wait_for(asked, "compaction", steps).await
+        }
         ("GET", ["compaction"]) => compaction_status(asked, target).await,
         ("GET", ["stats"]) => stats::describe(asked, target, false).await,
         ("GET", ["partitioned-stats"]) => {
@@ -270,28 +287,46 @@ async fn delete(asked: &Asked<'_>, target: &Target, is_partitioned: bool) -> Ans
     done()
 }
 
-async fn compact(asked: &Asked<'_>, topic: &Topic) -> Answer {
-    let request = CompactTopicRequest { topic: topic.name.to_string() };
-    let mut steps = asked.session.compact_topic(request).await?;
-    let waited = timeout(COMPACTION_WAIT, follow(&mut steps)).await;
+#[boxed]
+async fn truncate(asked: &Asked<'_>, target: &Target) -> Answer {
+    let (session, topic) = (asked.session, &target.topic);
+    session.authorize(Action::Delete, Level::Topic(&topic.name).scope())?;
+    let segments = session.segment_statistics(topic, target.partition).await?;
+    if segments.iter().any(|one| one.published.is_none()) {
+        return Err(Refused::request("a topic can be truncated once every broker is upgraded"));
+    }
+    if segments.iter().any(|one| one.compacting || one.compacted_to > 0) {
+        let message =
+            "this would also delete the compacted view: use clear-backlog, or delete the topic";
+        return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
+    }
+    // Pulsar's tools expect an empty backlog with the answer, and an owner learns of the deletion later.
+    for name in subscriptions::of_pulsar(asked, target).await? {
+        subscriptions::seek(asked, target, &name, subscriptions::LATEST).await?;
+    }
+    for one in segments {
+        session.delete_records(topic, one.segment, one.next_offset).await?;
+    }
+    done()
+}
+
+async fn wait_for(asked: &Asked<'_>, work: &'static str, mut steps: Steps) -> Answer {
+    let waited = timeout(STEPS_WAIT, follow(work, &mut steps)).await;
     match waited {
         Ok(ended) => ended?,
         // Without a reader, the segments that have not begun would be left out. A failure shows in the status.
         Err(_) => {
-            asked.core.spawn("compaction", Box::pin(async move { drop(follow(&mut steps).await) }))
+            asked.core.spawn(work, Box::pin(async move { drop(follow(work, &mut steps).await) }))
         }
     }
     done()
 }
 
-async fn follow(steps: &mut Steps) -> Result<(), Refused> {
+async fn follow(work: &str, steps: &mut Steps) -> Result<(), Refused> {
     while let Some(step) = steps.next().await {
         let problem = step?.problem;
         if !problem.is_empty() {
-            return Err(Refused::new(
-                Reason::Internal,
-                format!("the compaction failed: {problem}"),
-            ));
+            return Err(Refused::new(Reason::Internal, format!("the {work} failed: {problem}")));
         }
     }
     Ok(())
@@ -301,14 +336,25 @@ async fn compaction_status(asked: &Asked<'_>, target: &Target) -> Answer {
     let segments = asked.session.segment_statistics(&target.topic, target.partition).await?;
     let error =
         segments.iter().map(|one| one.compaction_error.as_str()).find(|error| !error.is_empty());
-    let status = if segments.iter().any(|one| one.compacting) {
-        "RUNNING"
-    } else if error.is_some() {
-        "ERROR"
-    } else if segments.iter().any(|one| one.compacted_to > 0) {
-        "SUCCESS"
-    } else {
-        "NOT_RUN"
+    let is_running = segments.iter().any(|one| one.compacting);
+    status(is_running, error, segments.iter().any(|one| one.compacted_to > 0))
+}
+
+async fn offload_status(asked: &Asked<'_>, target: &Target) -> Answer {
+    let request = TierStatusRequest { topic: target.topic.name.to_string() };
+    let mut segments = asked.session.tier_status(request).await?.segments;
+    segments.retain(|one| target.partition.is_none_or(|at| at == one.segment));
+    let error = segments.iter().map(|one| one.last_error.as_str()).find(|error| !error.is_empty());
+    let is_running = error.is_none() && segments.iter().any(|one| one.ledgers_uploading > 0);
+    status(is_running, error, segments.iter().any(|one| one.bytes_objects > 0))
+}
+
+fn status(is_running: bool, error: Option<&str>, has_result: bool) -> Answer {
+    let status = match error {
+        _ if is_running => "RUNNING",
+        Some(_) => "ERROR",
+        None if has_result => "SUCCESS",
+        None => "NOT_RUN",
     };
     found(json!({"status": status, "lastError": error.unwrap_or_default()}))
 }
