@@ -94,7 +94,7 @@ async fn tenants_namespaces_and_topics_are_created_listed_and_deleted() {
         ("tenants", json!(["acme", "public"])),
         ("namespaces/acme", json!(["acme/shop"])),
         ("namespaces/acme/shop/messageTTL", json!(60)),
-        ("namespaces/acme/shop/offloadThreshold", json!(-1)),
+        ("namespaces/acme/shop/offloadThreshold", json!(0)),
         ("namespaces/acme/shop/topics?mode=PERSISTENT", all.clone()),
         ("persistent/acme/shop", all),
         ("persistent/acme/shop/partitioned", names(&["go", "java"])),
@@ -414,6 +414,11 @@ async fn no_policy_of_a_script_is_dropped_or_turned_into_one_that_loses_messages
                 r#"{"limitSize":-1,"policy":"producer_request_hold"}"#,
             ),
             (204, by_age, evicting),
+            (
+                412,
+                "POST namespaces/public/tables/backlogQuota",
+                r#"{"limitSize":1024,"policy":"producer_request_hold"}"#,
+            ),
         ],
     )
     .await;
@@ -467,4 +472,41 @@ async fn an_offload_uploads_the_closed_ledgers_and_shows_in_its_status() {
     run(cluster, &[(204, "PUT @/offload", r#"{"ledgerId":1,"entryId":0}"#)]).await;
     eventually("the offload is done", async || status().await == "SUCCESS").await;
     assert!(tier::one(&client, TOPIC).await.bytes_objects > 0);
+}
+
+#[tokio::test]
+async fn each_policy_of_a_new_namespace_reads_back_or_is_refused() {
+    const N: &str = "namespaces/public/new";
+    let (cluster, create) = (&Cluster::start().await, format!("PUT {N}"));
+    let quota =
+        |policy: &str| json!({"limit": 9, "limitSize": 9, "limitTime": 60, "policy": policy});
+    let quotas = |by_size: &str| json!({"destination_storage": quota(by_size), "message_age": quota("producer_exception")});
+    for (status, body) in [
+        (501, json!({"encryption_required": true})),
+        (501, json!({"replication_clusters": ["east", "west"]})),
+        (501, json!({"resource_group_name": "small"})),
+        (400, json!({"schema_compatibility_strategy": "SIDEWAYS"})),
+        (412, json!({"backlog_quota_map": quotas("consumer_backlog_eviction")})),
+    ] {
+        answer(cluster, status, &create, &body.to_string()).await;
+    }
+    let body = json!({
+        "backlog_quota_map": quotas("producer_request_hold"),
+        "publishMaxMessageRate": {"geminga": {"publishThrottlingRateInMsg": 5, "publishThrottlingRateInByte": -1}},
+        "topicDispatchRate": {},
+        "max_producers_per_topic": 3,
+        "offload_threshold": -1,
+        "subscription_expiration_time_minutes": 60,
+        "schema_compatibility_strategy": "FORWARD",
+        "is_allow_auto_update_schema": false,
+    });
+    answer(cluster, 204, &create, &body.to_string()).await;
+    let shown = get(cluster, N).await;
+    for (name, sent) in body.as_object().expect("an object") {
+        assert_eq!(&shown[name], sent, "{name}");
+    }
+    answer(cluster, 204, &format!("DELETE {N}/backlogQuota?backlogQuotaType=message_age"), "")
+        .await;
+    let left = json!({"destination_storage": quota("producer_request_hold")});
+    assert_eq!(get(cluster, &format!("{N}/backlogQuotaMap")).await, left);
 }

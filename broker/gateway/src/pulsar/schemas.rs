@@ -155,7 +155,7 @@ async fn settings(asked: &Asked<'_>, level: Level<'_>) -> Result<SchemaSettingsR
     Ok(asked.session.get_schema_settings(GetSchemaSettingsRequest { namespace, subject }).await?)
 }
 
-async fn configure(
+pub(super) async fn configure(
     asked: &Asked<'_>,
     level: Level<'_>,
     settings: SchemaSettings,
@@ -195,14 +195,39 @@ pub(super) async fn strategy(asked: &Asked<'_>, level: Level<'_>) -> Answer {
         )
         .await;
     }
-    match STRATEGIES.iter().find(|(name, _)| body == *name) {
-        Some((_, known)) => {
-            let settings = SchemaSettings { compatibility: (*known).into(), ..Default::default() };
-            configure(asked, level, settings, Vec::new()).await
+    let settings =
+        SchemaSettings { compatibility: compatibility_of(&body)?.into(), ..Default::default() };
+    configure(asked, level, settings, Vec::new()).await
+}
+
+fn compatibility_of(strategy: &Value) -> Result<Compatibility, Refused> {
+    match STRATEGIES.into_iter().find(|(name, _)| strategy.as_str() == Some(*name)) {
+        Some((_, known)) => Ok(known),
+        None if strategy == "ALWAYS_INCOMPATIBLE" => {
+            Err(left_out::refusal(&["ALWAYS_INCOMPATIBLE"]))
         }
-        None if body == "ALWAYS_INCOMPATIBLE" => Err(left_out::refusal(&["ALWAYS_INCOMPATIBLE"])),
-        None => Err(Refused::request("the body must be a strategy in quotes, such as \"FULL\"")),
+        None => Err(Refused::request("a strategy must be a name in quotes, such as \"FULL\"")),
     }
+}
+
+/// The settings among the policies of a new namespace.
+pub(super) fn initial(body: &Value) -> Result<SchemaSettings, Refused> {
+    // Tools send these defaults.
+    let given = |name: &str, default: &str| {
+        let is_unset = [Value::Null, json!(""), json!(default)].contains(&body[name]);
+        (!is_unset).then(|| body[name].clone())
+    };
+    if given("schema_auto_update_compatibility_strategy", "Full").is_some() {
+        return Err(Refused::request(
+            "a new namespace takes its strategy as schema_compatibility_strategy, not under the older name",
+        ));
+    }
+    let restricted = (body["is_allow_auto_update_schema"] == false).then_some(true);
+    let mut settings = SchemaSettings { restricted, ..Default::default() };
+    if let Some(strategy) = given("schema_compatibility_strategy", "UNDEFINED") {
+        settings.compatibility = compatibility_of(&strategy)?.into();
+    }
+    Ok(settings)
 }
 
 /// The strategy under its older name. As in Pulsar, it applies unless the newer one has been set.

@@ -6,10 +6,10 @@ mod table;
 use axum::http::StatusCode;
 use geminga_core::pulsar::{is_persistent, ledger_quorum};
 use geminga_proto::{
-    access::Scope,
+    access::{Action, Scope},
     admin::v1::{GetPoliciesRequest, PoliciesResponse, SetPoliciesRequest},
     names::{NamespaceName, TopicName},
-    policies::{FIELDS, TIME_MAX_MS},
+    policies::{FIELDS, Kind, TIME_MAX_MS},
     v1::{BacklogAction, Policies},
 };
 use geminga_runtime::boxed;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use self::{
     row::{Change, Effect, InForce, Row},
-    table::{CLUSTERS, COMPACTION, DEDUPLICATION, QUOTAS, RETENTION, ROWS, TTL},
+    table::{CLUSTERS, NEVER_LISTED, QUOTAS, ROWS, is_off},
 };
 use super::{
     Answer, Asked, CLUSTER, done, found, found_if_set, left_out, permissions, properties, refusal,
@@ -82,16 +82,22 @@ pub(super) async fn serve<'a>(asked: &'a Asked<'_>, level: Level<'a>, path: &[&s
                 None => asked.json()?,
             };
             row.read(&body, &now, &mut change)?;
-            if change.settings.auto_creation.is_some_and(|creation| creation.is_allowed)
-                && !asked.session.config().auto_create_topics
-            {
-                let message = "the brokers create no topics on first use: turn broker.auto_create_topics on first";
-                return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
-            }
+            check_auto_creation(asked, &change)?;
         }
         _ => return Err(left_out::refusal(path)),
     }
     apply(asked, level, change, &now).await
+}
+
+fn check_auto_creation(asked: &Asked<'_>, change: &Change) -> Result<(), Refused> {
+    if change.settings.auto_creation.is_some_and(|creation| creation.is_allowed)
+        && !asked.session.config().auto_create_topics
+    {
+        let message =
+            "the brokers create no topics on first use: turn broker.auto_create_topics on first";
+        return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
+    }
+    Ok(())
 }
 
 /// Policies that stay as they are need no grant beyond the level's, so a tenant's admin can remove a limit that is not set.
@@ -183,18 +189,51 @@ pub(super) async fn describe(asked: &Asked<'_>, name: &NamespaceName) -> Answer 
     found(all)
 }
 
-/// The policies in the request that creates a namespace, as far as they decide which messages are kept. Tools fill the others with
-/// defaults of their own.
-pub(super) fn initial(body: &Value) -> Result<Change, Refused> {
-    let (mut change, now) = (Change::default(), InForce::default());
-    for row in [&RETENTION, &TTL, &DEDUPLICATION, &COMPACTION] {
-        if !body[row.listed_as].is_null() {
-            row.read(&body[row.listed_as], &now, &mut change)?;
+/// Checks the policies in the request that creates a namespace, before anything is changed.
+#[boxed]
+pub(super) async fn initial(
+    asked: &Asked<'_>,
+    name: &NamespaceName,
+    body: &Value,
+) -> Result<Change, Refused> {
+    let request = GetPoliciesRequest { scope: name.tenant().to_string() };
+    let effective = asked.session.get_policies(request).await?.effective.unwrap_or_default();
+    let mut now = InForce { effective, quorum: ledger_quorum(asked.core), ..InForce::default() };
+    let mut change = Change::default();
+    if let Some((_, path)) = NEVER_LISTED.into_iter().find(|(name, _)| !is_off(&body[*name])) {
+        return Err(left_out::refusal(&[path]));
+    }
+    for row in ROWS.iter().filter(|row| !row.listed_as.is_empty()) {
+        let value = match &body[row.listed_as] {
+            Value::Object(by_cluster) if row.listed_as.ends_with("Rate") => {
+                if by_cluster.len() > 1 {
+                    return Err(left_out::refusal(&["clusters"]));
+                }
+                by_cluster.values().next().cloned().unwrap_or_default()
+            }
+            value => value.clone(),
+        };
+        // Tools send every field, also those that are not set.
+        let unset =
+            [Value::Null, json!(""), json!([]), row.answer(&now, false).unwrap_or_default()];
+        if !unset.contains(&value) {
+            row.read(&value, &now, &mut change)?;
         }
     }
-    let clusters = &body[CLUSTERS.listed_as];
-    if clusters.as_array().is_some_and(|names| names.len() == 1) {
-        CLUSTERS.read(clusters, &now, &mut change)?;
+    for (kind, quota) in body["backlog_quota_map"].as_object().into_iter().flatten() {
+        read_quota(quota_rows(kind)?, quota.clone(), &now, &mut change)?;
+        now.own = change.set;
+        now.effective.backlog_action = change.set.backlog_action.or(effective.backlog_action);
+    }
+    check_auto_creation(asked, &change)?;
+    // There is nothing to unset yet, and no limit to lift but an inherited one.
+    change.unset.clear();
+    for field in FIELDS {
+        change.lifted.retain(|name| *name != field.name || (field.get)(&effective).is_some());
+        let is_changed = (field.get)(&change.set).is_some() || change.lifted.contains(&field.name);
+        if is_changed && matches!(field.kind, Kind::Limit) {
+            asked.session.authorize(Action::Configure, Scope::Cluster)?;
+        }
     }
     change.settings.annotations.extend(properties::annotations(&body["properties"])?);
     Ok(change)
@@ -208,12 +247,17 @@ pub(super) async fn apply_initial(asked: &Asked<'_>, level: Level<'_>, change: C
     apply(asked, level, change, &now).await
 }
 
-async fn change_quota(asked: &Asked<'_>, level: Level<'_>) -> Answer {
-    let kind = asked.parameter("backlogQuotaType").unwrap_or("destination_storage");
+/// The quota of this type, and the other.
+fn quota_rows(kind: &str) -> Result<(&'static Row, &'static Row), Refused> {
     let at = QUOTAS.iter().position(|row| row.paths[0] == kind).ok_or_else(|| {
         Refused::request("backlogQuotaType must be destination_storage or message_age")
     })?;
-    let (row, other) = (&QUOTAS[at], &QUOTAS[1 - at]);
+    Ok((&QUOTAS[at], &QUOTAS[1 - at]))
+}
+
+async fn change_quota(asked: &Asked<'_>, level: Level<'_>) -> Answer {
+    let (row, other) =
+        quota_rows(asked.parameter("backlogQuotaType").unwrap_or("destination_storage"))?;
     let (now, mut change) = (in_force(asked, level).await?, Change::default());
     if asked.method == "DELETE" {
         change = row.removal(&now);
@@ -221,30 +265,42 @@ async fn change_quota(asked: &Asked<'_>, level: Level<'_>) -> Answer {
             change.unset.push("backlog_action");
         }
     } else {
-        let mut body = asked.json()?;
-        // Its older name.
-        if body.is_object() && body["limitSize"].is_null() {
-            body["limitSize"] = body["limit"].clone();
-        }
-        row.read(&body, &now, &mut change)?;
-        check_shared_action(other, change.set.backlog_action(), &now.effective)?;
+        read_quota((row, other), asked.json()?, &now, &mut change)?;
+    }
+    // The quota that remains gets its own action back.
+    if change.set.backlog_action.is_none()
+        && other.limits(&now.own)
+        && let Some(sent) = other.as_sent(&now)
+    {
+        other.read(&sent, &now, &mut change)?;
     }
     apply(asked, level, change, &now).await
 }
 
-/// Both quotas share one action, so one that evicts would make the other evict too.
-fn check_shared_action(
-    other: &Row,
-    action: BacklogAction,
-    effective: &Policies,
+/// Both quotas share one action, so neither may make the other evict, nor stop the eviction of one on the same level.
+fn read_quota(
+    (row, other): (&Row, &Row),
+    mut body: Value,
+    now: &InForce,
+    change: &mut Change,
 ) -> Result<(), Refused> {
-    let begins_evicting =
-        action == BacklogAction::EvictOldest && effective.backlog_action() != action;
-    if !begins_evicting || !other.limits(effective) {
-        return Ok(());
+    // Its older name.
+    if body.is_object() && body["limitSize"].is_null() {
+        body["limitSize"] = body["limit"].clone();
     }
+    row.read(&body, now, change)?;
+    let evicts = |policies: &Policies| policies.backlog_action() == BacklogAction::EvictOldest;
+    let outcome = match (evicts(&now.effective), evicts(&change.set)) {
+        (false, true) if other.limits(&now.effective) || other.limits(&now.own) => {
+            ", which may be inherited, would evict too"
+        }
+        (true, false) if change.set.backlog_action.is_some() && other.limits(&now.own) => {
+            " would stop producers instead of evicting"
+        }
+        _ => return Ok(()),
+    };
     let message = format!(
-        "both backlog quotas share one action, so the {} quota, which may be inherited, would evict too. Turn it off here with a limit of -1, then set this one, and the other again if it may evict",
+        "both backlog quotas share one action, so the {} quota{outcome}. Turn it off here with a limit of -1, then set this one, and the other again if it may have the same action",
         other.paths[0]
     );
     Err(refusal(StatusCode::PRECONDITION_FAILED, message))

@@ -10,6 +10,7 @@ use geminga_proto::{
 };
 use serde_json::{Map, Value, json};
 
+use super::table::QUOTAS;
 use crate::{answer::Refused, pulsar::left_out};
 
 const ACTIONS: [(&str, BacklogAction); 3] = [
@@ -295,10 +296,26 @@ impl Row {
         self.show(now, applied).or((shows_default && !default.is_null()).then_some(default))
     }
 
-    fn as_sent(&self, now: &InForce) -> Option<Value> {
+    /// The value that was last sent, and the effect of sending it again.
+    fn sent(&self, now: &InForce) -> Option<(Value, Change)> {
         let text = now.settings.annotations.get(&self.annotation(now))?;
         let (sent, mut again) = (serde_json::from_str::<Value>(text).ok()?, Change::default());
         self.read(&sent, now, &mut again).ok()?;
+        Some((sent, again))
+    }
+
+    pub(super) fn as_sent(&self, now: &InForce) -> Option<Value> {
+        let (sent, mut again) = self.sent(now)?;
+        // Holding is rejecting after a short wait, so the action of one such quota stands for that of the other.
+        let stops_producers = |change: &Change| {
+            matches!(change.set.backlog_action(), BacklogAction::Reject | BacklogAction::Hold)
+        };
+        let mut quotas = QUOTAS.iter().filter_map(|quota| quota.sent(now));
+        if stops_producers(&again)
+            && quotas.any(|(_, quota)| stops_producers(&quota) && quota.is_in_force(now))
+        {
+            again.set.backlog_action = None;
+        }
         again.is_in_force(now).then_some(sent)
     }
 
@@ -368,7 +385,7 @@ mod tests {
     use geminga_proto::policies::{BYTES_MAX, TIME_MAX_MS};
 
     use super::*;
-    use crate::pulsar::policies::table::{QUOTAS, RETENTION, ROWS, TTL};
+    use crate::pulsar::policies::table::{RETENTION, ROWS, TTL};
 
     fn read(row: &Row, body: &Value) -> Option<Change> {
         let mut change = Change::default();

@@ -40,7 +40,7 @@ const ON_TOPICS: [bool; 2] = [false, true];
 const ON_BOTH: [bool; 2] = [true, true];
 
 /// Absent, false, empty, or no positive number.
-fn is_off(value: &Value) -> bool {
+pub(super) fn is_off(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(is_on) => !is_on,
@@ -74,13 +74,13 @@ pub(super) const TTL: Row = row(
     "0",
     Effect::Fields(&[limit("", "ttl_ms", 1_000, 0)]),
 );
-pub(super) const DEDUPLICATION: Row = row(
+const DEDUPLICATION: Row = row(
     ["deduplication", "deduplicationEnabled"],
     "deduplicationEnabled",
     "false",
     Effect::Fields(&[part("", "deduplication", Kind::Flag)]),
 );
-pub(super) const COMPACTION: Row = row(
+const COMPACTION: Row = row(
     both("compactionThreshold"),
     "compaction_threshold",
     "0",
@@ -156,6 +156,15 @@ pub(super) const ROWS: &[Row] = &[
     row(["persistence/bookieAffinity", ""], "", "null", Effect::Absent),
     row(["resourcegroup", ""], "", "null", Effect::Absent),
     row(["", "shadowTopics"], "", "null", Effect::Absent),
+];
+
+/// The other names among a namespace's policies that would have an effect in Pulsar, each with its path.
+pub(super) const NEVER_LISTED: [(&str, &str); 5] = [
+    ("clusterDispatchRate", "dispatchRate"),
+    ("dispatcherPauseOnAckStatePersistentEnabled", "dispatcherPauseOnAckStatePersistent"),
+    ("entryFilters", "entryFilters"),
+    ("offload_policies", "offloadPolicies"),
+    ("resource_group_name", "resourcegroup"),
 ];
 
 /// The two backlog quotas, each with its type in place of the paths. They share one action.
