@@ -1,4 +1,8 @@
+import java.io.InputStream;
+import java.net.URI;
 import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.functions.RichMapFunction;
 import org.apache.flink.api.common.serialization.SimpleStringSchema;
@@ -10,12 +14,25 @@ import org.apache.flink.connector.datagen.source.DataGeneratorSource;
 import org.apache.flink.connector.pulsar.sink.PulsarSink;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 
-/** Writes the numbers below 500 exactly once, with the sink's defaults, through a failure of its task. Arguments: service URL and topic. */
+/**
+ * Writes the numbers below 500 exactly once, with the sink's defaults, through a failure of its task. Arguments: service URL and topic.
+ * With the URL of the topic's statistics as a third, the task fails only when the broker has all that it has sent.
+ */
 public final class SinkJob {
+    private static volatile URI statistics;
+
+    static long published() throws Exception {
+        try (InputStream answer = statistics.toURL().openStream()) {
+            Matcher count = Pattern.compile("msgInCounter\\D+(\\d+)").matcher(new String(answer.readAllBytes()));
+            return count.find() ? Long.parseLong(count.group(1)) : 0;
+        }
+    }
+
     static final class FailsOnce extends RichMapFunction<String, String> {
         @Override
-        public String map(String number) {
+        public String map(String number) throws Exception {
             if (number.equals("250") && getRuntimeContext().getAttemptNumber() == 0) {
+                while (statistics != null && published() < 250) Thread.sleep(50);
                 System.out.println("the task fails");
                 throw new IllegalStateException("on purpose");
             }
@@ -24,6 +41,7 @@ public final class SinkJob {
     }
 
     public static void main(String[] arguments) throws Exception {
+        if (arguments.length > 2) statistics = URI.create(arguments[2]);
         Configuration flink = new Configuration();
         for (String name : List.of("jobmanager.rpc.address", "jobmanager.bind-host", "taskmanager.host", "taskmanager.bind-host",
             "rest.address", "rest.bind-address")) {

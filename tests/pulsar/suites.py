@@ -13,6 +13,7 @@ SUITES: dict[str, Suite] = {
     "python": ours("python", "test_python.py", "test_schemas.py"),
     "moving": ours("java", "test_admin.py", "test_terraform.py", "test_migration.py"),
     "flink": ours("flink", "test_flink.py"),
+    "flink-reference": ours("flink java", "test_flink_reference.py"),
     "java-reference": scenarios.in_apache_pulsar,
 }
 SETS = {"quick": ["tools", "java", "java-cluster", "go", "python", "moving", "flink"], "all": list(SUITES)}
