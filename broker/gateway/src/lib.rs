@@ -11,6 +11,21 @@
 //! `bodies.rs` bounds the memory of request bodies. `console.rs` serves the console's files, `pulsar/` Pulsar's admin API,
 //! `rabbitmq/` RabbitMQ's management API, and `registry/` Confluent's API for schemas.
 
+/// The items of all pages of a native listing.
+macro_rules! all_pages {
+    ($owner:expr, $call:ident($request:expr).$items:ident) => {{
+        let (mut all, mut request) = (Vec::new(), $request);
+        loop {
+            let page = $owner.$call(request.clone()).await?;
+            all.extend(page.$items);
+            if page.next_page_token.is_empty() {
+                break all;
+            }
+            request.page_token = page.next_page_token;
+        }
+    }};
+}
+
 mod advertise;
 mod answer;
 mod bodies;

@@ -28,15 +28,8 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
     let (session, name) = (asked.session, path.first().copied().unwrap_or_default().to_owned());
     match (asked.method, path) {
         ("GET", []) => {
-            let (mut names, mut request) = (Vec::new(), ListTenantsRequest::default());
-            loop {
-                let page = session.list_tenants(request.clone()).await?;
-                names.extend(page.tenants.into_iter().map(|tenant| tenant.name));
-                if page.next_page_token.is_empty() {
-                    return found(names);
-                }
-                request.page_token = page.next_page_token;
-            }
+            let all = all_pages!(session, list_tenants(ListTenantsRequest::default()).tenants);
+            found(all.into_iter().map(|tenant| tenant.name).collect::<Vec<_>>())
         }
         ("GET", [_]) => {
             let scope = Scope::Tenant(TenantName::parse(&name).map_err(Refusal::from)?);
@@ -138,33 +131,24 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
 
 /// The caller has named no topic, so other protocols' subscriptions and the broker's dead-letter topics keep their messages.
 async fn on_each_topic(asked: &Asked<'_>, namespace: String, path: &[&str]) -> Answer {
-    let mut request = ListTopicsRequest { namespace, ..Default::default() };
+    let request = ListTopicsRequest { namespace, ..Default::default() };
     let only = path.get(1).copied().map(escape);
-    loop {
-        let page = asked.session.list_topics(request.clone()).await?;
-        for listed in page.topics {
-            let name = TopicName::parse(&listed.name).map_err(Refusal::from)?;
-            let target =
-                &Target { topic: asked.session.stored_topic(&name).await?, partition: None };
-            if path == ["unload"] {
-                asked.session.unload_topic(&target.topic, None).await?;
-            } else if !target.topic.holds_dead_letters() {
-                for one in subscriptions::of_pulsar(asked, target).await? {
-                    match path {
-                        _ if only.as_ref().is_some_and(|only| *only != one) => {}
-                        ["unsubscribe", _] => subscriptions::delete(asked, target, one).await?,
-                        _ => {
-                            subscriptions::seek(asked, target, &one, subscriptions::LATEST).await?
-                        }
-                    }
+    for listed in all_pages!(asked.session, list_topics(request).topics) {
+        let name = TopicName::parse(&listed.name).map_err(Refusal::from)?;
+        let target = &Target { topic: asked.session.stored_topic(&name).await?, partition: None };
+        if path == ["unload"] {
+            asked.session.unload_topic(&target.topic, None).await?;
+        } else if !target.topic.holds_dead_letters() {
+            for one in subscriptions::of_pulsar(asked, target).await? {
+                match path {
+                    _ if only.as_ref().is_some_and(|only| *only != one) => {}
+                    ["unsubscribe", _] => subscriptions::delete(asked, target, one).await?,
+                    _ => subscriptions::seek(asked, target, &one, subscriptions::LATEST).await?,
                 }
             }
         }
-        if page.next_page_token.is_empty() {
-            return done();
-        }
-        request.page_token = page.next_page_token;
     }
+    done()
 }
 
 pub(super) fn name_of(tenant: &str, namespace: &str) -> Result<NamespaceName, Refused> {
@@ -173,14 +157,7 @@ pub(super) fn name_of(tenant: &str, namespace: &str) -> Result<NamespaceName, Re
 }
 
 async fn list(asked: &Asked<'_>, tenant: &str) -> Answer {
-    let mut request = ListNamespacesRequest { tenant: tenant.to_owned(), ..Default::default() };
-    let mut names = Vec::new();
-    loop {
-        let page = asked.session.list_namespaces(request.clone()).await?;
-        names.extend(page.namespaces.into_iter().map(|namespace| namespace.name));
-        if page.next_page_token.is_empty() {
-            return found(names);
-        }
-        request.page_token = page.next_page_token;
-    }
+    let request = ListNamespacesRequest { tenant: tenant.to_owned(), ..Default::default() };
+    let all = all_pages!(asked.session, list_namespaces(request).namespaces);
+    found(all.into_iter().map(|namespace| namespace.name).collect::<Vec<_>>())
 }

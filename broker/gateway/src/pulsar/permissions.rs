@@ -200,18 +200,12 @@ async fn grants(
     asked: &Asked<'_>,
     within: &Scope,
 ) -> Result<BTreeMap<String, Vec<Grant>>, Refused> {
-    let mut request = ListGrantsRequest { scope: within.to_string(), ..Default::default() };
+    let request = ListGrantsRequest { scope: within.to_string(), ..Default::default() };
     let mut all = BTreeMap::<String, Vec<Grant>>::new();
-    loop {
-        let page = asked.session.list_grants(request.clone()).await?;
-        for grant in page.grants {
-            all.entry(grant.scope.clone()).or_default().push(grant);
-        }
-        if page.next_page_token.is_empty() {
-            return Ok(all);
-        }
-        request.page_token = page.next_page_token;
+    for grant in all_pages!(asked.session, list_grants(request).grants) {
+        all.entry(grant.scope.clone()).or_default().push(grant);
     }
+    Ok(all)
 }
 
 fn shown(

@@ -93,18 +93,12 @@ async fn describe(asked: &Asked<'_>, target: &Target, name: &str) -> Result<Subs
 
 /// The subscriptions of a partition, or those of any partition of a topic.
 pub(super) async fn list(asked: &Asked<'_>, target: &Target) -> Result<Vec<Subscription>, Refused> {
-    let mut request =
+    let request =
         ListSubscriptionsRequest { topic: target.topic.name.to_string(), ..Default::default() };
-    let is_on_target = |one: &Subscription| target.partition.is_none_or(|at| covers(one, at));
-    let mut all = Vec::new();
-    loop {
-        let page = asked.session.list_subscriptions(request.clone()).await?;
-        all.extend(page.subscriptions.into_iter().filter(is_on_target));
-        if page.next_page_token.is_empty() {
-            return Ok(all);
-        }
-        request.page_token = page.next_page_token;
-    }
+    let mut all: Vec<Subscription> =
+        all_pages!(asked.session, list_subscriptions(request).subscriptions);
+    all.retain(|one| target.partition.is_none_or(|at| covers(one, at)));
+    Ok(all)
 }
 
 /// The names of those that Pulsar's clients and tools have created.

@@ -3,21 +3,6 @@
 //! Each module matches the method and the rest of the path, and makes native admin calls, so grants, limits and the audit log are theirs.
 //! A path that no module knows gets 501 and the native way (`failure.rs`).
 
-/// The items of all pages of a native listing.
-macro_rules! all_pages {
-    ($owner:expr, $call:ident($request:expr).$items:ident) => {{
-        let (mut all, mut request) = (Vec::new(), $request);
-        loop {
-            let page = $owner.$call(request.clone()).await?;
-            all.extend(page.$items);
-            if page.next_page_token.is_empty() {
-                break all;
-            }
-            request.page_token = page.next_page_token;
-        }
-    }};
-}
-
 mod bindings;
 mod exchanges;
 mod failure;
