@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use futures::{FutureExt, StreamExt};
 use geminga_client::{
     Client, Consumer, ConsumerBuilder, Position, QueueSettings, Reason, Received, Retry, Start,
-    SubscriptionName, SubscriptionSettings, SubscriptionType,
+    SubscriptionName, SubscriptionSettings, SubscriptionType, TopicName, topic_name,
 };
 use geminga_runtime::{
     telemetry::{LogFormat, init_logging},
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::printed::{Next, Printed, Source, print_all};
 pub(crate) use self::printer::Printer;
 use super::{
-    Failure, Global, args, output,
+    Code, Failure, Global, args, output,
     sub::{self, Kind},
 };
 
@@ -73,7 +73,7 @@ pub struct ConsumeArgs {
     #[arg(long = "type", value_enum)]
     kind: Option<Kind>,
     /// Only messages for which this is true, such as "subject MATCHES 'order.*.eu'". With a subscription: its filter, if it has to be
-    /// created; one that exists with other queue settings is refused.
+    /// created; one that exists with another filter is refused.
     #[arg(long, value_name = "CONDITION")]
     filter: Option<String>,
     /// A name for this consumer; it replaces another one of the same name.
@@ -124,6 +124,26 @@ enum Then {
 impl ConsumeArgs {
     fn queue(&self) -> Option<QueueSettings> {
         self.filter.clone().map(|filter| QueueSettings { filter, ..QueueSettings::default() })
+    }
+
+    /// An existing subscription keeps its own filter, so the command would settle messages that `--filter` excludes.
+    async fn check_filter(&self, client: &Client, topic: &TopicName) -> Result<(), Failure> {
+        use Reason::{SubscriptionNotFound, TopicNotFound};
+        let (Some(filter), Some(name)) = (&self.filter, &self.subscription) else { return Ok(()) };
+        let name = SubscriptionName::parse(name)?;
+        let stored = match client.admin().subscription(topic, &name).await {
+            Err(error) if matches!(error.reason(), Some(TopicNotFound | SubscriptionNotFound)) => {
+                return Ok(());
+            }
+            found => found?.queue.unwrap_or_default().filter,
+        };
+        if stored == *filter {
+            return Ok(());
+        }
+        let why = format!(
+            "subscription {name} of {topic} exists with the filter {stored:?}: leave out --filter, use --reader, or change the subscription"
+        );
+        Err(Failure::new(Code::Refused, why, "geminga sub update --help"))
     }
 }
 
@@ -184,6 +204,7 @@ pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failur
         // Messages that are not wanted stay with the server, for other consumers.
         builder = builder.window(count.min(WINDOW_MESSAGES), WINDOW_BYTES);
     }
+    Box::pin(args.check_filter(&client, &topic_name(topic)?)).await?;
     let consumer = open(builder, topic, args.from.is_some() && !args.no_create_topic).await?;
     let out = Printer::new(global.output, args.decode.then_some(&client), Some(consumer.topic()));
     let printed = Printed::new(&args, out, Some(consumer.settings().r#type()));

@@ -51,6 +51,25 @@ fn a_queue_is_created_changed_and_purged_and_a_syntax_error_shows_its_position()
 }
 
 #[test]
+fn consume_refuses_a_filter_that_its_subscription_does_not_have() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    server.ok_with(&["produce", "jobs", "--subject", "us"], "a\n");
+    server.ok(&["sub", "create", "jobs", "w", "--from", "earliest", "--filter", "subject='us'"]);
+    let consume = |source: &str, subject: &str| {
+        let line = format!("consume {source} -s w -n 1 --filter subject='{subject}'");
+        server.run(&line.split(' ').collect::<Vec<_>>())
+    };
+    for source in ["jobs --from earliest", "--pattern job."] {
+        let refused = consume(source, "eu");
+        let why = text(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(4), "{why}");
+        assert!(why.contains("exists with the filter"), "{why}");
+    }
+    assert_eq!(text(&consume("jobs --from earliest", "us").stdout), "a\n");
+}
+
+#[test]
 fn the_example_of_the_page_runs_as_printed() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let server = Standalone::start(data.path(), 1);

@@ -35,6 +35,13 @@ pub(super) async fn run(
         builder = builder.window(count.min(WINDOW_MESSAGES), WINDOW_BYTES);
     }
     let consumer = builder.build().await?;
+    let topics = Vec::from_iter(consumer.topics().cloned());
+    for topic in &topics {
+        if let Err(refusal) = Box::pin(args.check_filter(client, topic)).await {
+            consumer.close().await?;
+            return Err(refusal);
+        }
+    }
     let idle = args.idle_timeout.as_ref().map_or(Duration::MAX, |period| period.0);
     let out = Printer::new(format, args.decode.then_some(client), None);
     print_all(Matching { consumer, idle }, Printed::new(args, out, None)).await
