@@ -14,6 +14,7 @@ import org.apache.pulsar.client.api.Producer;
 import org.apache.pulsar.client.api.ProducerAccessMode;
 import org.apache.pulsar.client.api.PulsarClientException;
 import org.apache.pulsar.client.api.Schema;
+import org.apache.pulsar.client.api.SubscriptionInitialPosition;
 import org.apache.pulsar.client.api.SubscriptionType;
 import org.apache.pulsar.client.api.schema.GenericRecord;
 
@@ -96,8 +97,13 @@ public final class Producing extends Scenario {
     }
 
     @GemingaOnly
-    public void aNonPersistentTopicIsRefused() throws Exception {
-        fails(PulsarClientException.NotAllowedException.class, () -> client.newProducer().topic("non-" + topic).create());
+    public void aNonPersistentTopicDeliversOnlyToConnectedConsumers() throws Exception {
+        Producer<byte[]> producer = client.newProducer().topic("non-" + topic).create();
+        producer.send(bytes("before"));
+        Consumer<byte[]> consumer = client.newConsumer().topic("non-" + topic).subscriptionName(SUBSCRIPTION)
+            .subscriptionInitialPosition(SubscriptionInitialPosition.Earliest).subscribe();
+        producer.send(bytes("after"));
+        expect(consumer, List.of("after"));
     }
 
     public void aConsumerGetsTheSchemaFromTheBrokerAndAnIncompatibleOneIsRefused() throws Exception {
