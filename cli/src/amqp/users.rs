@@ -2,7 +2,7 @@
 
 use geminga_client::{Admin, NamespaceName};
 use geminga_proto::{
-    access::{Principal, Scope},
+    access::{KNOWN_NAMES_MAX, Principal, Scope},
     admin::v1::{
         AmqpTopicPermission, CredentialKind, NewCredential, SetAmqpPermissionsRequest,
         SetUserRequest, UserTags,
@@ -16,9 +16,6 @@ use super::{
     plan::{BUILT_IN, Note, quoted},
 };
 use crate::Failure;
-
-/// The server's limit.
-const NAMES_MAX: usize = 10_000;
 
 /// Different names get different principals, and none gets a tenant's user.
 pub(super) fn principal_of(name: &str) -> String {
@@ -63,7 +60,7 @@ fn request_of(
                 read: one.read.clone(),
             })
             .collect(),
-        names: BUILT_IN.into_iter().chain(names).take(NAMES_MAX).map(str::to_owned).collect(),
+        names: BUILT_IN.into_iter().chain(names).take(KNOWN_NAMES_MAX).map(str::to_owned).collect(),
         ..SetAmqpPermissionsRequest::default()
     }
 }

@@ -20,6 +20,8 @@ use crate::{
 
 /// Precedes the grant at the end of a refusal's message. SDKs parse the grant from there.
 pub const MISSING_GRANT: &str = "the grant that is missing: ";
+/// The most queues and exchanges that `SetAmqpPermissions` takes.
+pub const KNOWN_NAMES_MAX: usize = 10_000;
 
 fn not_of(form: &'static str, text: &str) -> NameError {
     NameError::Form { got: printable(text), form }

@@ -1287,7 +1287,7 @@ type SetUserRequest struct {
 	// A second name to log in with, such as a tenant's user's bare name or an email address. Empty: none. Login names are unique in the
 	// cluster, so giving one needs the role admin on the cluster.
 	LoginName *string `protobuf:"bytes,6,opt,name=login_name,json=loginName,proto3,oneof" json:"login_name,omitempty"`
-	// Labels, such as RabbitMQ's user tags. They give no rights.
+	// Labels. RabbitMQ's management tags give `view` where the user has AMQP permissions; others give no rights.
 	Tags          *UserTags `protobuf:"bytes,7,opt,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -2,7 +2,7 @@
 
 use geminga_core::{Refusal, escape};
 use geminga_proto::{
-    access::Principal,
+    access::{KNOWN_NAMES_MAX, Principal},
     admin::v1::{self as pb, CredentialKind, NewCredential},
 };
 use geminga_runtime::boxed;
@@ -12,9 +12,6 @@ use super::{
     Answer, ApiRequest, Failure, deleted, exchanges, found, if_set, listing::Listing,
     request::must_be, stored, vhosts::Vhost,
 };
-
-/// The most queues and exchanges that `SetAmqpPermissions` takes.
-const NAMES_MAX: usize = 10_000;
 
 #[boxed]
 pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
@@ -185,7 +182,7 @@ async fn put_permissions(api: &ApiRequest<'_>, host: &str, user: &str) -> Answer
     let mut names: Vec<String> = exchanges.into_iter().map(|exchange| exchange.name).collect();
     names.extend(queues.into_iter().filter(|it| it.topic.is_some()).map(|queue| queue.name));
     names.retain(|name| !name.is_empty());
-    names.truncate(NAMES_MAX);
+    names.truncate(KNOWN_NAMES_MAX);
     let request = pb::SetAmqpPermissionsRequest {
         principal: user.name,
         namespace: host.namespace(),

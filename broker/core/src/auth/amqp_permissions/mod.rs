@@ -8,7 +8,7 @@ mod expression;
 mod tests;
 
 use geminga_proto::{
-    access::{Pattern, Role},
+    access::{KNOWN_NAMES_MAX, Pattern, Role},
     storage::v1::AmqpPermissionsValue,
 };
 
@@ -17,7 +17,6 @@ use crate::escapes::escape;
 
 /// For the expressions of one user in one virtual host, together.
 const BYTES_MAX: usize = 16 << 10;
-const NAMES_MAX: usize = 10_000;
 /// The name of the default exchange in permissions.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 /// The queues that the server names.
@@ -37,9 +36,9 @@ pub(crate) fn translate(
     source: &AmqpPermissionsValue,
     names: &[String],
 ) -> Result<Translation, String> {
-    if prost::Message::encoded_len(source) > BYTES_MAX || names.len() > NAMES_MAX {
+    if prost::Message::encoded_len(source) > BYTES_MAX || names.len() > KNOWN_NAMES_MAX {
         return Err(format!(
-            "permissions may have at most {BYTES_MAX} bytes and {NAMES_MAX} known names: use prefixes"
+            "permissions may have at most {BYTES_MAX} bytes and {KNOWN_NAMES_MAX} known names: use prefixes"
         ));
     }
     let mut all = Translation::default();
