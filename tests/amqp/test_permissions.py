@@ -193,3 +193,26 @@ def test_a_user_that_loses_its_management_tag_loses_the_view_that_came_with_it(t
             geminga(*admin, "amqp", "import", source, "--users")
             grants = json.loads("".join(geminga("--server", server.url, "--token-file", token, "-o", "json", "auth", "whoami")))["grants"]
             assert {grant["scope"] for grant in grants if grant["role"] == "view"} == viewed, source.name
+
+
+def test_an_import_sets_no_password_for_a_user_with_other_rights(tmp_path: Path) -> None:
+    file = definitions(tmp_path / "definitions.json", dict.fromkeys(["admin", "boss", "reader", "shop"], ALL))
+    (tmp_path / "password").write_text("its-own")
+    first: Words = ["--auth-default-user", "admin", "--auth-default-password-file", tmp_path / "password"]
+    with standalone(tmp_path, ["--auth", "on", "--auth-admins", "user:boss", *first]) as server:
+        admin: Words = ["--server", server.url, "--token-file", tmp_path / "data/admin-token", "-o", "json"]
+
+        def listed(*flags: str) -> set[str]:
+            report = json.loads("".join(geminga(*admin, "amqp", "import", file, "--users", *flags)))
+            return {row["name"] for row in report["not_imported"] if "geminga user set" in str(row)}
+
+        geminga(*admin, "grant", "add", "user:reader", "consume", "public/default")
+        assert listed("--dry-run") == listed() == listed() == {"admin", "boss", "reader"}
+        geminga(*admin, "grant", "add", "user:shop", "admin", "/")
+        assert "shop" in listed()
+        for user, password in [("admin", "its-own"), ("shop", PASSWORD)]:
+            with connect(server.amqp, HOST, credentials=pika.PlainCredentials(user, password)) as connection:
+                assert connection.is_open
+        for user in ("admin", "boss", "reader"):
+            with pytest.raises(pika.exceptions.ProbableAuthenticationError):
+                log_in(server.amqp, user)

@@ -1,8 +1,8 @@
 //! Imports RabbitMQ's users and permissions, or lists the commands that would grant them.
 
-use geminga_client::{Admin, NamespaceName};
+use geminga_client::{Admin, Error, NamespaceName};
 use geminga_proto::{
-    access::{KNOWN_NAMES_MAX, Principal, Scope},
+    access::{Action, KNOWN_NAMES_MAX, Principal, Scope},
     admin::v1::{
         AmqpTopicPermission, CredentialKind, NewCredential, SetAmqpPermissionsRequest,
         SetUserRequest, UserTags,
@@ -166,6 +166,14 @@ fn differences(user: &User, who: &str) -> Vec<String> {
     all
 }
 
+/// Whether it has rights that no import gives. Those from `auth.admins` are not among its grants.
+async fn has_other_rights(admin: &Admin, who: &Principal) -> Result<bool, Error> {
+    let is_amqp = |scope: &str| Scope::parse(scope).is_ok_and(|scope| scope.is_amqp());
+    let is_admin = admin.can(Some(who), &[], Action::Grant, &Scope::Cluster).await?.allowed;
+    let grants = admin.grants(Some(who), &Scope::Cluster).await?;
+    Ok(is_admin || grants.iter().any(|grant| !is_amqp(&grant.scope)))
+}
+
 /// Returns whether the user is new, or why it is refused.
 async fn import_user(
     admin: &Admin,
@@ -186,12 +194,14 @@ async fn import_user(
         };
     let note = |why: String| Note::new("user", &user.name, why);
     notes.extend(differences(user, &quoted(&name)).into_iter().map(note));
-    let grants =
-        refusal(admin.grants(Some(&principal), &Scope::Cluster).await)?.unwrap_or_default();
-    let is_amqp = |scope: &str| Scope::parse(scope).is_ok_and(|scope| scope.is_amqp());
-    if grants.iter().any(|grant| !is_amqp(&grant.scope)) {
+    let keeps_passwords = match refusal(has_other_rights(admin, &principal).await)? {
+        Ok(has_rights) => has_rights && credential.is_some(),
+        Err(why) => return Ok(Err(why)),
+    };
+    if keeps_passwords {
         notes.push(note(format!(
-            "it keeps other grants that it has here; see: geminga grant ls --principal {}",
+            "it has other rights here, by a grant or auth.admins, so its passwords stay as they are; \
+             rename it in the file, or run: geminga user set {} --password-file FILE",
             quoted(&name)
         )));
     }
@@ -210,7 +220,7 @@ async fn import_user(
     let request = SetUserRequest {
         login_name: (name != format!("user:{}", user.name)).then(|| user.name.clone()),
         name,
-        credentials: credential.into_iter().collect(),
+        credentials: credential.filter(|_| !keeps_passwords).into_iter().collect(),
         remove_credentials,
         home_namespace: home.map(ToString::to_string),
         tags: Some(UserTags { tags: user.tags().into_iter().map(str::to_owned).collect() }),
