@@ -125,3 +125,14 @@ def test_credentials_are_altered_and_described_as_on_kafka(old: Apache, new: Wit
     login = java.properties(tmp_path / "admin.properties", ROOT)
     describe = ("--command-config", login, "--describe", "--entity-type", "users", "--entity-name", "ann")
     assert java.Tools(new.kafka)("configs", *describe) == java.Tools(old.kafka)("configs", *describe)
+
+
+def test_a_password_for_both_mechanisms_is_deleted_only_as_a_whole(new: WithUsers) -> None:
+    new.set_user("bob", "word")
+    admin: Any = admin_client(new.kafka, sasl())
+    both = [UserScramCredentialDeletion("bob", one) for one in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512)]
+    for deletion in both:
+        assert outcome(admin.alter_user_scram_credentials([deletion])["bob"]) == "UNACCEPTABLE_CREDENTIAL"
+    assert admin_client(new.kafka, sasl("bob", "word", "PLAIN")).list_topics(timeout=TIMEOUT).brokers
+    admin.alter_user_scram_credentials(both)["bob"].result()
+    assert outcome(admin.describe_user_scram_credentials(["bob"])["bob"]) == "RESOURCE_NOT_FOUND"

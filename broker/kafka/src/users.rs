@@ -183,6 +183,18 @@ async fn alter_user(
             None => request.remove_credentials.extend(ids),
         }
     }
+    let unnamed = [SHA_256, SHA_512].into_iter().find(|mechanism| !seen.contains(mechanism));
+    let removes_unnamed = stored.iter().any(|one| {
+        request.remove_credentials.contains(&one.id)
+            && unnamed.is_some_and(|other| iterations(one, other).is_some())
+    });
+    if removes_unnamed {
+        return Err(Failure::new(
+            Code::UNACCEPTABLE_CREDENTIAL,
+            "one password serves both SCRAM mechanisms and the user's other clients: \
+             delete both in one request, or use geminga user revoke",
+        ));
+    }
     client.session.set_user(request).await.map(drop).map_err(failure)
 }
 
