@@ -19,6 +19,7 @@ const ORDER: &[&str] = &[
     "metrics",
     "config",
     "followers",
+    "global_lock",
     "store_watch",
     "storage_errors",
     "threads",

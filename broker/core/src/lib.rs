@@ -67,6 +67,7 @@ mod escapes;
 pub mod extension;
 mod feature_level;
 mod followers;
+mod global_lock;
 mod half;
 mod hooks;
 #[cfg(test)]

@@ -18,7 +18,7 @@ use geminga_proto::{
     storage::v1::{SubscriptionValue, TopicValue},
     v1::SubscriptionType,
 };
-use geminga_runtime::{counts::GlobalMutex, tasks::Tasks, watch};
+use geminga_runtime::{tasks::Tasks, watch};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     followers::{Followers, Following},
+    global_lock::GlobalRwLock,
     store_watch::{self, Seen},
 };
 
@@ -50,7 +51,7 @@ pub(crate) struct Listed {
 /// The metadata cache. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct MetadataCache {
-    store_watch: Arc<GlobalMutex<Cached>>,
+    store_watch: Arc<GlobalRwLock<Cached>>,
     topics: watch::Sender<u64>,
     subscriptions: watch::Sender<u64>,
     /// Followers of a topic, and of the topics of a namespace.
@@ -158,7 +159,7 @@ impl MetadataCache {
 
     /// Rises with every change of topics, other than a creation.
     pub(crate) fn topics_changed(&self) -> u64 {
-        self.store_watch.lock().topics_changed
+        self.store_watch.read().topics_changed
     }
 
     /// From now on `announced` is notified of each change of the topic.
@@ -182,29 +183,29 @@ impl MetadataCache {
 
     /// Whether the topic of the transaction coordinators was seen.
     pub(crate) fn has_coordinators(&self) -> bool {
-        self.store_watch.lock().has_coordinators
+        self.store_watch.read().has_coordinators
     }
 
     /// Whether both hidden topics for this topic's half messages were seen.
     pub(crate) fn has_half_logs(&self, of: TopicId) -> bool {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         of.half_logs().iter().all(|log| store_watch.half_logs.contains(log))
     }
 
     /// Whether one of them was seen. The topic's followers are notified when that changes.
     pub(crate) fn has_any_half_log(&self, of: TopicId) -> bool {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         of.half_logs().iter().any(|log| store_watch.half_logs.contains(log))
     }
 
     /// The log of a namespace's schema registry, as last seen.
     pub(crate) fn schema_log(&self, namespace: &NamespaceName) -> Option<TopicId> {
-        self.store_watch.lock().schema_log_of.get(namespace).copied()
+        self.store_watch.read().schema_log_of.get(namespace).copied()
     }
 
     /// The logs of all schema registries as last seen, each with its namespace and whether it is being deleted.
     pub(crate) fn schema_logs(&self) -> BTreeMap<TopicId, (NamespaceName, bool)> {
-        self.store_watch.lock().schema_logs.clone()
+        self.store_watch.read().schema_logs.clone()
     }
 
     /// A topic as last seen; none when it was never seen, or is deleted.
@@ -214,18 +215,18 @@ impl MetadataCache {
 
     /// Reads a part of a cached topic without copying the topic. `read` runs under the cache's lock.
     pub(crate) fn with_topic<T>(&self, id: TopicId, read: impl FnOnce(&Topic) -> T) -> Option<T> {
-        self.store_watch.lock().topics.get(&id).map(|topic| read(topic))
+        self.store_watch.read().topics.get(&id).map(|topic| read(topic))
     }
 
     /// The topic with the next higher id, or the first, as last seen.
     pub(crate) fn topic_after(&self, last: Option<TopicId>) -> Option<Topic> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        self.store_watch.lock().topics.range(behind).next().map(|(_, topic)| Topic::clone(topic))
+        self.store_watch.read().topics.range(behind).next().map(|(_, topic)| Topic::clone(topic))
     }
 
     /// Whether it has read all topics and subscriptions once.
     pub(crate) fn is_loaded(&self) -> bool {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch.topics_seen.is_some() && store_watch.subscriptions_seen
     }
 
@@ -242,21 +243,21 @@ impl MetadataCache {
     }
 
     pub(crate) fn memory(&self) -> MetadataMemory {
-        self.store_watch.lock().memory.clone()
+        self.store_watch.read().memory.clone()
     }
 
     /// The topics that have changed, or whose subscriptions have; see [`ChangedTopics::read`].
     pub(crate) fn changed_topics(&self, position: &mut usize) -> Option<Vec<TopicId>> {
-        self.store_watch.lock().changed_topics.read(position)
+        self.store_watch.read().changed_topics.read(position)
     }
 
     pub(crate) fn topic_ids(&self) -> Vec<TopicId> {
-        self.store_watch.lock().topics.keys().copied().collect()
+        self.store_watch.read().topics.keys().copied().collect()
     }
 
     /// The last change of a topic or of one of its subscriptions, as last seen.
     pub(crate) fn settings_revision(&self, topic: TopicId) -> Option<Revision> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let own = store_watch.topics.get(&topic)?.revision;
         Some(
             store_watch
@@ -280,7 +281,7 @@ impl MetadataCache {
     /// The cached topics whose names follow `last`: about `rows` of them, counting their subscriptions too.
     pub(crate) fn listed_after(&self, last: Option<&TopicName>, rows: usize) -> Vec<Listed> {
         let behind = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let (store_watch, mut found, mut left) = (self.store_watch.lock(), Vec::new(), rows);
+        let (store_watch, mut found, mut left) = (self.store_watch.read(), Vec::new(), rows);
         for (name, id) in store_watch.names.range::<TopicName, _>(behind) {
             let Some(topic) = store_watch.topics.get(id).filter(|topic| !topic.deleting) else {
                 continue;
@@ -293,7 +294,7 @@ impl MetadataCache {
                 break;
             }
         }
-        drop(store_watch); // single publishes wait for it
+        drop(store_watch); // a change waits for it, and publishes behind that
         let listed = found.into_iter().map(|(id, name, segments, its)| {
             let decoded = its.iter().filter_map(|(name, stored)| {
                 Subscription::of(id, name, &stored.value, stored.revision).ok()
@@ -315,7 +316,7 @@ impl MetadataCache {
         after: Option<&TopicName>,
         most: usize,
     ) -> Vec<Topic> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let topics = announced::names_in(&store_watch.names, namespace, "", after)
             .filter_map(|(_, id)| store_watch.topics.get(&id));
         topics.filter(|topic| !topic.deleting).take(most).map(|topic| Topic::clone(topic)).collect()
@@ -327,7 +328,7 @@ impl MetadataCache {
         namespace: &NamespaceName,
         name: &SubscriptionName,
     ) -> Option<(TopicName, Subscription)> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let mut named = store_watch.subscriptions.iter().filter(|((_, its), _)| its == name);
         named.find_map(|((id, _), stored)| {
             let topic = store_watch.topics.get(id).filter(|it| it.name.namespace() == namespace)?;
@@ -339,43 +340,43 @@ impl MetadataCache {
 
     /// The names of a topic's subscriptions, as last seen.
     pub(crate) fn subscription_names(&self, topic: TopicId) -> Vec<SubscriptionName> {
-        self.store_watch.lock().subscriptions_in(topic).map(|(name, _)| name.clone()).collect()
+        self.store_watch.read().subscriptions_in(topic).map(|(name, _)| name.clone()).collect()
     }
 
     /// When a topic was last changed, as last seen.
     pub(crate) fn revision(&self, id: TopicId) -> Option<Revision> {
-        self.store_watch.lock().topics.get(&id).map(|topic| topic.revision)
+        self.store_watch.read().topics.get(&id).map(|topic| topic.revision)
     }
 
     /// A topic as last seen, by its name.
     pub(crate) fn topic_named(&self, name: &TopicName) -> Option<Arc<Topic>> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let found = store_watch.topics.get(store_watch.names.get(name)?)?;
         (!found.deleting).then(|| Arc::clone(found))
     }
 
     /// Whether everything committed to `topics/` up to this revision was seen.
     pub(crate) fn has_seen(&self, revision: Revision) -> bool {
-        self.store_watch.lock().topics_seen.is_some_and(|seen| seen >= revision)
+        self.store_watch.read().topics_seen.is_some_and(|seen| seen >= revision)
     }
 
     /// The number of cached topics in a namespace; none until the cache is loaded.
     pub(crate) fn topics_in(&self, namespace: &NamespaceName) -> Option<usize> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch.topics_seen?;
         Some(store_watch.namespaces.get(namespace).map_or(0, |population| population.topics))
     }
 
     /// The number of a tenant's cached segments; none until the cache is loaded.
     pub(crate) fn segments_of(&self, tenant: &TenantName) -> Option<u64> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch.topics_seen?;
         Some(store_watch.segments.get(tenant).copied().unwrap_or(0))
     }
 
     /// Rises with every change of a namespace's topics.
     pub(crate) fn namespace_version(&self, namespace: &NamespaceName) -> u64 {
-        self.store_watch.lock().namespaces.get(namespace).map_or(0, |population| population.version)
+        self.store_watch.read().namespaces.get(namespace).map_or(0, |population| population.version)
     }
 
     /// The next topic changes to send, after `after`, for topics whose own name begins with the prefix; see [`announced::step`].
@@ -385,7 +386,7 @@ impl MetadataCache {
         announced: &Announced,
         after: Option<&TopicName>,
     ) -> Step {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let now = announced::names_in(&store_watch.names, namespace, prefix, after)
             .filter(|(_, id)| store_watch.topics.get(id).is_some_and(|topic| !topic.deleting));
         announced::step(announced, now, after)
@@ -393,14 +394,14 @@ impl MetadataCache {
 
     /// The number of cached subscriptions of a topic; none until the cache is loaded.
     pub(crate) fn subscriptions_of(&self, topic: TopicId) -> Option<usize> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let seen = store_watch.subscriptions_seen;
         seen.then(|| store_watch.subscriptions_of.get(&topic).map_or(0, |its| its.count))
     }
 
     /// When a subscription was last changed, as last seen.
     pub(crate) fn subscription_revision(&self, of: &SubscriptionKey) -> Option<Revision> {
-        self.store_watch.lock().subscriptions.get(of).map(|stored| stored.revision)
+        self.store_watch.read().subscriptions.get(of).map(|stored| stored.revision)
     }
 
     /// A subscription as last seen, in any state.
@@ -409,7 +410,7 @@ impl MetadataCache {
         topic: TopicId,
         name: &SubscriptionName,
     ) -> Option<Subscription> {
-        let stored = self.store_watch.lock().subscriptions.get(&(topic, name.clone())).cloned()?;
+        let stored = self.store_watch.read().subscriptions.get(&(topic, name.clone())).cloned()?;
         Subscription::of(topic, name, &stored.value, stored.revision).ok()
     }
 
@@ -420,13 +421,13 @@ impl MetadataCache {
 
     /// Subscriptions that were changed since the last call. Only one task may call it.
     pub(crate) fn take_changed(&self) -> BTreeSet<SubscriptionKey> {
-        std::mem::take(&mut self.store_watch.lock().changed)
+        std::mem::take(&mut self.store_watch.write().changed)
     }
 
     /// Records that a dispatcher has the settings of this revision. If the cache has later ones, the subscription is marked as
     /// changed again.
     pub(crate) fn has_settings_of(&self, of: SubscriptionKey, revision: Revision) {
-        let mut store_watch = self.store_watch.lock();
+        let mut store_watch = self.store_watch.write();
         if store_watch.subscriptions.get(&of).is_some_and(|seen| seen.revision > revision) {
             store_watch.changed.insert(of);
             drop(store_watch);
@@ -436,16 +437,16 @@ impl MetadataCache {
 
     /// The topic of each subscription whose dispatchers run without clients.
     pub(crate) fn always_on_topics(&self) -> Vec<TopicId> {
-        self.store_watch.lock().always_on.iter().map(|(topic, _)| *topic).collect()
+        self.store_watch.read().always_on.iter().map(|(topic, _)| *topic).collect()
     }
 
     pub(crate) fn has_any_always_on(&self) -> bool {
-        !self.store_watch.lock().always_on.is_empty()
+        !self.store_watch.read().always_on.is_empty()
     }
 
     /// Whether the topic has a subscription whose dispatchers run without clients.
     pub(crate) fn has_always_on(&self, topic: TopicId) -> bool {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch
             .always_on
             .range((topic, FIRST_NAME.clone())..)
@@ -455,7 +456,7 @@ impl MetadataCache {
 
     /// Cached subscriptions whose creation or deletion has been incomplete for at least this long.
     pub(crate) fn stalled(&self, for_at_least: Duration) -> Vec<SubscriptionKey> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let stalled = |(_, of): &(_, &Unsettled)| of.since.elapsed() >= for_at_least;
         store_watch.unsettled.iter().filter(stalled).map(|(key, _)| key.clone()).collect()
     }
@@ -468,7 +469,7 @@ impl MetadataCache {
     fn apply(&self, prefix: &Key, seen: Seen<'_>) {
         let of_topics = *prefix == keys::topics();
         let mut news = News::default();
-        let mut store_watch = self.store_watch.lock();
+        let mut store_watch = self.store_watch.write();
         let anew = matches!(seen, Seen::All(..));
         match seen {
             Seen::All(all, revision) => {

@@ -13,7 +13,6 @@ use geminga_proto::{
     v1::Policies,
 };
 use geminga_runtime::{boxed, tasks::Tasks, watch};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{
@@ -23,6 +22,7 @@ use super::{
 use crate::{
     auth::CachedAcls,
     errors::Refusal,
+    global_lock::GlobalRwLock,
     store_watch::{self, Seen},
 };
 
@@ -47,12 +47,12 @@ struct Level {
 pub(crate) struct PolicyCache {
     /// Rises after every change of a level.
     pub version: watch::Sender<u64>,
-    levels: Arc<Mutex<BTreeMap<Key, Level>>>,
+    levels: Arc<GlobalRwLock<BTreeMap<Key, Level>>>,
 }
 
 impl CachedAcls for PolicyCache {
     fn cached_acls(&self, namespace: &NamespaceName) -> Option<Arc<[KafkaAcl]>> {
-        self.levels.lock().get(&keys::namespace(namespace))?.kafka_acls.clone()
+        self.levels.read().get(&keys::namespace(namespace))?.kafka_acls.clone()
     }
 }
 
@@ -95,7 +95,7 @@ impl PolicyCache {
 
     /// As [`Self::get`], without the store.
     pub(crate) fn cached(&self, namespace: Option<&NamespaceName>) -> Option<ConfiguredPolicies> {
-        let own = |key: Key| self.levels.lock().get(&key)?.policies;
+        let own = |key: Key| self.levels.read().get(&key)?.policies;
         let unset = Policies::default();
         let (namespace, tenant) = match namespace {
             Some(name) => (own(keys::namespace(name))?, own(keys::tenant(name.tenant()))?),
@@ -109,7 +109,7 @@ impl PolicyCache {
 
     /// The merged policies of a tenant, as last seen.
     pub(crate) fn of_tenant(&self, name: &TenantName) -> Option<ConfiguredPolicies> {
-        let own = |key: Key| self.levels.lock().get(&key)?.policies;
+        let own = |key: Key| self.levels.read().get(&key)?.policies;
         let levels =
             [("tenant", own(keys::tenant(name))?), ("cluster", own(keys::cluster_policies())?)];
         let (policies, sources) = laid_over(Policies::default(), &levels);
@@ -119,7 +119,7 @@ impl PolicyCache {
     /// All tenants as last seen, each with the number of its namespaces.
     pub(crate) fn tenants(&self) -> BTreeMap<TenantName, usize> {
         let mut tenants = BTreeMap::new();
-        for key in self.levels.lock().keys() {
+        for key in self.levels.read().keys() {
             let (tenant, namespaces) = match keys::parse(key) {
                 Some(ParsedKey::Tenant(name)) => (name, 0),
                 Some(ParsedKey::Namespace(name)) => (name.tenant().clone(), 1),
@@ -150,7 +150,7 @@ impl PolicyCache {
         let has_one = |level: &Level| {
             level.kafka_acls.as_deref().is_some_and(|acls| acls.iter().any(&is_such))
         };
-        let levels = self.levels.lock();
+        let levels = self.levels.read();
         let found = levels.iter().filter(|(_, level)| has_one(level));
         let names = found.filter_map(|(key, _)| match keys::parse(key)? {
             ParsedKey::Namespace(name) => Some(name),
@@ -195,7 +195,7 @@ impl PolicyCache {
     }
 
     fn revision(&self, key: &Key) -> Option<Revision> {
-        self.levels.lock().get(key)?.revision
+        self.levels.read().get(key)?.revision
     }
 
     fn apply(&self, prefix: &Key, decode: Decode, seen: Seen<'_>) {
@@ -203,7 +203,7 @@ impl PolicyCache {
             let (policies, acls) = decode(item).unzip();
             Level { revision: Some(item.mod_revision), policies, kafka_acls: acls.map(Arc::from) }
         };
-        let mut levels = self.levels.lock();
+        let mut levels = self.levels.write();
         match seen {
             Seen::All(all, _) => {
                 levels.retain(|key, _| !key.0.starts_with(&prefix.0));

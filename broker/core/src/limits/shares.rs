@@ -18,7 +18,6 @@ use std::{
 };
 
 use geminga_proto::reason::Reason;
-use geminga_runtime::counts::GlobalMutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{sync::Notify, time::Instant};
 
@@ -28,6 +27,7 @@ use self::parts::Part;
 use crate::{
     config::{Limits, MemoryParts},
     errors::Refusal,
+    global_lock::GlobalRwLock,
     metrics::{Metrics, memory::MemoryMetrics},
 };
 
@@ -134,7 +134,7 @@ pub const OBJECTS_BYTES_MAX: &str = "objects_bytes_max";
 pub(crate) struct Shares {
     common: Arc<Common>,
     weights: BTreeMap<String, u64>,
-    known: Arc<GlobalMutex<Known>>,
+    known: Arc<GlobalRwLock<Known>>,
 }
 
 #[derive(Debug, Default)]
@@ -265,12 +265,12 @@ impl Shares {
             fair_shares: Part::ALL.map(|part| part.bytes(&limits.parts).into()),
             oversized_bytes: limits.memory_bytes / 4,
         };
-        let known = Arc::new(GlobalMutex::new(Known::default()));
+        let known = Arc::new(GlobalRwLock::new(Known::default()));
         let (memory, reported) = (&metrics.memory, Arc::clone(&known));
         memory.limit.set(i64::try_from(limits.memory_bytes).unwrap_or(i64::MAX));
         memory.objects_limit.set(i64::try_from(limits.objects_bytes_max).unwrap_or(i64::MAX));
         memory.tenants.read_from(move || {
-            let holders: Vec<_> = reported.lock().holders.values().cloned().collect();
+            let holders: Vec<_> = reported.read().holders.values().cloned().collect();
             holders.iter().map(|holder| (holder.name.clone(), holder.memory())).collect()
         });
         Self { common: Arc::new(common), weights: limits.weights.clone(), known }
@@ -283,9 +283,16 @@ impl Shares {
 
     /// Looks up a tenant by name; requests without a tenant use the principal's name.
     pub(crate) fn of(&self, name: &str) -> Tenant {
-        let mut known = self.known.lock();
-        if let Some(holder) = known.holders.get(name) {
-            return Tenant { holder: Some(Arc::clone(holder)), only_for_objects: false };
+        let find = |known: &Known| {
+            let holder = Arc::clone(known.holders.get(name)?);
+            Some(Tenant { holder: Some(holder), only_for_objects: false })
+        };
+        if let Some(tenant) = find(&self.known.read()) {
+            return tenant;
+        }
+        let mut known = self.known.write();
+        if let Some(tenant) = find(&known) {
+            return tenant;
         }
         if known.holders.len() >= known.forget_at {
             known.holders.retain(|_, holder| Arc::strong_count(holder) > 1);

@@ -60,7 +60,7 @@ impl Ownership {
 
     /// The segments that [`Self::find`] would find here without a wait. Its locks are taken once for all of them.
     pub(crate) fn used_all(&self, ids: &[SegmentId]) -> Vec<Option<Arc<Segment>>> {
-        let leaving: BTreeSet<Bundle> = self.inner.leaving.lock().keys().copied().collect();
+        let leaving: BTreeSet<Bundle> = self.inner.leaving.read().keys().copied().collect();
         let mut found = self.inner.registry.used_all(ids);
         if !leaving.is_empty() {
             for segment in &mut found {
@@ -77,10 +77,10 @@ impl Ownership {
             return BTreeMap::new();
         }
         let (inner, now) = (&self.inner, Instant::now());
-        for bundle in inner.leaving.lock().keys() {
+        for bundle in inner.leaving.read().keys() {
             bundles.remove(bundle);
         }
-        for (bundle, until) in inner.expected.lock().iter() {
+        for (bundle, until) in inner.expected.read().iter() {
             if *until > now {
                 bundles.remove(bundle);
             }

@@ -17,7 +17,6 @@ use geminga_proto::{
     storage::v1::{Broker, Claim},
 };
 use geminga_runtime::{tasks::Tasks, watch};
-use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -30,6 +29,7 @@ use super::{
 use crate::{
     catalog::Record,
     followers::{Followers, Following},
+    global_lock::GlobalRwLock,
     store_watch::{self, Seen},
 };
 
@@ -51,7 +51,7 @@ pub(crate) struct ClaimSeen {
 #[derive(Clone, Debug)]
 pub(crate) struct Members {
     me: Arc<(String, Member)>,
-    store_watch: Arc<Mutex<Cached>>,
+    store_watch: Arc<GlobalRwLock<Cached>>,
     version: watch::Sender<u64>,
     /// Followers of a bundle's owner.
     of_bundle: Followers<Bundle>,
@@ -88,7 +88,7 @@ impl Members {
         };
         let this = Self {
             me: Arc::new(me),
-            store_watch: Arc::new(Mutex::new(store_watch)),
+            store_watch: Arc::new(GlobalRwLock::new(store_watch)),
             version: watch::Sender::new(0),
             of_bundle: Followers::default(),
             seen: watch::Sender::new(BTreeSet::new()),
@@ -129,33 +129,33 @@ impl Members {
 
     /// The registered brokers, and the operator's drain requests.
     pub(crate) fn view(&self) -> View {
-        self.store_watch.lock().view.clone()
+        self.store_watch.read().view.clone()
     }
 
     /// Calls `look` with the view. It must not block.
     pub(crate) fn with<T>(&self, look: impl FnOnce(&View) -> T) -> T {
-        look(&self.store_watch.lock().view)
+        look(&self.store_watch.read().view)
     }
 
     /// The time of the last change in the set of brokers.
     pub(crate) fn stable_since(&self) -> Instant {
-        self.store_watch.lock().stable_since
+        self.store_watch.read().stable_since
     }
 
     /// Whether this run of a broker is registered.
     pub(crate) fn is_registered(&self, broker: &str, instance: &Bytes) -> bool {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch.view.brokers.get(broker).is_some_and(|member| member.instance == *instance)
     }
 
     /// The time at which this run lost its registration; none if it has one, or was never seen with one.
     pub(crate) fn departed_at(&self, instance: &[u8]) -> Option<Instant> {
-        self.store_watch.lock().departed.get(instance).map(|(_, at)| *at)
+        self.store_watch.read().departed.get(instance).map(|(_, at)| *at)
     }
 
     /// The address of a run that is registered, or was until less than `within` ago.
     pub(crate) fn address_of(&self, instance: &[u8], within: Duration) -> Option<String> {
-        let Cached { view, departed, .. } = &*self.store_watch.lock();
+        let Cached { view, departed, .. } = &*self.store_watch.read();
         let registered = view.brokers.values().find(|member| member.instance[..] == *instance);
         let recent = departed.get(instance).filter(|(_, at)| at.elapsed() < within);
         registered.map(|member| &member.address).or(recent.map(|(address, _)| address)).cloned()
@@ -166,7 +166,7 @@ impl Members {
         let news = Arc::new(Notify::new());
         let _following = self.follow([bundle], &news);
         let name = || {
-            let brokers = &self.store_watch.lock().view.brokers;
+            let brokers = &self.store_watch.read().view.brokers;
             brokers.iter().find(|(_, one)| one.address == address).map(|(id, _)| id.clone())
         };
         // The store may have named a broker that is not cached yet.
@@ -175,7 +175,7 @@ impl Members {
         }
         while let Some(id) = name() {
             news.notified().await;
-            if name().is_none() && !self.store_watch.lock().left_draining.contains(&id) {
+            if name().is_none() && !self.store_watch.read().left_draining.contains(&id) {
                 sleep(LEFT_TO_LAST_OWNER).await;
             }
         }
@@ -183,7 +183,7 @@ impl Members {
 
     /// The claim on a bundle.
     pub(crate) fn claim_of(&self, bundle: Bundle) -> Option<ClaimSeen> {
-        self.store_watch.lock().claims.get(&bundle).cloned()
+        self.store_watch.read().claims.get(&bundle).cloned()
     }
 
     /// The claims of other registered brokers on these bundles.
@@ -191,19 +191,19 @@ impl Members {
         &self,
         bundles: BTreeSet<Bundle>,
     ) -> BTreeMap<Bundle, ClaimSeen> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let claim = |bundle| Some((bundle, store_watch.claim_of_other(bundle, &self.me.1)?));
         bundles.into_iter().filter_map(claim).collect()
     }
 
     /// The claim of another registered broker on this bundle.
     pub(crate) fn claim_of_other(&self, bundle: Bundle) -> Option<ClaimSeen> {
-        self.store_watch.lock().claim_of_other(bundle, &self.me.1)
+        self.store_watch.read().claim_of_other(bundle, &self.me.1)
     }
 
     /// The bundles whose cached claim belongs to this run of the broker.
     pub(crate) fn claimed_here(&self) -> Vec<Bundle> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let own =
             store_watch.claims.iter().filter(|(_, claim)| claim.instance == self.me.1.instance);
         own.map(|(bundle, _)| *bundle).collect()
@@ -211,7 +211,7 @@ impl Members {
 
     /// Whether another instance has claimed one of these bundles.
     pub(crate) fn any_foreign(&self, mine: impl IntoIterator<Item = (Bundle, Revision)>) -> bool {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         mine.into_iter().any(|(bundle, revision)| {
             store_watch.claims.get(&bundle).is_some_and(|claim| {
                 claim.instance != self.me.1.instance && claim.create_revision > revision
@@ -221,14 +221,14 @@ impl Members {
 
     /// The preferred owner of a bundle, with or without this broker among the candidates.
     pub(crate) fn preferred(&self, bundle: Bundle, not_me: bool) -> Option<(String, Member)> {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         let without = not_me.then_some(self.me.0.as_str());
         store_watch.view.preferred(bundle, without).map(|(id, member)| (id.clone(), member.clone()))
     }
 
     /// This broker's decision about an unclaimed bundle.
     pub(crate) fn unclaimed(&self, bundle: Bundle) -> Verdict {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch.view.unclaimed(
             &self.me.0,
             bundle,
@@ -239,17 +239,17 @@ impl Members {
 
     /// The number of brokers, including those that have left within the last hour and were not replaced.
     pub(crate) fn usual_count(&self) -> usize {
-        let store_watch = self.store_watch.lock();
+        let store_watch = self.store_watch.read();
         store_watch.view.brokers.len().max(store_watch.recent_peak())
     }
 
     /// Whether the operator has asked this broker to drain.
     pub(crate) fn wished_away(&self) -> bool {
-        self.store_watch.lock().view.wishes.contains(&self.me.0)
+        self.store_watch.read().view.wishes.contains(&self.me.0)
     }
 
     fn apply(&self, prefix: &Key, seen: Seen<'_>) {
-        let mut store_watch = self.store_watch.lock();
+        let mut store_watch = self.store_watch.write();
         let before = store_watch.view.clone();
         let (mut claimed, anew) = (BTreeSet::new(), matches!(seen, Seen::All(..)));
         match seen {

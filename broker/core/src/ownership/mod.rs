@@ -64,7 +64,7 @@ use geminga_proto::{
     storage::v1::SegmentSummary,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{boxed, counts::GlobalMutex, tasks::Tasks, watch};
+use geminga_runtime::{boxed, tasks::Tasks, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -76,6 +76,7 @@ use crate::{
     catalog::{Catalog, ConfiguredPolicies, Topic},
     config::BrokerConfig,
     errors::{Refusal, loading, not_owner, provisional},
+    global_lock::GlobalRwLock,
     limits::RateLimits,
     listener::Absences,
     metrics::{BacklogTable, BlockedBy, Metrics},
@@ -168,9 +169,9 @@ struct Inner {
     unloaded: UnloadedSegments,
     confirmed: Confirmed,
     /// Bundles on their way to another broker, with that broker.
-    leaving: GlobalMutex<BTreeMap<Bundle, Member>>,
+    leaving: GlobalRwLock<BTreeMap<Bundle, Member>>,
     /// Bundles that another broker announced to give to this one, and the time until which it has to do so.
-    expected: Mutex<BTreeMap<Bundle, Instant>>,
+    expected: GlobalRwLock<BTreeMap<Bundle, Instant>>,
     /// Topics that a producer has named since the last sample.
     named_topics: Mutex<BTreeSet<TopicId>>,
     /// Topics whose segments stay loaded.
@@ -238,8 +239,8 @@ impl Ownership {
             memory: SegmentMemory::new(bytes_max),
             unloaded: UnloadedSegments::default(),
             confirmed: Confirmed::default(),
-            leaving: GlobalMutex::default(),
-            expected: Mutex::default(),
+            leaving: GlobalRwLock::default(),
+            expected: GlobalRwLock::default(),
             named_topics: Mutex::default(),
             active_topics: Mutex::default(),
             loads: watch::Sender::new(0),
@@ -490,7 +491,7 @@ impl Ownership {
                     }
                     Verdict::Take => match inner.claims.make(bundle, lease).await? {
                         Made::Ours(claim) => {
-                            inner.expected.lock().remove(&bundle);
+                            inner.expected.write().remove(&bundle);
                             return Ok(claim);
                         }
                         Made::Theirs(found) => found,
@@ -525,7 +526,7 @@ impl Ownership {
 
     /// The broker that the segment's bundle is on its way to, if any.
     fn leaving(&self, id: SegmentId) -> Option<OwnerHint> {
-        let leaving = self.inner.leaving.lock();
+        let leaving = self.inner.leaving.read();
         leaving.get(&self.bundle(id)).map(|member| hint(id, member.address.clone()))
     }
 

@@ -143,7 +143,7 @@ impl Ownership {
                     tracing::warn!(bundle = bundle.0, to, %refusal, "failed to hand over a bundle");
                 }
             }
-            self.inner.leaving.lock().remove(&bundle);
+            self.inner.leaving.write().remove(&bundle);
         });
         join_all(over).await;
     }
@@ -172,7 +172,7 @@ impl Ownership {
         let takes_turns =
             !*inner.stopping.borrow() && self.loaded_of(bundle).iter().any(|one| one.is_used());
         let mut turn = if takes_turns { inner.turns.pause().await } else { None };
-        inner.leaving.lock().insert(bundle, to.clone());
+        inner.leaving.write().insert(bundle, to.clone());
         for mut load in inner.registry.loading(|id| self.bundle(id) == bundle) {
             let done = load.wait_for(Option::is_some);
             let _late = timeout(inner.parts.config.limits.load_deadline, done).await;
@@ -260,7 +260,7 @@ impl Ownership {
             return Err(Refusal::new(Reason::ShuttingDown, message));
         }
         let now = Instant::now();
-        let mut expected = self.inner.expected.lock();
+        let mut expected = self.inner.expected.write();
         expected.retain(|_, until| *until > now);
         expected.insert(self.bundle(id), now + within.min(EXPECT_MAX));
         Ok(())
@@ -268,7 +268,7 @@ impl Ownership {
 
     /// Whether another broker has announced that it hands this bundle over, and its deadline has not passed.
     pub(super) fn expects(&self, bundle: Bundle) -> bool {
-        let expected = self.inner.expected.lock();
+        let expected = self.inner.expected.read();
         expected.get(&bundle).is_some_and(|until| *until > Instant::now())
     }
 }

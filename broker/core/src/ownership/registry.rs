@@ -6,12 +6,12 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     reason::Reason,
 };
-use geminga_runtime::{backoff::Backoff, counts::GlobalMutex, watch};
+use geminga_runtime::{backoff::Backoff, watch};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Segment, loading};
-use crate::{catalog::ChangedTopics, errors::Refusal};
+use crate::{catalog::ChangedTopics, errors::Refusal, global_lock::GlobalRwLock};
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// A segment that was served for this long has its backoff reset.
@@ -38,7 +38,7 @@ pub(super) enum Turn {
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
-    slots: GlobalMutex<BTreeMap<SegmentId, Slot>>,
+    slots: GlobalRwLock<BTreeMap<SegmentId, Slot>>,
     /// The topics of the segments that have left service or failed to load.
     departures: Mutex<ChangedTopics>,
     /// The last time at which one left without a summary.
@@ -58,30 +58,31 @@ enum State {
     Served {
         segment: Arc<Segment>,
         since: Instant,
-        used_at: Instant,
+        /// A request sets it under the read lock of `slots`, so it cannot change under the write lock.
+        used_at: Mutex<Instant>,
     },
     /// No load begins before this time; until then callers get the last refusal.
-    Resting {
-        until: Instant,
-        refusal: Refusal,
-    },
+    Resting { until: Instant, refusal: Refusal },
 }
 
 impl Slot {
-    fn used(&mut self, now: Instant) -> Option<Arc<Segment>> {
-        let State::Served { segment, used_at, .. } = &mut self.state else { return None };
-        *used_at = now;
+    fn used(&self, now: Instant) -> Option<Arc<Segment>> {
+        let State::Served { segment, used_at, .. } = &self.state else { return None };
+        *used_at.lock() = now;
         Some(Arc::clone(segment))
     }
 }
 
 impl Registry {
     pub(super) fn ask(&self, id: SegmentId) -> Turn {
-        let mut slots = self.slots.lock();
+        if let Some(segment) = self.used(id) {
+            return Turn::Served(segment);
+        }
+        let mut slots = self.slots.write();
         let failures = match slots.get_mut(&id) {
             None => 0,
             Some(Slot { state: State::Served { segment, used_at, .. }, .. }) => {
-                *used_at = Instant::now();
+                *used_at.get_mut() = Instant::now();
                 return Turn::Served(Arc::clone(segment));
             }
             Some(Slot { state: State::Loading(sender), .. }) => {
@@ -101,7 +102,7 @@ impl Registry {
     }
 
     pub(super) fn loaded_with(&self, id: SegmentId, result: Result<Arc<Segment>, Refusal>) {
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.write();
         let Some(slot) = slots.get_mut(&id) else { return };
         let State::Loading(sender) = &slot.state else { return };
         sender.send_replace(Some(result.clone()));
@@ -110,8 +111,11 @@ impl Registry {
         }
         match result {
             Ok(segment) => {
-                slot.state =
-                    State::Served { segment, since: Instant::now(), used_at: Instant::now() }
+                slot.state = State::Served {
+                    segment,
+                    since: Instant::now(),
+                    used_at: Mutex::new(Instant::now()),
+                }
             }
             // Not a failure: another broker has the bundle, or should.
             Err(refusal) if refusal.reason == Reason::NotOwner => drop(slots.remove(&id)),
@@ -126,7 +130,7 @@ impl Registry {
 
     /// Removes a fenced segment, unless a later load of it is served. True if it was removed.
     pub(super) fn fenced(&self, id: SegmentId, fenced: &Arc<Segment>) -> bool {
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.write();
         let Some(slot) = slots.get_mut(&id) else { return false };
         let State::Served { segment, since, .. } = &slot.state else { return false };
         if !Arc::ptr_eq(segment, fenced) {
@@ -141,7 +145,7 @@ impl Registry {
     }
 
     pub(super) fn remove(&self, id: SegmentId) -> Option<Arc<Segment>> {
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.write();
         let Some(Slot { state: State::Served { segment, .. }, .. }) = slots.get(&id) else {
             return None;
         };
@@ -170,13 +174,13 @@ impl Registry {
 
     /// Runs this unless the segment is served, or being loaded or unloaded. No load begins meanwhile.
     pub(super) fn while_absent(&self, id: SegmentId, run: impl FnOnce()) -> Option<()> {
-        let slots = self.slots.lock();
+        let slots = self.slots.write();
         slots.get(&id).is_none_or(|slot| matches!(slot.state, State::Resting { .. })).then(run)
     }
 
     /// The segment with the time of its last request, unless a client or a call holds it.
     pub(super) fn unheld(&self, id: SegmentId) -> Option<(Arc<Segment>, Instant)> {
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.write();
         let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
             return None;
         };
@@ -184,19 +188,19 @@ impl Registry {
             || segment.ledger().is_followed()
             || segment.dispatchers().has_external_consumer()
         {
-            *used_at = Instant::now();
+            *used_at.get_mut() = Instant::now();
             return None;
         }
-        (other_holders(segment) == 0).then(|| (Arc::clone(segment), *used_at))
+        (other_holders(segment) == 0).then(|| (Arc::clone(segment), *used_at.get_mut()))
     }
 
     /// Takes a segment from [`Self::unheld`] out of service, unless it was requested since. Requests wait until [`Self::end_unload`].
     pub(super) fn begin_unload(&self, idle: &Arc<Segment>, last_use: Instant) -> bool {
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.write();
         let Some(slot) = slots.get_mut(&idle.id()) else { return false };
         let State::Served { segment, used_at, .. } = &slot.state else { return false };
         let is_idle =
-            Arc::ptr_eq(segment, idle) && *used_at == last_use && other_holders(idle) <= 1;
+            Arc::ptr_eq(segment, idle) && *used_at.lock() == last_use && other_holders(idle) <= 1;
         if is_idle {
             *slot = Slot { state: State::Loading(watch::Sender::new(None)), failures: 0 };
         }
@@ -205,7 +209,7 @@ impl Registry {
 
     /// True if a request waits, so that the caller must load the segment.
     pub(super) fn end_unload(&self, id: SegmentId) -> bool {
-        let mut slots = self.slots.lock();
+        let mut slots = self.slots.write();
         let state = slots.get(&id).map(|slot| &slot.state);
         let is_awaited = matches!(state, Some(State::Loading(load)) if load.receiver_count() > 0);
         if !is_awaited {
@@ -217,21 +221,21 @@ impl Registry {
 
     /// As [`Self::loaded`], for a client.
     pub(super) fn used(&self, id: SegmentId) -> Option<Arc<Segment>> {
-        self.slots.lock().get_mut(&id)?.used(Instant::now())
+        self.slots.read().get(&id)?.used(Instant::now())
     }
 
     /// As [`Self::used`], for each of them.
     pub(super) fn used_all(&self, ids: &[SegmentId]) -> Vec<Option<Arc<Segment>>> {
         let mut found = Vec::with_capacity(ids.len());
         for ids in ids.chunks(LOOKUPS_PER_LOCK) {
-            let (mut slots, now) = (self.slots.lock(), Instant::now());
-            found.extend(ids.iter().map(|id| slots.get_mut(id)?.used(now)));
+            let (slots, now) = (self.slots.read(), Instant::now());
+            found.extend(ids.iter().map(|id| slots.get(id)?.used(now)));
         }
         found
     }
 
     pub(super) fn loaded(&self, id: SegmentId) -> Option<Arc<Segment>> {
-        match self.slots.lock().get(&id) {
+        match self.slots.read().get(&id) {
             Some(Slot { state: State::Served { segment, .. }, .. }) => Some(Arc::clone(segment)),
             _ => None,
         }
@@ -242,7 +246,7 @@ impl Registry {
         &self,
         which: impl Fn(SegmentId) -> bool,
     ) -> Vec<watch::Receiver<LoadResult>> {
-        let slots = self.slots.lock();
+        let slots = self.slots.read();
         let loading = slots.iter().filter_map(|(id, slot)| match &slot.state {
             State::Loading(sender) if which(*id) => Some(sender.subscribe()),
             _ => None,
@@ -251,7 +255,7 @@ impl Registry {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.slots.lock().len()
+        self.slots.read().len()
     }
 
     pub(super) fn served(&self) -> Vec<Arc<Segment>> {
@@ -259,7 +263,7 @@ impl Registry {
     }
 
     pub(super) fn served_since(&self, at: Option<Instant>) -> Vec<Arc<Segment>> {
-        let slots = self.slots.lock();
+        let slots = self.slots.read();
         let served = slots.values().filter_map(|slot| match &slot.state {
             State::Served { segment, since, .. } if Some(*since) >= at => Some(Arc::clone(segment)),
             State::Served { .. } | State::Loading(_) | State::Resting { .. } => None,
@@ -268,7 +272,7 @@ impl Registry {
     }
 
     pub(super) fn served_of(&self, topic: TopicId) -> Vec<Arc<Segment>> {
-        let slots = self.slots.lock();
+        let slots = self.slots.read();
         let ids = SegmentId { topic, segment: 0 }..=SegmentId { topic, segment: u32::MAX };
         let served = slots.range(ids).filter_map(|(_, slot)| match &slot.state {
             State::Served { segment, .. } => Some(Arc::clone(segment)),

@@ -20,7 +20,6 @@ use geminga_metadata::{
 };
 use geminga_proto::{internal::v1::PresenceReply, reason::Reason, storage::v1::Broker};
 use geminga_runtime::{backoff::Backoff, tasks::Tasks, watch};
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,6 +33,7 @@ use super::{
 use crate::{
     catalog::Record,
     errors::Refusal,
+    global_lock::GlobalRwLock,
     metrics::Metrics,
     store_watch::{self, Seen},
 };
@@ -76,7 +76,7 @@ impl std::fmt::Debug for FailureDetectorParts {
 #[derive(Clone, Debug)]
 pub struct FailureDetector {
     parts: Arc<FailureDetectorParts>,
-    others: Arc<Mutex<Others>>,
+    others: Arc<GlobalRwLock<Others>>,
     /// This broker's heartbeat. Each change is sent.
     heartbeat: watch::Sender<PresenceReply>,
     /// Changes when a broker may have been outvoted.
@@ -125,7 +125,7 @@ impl FailureDetector {
     }
 
     pub(crate) fn neighbors(&self, lacks_bookies: bool, draining: bool) -> Neighbors {
-        self.others.lock().neighbors(
+        self.others.read().neighbors(
             &self.parts.broker,
             self.parts.broken_after,
             lacks_bookies,
@@ -135,18 +135,18 @@ impl FailureDetector {
 
     /// Whether another broker says that it misses the store or bookies. None if there is no other.
     pub(crate) fn another_fails(&self) -> Option<bool> {
-        let others = self.others.lock();
+        let others = self.others.read();
         (!others.known.is_empty()).then(|| others.hears_one(false))
     }
 
     /// The other brokers that have stepped aside, each with what it is cut off from.
     pub(crate) fn stepped_aside(&self) -> Vec<(String, String)> {
-        self.others.lock().stepped_aside()
+        self.others.read().stepped_aside()
     }
 
     /// The time at which the connection to this broker broke, unless there was none or there is a new one.
     pub fn broke_at(&self, broker: &str) -> Option<Instant> {
-        match self.others.lock().known.get(broker)?.line {
+        match self.others.read().known.get(broker)?.line {
             Line::Broke(at) => Some(at),
             Line::None | Line::Direct | Line::Indirect => None,
         }
@@ -157,7 +157,7 @@ impl FailureDetector {
             &*self.parts;
         loop {
             sleep(*heartbeat).await;
-            let mut others = self.others.lock();
+            let mut others = self.others.write();
             others.revoked.retain(|_, at| at.elapsed() < self.parts.lease.ttl() * WARY_LEASES);
             others.known.retain(|broker, other| {
                 let was_broken = other.hearing.is_broken_for(*broken_after);
@@ -184,7 +184,7 @@ impl FailureDetector {
     }
 
     fn apply(&self, seen: Seen<'_>) {
-        let mut others = self.others.lock();
+        let mut others = self.others.write();
         match seen {
             Seen::All(all, _) => {
                 others.known.values_mut().for_each(|other| other.registration = None);
@@ -239,7 +239,7 @@ impl FailureDetector {
     }
 
     fn set_line(&self, run: &Run, line: Line) {
-        let mut others = self.others.lock();
+        let mut others = self.others.write();
         if let Some(other) = others.of(run) {
             other.line = line;
         }
@@ -284,10 +284,10 @@ impl FailureDetector {
 
     /// Takes heartbeats until the connection ends. A silent one is given up, since TCP retransmits late after a long fault.
     async fn listen(&self, run: &Run, mut heartbeats: BoxStream<'static, PresenceReply>) {
-        let silence = self.others.lock().of(run).and_then(|other| other.hearing.silence_max());
+        let silence = self.others.write().of(run).and_then(|other| other.hearing.silence_max());
         let wait = silence.map_or(Duration::MAX, |silence| silence * 3);
         while let Ok(Some(heartbeat)) = timeout(wait, heartbeats.next()).await {
-            let is_new = self.others.lock().of(run).is_some_and(|it| it.hearing.hear(heartbeat));
+            let is_new = self.others.write().of(run).is_some_and(|it| it.hearing.hear(heartbeat));
             self.votes.send_if_modified(|()| is_new);
         }
     }
@@ -295,7 +295,7 @@ impl FailureDetector {
     /// Accuses the run whenever it is outvoted.
     async fn await_votes(&self, run: &Run) {
         let mut votes = self.votes.subscribe();
-        let is_outvoted = || self.others.lock().is_outvoted(run);
+        let is_outvoted = || self.others.read().is_outvoted(run);
         while votes.changed().await.is_ok() {
             if is_outvoted() {
                 sleep(TURN * self.rank()).await;
@@ -308,13 +308,13 @@ impl FailureDetector {
 
     /// The number of failure detectors that act before this one.
     fn rank(&self) -> u32 {
-        let others = self.others.lock();
+        let others = self.others.read();
         others.in_touch().map(|other| u32::from(other.run.broker < self.parts.broker)).sum()
     }
 
     /// False if nothing was decided: the caller tries again, with new evidence.
     async fn accuse(&self, run: &Run, evidence: Evidence) -> bool {
-        let is_registered = self.others.lock().of(run).is_some_and(|it| it.registration.is_some());
+        let is_registered = self.others.write().of(run).is_some_and(|it| it.registration.is_some());
         if is_registered && let Err(refusal) = self.try_accuse(run, evidence).await {
             tracing::debug!(%refusal, "failed to revoke the lease of a failed broker");
             return false;
@@ -334,7 +334,7 @@ impl FailureDetector {
         let (accused, failure_detector) =
             (Broker::decode_value(theirs)?, Broker::decode_value(ours)?);
         let (in_touch, brokers) = {
-            let others = self.others.lock();
+            let others = self.others.read();
             // The store may have been slow, and the broker may be back.
             if evidence == Evidence::Silent && !others.is_outvoted(run) {
                 return Err(Refusal::new(Reason::Busy, "the broker is no longer outvoted"));

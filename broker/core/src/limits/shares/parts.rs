@@ -110,14 +110,14 @@ impl Shares {
         let (alarm, metrics) = (&self.common.parts.alarm, &self.common.metrics);
         loop {
             alarm.raised().await;
-            for holder in self.known.lock().holders.values() {
+            for holder in self.known.read().holders.values() {
                 let objects = holder.held[Pool::ObjectBytes as usize].load(SeqCst);
                 holder.objects_at_alarm.store(objects, SeqCst);
             }
             metrics.alarms.inc();
             metrics.alarm.set(1);
             while alarm.is_raised() {
-                let holders: Vec<_> = self.known.lock().holders.values().cloned().collect();
+                let holders: Vec<_> = self.known.read().holders.values().cloned().collect();
                 self.divide_among(&holders);
                 sleep(ALARM_TICK).await;
             }
