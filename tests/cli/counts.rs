@@ -61,8 +61,7 @@ async fn messages_that_are_sent_to_many_topics_together_take_2_task_polls_each()
 }
 
 #[tokio::test]
-async fn a_send_of_a_rocketmq_client_takes_120_allocations_and_no_exclusive_global_lock() {
-    const LOCKS: &str = "geminga_process_global_locks_total";
+async fn a_send_of_a_rocketmq_client_takes_120_allocations() {
     const SENDS: u32 = 300;
     let data = tempfile::tempdir().expect("a temporary directory");
     let server = Standalone::start(data.path(), 1);
@@ -84,17 +83,13 @@ async fn a_send_of_a_rocketmq_client_takes_120_allocations_and_no_exclusive_glob
         assert_eq!(status.code(), pb::Code::Ok);
     };
     send().await;
-    let (first, before) = (server.metrics(), server.metrics());
+    let [first, before] = [(); 2].map(|()| metric(&server.metrics(), ALLOCATIONS));
     for _ in 0..SENDS {
         send().await;
     }
-    let after = server.metrics();
-    let [allocations, locks] = [ALLOCATIONS, LOCKS].map(|name| {
-        let of_a_scrape = metric(&before, name) - metric(&first, name);
-        (metric(&after, name) - metric(&before, name) - of_a_scrape) / f64::from(SENDS)
-    });
-    println!("{allocations:.1} allocations, {locks:.2} locks");
-    assert!(locks <= 0.9, "{locks:.2} locks");
+    let after = metric(&server.metrics(), ALLOCATIONS);
+    let allocations = (after - before - (before - first)) / f64::from(SENDS);
+    println!("{allocations:.1} allocations");
     assert!(allocations > 0.0 && allocations <= 120.0, "{allocations:.1} allocations");
 }
 

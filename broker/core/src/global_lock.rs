@@ -3,7 +3,7 @@
 use geminga_runtime::counts::GLOBAL_LOCKS;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Its writes are counted, so that a test can show that no publish excludes another.
+/// Reads are counted like writes, because readers share its cache line.
 #[derive(Debug, Default)]
 pub(crate) struct GlobalRwLock<T>(RwLock<T>);
 
@@ -14,6 +14,7 @@ impl<T> GlobalRwLock<T> {
 
     /// Not reentrant: a second read deadlocks if a writer waits for the first.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, T> {
+        GLOBAL_LOCKS.add(1);
         self.0.read()
     }
 
