@@ -27,7 +27,7 @@ pub(crate) struct Undue {
 
 impl Undue {
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty() && self.unheld.is_empty()
+        self.all.is_empty() && self.unheld.is_empty() && self.searched.is_empty()
     }
 
     pub(crate) fn unheld(&self) -> &OffsetSet {
@@ -72,7 +72,7 @@ impl Undue {
         for (start, end) in offsets.unheld(from, until) {
             self.unheld.extend(self.all.within(start, end));
         }
-        if self.is_empty() {
+        if self.all.is_empty() && self.unheld.is_empty() {
             *self = Self::default();
         }
     }

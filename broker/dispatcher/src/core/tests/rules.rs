@@ -338,6 +338,21 @@ fn a_length_limit_neither_counts_nor_drops_a_message_before_it_is_due() {
 }
 
 #[test]
+fn a_length_limit_still_drops_the_oldest_after_a_delayed_message_was_cancelled() {
+    let mut run = Run::new(Rules { messages_max: Some(2), ..Rules::default() });
+    run.publish(1);
+    assert_eq!(run.take(1), [0]);
+    run.log.append(4, 300, vec![9_000, 0, 0, 0], None);
+    run.log.report_to(&mut run.core);
+    run.work();
+    assert_eq!(run.core.cancel_delayed(&[(1, 2)], &[(1, 2)]).expect("no seek").0, 1);
+    run.work();
+    run.wait(8_000);
+    run.requeue(0);
+    assert_eq!(run.take(5), [3, 4]);
+}
+
+#[test]
 fn a_length_limit_drops_nothing_that_comes_due_for_a_ready_consumer() {
     let mut run = Run::new(Rules { messages_max: Some(1), ..Rules::default() });
     run.attach(1);
