@@ -7,7 +7,7 @@ use crate::RangeSet;
 
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
-    /// No message below this offset is in doubt.
+    /// No message with an unknown key is in doubt below this offset.
     first: Option<u64>,
     /// The key hashes that were read at the takeover, ahead of the scan.
     hash_of: BTreeMap<u64, u32>,
@@ -59,11 +59,12 @@ impl Doubts {
         let known_end = self.unread.next_inside(0).unwrap_or(u64::MAX);
         let mut firsts: BTreeMap<u32, u64> = BTreeMap::new();
         for &(start, end) in runs {
-            let start = start.max(self.first());
-            doubted.insert(start, end);
+            doubted.insert(start.max(self.first()), end);
             for (&offset, &hash) in self.hash_of.range(start..end.min(known_end).max(start)) {
                 if offset < *firsts.entry(hash).or_insert_with(|| self.first_of_key(by, hash)) {
                     doubted.remove(offset, offset + 1);
+                } else {
+                    doubted.insert(offset, offset + 1);
                 }
             }
         }

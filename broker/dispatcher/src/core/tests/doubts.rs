@@ -57,9 +57,21 @@ fn a_running_retry_keeps_its_followers_only_if_it_is_claimed() {
 
 #[test]
 fn a_failure_before_the_scan_revokes_only_its_own_key() {
+    fail_the_first(0);
+}
+
+#[test]
+fn a_failure_after_the_scan_voids_the_earlier_handles_of_its_followers() {
+    fail_the_first(10);
+}
+
+fn fail_the_first(scanned: u64) {
     let held = [(1, (0, 10))];
     let mut core = next_owner(Vec::new(), &held, (0, 10));
     assert_eq!(granted(&mut core, &held), [(0, 10)]);
+    for offset in 0..scanned {
+        core.keys.learn(offset, key_of(offset), core.offsets.state(offset), false);
+    }
     let (runs, reason) = (vec![(0, 1)], String::new());
     let release = Verb::Release { runs, delay_ms: None, counts: true, reason, backs_off: false };
     core.settle(earlier(1), release).expect("held");
