@@ -104,7 +104,7 @@ pub(crate) async fn choose_queues(
         };
         let plain = record_of(&message);
         let delayed = delay.map(|delay| (record_of(&delay.marked(&message)), delay));
-        // A topic's quota can remove a message before its time.
+        // A length limit or a topic's quota can remove a message before its time.
         let own_ms = letter.schedule.deliver_at_ms;
         let own_ms = if own_ms > now_ms { own_ms } else { 0 };
         for to in queues.iter().map(Arc::as_ref) {

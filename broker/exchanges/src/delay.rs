@@ -18,7 +18,8 @@ pub(crate) fn asked_ms(headers: Option<&Table>) -> Option<u64> {
     (ms > 0.0).then(|| (ms.ceil() as u64).min(TTL_MS_MAX))
 }
 
-/// Negates the header, as RabbitMQ's plug-in does, so that no later exchange delays the message again.
+/// Negates the header, as RabbitMQ's plug-in does, so that no later exchange delays the message again. A length limit
+/// that drops the oldest knows such a message by it.
 pub(crate) fn mark_served(headers: &mut Table, ms: u64) {
     let negated = -ms.cast_signed();
     headers.set(HEADER, i32::try_from(negated).map_or(Value::I64(negated), Value::I32));

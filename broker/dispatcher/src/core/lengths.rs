@@ -32,7 +32,7 @@ impl<B: Batch> Core<B> {
         seeks || (scouts && self.scout.is_near())
     }
 
-    /// Removes the oldest messages while a limit is exceeded. Only scouted messages that are due count, and new ones only once
+    /// Removes the oldest messages while a limit is exceeded. Only scouted messages count, except the `undue`, and new ones only once
     /// consumers have taken what they can.
     pub(super) fn drop_excess(&mut self) {
         self.sizes.count(&self.offsets);

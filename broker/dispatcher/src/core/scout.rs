@@ -74,8 +74,9 @@ impl<B: Batch> Core<B> {
         self.scout.pass(batch.end());
         let weighs = self.terms.rules().bytes_max.is_some();
         let has_delays = batch.has_delays() && self.terms.is_shared() && self.terms.drops_oldest();
+        let once_due = if has_delays { batch.counted_once_due() } else { Vec::new() };
         // A gap in a compacted view may have billions of offsets.
-        if (!weighs && !has_delays && self.terms.priority_max() == 0)
+        if (!weighs && once_due.is_empty() && self.terms.priority_max() == 0)
             || batch.absent() == [(base, batch.end())]
         {
             return;
@@ -83,7 +84,7 @@ impl<B: Batch> Core<B> {
         let mut urgent = Vec::new();
         for offset in self.offsets.unsettled(from, batch.end()).flat_map(|run| run.0..run.1) {
             let at = (offset - base) as u32;
-            if has_delays && batch.deliver_at(at) > self.terms.now() {
+            if once_due.binary_search(&at).is_ok() && batch.deliver_at(at) > self.terms.now() {
                 self.sizes.add_undue(offset, batch.deliver_at(at));
             }
             if matches!(self.offsets.state(offset), Some(State::Dropped | State::Gone)) {

@@ -19,6 +19,10 @@ pub trait Batch: Clone {
     fn deliver_at(&self, at: u32) -> u64;
     /// Whether any of its messages has such a time.
     fn has_delays(&self) -> bool;
+    /// The numbers, ascending, of its messages that a length limit neither counts nor drops before they are due.
+    fn counted_once_due(&self) -> Vec<u32> {
+        Vec::new()
+    }
     /// Whether its message number `at` matches the subscription's filter, and is neither recalled nor from before the subscription's start.
     fn is_wanted(&self, _at: u32) -> bool {
         true

@@ -66,6 +66,21 @@ async fn neither_a_ttl_nor_a_length_limit_makes_a_message_early_as_a_dead_letter
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_length_limit_neither_counts_nor_drops_what_an_exchange_still_delays() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    let limit = [("x-max-length", Value::U8(1)), ("x-dead-letter-exchange", Value::text(""))];
+    declare(&host, &limit).await;
+    host.declare_queue(durable("other", &[])).await.expect("declared");
+    // Only a positive number delays.
+    for delay_ms in [HOUR_MS, -1, 0, HOUR_MS] {
+        publish(&host, "later", delay_ms).await;
+    }
+    assert_eq!(bodies(&receive(&host, "other", 1).await), ["-1"]);
+    assert_eq!(bodies(&receive(&host, "q", 1).await), ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_is_delayed_by_its_exchange() {
     let cluster = Cluster::start().await;
     let host = connect(cluster.broker()).await;

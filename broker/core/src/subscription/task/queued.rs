@@ -24,6 +24,8 @@ use crate::{catalog::queue_settings::parse_filter, errors::Refusal};
 const COPIED_BELOW_BYTES: usize = 1 << 20;
 /// A batch with more messages gets an index of its records when it is first cut.
 const INDEXED_ABOVE: u32 = 64;
+/// Negative on a message that the broker delayed on its way to the topic.
+const DELAY_HEADER: &[u8] = b"x-delay";
 
 /// A stored batch, holding its share of the read-ahead budget until every connection it goes to has taken it.
 #[derive(Clone, Debug)]
@@ -111,6 +113,22 @@ impl Batch for Queued {
 
     fn has_delays(&self) -> bool {
         self.delays
+    }
+
+    fn counted_once_due(&self) -> Vec<u32> {
+        let (header, mut places) = (&self.stored.header, Vec::new());
+        // The broker writes only such batches, so nothing is inflated here.
+        if header.format() == PayloadFormat::Native
+            && header.codec() == Codec::Unspecified
+            && let Ok(mut records) = self.stored.records()
+        {
+            while let Some(Ok(record)) = records.read() {
+                if record.header(DELAY_HEADER).is_some_and(|ms| ms.starts_with(b"-")) {
+                    places.push(record.place);
+                }
+            }
+        }
+        places
     }
 
     fn is_wanted(&self, at: u32) -> bool {

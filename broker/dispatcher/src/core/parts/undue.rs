@@ -1,4 +1,4 @@
-//! The scouted messages that are not due yet, which a length limit neither counts nor drops. Most of them may still be fresh, so
+//! The scouted messages of `Batch::counted_once_due` that are not due yet. Most of them may still be fresh, so
 //! their states cannot tell.
 
 use std::collections::BTreeSet;

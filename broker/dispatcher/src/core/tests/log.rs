@@ -53,6 +53,9 @@ impl Batch for ReadBatch {
     fn has_delays(&self) -> bool {
         !self.is_aborted && self.stored.has_delays()
     }
+    fn counted_once_due(&self) -> Vec<u32> {
+        (0..self.count).filter(|at| (self.base + u64::from(*at)) % 8 < 5).collect()
+    }
     fn is_wanted(&self, at: u32) -> bool {
         matches(self.filter, self.base + u64::from(at))
     }

@@ -317,7 +317,18 @@ fn a_length_limit_removes_the_oldest_messages_that_are_not_held() {
 }
 
 #[test]
-fn a_length_limit_neither_counts_nor_drops_a_message_before_it_is_due() {
+fn a_length_limit_counts_and_drops_an_ordinary_delayed_message() {
+    let mut run = Run::new(Rules { messages_max: Some(2), dead_letters: true, ..Rules::default() });
+    // The first five are marked as counted once due.
+    run.log.append(8, 300, vec![9_000; 8], None);
+    run.log.report_to(&mut run.core);
+    run.work();
+    run.wait(1_000);
+    assert_eq!(run.letters, [(5, Cause::Overflowed)]);
+}
+
+#[test]
+fn a_length_limit_neither_counts_nor_drops_a_marked_message_before_it_is_due() {
     // The sizes are 1, 11, 21, 1, 11, 21.
     for (messages_max, bytes_max) in [(Some(2), None), (None, Some(32))] {
         for kind in [Kind::Shared, Kind::KeyShared] {

@@ -124,7 +124,9 @@ impl Model {
     }
 
     fn counts_for_limit(&self, offset: u64) -> bool {
-        !self.policy.kind.is_shared() || self.deliver_at(offset) <= self.now
+        let batch = self.log.at(offset);
+        let at_once = !batch.counted_once_due().contains(&((offset - batch.base) as u32));
+        at_once || !self.policy.kind.is_shared() || self.deliver_at(offset) <= self.now
     }
 
     fn scout_is_free(&self) -> bool {
