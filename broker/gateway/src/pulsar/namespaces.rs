@@ -9,14 +9,13 @@ use geminga_proto::{
         ListTopicsRequest,
     },
     names::{NamespaceName, TenantName, TopicName},
-    v1::SchemaSettings,
 };
 use serde_json::{Value, json};
 
 use super::{
     Answer, Asked, CLUSTER, done, exists, found, left_out, permissions,
     policies::{self, Level},
-    schemas, subscriptions,
+    subscriptions,
     topics::{self, Target},
 };
 use crate::answer::Refused;
@@ -88,8 +87,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
         ("PUT", []) => {
             let body = asked.json()?;
             let roles = permissions::initial(asked, &level.scope(), &body["auth_policies"])?;
-            let initial = policies::initial(asked, &namespace, &body).await?;
-            let registry = schemas::initial(&body)?;
+            let initial = policies::initial(&body)?;
             let described = DescribeNamespaceRequest { name: name.clone() };
             if session.describe_namespace(described).await.is_ok() {
                 return Err(exists(format!("namespace {name}")));
@@ -99,11 +97,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
                 .create_namespace(CreateNamespaceRequest { name, auto_create_topics: Some(true) })
                 .await?;
             permissions::set(asked, &level.scope(), roles).await?;
-            let answer = policies::apply_initial(asked, level, initial).await?;
-            if registry == SchemaSettings::default() {
-                return Ok(answer);
-            }
-            schemas::configure(asked, level, registry, Vec::new()).await
+            policies::apply_initial(asked, level, initial, &body).await
         }
         ("DELETE", []) => {
             let described = DescribeNamespaceRequest { name: name.clone() };

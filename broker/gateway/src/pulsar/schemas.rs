@@ -16,7 +16,11 @@ use geminga_proto::{
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{Answer, Asked, done, found, found_if_set, left_out, number, policies::Level, refusal};
+use super::{
+    Answer, Asked, done, found, found_if_set, left_out, number,
+    policies::{Level, or_warn},
+    refusal,
+};
 use crate::answer::Refused;
 
 const KEY_VALUE: &str = "KEY_VALUE";
@@ -155,7 +159,7 @@ async fn settings(asked: &Asked<'_>, level: Level<'_>) -> Result<SchemaSettingsR
     Ok(asked.session.get_schema_settings(GetSchemaSettingsRequest { namespace, subject }).await?)
 }
 
-pub(super) async fn configure(
+async fn configure(
     asked: &Asked<'_>,
     level: Level<'_>,
     settings: SchemaSettings,
@@ -195,8 +199,12 @@ pub(super) async fn strategy(asked: &Asked<'_>, level: Level<'_>) -> Answer {
         )
         .await;
     }
+    set_strategy(asked, level, &body).await
+}
+
+async fn set_strategy(asked: &Asked<'_>, level: Level<'_>, name: &Value) -> Answer {
     let settings =
-        SchemaSettings { compatibility: compatibility_of(&body)?.into(), ..Default::default() };
+        SchemaSettings { compatibility: compatibility_of(name)?.into(), ..Default::default() };
     configure(asked, level, settings, Vec::new()).await
 }
 
@@ -210,28 +218,41 @@ fn compatibility_of(strategy: &Value) -> Result<Compatibility, Refused> {
     }
 }
 
-/// The settings among the policies of a new namespace.
-pub(super) fn initial(body: &Value) -> Result<SchemaSettings, Refused> {
+/// Applies the settings among the policies of a new namespace.
+pub(super) async fn apply_initial(
+    asked: &Asked<'_>,
+    level: Level<'_>,
+    body: &Value,
+) -> Result<(), Refused> {
+    const NEWER: &str = "schema_compatibility_strategy";
+    const OLDER: &str = "schema_auto_update_compatibility_strategy";
+    const OPEN: &str = "is_allow_auto_update_schema";
     // Tools send these defaults.
     let given = |name: &str, default: &str| {
         let is_unset = [Value::Null, json!(""), json!(default)].contains(&body[name]);
         (!is_unset).then(|| body[name].clone())
     };
-    if given("schema_auto_update_compatibility_strategy", "Full").is_some() {
-        return Err(Refused::request(
-            "a new namespace takes its strategy as schema_compatibility_strategy, not under the older name",
-        ));
+    let scope = level.scope();
+    if let Some(name) = given(NEWER, "UNDEFINED") {
+        or_warn(&scope, NEWER, set_strategy(asked, level, &name).await)?;
     }
-    let restricted = (body["is_allow_auto_update_schema"] == false).then_some(true);
-    let mut settings = SchemaSettings { restricted, ..Default::default() };
-    if let Some(strategy) = given("schema_compatibility_strategy", "UNDEFINED") {
-        settings.compatibility = compatibility_of(&strategy)?.into();
+    if let Some(name) = given(OLDER, "Full") {
+        let name = name.as_str().unwrap_or_default().to_owned();
+        or_warn(&scope, OLDER, older_strategy(asked, level, Some(name)).await)?;
     }
-    Ok(settings)
+    if body[OPEN] == false {
+        let settings = SchemaSettings { restricted: Some(true), ..Default::default() };
+        or_warn(&scope, OPEN, configure(asked, level, settings, Vec::new()).await)?;
+    }
+    Ok(())
 }
 
-/// The strategy under its older name. As in Pulsar, it applies unless the newer one has been set.
-pub(super) async fn older_strategy(asked: &Asked<'_>, level: Level<'_>) -> Answer {
+/// Reads or sets the strategy under its older name. As in Pulsar, it applies unless the newer one has been set.
+pub(super) async fn older_strategy(
+    asked: &Asked<'_>,
+    level: Level<'_>,
+    new: Option<String>,
+) -> Answer {
     const ANNOTATION: &str = "pulsar/policy/schemaAutoUpdateCompatibilityStrategy";
     let named = |older: &str| {
         STRATEGIES.into_iter().find(|(name, _)| name.replace('_', "").eq_ignore_ascii_case(older))
@@ -239,10 +260,9 @@ pub(super) async fn older_strategy(asked: &Asked<'_>, level: Level<'_>) -> Answe
     let (scope, own) = (level.scope(), strategy_name(settings(asked, level).await?.own));
     let sent =
         asked.session.scope_settings(scope.to_string()).await?.annotations.remove(ANNOTATION);
-    if asked.method == "GET" {
+    let Some(older) = new else {
         return found_if_set(own.and(sent).map(Value::from));
-    }
-    let older: String = asked.parse()?;
+    };
     let (_, compatibility) = named(&older).ok_or_else(|| match older.as_str() {
         "AutoUpdateDisabled" => left_out::refusal(&["ALWAYS_INCOMPATIBLE"]),
         _ => Refused::request("the body must be a strategy in quotes, such as \"Full\""),
