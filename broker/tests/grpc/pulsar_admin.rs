@@ -414,11 +414,6 @@ async fn no_policy_of_a_script_is_dropped_or_turned_into_one_that_loses_messages
                 r#"{"limitSize":-1,"policy":"producer_request_hold"}"#,
             ),
             (204, by_age, evicting),
-            (
-                412,
-                "POST namespaces/public/tables/backlogQuota",
-                r#"{"limitSize":1024,"policy":"producer_request_hold"}"#,
-            ),
         ],
     )
     .await;
@@ -492,7 +487,7 @@ async fn a_new_namespace_gets_each_policy_that_can_be_applied_and_no_other() {
         "auth_policies": {"namespace_auth": {"app": 7}},
         "schema_compatibility_strategy": "SIDEWAYS",
         "schema_auto_update_compatibility_strategy": "Forward",
-        "backlog_quota_map": quotas("consumer_backlog_eviction"),
+        "backlog_quota_map": {"destination_storage": quota("consumer_backlog_eviction"), "message_age": quota("sideways")},
     });
     answer(cluster, 204, "PUT namespaces/public/mixed", &mixed.to_string()).await;
     expected["schema_compatibility_strategy"] = json!("FORWARD");

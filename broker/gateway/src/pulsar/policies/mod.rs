@@ -318,7 +318,7 @@ async fn change_quota(asked: &Asked<'_>, level: Level<'_>) -> Answer {
     apply(asked, level, change, &now).await
 }
 
-/// Both quotas share one action, so neither may make the other evict, nor stop the eviction of one on the same level.
+/// Both quotas share one action, so neither may make the other evict.
 fn read_quota(
     (row, other): (&Row, &Row),
     mut body: Value,
@@ -331,17 +331,11 @@ fn read_quota(
     }
     row.read(&body, now, change)?;
     let evicts = |policies: &Policies| policies.backlog_action() == BacklogAction::EvictOldest;
-    let outcome = match (evicts(&now.effective), evicts(&change.set)) {
-        (false, true) if other.limits(&now.effective) => {
-            ", which may be inherited, would evict too"
-        }
-        (true, false) if change.set.backlog_action.is_some() && other.limits(&now.own) => {
-            " would stop producers instead of evicting"
-        }
-        _ => return Ok(()),
-    };
+    if evicts(&now.effective) || !evicts(&change.set) || !other.limits(&now.effective) {
+        return Ok(());
+    }
     let message = format!(
-        "both backlog quotas share one action, so the {} quota{outcome}. Turn it off here with a limit of -1, then set this one, and the other again if it may have the same action",
+        "both backlog quotas share one action, so the {} quota, which may be inherited, would evict too. Turn it off here with a limit of -1, then set this one, and the other again if it may evict",
         other.paths[0]
     );
     Err(refusal(StatusCode::PRECONDITION_FAILED, message))
