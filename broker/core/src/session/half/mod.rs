@@ -154,7 +154,7 @@ impl Session {
                 (Reason::TooManyTransactions, "the tenant may open no transaction");
             return Err(limits.open_max.reached(reason, "transactions_max", words));
         }
-        if self.may_validate(&topic) {
+        if self.may_validate(&topic).await? {
             let any_segment = topic.segment(topic.segment_of(nonce as u32))?;
             self.ask_half(any_segment, Ask::Validate(sent)).await?;
         }
@@ -185,10 +185,11 @@ impl Session {
     }
 
     /// False if the topic has no schema policy, so that `Prepare` needs none of its segments. A commit checks the policy again.
-    fn may_validate(&self, topic: &Topic) -> bool {
-        let above = self.shared.services.policies.cached(Some(topic.name.namespace()));
-        topic.own_policies().schema_validation.is_some()
-            || above.is_none_or(|set| set.policies.schema_validation.is_some())
+    async fn may_validate(&self, topic: &Topic) -> Result<bool, Refusal> {
+        let (shared, namespace) = (&self.shared, topic.name.namespace());
+        let above = shared.services.policies.get(&shared.catalog, Some(namespace)).await?;
+        Ok(topic.own_policies().schema_validation.is_some()
+            || above.policies.schema_validation.is_some())
     }
 
     /// The session of one request that has passed authorization.
