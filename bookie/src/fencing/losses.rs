@@ -1,4 +1,4 @@
-//! What the bookie may have lost, and so never reports as absent: damaged rows, doubtful ledgers, and ledgers in limbo (D8).
+//! Data that the bookie may have lost, and so never reports as absent: damaged rows, doubtful ledgers, and ledgers in limbo (D8).
 
 use std::collections::BTreeMap;
 
