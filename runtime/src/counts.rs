@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub use crate::raw::CountingAllocator;
 
@@ -15,7 +15,7 @@ pub static TASK_POLLS: Count = Count::new();
 pub static ALLOCATIONS: Count = Count::new();
 /// Payload bytes of ledger entries whose checksum was computed.
 pub static CHECKSUMMED_BYTES: Count = Count::new();
-/// Acquisitions of a [`GlobalMutex`].
+/// Acquisitions of a [`GlobalMutex`] or a [`GlobalRwLock`].
 pub static GLOBAL_LOCKS: Count = Count::new();
 
 const SHARDS: usize = 64;
@@ -32,6 +32,27 @@ impl<T> GlobalMutex<T> {
     pub fn lock(&self) -> MutexGuard<'_, T> {
         GLOBAL_LOCKS.add(1);
         self.0.lock()
+    }
+}
+
+/// As [`GlobalMutex`], for a table that seldom changes. Reads are counted like writes, because readers share its cache line.
+#[derive(Debug, Default)]
+pub struct GlobalRwLock<T>(RwLock<T>);
+
+impl<T> GlobalRwLock<T> {
+    pub const fn new(value: T) -> Self {
+        Self(RwLock::new(value))
+    }
+
+    /// Not reentrant: a second read deadlocks if a writer waits for the first.
+    pub fn read(&self) -> RwLockReadGuard<'_, T> {
+        GLOBAL_LOCKS.add(1);
+        self.0.read()
+    }
+
+    pub fn write(&self) -> RwLockWriteGuard<'_, T> {
+        GLOBAL_LOCKS.add(1);
+        self.0.write()
     }
 }
 

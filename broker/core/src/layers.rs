@@ -19,7 +19,6 @@ const ORDER: &[&str] = &[
     "metrics",
     "config",
     "followers",
-    "global_lock",
     "store_watch",
     "storage_errors",
     "threads",

@@ -67,7 +67,6 @@ mod escapes;
 pub mod extension;
 mod feature_level;
 mod followers;
-mod global_lock;
 mod half;
 mod hooks;
 #[cfg(test)]

@@ -18,7 +18,7 @@ use geminga_proto::{
     storage::v1::{SubscriptionValue, TopicValue},
     v1::SubscriptionType,
 };
-use geminga_runtime::{tasks::Tasks, watch};
+use geminga_runtime::{counts::GlobalRwLock, tasks::Tasks, watch};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
@@ -29,7 +29,6 @@ use super::{
 };
 use crate::{
     followers::{Followers, Following},
-    global_lock::GlobalRwLock,
     store_watch::{self, Seen},
 };
 

@@ -12,7 +12,7 @@ use geminga_proto::{
     storage::v1::{KafkaAcl, NamespaceValue, TenantValue},
     v1::Policies,
 };
-use geminga_runtime::{boxed, tasks::Tasks, watch};
+use geminga_runtime::{boxed, counts::GlobalRwLock, tasks::Tasks, watch};
 use tokio::time::timeout;
 
 use super::{
@@ -22,7 +22,6 @@ use super::{
 use crate::{
     auth::CachedAcls,
     errors::Refusal,
-    global_lock::GlobalRwLock,
     store_watch::{self, Seen},
 };
 

@@ -18,6 +18,7 @@ use std::{
 };
 
 use geminga_proto::reason::Reason;
+use geminga_runtime::counts::GlobalRwLock;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{sync::Notify, time::Instant};
 
@@ -27,7 +28,6 @@ use self::parts::Part;
 use crate::{
     config::{Limits, MemoryParts},
     errors::Refusal,
-    global_lock::GlobalRwLock,
     metrics::{Metrics, memory::MemoryMetrics},
 };
 

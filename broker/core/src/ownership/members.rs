@@ -16,7 +16,7 @@ use geminga_proto::{
     ids::Bundle,
     storage::v1::{Broker, Claim},
 };
-use geminga_runtime::{tasks::Tasks, watch};
+use geminga_runtime::{counts::GlobalRwLock, tasks::Tasks, watch};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -29,7 +29,6 @@ use super::{
 use crate::{
     catalog::Record,
     followers::{Followers, Following},
-    global_lock::GlobalRwLock,
     store_watch::{self, Seen},
 };
 

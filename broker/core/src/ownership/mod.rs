@@ -64,7 +64,7 @@ use geminga_proto::{
     storage::v1::SegmentSummary,
     v1::{HeldBy, OwnerHint},
 };
-use geminga_runtime::{boxed, tasks::Tasks, watch};
+use geminga_runtime::{boxed, counts::GlobalRwLock, tasks::Tasks, watch};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -76,7 +76,6 @@ use crate::{
     catalog::{Catalog, ConfiguredPolicies, Topic},
     config::BrokerConfig,
     errors::{Refusal, loading, not_owner, provisional},
-    global_lock::GlobalRwLock,
     limits::RateLimits,
     listener::Absences,
     metrics::{BacklogTable, BlockedBy, Metrics},

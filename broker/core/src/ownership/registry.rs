@@ -6,12 +6,12 @@ use geminga_proto::{
     ids::{SegmentId, TopicId},
     reason::Reason,
 };
-use geminga_runtime::{backoff::Backoff, watch};
+use geminga_runtime::{backoff::Backoff, counts::GlobalRwLock, watch};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Segment, loading};
-use crate::{catalog::ChangedTopics, errors::Refusal, global_lock::GlobalRwLock};
+use crate::{catalog::ChangedTopics, errors::Refusal};
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// A segment that was served for this long has its backoff reset.

@@ -19,7 +19,7 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{internal::v1::PresenceReply, reason::Reason, storage::v1::Broker};
-use geminga_runtime::{backoff::Backoff, tasks::Tasks, watch};
+use geminga_runtime::{backoff::Backoff, counts::GlobalRwLock, tasks::Tasks, watch};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,7 +33,6 @@ use super::{
 use crate::{
     catalog::Record,
     errors::Refusal,
-    global_lock::GlobalRwLock,
     metrics::Metrics,
     store_watch::{self, Seen},
 };
