@@ -496,10 +496,7 @@ impl Session {
         self.shared.services.policies.kafka_acls(&self.shared.catalog, of).await
     }
 
-    pub(super) async fn transaction_limits(
-        &self,
-        of: &NamespaceName,
-    ) -> Result<TransactionLimits, Refusal> {
+    async fn transaction_limits(&self, of: &NamespaceName) -> Result<TransactionLimits, Refusal> {
         TransactionLimits::of(&self.shared, Some(of)).await
     }
 

@@ -3,7 +3,7 @@
 use geminga_proto::names::NamespaceName;
 
 use crate::{
-    catalog::{Limit, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX},
+    catalog::{ConfiguredPolicies, Limit, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX},
     context::Context,
     errors::Refusal,
 };
@@ -48,14 +48,19 @@ impl TransactionLimits {
         namespace: Option<&NamespaceName>,
     ) -> Result<Self, Refusal> {
         let set = context.services.policies.get(&context.catalog, namespace).await?;
+        let mut limits = Self::set_by(&set);
+        if namespace.is_none() {
+            // Each participant applies its own namespace's.
+            limits.timeout_ms_max = Limit::of_server(TIMEOUT_MS_MAX);
+        }
+        Ok(limits)
+    }
+
+    pub(crate) fn set_by(set: &ConfiguredPolicies) -> Self {
         let limit = |name, most| set.limit(name).unwrap_or(Limit { most, level: "default" });
-        Ok(Self {
-            timeout_ms_max: match namespace {
-                Some(_) => limit("transaction_timeout_ms_max", TRANSACTION_TIMEOUT_MS_MAX),
-                // Each participant applies its own namespace's.
-                None => Limit::of_server(TIMEOUT_MS_MAX),
-            },
+        Self {
+            timeout_ms_max: limit("transaction_timeout_ms_max", TRANSACTION_TIMEOUT_MS_MAX),
             open_max: limit("transactions_max", TRANSACTIONS_MAX),
-        })
+        }
     }
 }

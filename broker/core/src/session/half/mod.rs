@@ -42,7 +42,7 @@ use crate::{
     listener::Activity,
     messages::{self, MESSAGES_MAX, Outgoing},
     publish, relay,
-    transactions::principal_of,
+    transactions::{TransactionLimits, principal_of},
 };
 
 /// The default and the limit of a request's field.
@@ -147,14 +147,17 @@ impl Session {
         self.note_activity(Activity::producer(&topic.name), 1, sent.payload.len() as u64);
         publish::check_rules_ahead(shared, &topic, &sent)?;
         let (nonce, traceparent) = (shared.random.u64(), sent.traceparent.clone());
-        let limits = self.transaction_limits(topic.name.namespace()).await?;
+        let above =
+            shared.services.policies.get(&shared.catalog, Some(topic.name.namespace())).await?;
+        let limits = TransactionLimits::set_by(&above);
         limits.timeout_ms(0)?;
         if limits.open_max.most == 0 {
             let (reason, words) =
                 (Reason::TooManyTransactions, "the tenant may open no transaction");
             return Err(limits.open_max.reached(reason, "transactions_max", words));
         }
-        if self.may_validate(&topic).await? {
+        // Without a schema policy, no segment of the topic is needed. A commit checks the policy again.
+        if topic.own_policies().schema_validation.or(above.policies.schema_validation).is_some() {
             let any_segment = topic.segment(topic.segment_of(nonce as u32))?;
             self.ask_half(any_segment, Ask::Validate(sent)).await?;
         }
@@ -182,14 +185,6 @@ impl Session {
         };
         shared.metrics.half.count("prepared", 1);
         Ok(PrepareHalfResponse { id: HalfId { offset, ..HalfId::of(&record) }.to_string() })
-    }
-
-    /// False if the topic has no schema policy, so that `Prepare` needs none of its segments. A commit checks the policy again.
-    async fn may_validate(&self, topic: &Topic) -> Result<bool, Refusal> {
-        let (shared, namespace) = (&self.shared, topic.name.namespace());
-        let above = shared.services.policies.get(&shared.catalog, Some(namespace)).await?;
-        Ok(topic.own_policies().schema_validation.is_some()
-            || above.policies.schema_validation.is_some())
     }
 
     /// The session of one request that has passed authorization.
