@@ -1,5 +1,8 @@
 //! Filters, priorities, expiry, length limits and purge by the command line.
 
+use std::{io::Read, process::Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::harness::{Standalone, json_lines, text};
@@ -67,6 +70,33 @@ fn consume_refuses_a_filter_that_its_subscription_does_not_have() {
         assert!(why.contains("exists with the filter"), "{why}");
     }
     assert_eq!(text(&consume("jobs --from earliest", "us").stdout), "a\n");
+}
+
+#[test]
+fn consume_refuses_a_filter_that_the_subscription_of_a_later_topic_does_not_have() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    server.ok_with(&words("produce job1 --subject eu"), "a\n");
+    let consume = words("consume --pattern job. -s w -n 2 --idle-timeout 1m --filter subject='eu'");
+    let mut child = server
+        .client(&consume)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it starts");
+    child.stdout.as_mut().expect("piped").read_exact(&mut [0; 2]).expect("the first message");
+    // While it is stopped, it cannot create the subscription itself.
+    kill_process(Pid::from_child(&child), Signal::STOP).expect("it lives");
+    server.ok_with(&words("produce job2 --subject us"), "b\n");
+    server.ok(&words("sub create job2 w --from earliest"));
+    kill_process(Pid::from_child(&child), Signal::CONT).expect("it lives");
+    let refused = child.wait_with_output().expect("it ends");
+    let why = text(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(4), "{why}");
+    assert!(why.contains("job2 exists with the filter"), "{why}");
+    assert_eq!(text(&refused.stdout), "");
+    assert_eq!(server.ok(&words("consume job2 -s w --exit-when-empty")), "b\n");
 }
 
 #[test]

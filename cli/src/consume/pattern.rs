@@ -1,6 +1,6 @@
 //! `geminga consume --pattern`: prints the messages of all matching topics in a namespace, including topics created later.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::{FutureExt, StreamExt};
 use geminga_client::{
@@ -35,7 +35,7 @@ pub(super) async fn run(
         builder = builder.window(count.min(WINDOW_MESSAGES), WINDOW_BYTES);
     }
     let consumer = builder.build().await?;
-    let topics = Vec::from_iter(consumer.topics().cloned());
+    let topics = BTreeSet::from_iter(consumer.topics().cloned());
     for topic in &topics {
         if let Err(refusal) = Box::pin(args.check_filter(client, topic)).await {
             consumer.close().await?;
@@ -44,12 +44,17 @@ pub(super) async fn run(
     }
     let idle = args.idle_timeout.as_ref().map_or(Duration::MAX, |period| period.0);
     let out = Printer::new(format, args.decode.then_some(client), None);
-    print_all(Matching { consumer, idle }, Printed::new(args, out, None)).await
+    let source = Matching { args, client, consumer, checked: topics, idle };
+    print_all(source, Printed::new(args, out, None)).await
 }
 
 /// The messages of all topics that match.
-struct Matching {
+struct Matching<'a> {
+    args: &'a ConsumeArgs,
+    client: &'a Client,
     consumer: PatternConsumer,
+    /// The topics whose stored filter was compared with `--filter`.
+    checked: BTreeSet<TopicName>,
     /// Silence after which the command ends.
     idle: Duration,
 }
@@ -66,13 +71,21 @@ fn next_of(item: Option<(TopicName, Result<Received, Error>)>) -> Next {
     }
 }
 
-impl Source for Matching {
+impl Source for Matching<'_> {
     fn ready(&mut self) -> Option<Next> {
         self.consumer.next().now_or_never().map(next_of)
     }
 
     async fn wait(&mut self, _count: u64) -> Result<Next, Failure> {
         Ok(timeout(self.idle, self.consumer.next()).await.map_or(Next::End, next_of))
+    }
+
+    async fn admit(&mut self, topic: &TopicName) -> Result<(), Failure> {
+        if self.args.filter.is_some() && !self.checked.contains(topic) {
+            Box::pin(self.args.check_filter(self.client, topic)).await?;
+            self.checked.insert(topic.clone());
+        }
+        Ok(())
     }
 
     async fn close(self) -> Result<(), Error> {

@@ -36,6 +36,10 @@ pub(super) trait Source {
     fn ready(&mut self) -> Option<Next>;
     /// Waits for the next message, or for a reason to stop; `count` messages were printed. Cancel-safe.
     async fn wait(&mut self, count: u64) -> Result<Next, Failure>;
+    /// Refuses a topic whose messages may not be settled.
+    async fn admit(&mut self, _topic: &TopicName) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Returns when everything settled is confirmed.
     async fn close(self) -> Result<(), Error>;
 }
@@ -104,6 +108,12 @@ impl<'a> Printed<'a> {
             };
             match next {
                 Next::Message(received, topic) => {
+                    if let Some(topic) = &topic
+                        && let Err(refusal) = source.admit(topic).await
+                    {
+                        self.settle().await?;
+                        return Err(refusal);
+                    }
                     if !self.add(*received, topic).await? {
                         return Ok(());
                     }
