@@ -13,6 +13,7 @@ use crate::{
     arguments::Definition,
     context::{SharedContext, read_under},
     deaths::{self, Death, REJECTED},
+    delay::is_marked,
     names::generated_name,
     queues::{check_publish, unlisted},
     record::{Copies, Message},
@@ -104,9 +105,10 @@ pub(crate) async fn choose_queues(
         };
         let plain = record_of(&message);
         let delayed = delay.map(|delay| (record_of(&delay.marked(&message)), delay));
-        // A length limit or a topic's quota can remove a message before its time.
+        // A length limit or a topic's quota can remove a message before its time. Only an exchange's delay outlasts that.
         let own_ms = letter.schedule.deliver_at_ms;
-        let own_ms = if own_ms > now_ms { own_ms } else { 0 };
+        let waits = own_ms > now_ms && is_marked(message.properties.headers.as_ref());
+        let own_ms = if waits { own_ms } else { 0 };
         for to in queues.iter().map(Arc::as_ref) {
             let (record, deliver_at_ms) = match &delayed {
                 Some((marked, delay)) if delay.except.binary_search(&to.topic).is_err() => {

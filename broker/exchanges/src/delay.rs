@@ -18,6 +18,11 @@ pub(crate) fn asked_ms(headers: Option<&Table>) -> Option<u64> {
     (ms > 0.0).then(|| (ms.ceil() as u64).min(TTL_MS_MAX))
 }
 
+/// Whether an exchange has delayed the message.
+pub(crate) fn is_marked(headers: Option<&Table>) -> bool {
+    headers.and_then(|headers| headers.get(HEADER)?.as_integer()).is_some_and(|ms| ms < 0)
+}
+
 /// Negates the header, as RabbitMQ's plug-in does, so that no later exchange delays the message again. A length limit
 /// that drops the oldest knows such a message by it.
 pub(crate) fn mark_served(headers: &mut Table, ms: u64) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use geminga_broker::amqp::{Binding, ExchangeDeclaration, Outcome, Table, Value, VirtualHost};
+use geminga_proto::v1::{Message, SendRequest};
 use tokio::time::Instant;
 
 use super::{binding, bodies, code, connect, direct, durable, message, receive};
@@ -78,6 +79,24 @@ async fn a_length_limit_neither_counts_nor_drops_what_an_exchange_still_delays()
     }
     assert_eq!(bodies(&receive(&host, "other", 1).await), ["-1"]);
     assert_eq!(bodies(&receive(&host, "q", 1).await), ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_loses_a_native_delay() {
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let limit =
+        [("x-max-length", Value::U8(1)), ("x-dead-letter-exchange", Value::text("amq.fanout"))];
+    declare(&host, &limit).await;
+    host.declare_queue(durable("dead", &[])).await.expect("declared");
+    host.bind(binding("amq.fanout", "dead", "")).await.expect("bound");
+    let messages =
+        vec![Message { deliver_at_ms: Some(4_000_000_000_000), ..Message::default() }; 2];
+    let request =
+        SendRequest { topic: "public/default/q".into(), messages, ..SendRequest::default() };
+    crate::messages::send(&client, request).await.expect("stored");
+    let letter = receive(&host, "dead", 1).await.remove(0).message.expect("a message");
+    assert_eq!(letter.deliver_at_ms, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
