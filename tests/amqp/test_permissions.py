@@ -195,7 +195,7 @@ def test_a_user_that_loses_its_management_tag_loses_the_view_that_came_with_it(t
             assert {grant["scope"] for grant in grants if grant["role"] == "view"} == viewed, source.name
 
 
-def test_an_import_sets_no_password_for_a_user_with_other_rights(tmp_path: Path) -> None:
+def test_an_import_changes_no_password_of_a_user_with_other_rights(tmp_path: Path) -> None:
     file = definitions(tmp_path / "definitions.json", dict.fromkeys(["admin", "boss", "reader", "shop"], ALL))
     (tmp_path / "password").write_text("its-own")
     first: Words = ["--auth-default-user", "admin", "--auth-default-password-file", tmp_path / "password"]
@@ -210,6 +210,9 @@ def test_an_import_sets_no_password_for_a_user_with_other_rights(tmp_path: Path)
         assert listed("--dry-run") == listed() == listed() == {"admin", "boss", "reader"}
         geminga(*admin, "grant", "add", "user:shop", "admin", "/")
         assert "shop" in listed()
+        cleared = [{"name": name, "password_hash": ""} for name in ("admin", "shop")]
+        file.write_text(json.dumps({"vhosts": [{"name": HOST}], "users": cleared}))
+        assert listed("--dry-run") == listed() == {"admin", "shop"}
         for user, password in [("admin", "its-own"), ("shop", PASSWORD)]:
             with connect(server.amqp, HOST, credentials=pika.PlainCredentials(user, password)) as connection:
                 assert connection.is_open

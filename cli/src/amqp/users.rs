@@ -194,8 +194,10 @@ async fn import_user(
         };
     let note = |why: String| Note::new("user", &user.name, why);
     notes.extend(differences(user, &quoted(&name)).into_iter().map(note));
+    // `rabbitmqctl clear_password` leaves an empty hash.
+    let is_cleared = credential.is_none() && user.password_hash.is_some();
     let keeps_passwords = match refusal(has_other_rights(admin, &principal).await)? {
-        Ok(has_rights) => has_rights && credential.is_some(),
+        Ok(has_rights) => has_rights && (credential.is_some() || is_cleared),
         Err(why) => return Ok(Err(why)),
     };
     if keeps_passwords {
@@ -209,12 +211,10 @@ async fn import_user(
         Ok(stored) if !is_dry_run => stored,
         found => return Ok(found.map(|stored| stored.is_empty())),
     };
-    // `rabbitmqctl clear_password` leaves an empty hash.
-    let is_cleared = credential.is_none() && user.password_hash.is_some();
     let remove_credentials = stored
         .into_iter()
         .flat_map(|stored| stored.credentials)
-        .filter(|old| is_cleared && old.kind() != CredentialKind::SecretKey)
+        .filter(|old| is_cleared && !keeps_passwords && old.kind() != CredentialKind::SecretKey)
         .map(|old| old.id)
         .collect();
     let request = SetUserRequest {
