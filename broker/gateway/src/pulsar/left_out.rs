@@ -17,7 +17,7 @@ const INSTEAD: &[(&str, &str)] = &[
     ("trim", "retention deletes messages by itself; run: geminga policy get TOPIC"),
     (
         "offloadPolicies",
-        "use set-offload-threshold, or run: geminga policy set TOPIC --offload-above-bytes SIZE",
+        "all topics share the object store in the setting tier.url; leave bucket, region, endpoint and credentials empty",
     ),
     (
         "persistence",

@@ -22,6 +22,8 @@ use crate::answer::Refused;
 
 /// The annotation with a tenant's clusters. Each of them stands for this one.
 const ALLOWED_CLUSTERS: &str = "pulsar/allowedClusters";
+/// The annotation with the admin roles that no user can have. They are admins only without authentication, like everyone.
+const OTHER_ADMINS: &str = "pulsar/otherAdminRoles";
 
 pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
     let (session, name) = (asked.session, path.first().copied().unwrap_or_default().to_owned());
@@ -35,8 +37,11 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
             let stored = session.scope_settings(name).await?.annotations;
             let clusters = stored.get(ALLOWED_CLUSTERS).and_then(|text| text.parse::<Value>().ok());
             let clusters = clusters.unwrap_or_else(|| json!([CLUSTER]));
-            let roles: Vec<String> =
+            let mut roles: Vec<String> =
                 permissions::read_if_allowed(asked, &scope).await?.into_keys().collect();
+            if let Some(text) = stored.get(OTHER_ADMINS).filter(|_| permissions::is_open(asked)) {
+                roles.extend(serde_json::from_str::<Vec<String>>(text).unwrap_or_default());
+            }
             found(json!({"adminRoles": roles, "allowedClusters": clusters}))
         }
         ("PUT" | "POST", [_]) => {
@@ -45,7 +50,9 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
             let admins = permissions::admins(asked, &scope, &body["adminRoles"])?;
             let clusters = permissions::strings(&body["allowedClusters"], "allowedClusters")?;
             let clusters = (!clusters.is_empty()).then(|| Value::from(clusters).to_string());
-            let clusters = vec![(ALLOWED_CLUSTERS.to_owned(), clusters)];
+            let others = permissions::admins_without_user(asked, &body["adminRoles"])?;
+            let sent =
+                vec![(ALLOWED_CLUSTERS.to_owned(), clusters), (OTHER_ADMINS.to_owned(), others)];
             let described =
                 session.describe_tenant(DescribeTenantRequest { name: name.clone() }).await;
             if asked.method == "POST" {
@@ -55,13 +62,13 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
                         "the body must have adminRoles and allowedClusters",
                     ));
                 }
-                asked.annotate(&scope, clusters).await?;
+                asked.annotate(&scope, sent).await?;
                 permissions::replace_admins(asked, &scope, admins).await?;
             } else if described.is_ok() {
                 return Err(exists(format!("tenant {name}")));
             } else {
                 session.create_tenant(CreateTenantRequest { name }).await?;
-                asked.annotate(&scope, clusters).await?;
+                asked.annotate(&scope, sent).await?;
                 permissions::set(asked, &scope, admins).await?;
             }
             done()

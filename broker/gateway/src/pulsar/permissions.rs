@@ -299,7 +299,7 @@ fn checked(
     Ok(all)
 }
 
-fn is_open(asked: &Asked<'_>) -> bool {
+pub(super) fn is_open(asked: &Asked<'_>) -> bool {
     asked.session.config().auth.mode == Mode::Open
 }
 
@@ -338,6 +338,16 @@ pub(super) fn admins(
     let roles =
         strings(roles, "adminRoles")?.into_iter().map(|role| (role, vec![ADMIN.to_owned()]));
     checked(asked, tenant, roles.collect())
+}
+
+/// The admin roles that are accepted without a grant, as a JSON list, if there are any.
+pub(super) fn admins_without_user(
+    asked: &Asked<'_>,
+    roles: &Value,
+) -> Result<Option<String>, Refused> {
+    let mut roles = strings(roles, "adminRoles")?;
+    roles.retain(|role| !role.is_empty() && principal_of(asked, role).is_err());
+    Ok((!roles.is_empty()).then(|| Value::from(roles).to_string()))
 }
 
 /// Makes these the only admins of a tenant. A caller that is not among them loses its grant last.

@@ -124,6 +124,53 @@ async fn a_policy_reads_back_as_it_was_sent_until_it_is_changed_natively() {
 }
 
 #[tokio::test]
+async fn offload_policies_set_the_thresholds_and_name_no_other_store() {
+    const N: &str = "namespaces/public/default";
+    let cluster = &Cluster::start().await;
+    let sent = json!({
+        "managedLedgerOffloadDriver": "aws-s3",
+        "managedLedgerOffloadBucket": "",
+        "managedLedgerOffloadThresholdInBytes": 1000,
+        "managedLedgerOffloadThresholdInSeconds": null,
+    });
+    run(cluster, &[(204, "PUT @", "")]).await;
+    for level in [T, N] {
+        let path = format!("{level}/offloadPolicies");
+        let (set, elsewhere) = (format!("POST {path}"), r#"{"managedLedgerOffloadBucket":"b"}"#);
+        run(cluster, &[(501, &set, elsewhere), (204, &set, &sent.to_string())]).await;
+        assert_eq!(get(cluster, &path).await, sent);
+    }
+    assert_eq!(get(cluster, &format!("{N}/offloadThreshold")).await, 1000);
+    run(cluster, &[(204, "DELETE @/offloadPolicies", ""), (204, "GET @/offloadPolicies", "")])
+        .await;
+    run(cluster, &[(204, &format!("DELETE {N}/removeOffloadPolicies"), "")]).await;
+    assert_eq!(get(cluster, &format!("{N}/offloadThreshold")).await, -1);
+}
+
+#[tokio::test]
+async fn settings_without_an_effect_can_be_read_and_removed() {
+    let cluster = &Cluster::start().await;
+    let rate = r#"{"dispatchThrottlingRateInMsg":7,"dispatchThrottlingRateInByte":-1}"#;
+    run(
+        cluster,
+        &[
+            (204, "PUT tenants/acme", r#"{"adminRoles":["a","b*"]}"#),
+            (204, "PUT namespaces/acme/shop", r#"{"bundles":{"numBundles":8}}"#),
+            (204, "PUT @", ""),
+            (204, "POST @/subscriptionDispatchRate", rate),
+            (501, "POST @/s/dispatchRate", rate),
+            (204, "GET @/s/dispatchRate", ""),
+            (204, "DELETE @/s/dispatchRate", ""),
+        ],
+    )
+    .await;
+    assert_eq!(get(cluster, "tenants/acme").await["adminRoles"], json!(["a", "b*"]));
+    assert_eq!(get(cluster, "namespaces/acme/shop/bundles").await["numBundles"], 8);
+    let applied = get(cluster, &format!("{T}/s/dispatchRate?applied=true")).await;
+    assert_eq!(applied["dispatchThrottlingRateInMsg"], 7);
+}
+
+#[tokio::test]
 async fn a_namespaces_expiry_reaches_pulsars_old_and_new_subscriptions_and_no_others() {
     let (cluster, mut wire) = start().await;
     let client = cluster.client().await;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use self::{
     row::{Change, Effect, InForce, Row},
-    table::{CLUSTERS, DEDUPLICATION, NEVER_LISTED, QUOTAS, RETENTION, ROWS, TTL, is_off},
+    table::{CLUSTERS, DEDUPLICATION, NEVER_LISTED, OFFLOAD, QUOTAS, RETENTION, ROWS, TTL, is_off},
 };
 use super::{
     Answer, Asked, CLUSTER, done, found, found_if_set, left_out, permissions, properties, refusal,
@@ -69,6 +69,14 @@ pub(super) async fn serve<'a>(asked: &'a Asked<'_>, level: Level<'a>, path: &[&s
             return Err(refusal(StatusCode::METHOD_NOT_ALLOWED, message));
         }
         ("POST" | "DELETE", ["backlogQuota"]) => return change_quota(asked, level).await,
+        ("DELETE", ["removeOffloadPolicies"]) => Some(&OFFLOAD),
+        // A single subscription has no rate of its own, so that of its topic applies.
+        ("GET", [_, "dispatchRate"]) if applied => {
+            ROWS.iter().find(|row| row.listed_as == "subscriptionDispatchRate")
+        }
+        ("GET" | "DELETE", [_, "dispatchRate"]) => {
+            return in_force(asked, level).await.and_then(|_| done());
+        }
         _ => ROWS.iter().find(|row| row.paths[level.column()].split('/').eq(path.iter().copied())),
     };
     let row = row.ok_or_else(|| left_out::refusal(path))?;

@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 use serde_json::{Map, Value, json};
 
-use super::table::QUOTAS;
+use super::table::{QUOTAS, is_off};
 use crate::{answer::Refused, pulsar::left_out};
 
 const ACTIONS: [(&str, BacklogAction); 3] = [
@@ -41,6 +41,8 @@ pub(super) struct Row {
 pub(super) enum Effect {
     /// It sets native policies.
     Fields(&'static [Part]),
+    /// As `Fields`, but each part is optional.
+    Offload(&'static [Part]),
     Quota(Part),
     SubscriptionExpiry,
     AutoCreation,
@@ -204,7 +206,7 @@ impl Part {
 impl Row {
     fn parts(&self) -> &[Part] {
         match &self.effect {
-            Effect::Fields(parts) => parts,
+            Effect::Fields(parts) | Effect::Offload(parts) => parts,
             Effect::Quota(part) => std::slice::from_ref(part),
             _ => &[],
         }
@@ -225,11 +227,18 @@ impl Row {
         now: &InForce,
         change: &mut Change,
     ) -> Result<(), Refused> {
-        let value = shaped_like(&self.default_value(), body).ok_or_else(|| {
+        let mut value = shaped_like(&self.default_value(), body).ok_or_else(|| {
             Refused::request(format!("the body must be JSON like {}", self.default))
         })?;
         for part in self.parts() {
-            part.read(body, now, change)?;
+            if matches!(self.effect, Effect::Offload(_)) && body[part.name].is_null() {
+                change.unset.push(part.field);
+            } else {
+                part.read(body, now, change)?;
+            }
+        }
+        if matches!(self.effect, Effect::Offload(_)) {
+            value.clone_from(body);
         }
         let is_written = |(name, copies): (&str, usize)| value[name] == 0 || value[name] == copies;
         match self.effect {
@@ -253,6 +262,7 @@ impl Row {
             }
             Effect::AutoCreation => change.settings.auto_creation = Some(auto_creation(&value)?),
             Effect::Quorum if QUORUM.into_iter().zip(now.quorum).all(is_written) => {}
+            Effect::Offload(_) if names_no_store(&value) => {}
             Effect::Fixed(holds) if holds(&value) => {}
             _ => return Err(left_out::refusal(&[self.paths[now.column]])),
         }
@@ -343,6 +353,8 @@ impl Row {
         for part in self.parts() {
             match part.name {
                 "" => value = part.show(policies),
+                _ if matches!(self.effect, Effect::Offload(_))
+                    && (part.field().get)(policies).is_none() => {}
                 name => value[name] = part.show(policies),
             }
         }
@@ -362,6 +374,22 @@ fn check_fields(value: &Value, set: &Policies) -> Result<(), Refused> {
         ));
     }
     Ok(())
+}
+
+/// A cluster has one object store, so offload policies may give no place or credential. Tools always send these other texts.
+fn names_no_store(policies: &Value) -> bool {
+    const WITHOUT_EFFECT: [&str; 4] = [
+        "managedLedgerOffloadDriver",
+        "managedLedgerOffloadedReadPriority",
+        "offloadersDirectory",
+        "s3ManagedLedgerOffloadRoleSessionName",
+    ];
+    policies.as_object().into_iter().flatten().all(|(name, field)| {
+        field.is_number()
+            || field.is_boolean()
+            || is_off(field)
+            || WITHOUT_EFFECT.contains(&name.as_str())
+    })
 }
 
 fn auto_creation(value: &Value) -> Result<AutoCreation, Refused> {

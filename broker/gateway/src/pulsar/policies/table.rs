@@ -86,6 +86,28 @@ const COMPACTION: Row = row(
     "0",
     Effect::Fields(&[threshold("compact_after_bytes", 1, 0)]),
 );
+pub(super) const OFFLOAD: Row = row(
+    both("offloadPolicies"),
+    "offload_policies",
+    "{}",
+    Effect::Offload(&[
+        part(
+            "managedLedgerOffloadThresholdInBytes",
+            "offload_above_bytes",
+            Kind::Threshold { unit: 1, off: -1 },
+        ),
+        part(
+            "managedLedgerOffloadThresholdInSeconds",
+            "offload_after_ms",
+            Kind::Threshold { unit: 1_000, off: -1 },
+        ),
+        part(
+            "managedLedgerOffloadDeletionLagInMillis",
+            "delete_lag_ms",
+            Kind::Threshold { unit: 1, off: -1 },
+        ),
+    ]),
+);
 /// Any one name stands for this cluster.
 pub(super) const CLUSTERS: Row = row(
     both("replication"),
@@ -102,6 +124,7 @@ pub(super) const ROWS: &[Row] = &[
     DEDUPLICATION,
     COMPACTION,
     CLUSTERS,
+    OFFLOAD,
     row(both("publishRate"), "publishMaxMessageRate", r#"{"publishThrottlingRateInMsg":-1,"publishThrottlingRateInByte":-1}"#, Effect::Fields(&[
         limit("publishThrottlingRateInMsg", "publish_messages_per_s", 1, 0),
         limit("publishThrottlingRateInByte", "publish_bytes_per_s", 1, 0),
@@ -139,6 +162,7 @@ pub(super) const ROWS: &[Row] = &[
     row(both("subscriptionTypesEnabled"), "subscription_types_enabled", "[]", Effect::Fixed(allows_all_types)).with_default_shown(ON_NAMESPACES),
     row(["subscriptionAuthMode", ""], "subscription_auth_mode", r#""None""#, Effect::Fixed(|mode| mode == "None")).with_default_shown(ON_NAMESPACES),
     row(["allowedClusters", ""], "allowed_clusters", "[]", ANY).with_default_shown(ON_NAMESPACES),
+    row(["bundles", ""], "bundles", r#"{"boundaries":[],"numBundles":0}"#, ANY),
     row(both("replicatorDispatchRate"), "replicatorDispatchRate", NO_RATE, ANY),
     row(both("dispatchRate"), "topicDispatchRate", NO_RATE, ONLY_OFF),
     row(both("subscribeRate"), "clusterSubscribeRate", r#"{"subscribeThrottlingRatePerConsumer":0,"ratePeriodInSecond":30}"#, ONLY_OFF),
@@ -150,8 +174,6 @@ pub(super) const ROWS: &[Row] = &[
     row(["", "maxMessageSize"], "", "0", ONLY_OFF),
     row(both("dispatcherPauseOnAckStatePersistent"), "", "false", Effect::Absent).with_default_shown(ON_BOTH),
     row(both("entryFilters"), "", r#"{"entryFilterNames":""}"#, Effect::Absent),
-    row(both("offloadPolicies"), "", "null", Effect::Absent),
-    row(["removeOffloadPolicies", ""], "", "null", Effect::Absent),
     row(["antiAffinity", ""], "", "null", Effect::Absent),
     row(["persistence/bookieAffinity", ""], "", "null", Effect::Absent),
     row(["resourcegroup", ""], "", "null", Effect::Absent),
@@ -159,11 +181,10 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// The other names among a namespace's policies that would have an effect in Pulsar, each with its path.
-pub(super) const NEVER_LISTED: [(&str, &str); 5] = [
+pub(super) const NEVER_LISTED: [(&str, &str); 4] = [
     ("clusterDispatchRate", "dispatchRate"),
     ("dispatcherPauseOnAckStatePersistentEnabled", "dispatcherPauseOnAckStatePersistent"),
     ("entryFilters", "entryFilters"),
-    ("offload_policies", "offloadPolicies"),
     ("resource_group_name", "resourcegroup"),
 ];
 
