@@ -74,7 +74,7 @@ pub(super) const TTL: Row = row(
     "0",
     Effect::Fields(&[limit("", "ttl_ms", 1_000, 0)]),
 );
-pub(super) const DEDUPLICATION: Row = row(
+const DEDUPLICATION: Row = row(
     ["deduplication", "deduplicationEnabled"],
     "deduplicationEnabled",
     "false",
