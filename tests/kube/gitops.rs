@@ -218,6 +218,30 @@ async fn an_upgrade_keeps_a_scaled_number_unless_the_values_set_one() {
     assert_eq!(numbers(&kubernetes).await, json!([5, 6]));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_pinned_by_its_digest_alone_keeps_its_tag_and_its_defaults() {
+    let kubernetes = Kubernetes::start().await;
+    let run = |args: &[&str]| helm(Some(&kubernetes.kubeconfig()), args).expect("helm succeeds");
+    let sync = |tag: &str, digit: &str| {
+        let digest = digit.repeat(64);
+        let image = format!("--set=image.tag={tag},image.digest=sha256:{digest}");
+        run(&[
+            "upgrade",
+            "--install",
+            "demo",
+            CLUSTER,
+            ETCD,
+            "--set=listeners.amqp.enabled=true",
+            &image,
+        ]);
+        let all = documents(&run(&["get", "manifest", "demo"]).stdout);
+        all.iter().find(|one| one["kind"] == "GemingaCluster").expect("a cluster")["spec"].clone()
+    };
+    let installed = sync("0.3.0", "a");
+    assert_eq!(sync("", "a"), installed);
+    assert_eq!(sync("", "b")["listeners"]["amqp"]["management"], true);
+}
+
 #[test]
 fn the_autoscaler_scales_the_cluster_and_refuses_a_fixed_number_of_brokers() {
     let scaler = |values: &str| {

@@ -10,13 +10,24 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- .Values.fullnameOverride | default .Release.Name -}}
 {{- end }}
 
+{{/* A digest without a tag keeps the tag that it was installed with, because a newer chart does not change that image. */}}
+{{- define "cluster.imageTag" -}}
+{{- $tag := .Values.image.tag }}
+{{- if and .Values.image.digest (not $tag) }}
+{{- $live := include "cluster.live" (list . "GemingaCluster" (include "cluster.name" .)) | fromJson }}
+{{- $pin := printf "@%s" .Values.image.digest }}
+{{- $tag = dig "spec" "image" "" $live | regexFind (printf ":[^:/]+%s$" $pin) | trimPrefix ":" | trimSuffix $pin }}
+{{- end }}
+{{- $tag | default .Chart.AppVersion }}
+{{- end }}
+
 {{- define "cluster.image" -}}
-{{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
+{{ printf "%s:%s" .Values.image.repository (include "cluster.imageTag" .) }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
 {{/* Not empty for an image before 0.4.0. Defaults that it cannot use must not restart its pods. */}}
 {{- define "cluster.hasOlderImage" -}}
-{{- regexFind `^v?0\.[0-3]\.` (toString .Values.image.tag) -}}
+{{- regexFind `^v?0\.[0-3]\.` (include "cluster.imageTag" .) -}}
 {{- end }}
 
 {{/* The address for clients inside Kubernetes. */}}
