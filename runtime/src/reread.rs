@@ -11,8 +11,9 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::counts::GlobalRwLock;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -94,7 +95,7 @@ type Contents = Vec<Option<String>>;
 pub struct Reread<T> {
     files: Vec<PathBuf>,
     make: Make<T>,
-    state: Mutex<State<T>>,
+    state: GlobalRwLock<State<T>>,
 }
 
 struct State<T> {
@@ -131,7 +132,7 @@ impl<T> Reread<T> {
             value: Arc::new(make()?),
             looked_at: Instant::now(),
         };
-        Ok(Self { files, make: Box::new(make), state: Mutex::new(state) })
+        Ok(Self { files, make: Box::new(make), state: GlobalRwLock::new(state) })
     }
 
     /// As the files were at most a second ago.
@@ -145,7 +146,13 @@ impl<T> Reread<T> {
     }
 
     fn no_older_than(&self, age: Duration) -> Arc<T> {
-        let mut state = self.state.lock();
+        {
+            let state = self.state.read();
+            if state.looked_at.elapsed() < age {
+                return Arc::clone(&state.value);
+            }
+        }
+        let mut state = self.state.write();
         if state.looked_at.elapsed() >= age {
             state.looked_at = Instant::now();
             let now = contents(&self.files);
@@ -166,5 +173,23 @@ impl<T> Reread<T> {
             }
         }
         Arc::clone(&state.value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, thread};
+
+    use super::*;
+
+    #[test]
+    fn callers_get_a_recent_value_at_the_same_time() {
+        let value = Reread::new(Vec::new(), || Ok(7_u32)).expect("built");
+        let (sender, got) = mpsc::sync_channel(1);
+        thread::scope(|threads| {
+            let _another_caller = value.state.read();
+            threads.spawn(|| sender.send(*value.no_older_than(Duration::MAX)));
+            assert_eq!(got.recv_timeout(Duration::from_secs(60)), Ok(7));
+        });
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock, Weak, atomic::AtomicU64},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -356,24 +359,23 @@ pub(crate) fn shutting_down() -> Refusal {
 }
 
 /// The broker's drain: streams are asked to leave by a deadline.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Draining {
     token: CancellationToken,
+    /// Every request reads this, because the token would take a lock.
+    has_begun: AtomicBool,
     deadline: Mutex<Option<Instant>>,
 }
 
 impl Draining {
-    pub(crate) fn new(token: CancellationToken) -> Self {
-        Self { token, deadline: Mutex::new(None) }
-    }
-
     pub(crate) fn begin(&self, grace: Duration) {
         self.deadline.lock().get_or_insert(Instant::now() + grace);
+        self.has_begun.store(true, Ordering::Release);
         self.token.cancel();
     }
 
     pub(crate) fn begun(&self) -> bool {
-        self.token.is_cancelled()
+        self.has_begun.load(Ordering::Acquire)
     }
 
     /// Resolves when streams must be asked to leave. Cancel-safe.

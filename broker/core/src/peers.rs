@@ -27,6 +27,7 @@ use geminga_proto::{
 use geminga_runtime::{
     boxed,
     budget::ByteBudget,
+    counts::GlobalRwLock,
     tls::{Links, Member},
 };
 use hyper_util::rt::TokioIo;
@@ -113,7 +114,7 @@ struct Channels {
 /// Connections to other brokers. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
-    channels: Arc<Mutex<Channels>>,
+    channels: Arc<GlobalRwLock<Channels>>,
     links: Links,
     in_process: Option<Arc<dyn PeerTransport>>,
     relay_key: RelayKey,
@@ -281,7 +282,7 @@ impl Peers {
         if let Some(refusal) = of_peer(status) {
             return refusal;
         }
-        self.channels.lock().open.retain(|(to, ..), _| to != address);
+        self.channels.write().open.retain(|(to, ..), _| to != address);
         if never_connected(status) {
             return unreachable(address, status.message());
         }
@@ -325,20 +326,25 @@ impl Peers {
             self.links.tls.as_ref().map_or(0, |tls| tls.ends_at_s()),
         );
         {
-            let mut channels = self.channels.lock();
+            let channels = self.channels.read();
+            if channels.certificate == certificate
+                && let Some(channel) = channels.open.get(&key)
+            {
+                return Ok(channel.clone());
+            }
+        }
+        {
+            let mut channels = self.channels.write();
             if channels.open.len() >= CHANNELS_MAX || channels.certificate != certificate {
                 // Open streams keep their channels; other callers connect again.
                 *channels = Channels { open: BTreeMap::new(), certificate };
-            }
-            if let Some(channel) = channels.open.get(&key) {
-                return Ok(channel.clone());
             }
         }
         let channel = self
             .connect(address)
             .await
             .map_err(|error| unreachable(address, &error.source().unwrap_or(&error).to_string()))?;
-        self.channels.lock().open.insert(key, channel.clone());
+        self.channels.write().open.insert(key, channel.clone());
         Ok(channel)
     }
 }
@@ -381,4 +387,50 @@ fn never_connected(status: &Status) -> bool {
         source = error.source();
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{net::SocketAddr, sync::mpsc, thread};
+
+    use futures::FutureExt;
+    use geminga_metadata::{BUNDLES, MemoryStore, SharedStore, ensure_cluster};
+    use geminga_runtime::{
+        clock::{SystemClock, Timestamp},
+        random::Random,
+    };
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Silent;
+
+    impl PeerTransport for Silent {
+        fn call(
+            &self,
+            _: &str,
+            _: http::Request<Body>,
+        ) -> BoxFuture<http::Response<Body>, StdError> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn callers_find_an_open_channel_at_the_same_time() {
+        let (store, random): (SharedStore, _) =
+            (Arc::new(MemoryStore::new()), Random::from_seed(1));
+        let cluster = ensure_cluster(&store, &random, Timestamp(1), BUNDLES).await.expect("made");
+        let key = RelayKey::load(&store, &cluster, "a", Arc::new(SystemClock)).await.expect("made");
+        let mut config = BrokerConfig::new("a", SocketAddr::from(([127, 0, 0, 1], 0)));
+        config.peer_transport = Some(Arc::new(Silent));
+        let (peers, tenant) = (Peers::new(&config, key), Tenant::default());
+        let finds = || matches!(peers.channel("b", &tenant).now_or_never(), Some(Ok(_)));
+        assert!(finds());
+        let (sender, found) = mpsc::sync_channel(1);
+        thread::scope(|threads| {
+            let _another_caller = peers.channels.read();
+            threads.spawn(|| sender.send(finds()));
+            assert_eq!(found.recv_timeout(Duration::from_secs(60)), Ok(true));
+        });
+    }
 }

@@ -252,7 +252,7 @@ impl Core {
             random,
             tasks: tasks.clone(),
             streams: tasks.child("streams"),
-            draining: Draining::new(CancellationToken::new()),
+            draining: Draining::default(),
             stream_slots: Arc::new(Semaphore::new(limits.streams_max)),
             publish_bytes: ByteBudget::new(config.queued_batch_bytes_max()),
             relay_bytes: RelayBytes::new(limits.relay_bytes_max),
