@@ -132,6 +132,11 @@ pub fn ledger_of(topic: &Topic) -> u64 {
     topic.created_at_ms
 }
 
+/// Reports a policy that was sent with a new namespace and cannot be applied.
+pub fn warn_of_unset_policy(namespace: &Scope, policy: &str, reason: &str) {
+    tracing::warn!(%namespace, policy, reason, "a policy of a new Pulsar namespace is not set; check whether its applications need it");
+}
+
 /// The ensemble, the write quorum and the ack quorum of this broker's new ledgers.
 #[must_use]
 pub fn ledger_quorum(core: &CoreHandle) -> [usize; 3] {

@@ -470,31 +470,30 @@ async fn an_offload_uploads_the_closed_ledgers_and_shows_in_its_status() {
 }
 
 #[tokio::test]
-async fn each_policy_of_a_new_namespace_reads_back_or_is_refused() {
+async fn a_new_namespace_gets_each_policy_that_can_be_applied_and_no_other() {
     const N: &str = "namespaces/public/new";
     let (cluster, create) = (&Cluster::start().await, format!("PUT {N}"));
     let quota =
         |policy: &str| json!({"limit": 9, "limitSize": 9, "limitTime": 60, "policy": policy});
     let quotas = |by_size: &str| json!({"destination_storage": quota(by_size), "message_age": quota("producer_exception")});
-    for (status, body) in [
-        (501, json!({"encryption_required": true})),
-        (501, json!({"replication_clusters": ["east", "west"]})),
-        (501, json!({"resource_group_name": "small"})),
-        (400, json!({"schema_compatibility_strategy": "SIDEWAYS"})),
-        (400, json!({"message_ttl_in_seconds": "soon"})),
-        (400, json!({"properties": 7})),
-        (400, json!({"auth_policies": {"namespace_auth": {"a*": ["consume"]}}})),
-        (501, json!({"auth_policies": {"subscription_auth_roles": {"s": ["app"]}}})),
-        (412, json!({"backlog_quota_map": quotas("consumer_backlog_eviction")})),
-    ] {
-        answer(cluster, status, &create, &body.to_string()).await;
-    }
-    let older = r#"{"schema_auto_update_compatibility_strategy":"Forward"}"#;
-    answer(cluster, 204, "PUT namespaces/public/older", older).await;
-    assert_eq!(
-        get(cluster, "namespaces/public/older/schemaAutoUpdateCompatibilityStrategy").await,
-        "Forward"
-    );
+    answer(cluster, 400, &create, r#"{"message_ttl_in_seconds":"soon"}"#).await;
+    answer(cluster, 204, "PUT namespaces/public/plain", "").await;
+    let mut expected = get(cluster, "namespaces/public/plain").await;
+    let mixed = json!({
+        "encryption_required": true,
+        "replication_clusters": ["east", "west"],
+        "resource_group_name": "small",
+        "properties": 7,
+        "auth_policies": {"namespace_auth": {"app": 7}},
+        "schema_compatibility_strategy": "SIDEWAYS",
+        "schema_auto_update_compatibility_strategy": "Forward",
+        "backlog_quota_map": {"destination_storage": quota("consumer_backlog_eviction"), "message_age": quota("sideways")},
+    });
+    answer(cluster, 204, "PUT namespaces/public/mixed", &mixed.to_string()).await;
+    expected["schema_compatibility_strategy"] = json!("FORWARD");
+    expected["backlog_quota_map"] =
+        json!({"destination_storage": quota("consumer_backlog_eviction")});
+    assert_eq!(get(cluster, "namespaces/public/mixed").await, expected);
     let body = json!({
         "backlog_quota_map": quotas("producer_request_hold"),
         "publishMaxMessageRate": {"geminga": {"publishThrottlingRateInMsg": 5, "publishThrottlingRateInByte": -1}},

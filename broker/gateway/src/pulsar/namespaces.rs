@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::{
     Answer, Asked, CLUSTER, done, exists, found, left_out, permissions,
     policies::{self, Level},
-    schemas, subscriptions,
+    subscriptions,
     topics::{self, Target},
 };
 use crate::answer::Refused;
@@ -94,7 +94,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
         ("PUT", []) => {
             let body = asked.json()?;
             let roles = permissions::initial(asked, &level.scope(), &body["auth_policies"])?;
-            let initial = policies::initial(asked, &namespace, &body).await?;
+            let initial = policies::initial(&body)?;
             let described = DescribeNamespaceRequest { name: name.clone() };
             if session.describe_namespace(described).await.is_ok() {
                 return Err(exists(format!("namespace {name}")));
@@ -104,8 +104,7 @@ pub(super) async fn serve(asked: &Asked<'_>, path: &[&str]) -> Answer {
                 .create_namespace(CreateNamespaceRequest { name, auto_create_topics: Some(true) })
                 .await?;
             permissions::set(asked, &level.scope(), roles).await?;
-            policies::apply_initial(asked, level, initial).await?;
-            Box::pin(schemas::apply_initial(asked, level, &body)).await
+            policies::apply_initial(asked, level, initial, &body).await
         }
         ("DELETE", []) => {
             let described = DescribeNamespaceRequest { name: name.clone() };

@@ -14,7 +14,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use serde_json::{Value, json};
 
-use super::{Annotations, Answer, Asked, done, found, left_out};
+use super::{Annotations, Answer, Asked, done, found, left_out, policies::or_warn};
 use crate::answer::Refused;
 
 /// The principal follows. The text is a JSON list: the role, then its actions.
@@ -312,14 +312,22 @@ pub(super) fn initial(
     let mut roles = Vec::new();
     for (kind, entries) in policies.as_object().into_iter().flatten() {
         for (role, actions) in entries.as_object().into_iter().flatten() {
-            if kind != "namespace_auth" {
+            if kind == "namespace_auth" {
+                let one = strings(actions, "the actions")
+                    .and_then(|actions| checked(asked, scope, vec![(role.clone(), actions)]));
+                match one {
+                    // The role has its access without this permission.
+                    Err(_) if is_open(asked) || role == asked.session.principal().as_str() => {
+                        or_warn(scope, kind, one)?
+                    }
+                    _ => roles.extend(one?),
+                }
+            } else if !is_open(asked) {
                 return Err(left_out::refusal(&["permissions"]));
             }
-            principal_of(asked, role)?;
-            roles.push((role.clone(), strings(actions, "the actions")?));
         }
     }
-    checked(asked, scope, roles)
+    Ok(roles)
 }
 
 pub(super) fn admins(

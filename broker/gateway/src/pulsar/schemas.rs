@@ -16,7 +16,11 @@ use geminga_proto::{
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{Answer, Asked, done, found, found_if_set, left_out, number, policies::Level, refusal};
+use super::{
+    Answer, Asked, done, found, found_if_set, left_out, number,
+    policies::{Level, or_warn},
+    refusal,
+};
 use crate::answer::Refused;
 
 const KEY_VALUE: &str = "KEY_VALUE";
@@ -214,51 +218,33 @@ fn compatibility_of(strategy: &Value) -> Result<Compatibility, Refused> {
     }
 }
 
-fn by_older_name(older: &str) -> Option<(&'static str, Compatibility)> {
-    STRATEGIES.into_iter().find(|(name, _)| name.replace('_', "").eq_ignore_ascii_case(older))
-}
-
-fn older_compatibility(older: &str) -> Result<Compatibility, Refused> {
-    let (_, compatibility) = by_older_name(older).ok_or_else(|| match older {
-        "AutoUpdateDisabled" => left_out::refusal(&["ALWAYS_INCOMPATIBLE"]),
-        _ => Refused::request("the body must be a strategy in quotes, such as \"Full\""),
-    })?;
-    Ok(compatibility)
-}
-
-/// The strategy among the policies of a new namespace, under its newer and its older name.
-fn initial_strategies(body: &Value) -> (Option<Value>, Option<String>) {
+/// Applies the settings among the policies of a new namespace.
+pub(super) async fn apply_initial(
+    asked: &Asked<'_>,
+    level: Level<'_>,
+    body: &Value,
+) -> Result<(), Refused> {
+    const NEWER: &str = "schema_compatibility_strategy";
+    const OLDER: &str = "schema_auto_update_compatibility_strategy";
+    const OPEN: &str = "is_allow_auto_update_schema";
     // Tools send these defaults.
     let given = |name: &str, default: &str| {
         let is_unset = [Value::Null, json!(""), json!(default)].contains(&body[name]);
         (!is_unset).then(|| body[name].clone())
     };
-    let older = given("schema_auto_update_compatibility_strategy", "Full");
-    let older = older.map(|name| name.as_str().unwrap_or_default().to_owned());
-    (given("schema_compatibility_strategy", "UNDEFINED"), older)
-}
-
-pub(super) fn check_initial(body: &Value) -> Result<(), Refused> {
-    let (newer, older) = initial_strategies(body);
-    newer.as_ref().map(compatibility_of).transpose()?;
-    older.as_deref().map(older_compatibility).transpose()?;
-    Ok(())
-}
-
-/// Applies the settings among the policies of a new namespace.
-pub(super) async fn apply_initial(asked: &Asked<'_>, level: Level<'_>, body: &Value) -> Answer {
-    let (newer, older) = initial_strategies(body);
-    if let Some(name) = newer {
-        set_strategy(asked, level, &name).await?;
+    let scope = level.scope();
+    if let Some(name) = given(NEWER, "UNDEFINED") {
+        or_warn(&scope, NEWER, set_strategy(asked, level, &name).await)?;
     }
-    if older.is_some() {
-        older_strategy(asked, level, older).await?;
+    if let Some(name) = given(OLDER, "Full") {
+        let name = name.as_str().unwrap_or_default().to_owned();
+        or_warn(&scope, OLDER, older_strategy(asked, level, Some(name)).await)?;
     }
-    if body["is_allow_auto_update_schema"] == false {
+    if body[OPEN] == false {
         let settings = SchemaSettings { restricted: Some(true), ..Default::default() };
-        configure(asked, level, settings, Vec::new()).await?;
+        or_warn(&scope, OPEN, configure(asked, level, settings, Vec::new()).await)?;
     }
-    done()
+    Ok(())
 }
 
 /// Reads or sets the strategy under its older name. As in Pulsar, it applies unless the newer one has been set.
@@ -268,14 +254,20 @@ pub(super) async fn older_strategy(
     new: Option<String>,
 ) -> Answer {
     const ANNOTATION: &str = "pulsar/policy/schemaAutoUpdateCompatibilityStrategy";
+    let named = |older: &str| {
+        STRATEGIES.into_iter().find(|(name, _)| name.replace('_', "").eq_ignore_ascii_case(older))
+    };
     let (scope, own) = (level.scope(), strategy_name(settings(asked, level).await?.own));
     let sent =
         asked.session.scope_settings(scope.to_string()).await?.annotations.remove(ANNOTATION);
     let Some(older) = new else {
         return found_if_set(own.and(sent).map(Value::from));
     };
-    let compatibility = older_compatibility(&older)?;
-    if own.is_none() || own == sent.as_deref().and_then(by_older_name).map(|(name, _)| name) {
+    let (_, compatibility) = named(&older).ok_or_else(|| match older.as_str() {
+        "AutoUpdateDisabled" => left_out::refusal(&["ALWAYS_INCOMPATIBLE"]),
+        _ => Refused::request("the body must be a strategy in quotes, such as \"Full\""),
+    })?;
+    if own.is_none() || own == sent.as_deref().and_then(named).map(|(name, _)| name) {
         let settings = SchemaSettings { compatibility: compatibility.into(), ..Default::default() };
         configure(asked, level, settings, Vec::new()).await?;
     }

@@ -4,12 +4,12 @@ mod row;
 mod table;
 
 use axum::http::StatusCode;
-use geminga_core::pulsar::{is_persistent, ledger_quorum};
+use geminga_core::pulsar::{is_persistent, ledger_quorum, warn_of_unset_policy};
 use geminga_proto::{
-    access::{Action, Scope},
+    access::Scope,
     admin::v1::{GetPoliciesRequest, PoliciesResponse, SetPoliciesRequest},
     names::{NamespaceName, TopicName},
-    policies::{FIELDS, Kind, TIME_MAX_MS},
+    policies::{FIELDS, TIME_MAX_MS},
     v1::{BacklogAction, Policies},
 };
 use geminga_runtime::boxed;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use self::{
     row::{Change, Effect, InForce, Row},
-    table::{CLUSTERS, NEVER_LISTED, OFFLOAD, QUOTAS, ROWS, is_off},
+    table::{CLUSTERS, DEDUPLICATION, NEVER_LISTED, OFFLOAD, QUOTAS, RETENTION, ROWS, TTL, is_off},
 };
 use super::{
     Answer, Asked, CLUSTER, done, found, found_if_set, left_out, permissions, properties, refusal,
@@ -198,69 +198,102 @@ pub(super) async fn describe(asked: &Asked<'_>, name: &NamespaceName) -> Answer 
     found(all)
 }
 
-/// Checks the policies in the request that creates a namespace, before anything is changed.
-#[boxed]
-pub(super) async fn initial(
-    asked: &Asked<'_>,
-    name: &NamespaceName,
-    body: &Value,
-) -> Result<Change, Refused> {
-    if body.is_null() {
-        return Ok(Change::default());
+/// The policies that decide which messages are kept. A namespace is not created if one of them is invalid.
+const ESSENTIAL: [Row; 3] = [RETENTION, TTL, DEDUPLICATION];
+
+/// The essential policies in the request that creates a namespace.
+pub(super) fn initial(body: &Value) -> Result<Change, Refused> {
+    let (mut change, now) = (Change::default(), InForce::default());
+    for row in ESSENTIAL.iter().filter(|row| !body[row.listed_as].is_null()) {
+        row.read(&body[row.listed_as], &now, &mut change)?;
     }
-    schemas::check_initial(body)?;
-    let request = GetPoliciesRequest { scope: name.tenant().to_string() };
-    let effective = asked.session.get_policies(request).await?.effective.unwrap_or_default();
-    let mut now = InForce { effective, quorum: ledger_quorum(asked.core), ..InForce::default() };
-    let mut change = Change::default();
-    if let Some((_, path)) = NEVER_LISTED.into_iter().find(|(name, _)| !is_off(&body[*name])) {
-        return Err(left_out::refusal(&[path]));
-    }
-    for row in ROWS.iter().filter(|row| !row.listed_as.is_empty()) {
-        let value = match &body[row.listed_as] {
-            Value::Object(by_cluster) if row.listed_as.ends_with("Rate") => {
-                if by_cluster.len() > 1 {
-                    return Err(left_out::refusal(&["clusters"]));
-                }
-                by_cluster.values().next().cloned().unwrap_or_default()
-            }
-            value => value.clone(),
-        };
-        // Tools send every field, also those that are not set.
-        let unset =
-            [Value::Null, json!(""), json!([]), row.answer(&now, false).unwrap_or_default()];
-        if !unset.contains(&value) {
-            row.read(&value, &now, &mut change)?;
-        }
-    }
-    for (kind, quota) in body["backlog_quota_map"].as_object().into_iter().flatten() {
-        read_quota(quota_rows(kind)?, quota.clone(), &now, &mut change)?;
-        if now.own.backlog_action.is_some() && evicts(&now.own) != evicts(&change.set) {
-            let message = "both backlog quotas share one action: let both evict, or neither";
-            return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
-        }
-        now.own = change.set;
-    }
-    check_auto_creation(asked, &change)?;
-    // There is nothing to unset yet, and no limit to lift but an inherited one.
-    change.unset.clear();
-    for field in FIELDS {
-        change.lifted.retain(|name| *name != field.name || (field.get)(&effective).is_some());
-        let is_changed = (field.get)(&change.set).is_some() || change.lifted.contains(&field.name);
-        if is_changed && matches!(field.kind, Kind::Limit) {
-            asked.session.authorize(Action::Configure, Scope::Cluster)?;
-        }
-    }
-    change.settings.annotations.extend(properties::annotations(&body["properties"])?);
     Ok(change)
 }
 
-pub(super) async fn apply_initial(asked: &Asked<'_>, level: Level<'_>, change: Change) -> Answer {
-    if change == Change::default() {
+/// Turns the refusal of a new namespace's policy into a warning. An outage or an overload stays an error.
+pub(super) fn or_warn<T>(
+    scope: &Scope,
+    policy: &str,
+    outcome: Result<T, Refused>,
+) -> Result<(), Refused> {
+    let Err(refused) = outcome else { return Ok(()) };
+    let (status, reason) = refused.summary();
+    if status == StatusCode::TOO_MANY_REQUESTS
+        || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+    {
+        return Err(refused);
+    }
+    warn_of_unset_policy(scope, policy, reason);
+    Ok(())
+}
+
+/// Applies the essential policies of a new namespace, and then each other one as its own command would.
+#[boxed]
+pub(super) async fn apply_initial<'a>(
+    asked: &'a Asked<'_>,
+    level: Level<'a>,
+    essential: Change,
+    body: &Value,
+) -> Answer {
+    if body.is_null() {
         return done();
     }
-    let now = in_force(asked, level).await?;
-    apply(asked, level, change, &now).await
+    let (scope, now) = (level.scope(), in_force(asked, level).await?);
+    if essential != Change::default() {
+        apply(asked, level, essential, &now).await?;
+    }
+    for row in ROWS {
+        if !row.listed_as.is_empty() && ESSENTIAL.iter().all(|one| one.listed_as != row.listed_as) {
+            let outcome = set_listed(asked, level, row, &body[row.listed_as], &now).await;
+            or_warn(&scope, row.listed_as, outcome)?;
+        }
+    }
+    for (name, path) in NEVER_LISTED.into_iter().filter(|(name, _)| !is_off(&body[*name])) {
+        warn_of_unset_policy(&scope, name, left_out::refusal(&[path]).summary().1);
+    }
+    for (kind, quota) in body["backlog_quota_map"].as_object().cloned().unwrap_or_default() {
+        let (now, mut change) = (in_force(asked, level).await?, Change::default());
+        let set = async {
+            read_quota(quota_rows(&kind)?, quota, &now, &mut change)?;
+            apply(asked, level, change, &now).await
+        };
+        or_warn(&scope, &kind, set.await)?;
+    }
+    schemas::apply_initial(asked, level, body).await?;
+    let set = async {
+        let annotations = properties::annotations(&body["properties"])?;
+        asked.annotate(&scope, annotations).await
+    };
+    or_warn(&scope, "properties", set.await)?;
+    done()
+}
+
+async fn set_listed(
+    asked: &Asked<'_>,
+    level: Level<'_>,
+    row: &Row,
+    listed: &Value,
+    now: &InForce,
+) -> Answer {
+    let value = match listed {
+        Value::Object(by_cluster) if row.listed_as.ends_with("Rate") => {
+            if by_cluster.len() > 1 {
+                return Err(left_out::refusal(&["clusters"]));
+            }
+            by_cluster.values().next().cloned().unwrap_or_default()
+        }
+        value => value.clone(),
+    };
+    // Tools send every field, also those that are not set.
+    if [Value::Null, json!(""), json!([]), row.answer(now, false).unwrap_or_default()]
+        .contains(&value)
+    {
+        return done();
+    }
+    let mut change = Change::default();
+    row.read(&value, now, &mut change)?;
+    check_auto_creation(asked, &change)?;
+    apply(asked, level, change, now).await
 }
 
 /// The quota of this type, and the other.
@@ -293,10 +326,6 @@ async fn change_quota(asked: &Asked<'_>, level: Level<'_>) -> Answer {
     apply(asked, level, change, &now).await
 }
 
-fn evicts(policies: &Policies) -> bool {
-    policies.backlog_action() == BacklogAction::EvictOldest
-}
-
 /// Both quotas share one action, so neither may make the other evict.
 fn read_quota(
     (row, other): (&Row, &Row),
@@ -309,6 +338,7 @@ fn read_quota(
         body["limitSize"] = body["limit"].clone();
     }
     row.read(&body, now, change)?;
+    let evicts = |policies: &Policies| policies.backlog_action() == BacklogAction::EvictOldest;
     if evicts(&now.effective) || !evicts(&change.set) || !other.limits(&now.effective) {
         return Ok(());
     }

@@ -74,7 +74,7 @@ pub(super) const TTL: Row = row(
     "0",
     Effect::Fields(&[limit("", "ttl_ms", 1_000, 0)]),
 );
-const DEDUPLICATION: Row = row(
+pub(super) const DEDUPLICATION: Row = row(
     ["deduplication", "deduplicationEnabled"],
     "deduplicationEnabled",
     "false",
