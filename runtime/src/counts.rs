@@ -2,10 +2,14 @@
 
 use std::{
     cell::Cell,
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::{
+        PoisonError,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
 };
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard, ShardedLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 pub use crate::raw::CountingAllocator;
 
@@ -35,24 +39,25 @@ impl<T> GlobalMutex<T> {
     }
 }
 
-/// As [`GlobalMutex`], for a table that seldom changes. Reads are counted like writes, because readers share its cache line.
+/// As [`GlobalMutex`], for a table that seldom changes. A reader locks only its thread's shard, and a writer all eight.
+/// Reads are counted too, because more threads than that share shards.
 #[derive(Debug, Default)]
-pub struct GlobalRwLock<T>(RwLock<T>);
+pub struct GlobalRwLock<T>(ShardedLock<T>);
 
 impl<T> GlobalRwLock<T> {
-    pub const fn new(value: T) -> Self {
-        Self(RwLock::new(value))
+    pub fn new(value: T) -> Self {
+        Self(ShardedLock::new(value))
     }
 
     /// Not reentrant: a second read deadlocks if a writer waits for the first.
-    pub fn read(&self) -> RwLockReadGuard<'_, T> {
+    pub fn read(&self) -> ShardedLockReadGuard<'_, T> {
         GLOBAL_LOCKS.add(1);
-        self.0.read()
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn write(&self) -> RwLockWriteGuard<'_, T> {
+    pub fn write(&self) -> ShardedLockWriteGuard<'_, T> {
         GLOBAL_LOCKS.add(1);
-        self.0.write()
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -90,6 +95,18 @@ impl Count {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_table_stays_usable_after_a_writer_panics() {
+        let table = GlobalRwLock::new(1);
+        let write = || {
+            let _held = table.write();
+            panic!("a segment's task fails");
+        };
+        assert!(std::panic::catch_unwind(write).is_err());
+        *table.write() += 1;
+        assert_eq!(*table.read(), 2);
+    }
 
     #[test]
     fn no_count_is_lost_with_more_threads_than_shards() {
