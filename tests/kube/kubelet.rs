@@ -100,7 +100,12 @@ impl Container {
 }
 
 async fn fill(kubernetes: &Kubernetes, directory: &Path, source: &Value, account: &str) {
-    let write = |name: &str, bytes: &[u8]| fs::write(directory.join(name), bytes).expect("written");
+    // Atomically, as a kubelet does: a container that is starting would keep a CA that it read half written.
+    let write = |name: &str, bytes: &[u8]| {
+        let file = tempfile::NamedTempFile::new_in(directory).expect("created");
+        fs::write(&file, bytes).expect("written");
+        file.persist(directory.join(name)).expect("renamed");
+    };
     if let Some(name) = source["secret"]["secretName"].as_str() {
         let only = &source["secret"]["items"];
         for (key, bytes) in
