@@ -155,9 +155,15 @@ async fn with_kafka(run: &Run) -> Result<()> {
     consumer.committed_offsets(partitions.clone(), TIMEOUT)?;
     run.phase("consume", async {
         consumer.assign(&partitions)?;
-        for _ in 0..run.count {
-            let message = consumer.poll(TIMEOUT).context("messages are missing")??;
+        let (began, mut left) = (Instant::now(), run.count);
+        while left > 0 {
+            // A poll also returns nothing when it has handled the answer to a commit.
+            let Some(message) = consumer.poll(TIMEOUT).transpose()? else {
+                ensure!(began.elapsed() < TIMEOUT, "messages are missing");
+                continue;
+            };
             ensure!(message.payload().unwrap_or_default().len() == run.value.len());
+            left -= 1;
         }
         consumer.commit(&consumer.position()?, CommitMode::Sync)?;
         anyhow::Ok(())
