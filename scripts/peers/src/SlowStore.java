@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
+import java.util.concurrent.Callable;
 
 /** An S3 server whose reads take 30 ms longer: versitygw behind the Go program's `slow-store`. */
 final class SlowStore {
@@ -25,6 +26,13 @@ final class SlowStore {
     Map<String, String> environment() {
         return Map.of("GEMINGA_TIER_URL", "s3://bucket/tier", "AWS_ENDPOINT", "http://" + address, "AWS_ALLOW_HTTP", "true",
             "AWS_REGION", "us-east-1", "AWS_ACCESS_KEY_ID", KEY, "AWS_SECRET_ACCESS_KEY", KEY, "NO_PROXY", "127.0.0.1");
+    }
+
+    <T> T withoutDelay(Callable<T> work) throws Exception {
+        Server.get(port, "/near");
+        T result = work.call();
+        Server.get(port, "/far");
+        return result;
     }
 
     record Reads(double requests, double mostAtOnce) {}

@@ -10,6 +10,8 @@ import java.util.Map;
 /** The rows that count what Geminga alone spends on storing a batch, and on reading it from object storage. */
 record StorageRows(Options options, Rounds rounds) {
     private static final String LARGE = "public/default/large";
+    /** As in the other rows in which franz-go reads one large partition. */
+    private static final int FETCH_MIB = 8;
 
     /** The topic is written once, and read in every round. */
     List<Report.Ratio> largeBatches() throws Exception {
@@ -25,9 +27,14 @@ record StorageRows(Options options, Rounds rounds) {
                 Map<String, Double> now = cluster.metrics();
                 return now.get("managed_ledger_offloaded_deletes_total") >= now.get("managed_ledger_uploads_total");
             });
-            ratios.addAll(rounds.ratios("one partition from an object store, 30 ms away", List.of(Figure.RATE, Figure.GETS, Figure.GETS_AT_ONCE),
-                new Rounds.Entrant("plain GETs of 4 MiB, 8 at a time", () -> Map.of(Figure.RATE, store.plainRate())),
-                new Rounds.Entrant("geminga, franz-go", () -> readLarge(cluster, store))));
+            String work = "one partition from an object store, 30 ms away";
+            Rounds.Entrant plain = new Rounds.Entrant("plain GETs of 4 MiB, 8 at a time", () -> Map.of(Figure.RATE, store.plainRate()));
+            Rounds.Entrant small = new Rounds.Entrant("geminga, fetches of 1 MiB", () -> readLarge(cluster, store, 1));
+            Rounds.Entrant near = new Rounds.Entrant("geminga, without the delay", () -> store.withoutDelay(() -> readLarge(cluster, store, FETCH_MIB)));
+            Rounds.Entrant far = new Rounds.Entrant("geminga", () -> readLarge(cluster, store, FETCH_MIB));
+            ratios.addAll(rounds.ratios(work, List.of(Figure.RATE, Figure.GETS, Figure.GETS_AT_ONCE), plain, small, near, far));
+            ratios.add(Report.Ratio.of(work, Figure.RATE, far, near));
+            ratios.add(Report.Ratio.of("that object store, fetches of 1 MiB", Figure.RATE, small, plain));
             return ratios;
         }
     }
@@ -40,11 +47,11 @@ record StorageRows(Options options, Rounds rounds) {
         return Map.of(Figure.DEVICE_WRITTEN, Device.now().since(before).writtenBytes() / Cluster.ZONES / options.largeMib() / (1 << 20));
     }
 
-    private Map<Figure, Double> readLarge(Cluster cluster, SlowStore store) throws Exception {
+    private Map<Figure, Double> readLarge(Cluster cluster, SlowStore store, int fetchMib) throws Exception {
         cluster.awaitEmptyBrokerCaches();
         store.takeReads();
         long messages = Options.messagesIn(options.largeMib());
-        Load.Cost cost = Load.measure(cluster, "drain", "large", "--partitions 1 --steps " + messages);
+        Load.Cost cost = Load.measure(cluster, "drain", "large", "--partitions 1 --fetch-mib %d --steps %d".formatted(fetchMib, messages));
         SlowStore.Reads reads = store.takeReads();
         return Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.CPU, cost.cpuMicros() / messages,
             Figure.GETS, reads.requests() / options.largeMib(), Figure.GETS_AT_ONCE, reads.mostAtOnce());

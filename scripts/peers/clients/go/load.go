@@ -19,6 +19,7 @@ type load struct {
 	address, topic, zone           string
 	first, partitions, groups      int
 	size, batch, rate, lead, steps int
+	fetchMiB                       int
 }
 
 // A workload prepares itself, and returns the function that takes a number of steps.
@@ -37,6 +38,7 @@ func runLoad(args []string) error {
 	flags := flag.NewFlagSet("load", flag.ExitOnError)
 	flags.IntVar(&l.partitions, "partitions", 100, "partitions of the topic; drain reads this many")
 	flags.IntVar(&l.first, "first", 0, "the first partition that drain reads")
+	flags.IntVar(&l.fetchMiB, "fetch-mib", 1, "the most that drain fetches of a partition at a time; 1 is franz-go's default")
 	flags.IntVar(&l.groups, "groups", 0, "consumer groups")
 	flags.StringVar(&l.zone, "zone", "", "the consumers' zone; with it they also commit every 5 s")
 	flags.IntVar(&l.size, "size", 1024, "bytes of a message")
@@ -122,7 +124,8 @@ func (t *traffic) drain(ctx context.Context) (func(int) error, error) {
 		starts[int32(t.first+n)] = kgo.NewOffset().AtStart()
 	}
 	return func(messages int) error {
-		client, err := t.connect(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.topic: starts}))
+		client, err := t.connect(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.topic: starts}),
+			kgo.FetchMaxPartitionBytes(int32(t.fetchMiB)<<20))
 		for messages > 0 && err == nil {
 			fetches := client.PollFetches(ctx)
 			messages, err = messages-fetches.NumRecords(), fetches.Err()

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,13 +22,15 @@ const (
 )
 
 // serveSlowStore stands in front of an S3 gateway that keeps its objects as files. It answers GETs of ranges from those files after
-// a delay. The path /counts has their number and the most that were in flight, since it was last read.
+// a delay. The path /counts has their number and the most that were in flight, since it was last read. The paths /near and /far
+// turn the delay off and on.
 func serveSlowStore(args []string) error {
 	if len(args) != 3 {
 		return errors.New("usage: bench slow-store ADDRESS GATEWAY_ADDRESS DIRECTORY")
 	}
 	gateway := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: args[1]})
 	files := http.FileServer(http.Dir(args[2]))
+	var isNear atomic.Bool
 	var mutex sync.Mutex
 	var requests, inFlight, most int
 	count := func(change int) {
@@ -43,10 +46,14 @@ func serveSlowStore(args []string) error {
 			defer mutex.Unlock()
 			fmt.Fprint(w, requests, most)
 			requests, most = 0, 0
+		case r.URL.Path == "/near" || r.URL.Path == "/far":
+			isNear.Store(r.URL.Path == "/near")
 		case r.Method == http.MethodGet && r.Header.Get("Range") != "":
 			count(1)
 			defer count(-1)
-			time.Sleep(storeLatency)
+			if !isNear.Load() {
+				time.Sleep(storeLatency)
+			}
 			files.ServeHTTP(w, r)
 		default:
 			gateway.ServeHTTP(w, r)
