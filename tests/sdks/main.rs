@@ -22,11 +22,14 @@ use std::{process::ExitCode, sync::Arc};
 
 use geminga_harness as harness;
 use libtest_mimic::{Arguments, Trial};
+use tokio::sync::Semaphore;
 
 use crate::{language::Language, page::Marks, rows::Against};
 
 /// Rows wait far more than they compute.
 const ROWS_AT_ONCE: usize = 6;
+/// A cluster's six processes under load count as this many rows. Six clusters at once starve their drivers on two cores.
+const ROWS_PER_CLUSTER: u32 = 3;
 
 fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some(rust::FLAG) {
@@ -38,14 +41,17 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(ROWS_AT_ONCE);
+    let threads = *arguments.test_threads.get_or_insert(ROWS_AT_ONCE);
+    let slots = Arc::new(Semaphore::new(threads.max(ROWS_AT_ONCE)));
     let marks = Arc::new(Marks::default());
     let mut trials = Vec::new();
     // From the end, where the longest rows stand.
     for row in rows::table().into_iter().rev() {
+        let weight = if row.against == Against::Cluster { ROWS_PER_CLUSTER } else { 1 };
         for language in Language::ALL.into_iter().filter(|language| row.runs_in(*language)) {
-            let marks = Arc::clone(&marks);
+            let (marks, slots) = (Arc::clone(&marks), Arc::clone(&slots));
             let trial = Trial::test(format!("{}::{}", language.name(), row.name), move || {
+                let _permit = runtime().block_on(slots.acquire_many(weight))?;
                 marks.set(row.name, language, false);
                 runtime().block_on((row.play)(language));
                 marks.set(row.name, language, true);
