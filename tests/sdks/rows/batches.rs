@@ -44,29 +44,30 @@ async fn one_bad_message(language: Language, kills: bool) {
         Queue::start(language, 2, json!({"type": "shared", "attempts_max": 2})).await;
     queue.publish(0..48, 48).await;
     let (mut handled, mut tries) = (BTreeSet::new(), Vec::new());
-    let work = async {
-        let mut pool = queue.pool(batches_of(16)).await;
-        while tries.len() <= 8 {
-            let job = pool.job().await;
-            if !job.numbers.contains(&POISON) {
-                handled.extend(job.numbers.iter().copied());
-                pool.finish(&job).await;
-                continue;
-            }
-            tries.push(job.numbers.len());
-            if kills {
-                drop(pool);
-                pool = queue.pool(batches_of(16)).await;
-            } else {
+    // Each worker has its own timeout: on a busy machine their starts alone would use up a shared one.
+    loop {
+        let pool = queue.pool(batches_of(16)).await;
+        let work = async {
+            loop {
+                let job = pool.job().await;
+                if !job.numbers.contains(&POISON) {
+                    handled.extend(job.numbers.iter().copied());
+                    pool.finish(&job).await;
+                    continue;
+                }
+                tries.push(job.numbers.len());
+                assert!(tries.len() <= 8, "kills: {kills}; it was in batches of {tries:?}");
+                if kills {
+                    return;
+                }
                 pool.fail(&job).await;
             }
+        };
+        tokio::select! {
+            () = work => {}
+            () = queue.has_backlog(0) => break,
         }
-    };
-    let is_done = tokio::select! {
-        () = work => false,
-        () = queue.has_backlog(0) => true,
-    };
-    assert!(is_done, "kills: {kills}; it was in batches of {tries:?}");
+    }
     assert_eq!((handled.len(), queue.dead_letters().await), (47, vec![POISON]), "kills: {kills}");
 }
 
