@@ -80,6 +80,7 @@ def rows(shop: Any) -> list[str]:
         return sorted(name for (name,) in db.execute("SELECT name FROM orders"))
 
 
+@pytest.mark.timeout(600)  # it starts a process for each step, and each has its own timeout
 @pytest.mark.parametrize("function", ["place", "check"])
 def test_an_order_is_delivered_once_if_and_only_if_its_row_is_committed_wherever_the_producer_is_killed(
     client: geminga.sync.Client, server: str, topic: str, tmp_path: Path, function: str
