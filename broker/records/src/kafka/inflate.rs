@@ -22,11 +22,10 @@ pub(super) fn inflate(codec: u16, packed: Bytes) -> Result<Option<Bytes>, Damage
 }
 
 /// None if compressed bytes inflate to more than `max`.
-pub(super) fn inflate_within(
-    codec: u16,
-    packed: Bytes,
-    max: usize,
-) -> Result<Option<Bytes>, Damaged> {
+///
+/// # Errors
+/// [`Damaged`].
+pub fn inflate_within(codec: u16, packed: Bytes, max: usize) -> Result<Option<Bytes>, Damaged> {
     match codec {
         0 => Ok(Some(packed)),
         1 => read_all(flate2::bufread::MultiGzDecoder::new(&packed[..]), max),

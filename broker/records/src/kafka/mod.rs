@@ -28,7 +28,7 @@ pub(crate) use self::{
     writer::{BatchWriter, undecodable},
 };
 pub use self::{
-    inflate::INFLATED_BYTES_MAX,
+    inflate::{INFLATED_BYTES_MAX, inflate_within},
     reader::Records,
     writer::{Served, abort_marker, skip},
 };
