@@ -6,13 +6,13 @@ use futures::{StreamExt, future::BoxFuture};
 use geminga_amqp::{Amqp, AmqpMetrics};
 use geminga_core::{
     BrokerParts, Core, Credentials, Held, Protocol, RelayService, StartError,
-    config::{AMQP, AMQP_MANAGEMENT, KAFKA, PULSAR},
+    config::{AMQP, AMQP_MANAGEMENT, KAFKA, PULSAR, ROCKETMQ},
 };
 use geminga_exchanges::{ExchangeMetrics, Exchanges};
 use geminga_grpc::{Foreign, Health, HttpPort, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
-use geminga_rocketmq::RocketMqMetrics;
+use geminga_rocketmq::{Remoting, RocketMqMetrics};
 use geminga_runtime::{boxed, tasks::Failure, telemetry::MetricsGuard, watch};
 use tokio::io::DuplexStream;
 use tonic::{
@@ -80,6 +80,8 @@ impl Broker {
         let kafka = Kafka::new(handle.clone(), metrics.kafka);
         core.register(kafka.clone());
         core.register(Pulsar::new(handle.clone(), metrics.pulsar));
+        let remoting = Remoting::new(handle.clone(), metrics.rocketmq.clone());
+        core.register(remoting);
         let amqp = Amqp::new(handle.clone(), exchanges.clone(), metrics.amqp);
         core.register(amqp.clone());
         let management = geminga_gateway::management_router(&handle, &exchanges);
@@ -127,6 +129,12 @@ impl Broker {
     #[must_use]
     pub fn pulsar_address(&self) -> Option<SocketAddr> {
         self.core.address_of(PULSAR)
+    }
+
+    /// The address of the port for RocketMQ's remoting clients.
+    #[must_use]
+    pub fn rocketmq_address(&self) -> Option<SocketAddr> {
+        self.core.address_of(ROCKETMQ)
     }
 
     /// The address of the port for AMQP clients.

@@ -23,8 +23,8 @@ pub use self::{
     dev_container::DevContainer,
     kafka::KafkaConfig,
     listener::{
-        AMQP, AMQP_MANAGEMENT, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port,
-        without_wildcard,
+        AMQP, AMQP_MANAGEMENT, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, ROCKETMQ,
+        host_and_port, without_wildcard,
     },
     memory::{MemoryAlarm, MemoryParts},
     peers::PeerTransport,

@@ -1,5 +1,5 @@
 //! Serves RocketMQ 5's clients as one more service on the gRPC port (docs/clients/rocketmq.md). A topic is a topic, and a consumer
-//! group is a shared or key-shared subscription.
+//! group is a shared or key-shared subscription. The older protocol, with a port of its own, is in [`remoting`].
 //!
 //! ```text
 //! service ─┬─► routes
@@ -25,7 +25,7 @@ mod message;
 mod metrics;
 mod names;
 mod receive;
-mod remoting;
+pub mod remoting;
 mod routes;
 mod send;
 mod service;
@@ -37,7 +37,7 @@ mod unordered;
 pub use self::{
     metrics::RocketMqMetrics,
     pb::messaging_service_server::SERVICE_NAME,
-    remoting::refuse_remoting,
+    remoting::{Remoting, refuse_remoting},
     service::{Calls, Stop, refused_status, service},
 };
 

@@ -23,6 +23,7 @@ geminga_runtime::metrics! {
         errors: Family<OfCode, Counter> = "geminga_broker_rocketmq_errors",
             "Errors returned to authenticated RocketMQ clients, by RocketMQ status code";
         pub(crate) clients: Gauge = "geminga_broker_rocketmq_clients", "RocketMQ clients with an open Telemetry stream";
+        pub(crate) connections: Gauge = "geminga_broker_rocketmq_connections", "Open connections of RocketMQ remoting clients";
         pub(crate) renewals: Counter = "geminga_broker_rocketmq_renewals", "Leases that were extended for RocketMQ push consumers";
         pub(crate) put_back: Counter = "geminga_broker_rocketmq_put_back",
             "Messages that were put back for a member of a RocketMQ group with another filter";
@@ -45,9 +46,12 @@ impl RocketMqMetrics {
     /// Counts and logs a status that is an error.
     pub(crate) fn answer(&self, call: &'static str, status: &Status) {
         if !matches!(status.code(), Code::Ok | Code::MessageNotFound) {
-            let code = status.code().as_str_name();
-            self.errors.get_or_create(&OfCode { code }).inc();
-            tracing::debug!(call, code, cause = %status.message, "RocketMQ request refused");
+            self.error(call, status.code().as_str_name(), &status.message);
         }
+    }
+
+    pub(crate) fn error(&self, call: &'static str, code: &'static str, cause: &str) {
+        self.errors.get_or_create(&OfCode { code }).inc();
+        tracing::debug!(call, code, cause, "RocketMQ request refused");
     }
 }

@@ -9,8 +9,8 @@ use crate::{
 };
 
 /// Before a group's name, it names the group's dead-letter topic.
-const DEAD_LETTERS_OF: &str = "%DLQ%";
-const DEAD_LETTERS_ENDING: &str = "~dlq";
+pub(crate) const DEAD_LETTERS_OF: &str = "%DLQ%";
+pub(crate) const DEAD_LETTERS_ENDING: &str = "~dlq";
 
 /// A consumer group on one topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,16 +46,22 @@ pub(crate) fn topic(
     home: Option<&NamespaceName>,
 ) -> Result<TopicName, Failure> {
     let (own, name) = resource.map_or(("", ""), |topic| (&*topic.namespace, &*topic.name));
-    let home = home.map(ToString::to_string).unwrap_or_default();
-    let default = home.split_once('/').unwrap_or(("public", "default"));
-    let (tenant, namespace) = match if own.is_empty() { of_client } else { own } {
-        "" => default,
-        given => given.split_once('/').unwrap_or((default.0, given)),
-    };
+    let namespace = full_namespace(if own.is_empty() { of_client } else { own }, home);
     let (name, ending) =
         name.strip_prefix(DEAD_LETTERS_OF).map_or((name, ""), |group| (group, DEAD_LETTERS_ENDING));
-    TopicName::parse(&format!("{tenant}/{namespace}/{}{ending}", escape(name)))
+    TopicName::parse(&format!("{namespace}/{}{ending}", escape(name)))
         .map_err(|error| Failure::new(Code::IllegalTopic, error.to_string()))
+}
+
+/// `TENANT/NAMESPACE`, of which the client has given both, the second or none.
+pub(crate) fn full_namespace(given: &str, home: Option<&NamespaceName>) -> String {
+    let default =
+        home.map_or(("public", "default"), |home| (home.tenant().as_str(), home.namespace()));
+    let (tenant, namespace) = match given {
+        "" => default,
+        _ => given.split_once('/').unwrap_or((default.0, given)),
+    };
+    format!("{tenant}/{namespace}")
 }
 
 #[cfg(test)]

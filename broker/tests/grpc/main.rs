@@ -41,6 +41,7 @@ mod queues;
 mod read_counts;
 mod reasons;
 mod relay;
+mod remoting;
 mod replay;
 mod rest;
 mod rest_schemas;

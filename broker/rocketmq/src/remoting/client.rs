@@ -1,0 +1,250 @@
+//! A connection's client and its requests, as handlers see them. The connection writes after all its other work, so many frames share
+//! a system call.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::SocketAddr,
+    ops::Deref,
+    sync::{Arc, atomic::Ordering},
+    task::{Context, Poll, Waker},
+};
+
+use geminga_core::{Accepted, CoreHandle, RequestMemory, Session, Socket, WriteBuffer};
+use geminga_proto::names::TopicName;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
+
+use super::{
+    Command, Failure, Remoting, Response, code,
+    incoming::Held,
+    members,
+    names::{self, GroupName},
+    pull, send,
+};
+
+/// Pulls read messages while fewer bytes wait for the socket.
+const PULLING_BYTES_MAX: usize = 1 << 20;
+/// Requests are read and sent while fewer bytes wait.
+const WAITING_BYTES_MAX: usize = 8 << 20;
+
+pub(crate) struct Client {
+    pub remoting: Arc<Remoting>,
+    /// Unique in this process.
+    pub id: u64,
+    pub accepted: Accepted,
+    pub peer: SocketAddr,
+    pub send: send::OfClient,
+    pub pull: pull::OfClient,
+    pub members: members::OfClient,
+    out: Mutex<Outgoing>,
+    /// Notified when the connection has space for messages again, or closes.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Outgoing {
+    buffer: WriteBuffer,
+    /// None during a pass of the connection, which ends with a write anyway.
+    waker: Option<Waker>,
+    closed_because: Option<String>,
+    last_opaque: i32,
+    /// The broker's requests that wait for a response.
+    asked: BTreeMap<i32, oneshot::Sender<Command>>,
+}
+
+impl Outgoing {
+    fn put(&mut self, command: &Command) {
+        if self.closed_because.is_none() {
+            command.put_head(self.buffer.tail());
+            self.buffer.put_part(&command.body, &command.body);
+            self.wake();
+        }
+    }
+
+    fn request(&mut self, mut command: Command) -> Option<i32> {
+        if self.closed_because.is_some() || self.buffer.bytes() >= WAITING_BYTES_MAX {
+            return None;
+        }
+        self.last_opaque = self.last_opaque.wrapping_add(1);
+        command.opaque = self.last_opaque;
+        self.put(&command);
+        Some(command.opaque)
+    }
+
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+impl Client {
+    pub(super) fn new(remoting: &Arc<Remoting>, accepted: Accepted) -> Arc<Self> {
+        Arc::new(Self {
+            remoting: Arc::clone(remoting),
+            id: remoting.next_client.fetch_add(1, Ordering::Relaxed),
+            peer: accepted.peer(),
+            accepted,
+            send: Default::default(),
+            pull: Default::default(),
+            members: Default::default(),
+            out: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Sends a one-way request. False if the client has left or does not read.
+    pub(crate) fn push(&self, command: Command) -> bool {
+        self.out.lock().request(command.one_way()).is_some()
+    }
+
+    /// Sends a request, and waits for its response. None if the client has left or does not read.
+    pub(crate) async fn ask(&self, command: Command) -> Option<Command> {
+        let (sender, response) = oneshot::channel();
+        {
+            let mut out = self.out.lock();
+            let opaque = out.request(command)?;
+            out.asked.retain(|_, waiting| !waiting.is_closed());
+            out.asked.insert(opaque, sender);
+        }
+        response.await.ok()
+    }
+
+    pub(super) fn take_response(&self, response: Command) {
+        if let Some(waiting) = self.out.lock().asked.remove(&response.opaque) {
+            let _or_too_late = waiting.send(response);
+        }
+    }
+
+    pub(super) fn answer(&self, request: &Command, result: Result<Response, Failure>) {
+        let response = result.unwrap_or_else(|failure| {
+            self.remoting.metrics.error(
+                code::name(request.code),
+                failure.code.name(),
+                &failure.message,
+            );
+            // Java's client 4.9 takes any error for "no offset", and jumps to the end of the queue.
+            if request.code == code::QUERY_CONSUMER_OFFSET {
+                self.close(&format!("a group's offset cannot be read: {}", failure.message));
+            }
+            Response::of(failure.code).with_remark(failure.message)
+        });
+        if !request.is_one_way() {
+            self.out.lock().put(&response.answering(request));
+        }
+    }
+
+    /// Resolves when few bytes wait for the socket. Cancel-safe.
+    pub(crate) async fn until_writable(&self) {
+        self.until(|out| out.buffer.bytes() < PULLING_BYTES_MAX).await;
+    }
+
+    /// Cancel-safe.
+    pub(crate) async fn closed(&self) {
+        self.until(|out| out.closed_because.is_some()).await;
+    }
+
+    async fn until(&self, holds: fn(&Outgoing) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if holds(&self.out.lock()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.out.lock().closed_because.is_some()
+    }
+
+    /// Ends the connection. Discards its frames, also later ones.
+    pub(crate) fn close(&self, why: &str) {
+        let mut out = self.out.lock();
+        out.wake();
+        *out = Outgoing { closed_because: Some(why.to_owned()), ..Outgoing::default() };
+        self.changed.notify_waiters();
+    }
+
+    /// Begins a pass of the connection, which must end with [`Self::poll_write`].
+    pub(super) fn begin_pass(&self) {
+        self.out.lock().waker = None;
+    }
+
+    pub(super) fn takes_answers(&self) -> bool {
+        self.out.lock().buffer.bytes() < WAITING_BYTES_MAX
+    }
+
+    /// Ready when everything is written.
+    pub(super) fn poll_write(
+        &self,
+        context: &mut Context<'_>,
+        socket: &mut Socket,
+    ) -> Poll<io::Result<()>> {
+        let mut out = self.out.lock();
+        if let Some(why) = &out.closed_because {
+            return Poll::Ready(Err(io::Error::other(why.clone())));
+        }
+        out.waker = Some(context.waker().clone());
+        let was_full = out.buffer.bytes() >= PULLING_BYTES_MAX;
+        let written = out.buffer.poll_write(context, &mut *socket);
+        socket.charge_unsent(out.buffer.bytes());
+        if was_full && out.buffer.bytes() < PULLING_BYTES_MAX {
+            self.changed.notify_waiters();
+        }
+        written
+    }
+}
+
+/// An authenticated request. It holds its share of the memory budgets until it is dropped.
+pub(crate) struct Request {
+    pub command: Command,
+    /// Requests of a connection with the same credentials have the same `Arc`.
+    pub session: Arc<Session>,
+    pub client: Arc<Client>,
+    pub arrived: Instant,
+    pub(super) held: Held,
+}
+
+impl Deref for Request {
+    type Target = Command;
+
+    fn deref(&self) -> &Command {
+        &self.command
+    }
+}
+
+impl Request {
+    pub(crate) fn remoting(&self) -> &Arc<Remoting> {
+        &self.client.remoting
+    }
+
+    pub(crate) fn core(&self) -> &CoreHandle {
+        &self.remoting().core
+    }
+
+    pub(crate) fn answer(&self, result: Result<Response, Failure>) {
+        self.client.answer(&self.command, result);
+    }
+
+    /// The request's share of its tenant's memory.
+    pub(crate) fn take_memory(&mut self) -> Option<RequestMemory> {
+        self.held.of_tenant.take()
+    }
+
+    /// The topic that this caller means by the name.
+    pub(crate) fn topic(&self, name: &str) -> Result<TopicName, Failure> {
+        let home = self.session.home_namespace();
+        names::topic(name, self.get("ns").unwrap_or_default(), home.as_ref())
+    }
+
+    /// The group that this caller means by the name.
+    pub(crate) fn group(&self, name: &str) -> Result<GroupName, Failure> {
+        let home = self.session.home_namespace();
+        names::group(name, self.get("ns").unwrap_or_default(), home.as_ref())
+    }
+}

@@ -1,0 +1,44 @@
+//! The request codes, by RocketMQ's names.
+
+macro_rules! codes {
+    ($($name:ident = $code:literal,)*) => {
+        $(pub const $name: i32 = $code;)*
+
+        /// The name in metrics and logs.
+        pub(crate) fn name(code: i32) -> &'static str {
+            match code {
+                $($name => stringify!($name),)*
+                _ => "OTHER",
+            }
+        }
+    };
+}
+
+codes! {
+    SEND_MESSAGE = 10,
+    PULL_MESSAGE = 11,
+    QUERY_CONSUMER_OFFSET = 14,
+    UPDATE_CONSUMER_OFFSET = 15,
+    SEARCH_OFFSET_BY_TIMESTAMP = 29,
+    GET_MAX_OFFSET = 30,
+    GET_MIN_OFFSET = 31,
+    GET_EARLIEST_MSG_STORETIME = 32,
+    HEART_BEAT = 34,
+    UNREGISTER_CLIENT = 35,
+    CONSUMER_SEND_MSG_BACK = 36,
+    END_TRANSACTION = 37,
+    GET_CONSUMER_LIST_BY_GROUP = 38,
+    CHECK_TRANSACTION_STATE = 39,
+    NOTIFY_CONSUMER_IDS_CHANGED = 40,
+    LOCK_BATCH_MQ = 41,
+    UNLOCK_BATCH_MQ = 42,
+    CHECK_CLIENT_CONFIG = 46,
+    GET_ROUTEINFO_BY_TOPIC = 105,
+    SEND_MESSAGE_V2 = 310,
+    SEND_BATCH_MESSAGE = 320,
+    SEND_REPLY_MESSAGE = 324,
+    SEND_REPLY_MESSAGE_V2 = 325,
+    PUSH_REPLY_MESSAGE_TO_CLIENT = 326,
+    LITE_PULL_MESSAGE = 361,
+    RECALL_MESSAGE = 370,
+}

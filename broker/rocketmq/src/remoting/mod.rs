@@ -1,0 +1,75 @@
+//! The listener for RocketMQ's remoting protocol, which is name server and broker in one. A queue is a segment. Clients divide the
+//! queues among themselves, pull by offset, and commit one offset for each queue.
+//!
+//! ```text
+//! connection ─► login ─► router ─┬─► routes
+//!   incoming                     ├─► send      sends, transactions, replies
+//!   client (writes)              ├─► pull      pulls, offsets, retries
+//!                                └─► members   heartbeats, queue locks
+//! ```
+//! All work of a connection runs in its one task, and answers may overtake each other. Any broker answers any request.
+
+mod client;
+pub mod code;
+mod codec;
+mod connection;
+mod failure;
+mod incoming;
+mod login;
+mod members;
+mod names;
+mod pull;
+mod router;
+mod routes;
+mod send;
+mod wrong_port;
+
+use std::sync::{Arc, atomic::AtomicU64};
+
+use futures::future::BoxFuture;
+use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::ROCKETMQ};
+
+pub(crate) use self::client::{Client, Request};
+pub use self::{
+    codec::{Command, Format, Response},
+    failure::{Code, Failure},
+    wrong_port::refuse_remoting,
+};
+use crate::metrics::RocketMqMetrics;
+
+/// The one broker in every route. It must never change: broadcast consumers keep their offsets under it.
+pub(crate) const BROKER_NAME: &str = "geminga";
+
+/// The state that all remoting clients of a broker share.
+pub struct Remoting {
+    pub(crate) core: CoreHandle,
+    pub(crate) metrics: RocketMqMetrics,
+    pub(crate) send: send::State,
+    pub(crate) pull: pull::State,
+    pub(crate) members: members::State,
+    next_client: AtomicU64,
+}
+
+impl Remoting {
+    #[must_use]
+    pub fn new(core: CoreHandle, metrics: RocketMqMetrics) -> Arc<Self> {
+        Arc::new(Self {
+            send: send::State::new(&core),
+            pull: pull::State::new(&core),
+            members: members::State::new(&core),
+            next_client: AtomicU64::new(1),
+            core,
+            metrics,
+        })
+    }
+}
+
+impl Protocol for Remoting {
+    fn name(&self) -> &'static str {
+        ROCKETMQ
+    }
+
+    fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
+        Box::pin(connection::serve(self, socket, accepted))
+    }
+}
