@@ -134,6 +134,9 @@ pub const ENFORCED_ACLS_SINCE: u32 = 17;
 /// From this level on, grants can have the role `declare` and scopes with patterns, and RabbitMQ's permissions are stored.
 pub const PATTERN_GRANTS_SINCE: u32 = 17;
 
+/// From this level on, a topic can be on standby, and its log can have gaps.
+pub const MIRRORS_SINCE: u32 = 17;
+
 /// From this level on, policies can limit a tenant's totals.
 pub const TENANT_TOTALS_SINCE: u32 = 17;
 

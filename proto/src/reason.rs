@@ -121,6 +121,9 @@ reasons! {
     MetadataUnavailable, "METADATA_UNAVAILABLE", Unavailable, Safe,
         "The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues.",
         "Retry after the given delay.";
+    Standby, "STANDBY", Unavailable, Safe,
+        "A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them.",
+        "Use the mirror's source, or finish the move: geminga mirror release, geminga mirror promote.";
     OutOfSequence, "OUT_OF_SEQUENCE", FailedPrecondition, Safe,
         "The batch does not follow the last batch accepted from this producer.",
         "Resend in order, starting after the sequence number given in the error.";
