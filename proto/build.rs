@@ -23,6 +23,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/admin/v1/clients.proto",
         "proto/geminga/admin/v1/disk_usage.proto",
         "proto/geminga/admin/v1/history.proto",
+        "proto/geminga/admin/v1/mirrors.proto",
+        "proto/geminga/storage/v1/mirror.proto",
         "proto/geminga/internal/v1/segments.proto",
         "proto/geminga/internal/v1/kafka.proto",
         "proto/geminga/internal/v1/transactions.proto",
@@ -43,6 +45,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".geminga.storage.v1.KafkaTopic")
         .btree_map(".geminga.v1.PulsarSchema")
         .skip_debug([".geminga.admin.v1.CreateTokenResponse", ".geminga.admin.v1.NewCredential"])
+        .skip_debug([".geminga.admin.v1.MirrorCredentials"])
         .compile_fds(descriptors)?;
     Ok(())
 }

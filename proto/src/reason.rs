@@ -265,6 +265,15 @@ reasons! {
     HalfUnknown, "HALF_UNKNOWN", NotFound, Never,
         "The topic has no undecided half message with this id, and no outcome of one; an outcome is kept for an hour.",
         "Check the id and the topic: geminga topic half ls. Before sending the message again, check whether it was published.";
+    MirrorNotFound, "MIRROR_NOT_FOUND", NotFound, Never,
+        "The mirror does not exist.",
+        "List the mirrors: geminga mirror list.";
+    MirrorNotReady, "MIRROR_NOT_READY", FailedPrecondition, Never,
+        "The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind.",
+        "Stop the clients that the message names, wait for the copy, and repeat the command.";
+    SourceUnavailable, "SOURCE_UNAVAILABLE", FailedPrecondition, Never,
+        "The mirror's source cannot be reached, or has refused a request.",
+        "Check the source's address, TLS settings, credentials and ACLs: geminga mirror check.";
     SubjectNotFound, "SUBJECT_NOT_FOUND", NotFound, Never,
         "The subject has no versions in the namespace's schema registry.",
         "List the subjects, or register a schema: geminga schema ls, geminga schema add.";

@@ -36,7 +36,6 @@ const REPLACED_IN_TEXT: &[(&str, &str)] = &[
     ("chapter chapters", "index ledger"),
     ("birth births", "header entry"),
     ("family families", "protocol"),
-    ("mirror mirrors", "cache"),
     ("course courses", "time series"),
     ("floor floors", "layer, lower bound"),
     ("chance", "randomness, probability"),

@@ -35,3 +35,9 @@ impl fmt::Debug for NewCredential {
         f.debug_struct("NewCredential").field("kind", &self.kind()).finish_non_exhaustive()
     }
 }
+
+impl fmt::Debug for crate::admin::v1::MirrorCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MirrorCredentials").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,1 @@
+//! Mirrors copy topics from Kafka, at the same offsets.
