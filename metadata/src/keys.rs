@@ -56,6 +56,8 @@ pub enum ParsedKey {
     Subscription(TopicId, SubscriptionName),
     /// `groups/<tenant>/<namespace>/<group id>`
     KafkaGroup(NamespaceName, String),
+    /// `mirrors/<mirror>/<part>`
+    Mirror(String, String),
     /// `amqp/routers`
     AmqpRouters,
     /// `amqp/<tenant>/<namespace>/<exchanges, queues, bindings, policies or host>/<name>`
@@ -397,6 +399,27 @@ pub fn kafka_groups() -> Key {
     key("groups/".to_owned())
 }
 
+/// All mirrors.
+#[must_use]
+pub fn mirrors() -> Key {
+    key("mirrors/".to_owned())
+}
+
+/// All parts of a mirror.
+#[must_use]
+pub fn mirror(name: &str) -> Key {
+    key(format!("mirrors/{}/", escape(name)))
+}
+
+/// A mirror's definition, its last round, or one of its topics, groups or ACL entries.
+#[must_use]
+pub fn mirror_part(name: &str, part: &str) -> Key {
+    key(format!("mirrors/{}/{}", escape(name), escape(part)))
+}
+
+/// The part of a mirror that each of its rounds writes.
+pub const MIRROR_ROUND: &str = "round";
+
 /// The AMQP topology of all namespaces, and its routers.
 #[must_use]
 pub fn amqp() -> Key {
@@ -569,6 +592,10 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         "groups" => {
             let (namespace, id) = rest.rsplit_once('/')?;
             ParsedKey::KafkaGroup(NamespaceName::parse(namespace).ok()?, unescape(id)?)
+        }
+        "mirrors" => {
+            let (name, part) = rest.split_once('/')?;
+            ParsedKey::Mirror(unescape(name)?, unescape(part)?)
         }
         "amqp" if rest == "routers" => ParsedKey::AmqpRouters,
         "amqp" => {

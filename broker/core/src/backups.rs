@@ -284,6 +284,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::Grant(_)
         | K::AmqpPermissions(..)
         | K::AccessVersion => true,
+        K::Mirror(_, part) => part != keys::MIRROR_ROUND,
         // A restore finds these out from the bookies and cold storage.
         K::Counter(_)
         | K::Ledger(_)

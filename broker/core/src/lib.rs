@@ -125,7 +125,7 @@ pub use self::{
     ownership::ExternalRead,
     relay::Steps,
     retry::retrying,
-    schemas::{PulsarReader, SchemaReader, value_subject},
+    schemas::{ConfluentSchema, PulsarReader, SchemaReader, value_subject},
     session::*,
     spans::trace_call,
     start::{BrokerParts, Connections, Core, Held, StartError},

@@ -361,6 +361,12 @@ impl Core {
         extension
     }
 
+    /// The extension's calls, for a part that the core never calls back.
+    #[must_use]
+    pub fn access(&self) -> CoreAccess {
+        CoreAccess(self.handle.clone())
+    }
+
     /// Serves a protocol on its listener, if the settings give it one. The listener closes when the broker begins to drain, or earlier
     /// with [`Protocol::close_connections`].
     pub fn register(&mut self, protocol: Arc<dyn Protocol>) {

@@ -74,7 +74,7 @@ pub(crate) async fn change_after(store: &SharedStore, seen: Revision, matters: f
 ///
 /// # Errors
 /// An error of the metadata store.
-pub(crate) async fn read_all(
+pub async fn read_all(
     store: &SharedStore,
     prefix: &Key,
 ) -> Result<(Revision, Vec<KeyValue>), StoreError> {

@@ -1,7 +1,8 @@
 //! Authorized operations (KIP-430): a client's rights as a set of Kafka's operations, one bit for each.
 
-pub(super) use geminga_core::kafka_acl::{ALL, READ, WRITE};
-use geminga_core::kafka_acl::{ALTER, ALTER_CONFIGS, CREATE, DELETE, DESCRIBE_CONFIGS};
+use geminga_core::kafka_acl::{
+    ALTER, ALTER_CONFIGS, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE,
+};
 use geminga_proto::{
     access::{Action, Scope},
     names::TopicName,
@@ -10,7 +11,6 @@ use geminga_proto::{
 use super::client::Client;
 
 /// Kafka's numbers of operations.
-pub(super) const DESCRIBE: i8 = 8;
 const CLUSTER_ACTION: i8 = 9;
 const IDEMPOTENT_WRITE: i8 = 12;
 

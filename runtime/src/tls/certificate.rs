@@ -190,11 +190,19 @@ pub(super) fn roots(path: &Path) -> Result<RootCertStore, FileError> {
 
 /// A chain with the key that belongs to it.
 pub(super) fn identity(cert_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, FileError> {
-    let chain = certificates(cert_file, &pem_text(cert_file)?)?;
+    identity_in((cert_file, &pem_text(cert_file)?), (key_file, &pem_text(key_file)?))
+}
+
+/// As [`identity`], from texts. The paths name them in errors.
+pub(super) fn identity_in(
+    (cert_file, cert_pem): (&Path, &str),
+    (key_file, key_pem): (&Path, &str),
+) -> Result<Arc<CertifiedKey>, FileError> {
+    let chain = certificates(cert_file, cert_pem)?;
     if Facts::of(&chain[0]).is_version_1 {
         return Err(FileError::new(cert_file, VERSION_1));
     }
-    let key = PrivateKeyDer::from_pem_slice(&read_pem(key_file)?).map_err(|_| {
+    let key = PrivateKeyDer::from_pem_slice(&tidy(key_pem)).map_err(|_| {
         FileError::new(key_file, "expected a private key as PEM, without a password")
     })?;
     CertifiedKey::from_der(chain, key, &PROVIDER).map(Arc::new).map_err(|error| match error {

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use super::{
     Stream,
-    certificate::{end_of, identity, roots, roots_in},
+    certificate::{end_of, identity, identity_in, roots, roots_in},
     verifier::{Expected, Verifier},
 };
 use crate::reread::{FileError, Reread};
@@ -73,6 +73,20 @@ impl ClientTls {
             paths.push(path.clone());
         }
         Ok(Self(Arc::new(Reread::new(paths, move || files.load())?)))
+    }
+
+    /// With a certificate and its key that are given as PEM.
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub fn with_identity(trust: Trust, certificate: &str, key: &str) -> Result<Self, FileError> {
+        let own =
+            identity_in((Path::new("the certificate"), certificate), (Path::new("the key"), key))?;
+        let (files, ends_at_s) = (ClientFiles { trust, identity: None }, end_of(&own.cert));
+        let load = move || {
+            files.load().map(|loaded| Loaded { own: Some(Arc::clone(&own)), ends_at_s, ..loaded })
+        };
+        Ok(Self(Arc::new(Reread::new(Vec::new(), load)?)))
     }
 
     /// When the own certificate ends, in seconds since the Unix epoch; 0 without one. Its connections end with it.

@@ -42,7 +42,7 @@ impl EncryptionKeys {
     }
 
     /// None without a key.
-    pub(super) fn encrypt(&self, owner: &Principal, secret: &[u8]) -> Option<Bytes> {
+    pub(crate) fn encrypt(&self, owner: &Principal, secret: &[u8]) -> Option<Bytes> {
         let (random, mut bytes) = (unguessable(), secret.to_vec());
         let nonce = Nonce::try_assume_unique_for_key(&random[..NONCE_LEN]).ok()?;
         self.0
@@ -52,7 +52,7 @@ impl EncryptionKeys {
         Some([&random[..NONCE_LEN], &bytes[..]].concat().into())
     }
 
-    pub(super) fn decrypt(&self, owner: &Principal, encrypted: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn decrypt(&self, owner: &Principal, encrypted: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.0, owner, encrypted)
     }
 

@@ -1,8 +1,8 @@
-//! Kafka's ACL entries: the grants that mean the same for groups and transactional ids, and the operations that no role matches. Pure.
+//! Kafka's ACL entries: the grants that mean the same, and the operations that no role matches. Pure.
 
 use geminga_proto::{
     access::{Action, Grant, Pattern, Principal, ResourceKind, Role, Scope},
-    names::NamespaceName,
+    names::{NAME_BYTES_MAX, NamespaceName},
     storage::v1::KafkaAcl,
 };
 
@@ -33,9 +33,17 @@ pub const DELETE: i8 = 6;
 /// An operation.
 pub const ALTER: i8 = 7;
 /// An operation.
+pub const DESCRIBE: i8 = 8;
+/// An operation.
 pub const DESCRIBE_CONFIGS: i8 = 10;
 /// An operation.
 pub const ALTER_CONFIGS: i8 = 11;
+/// A permission type.
+pub const ALLOW: i8 = 3;
+/// In a filter, for the resource type, pattern type, operation and permission type.
+pub const ANY: i8 = 1;
+/// Every host, or every name.
+pub const WILDCARD: &str = "*";
 /// The principal of a client without credentials.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
@@ -138,4 +146,110 @@ pub fn entry_of(grant: &Grant, namespace: &NamespaceName) -> Option<KafkaAcl> {
         is_enforced: false,
     };
     (grant_of(&acl, namespace)? == *grant).then_some(acl)
+}
+
+const TOPIC_ROLES: [(i8, Role); 4] =
+    [(WRITE, Role::Publish), (READ, Role::Consume), (DESCRIBE, Role::View), (ALL, Role::Manage)];
+
+/// The stored form of an entry.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Stored {
+    Grant(Grant),
+    /// The core stores it as a grant if it can, and otherwise with the namespace.
+    Entry(KafkaAcl),
+}
+
+/// Accepts an entry only if it reads back exactly as it was given, so that it never gives more than it says.
+///
+/// # Errors
+/// The reason why no grant means the same.
+pub fn to_stored(
+    acl: &KafkaAcl,
+    permission_type: i8,
+    host: &str,
+    namespace: &NamespaceName,
+) -> Result<Stored, String> {
+    if permission_type != ALLOW {
+        return Err("grants cannot deny: allow only what the principal needs".to_owned());
+    }
+    if host != WILDCARD {
+        return Err("grants apply to every host: use the host *".to_owned());
+    }
+    if ![LITERAL, PREFIXED].contains(&(acl.pattern_type as i8)) {
+        return Err("the pattern type must be LITERAL or PREFIXED".to_owned());
+    }
+    let principal = principal(&acl.principal)?;
+    let role = TOPIC_ROLES.iter().find(|row| row.0 == acl.operation as i8).map(|row| row.1);
+    let stored = match (acl.resource_type as i8, acl.operation as i8, role) {
+        (TOPIC, _, Some(role)) => Stored::Grant(grant(acl, &principal, role, namespace)?),
+        (TOPIC, ..) if acl.resource_name.contains('/') => {
+            return Err(
+                "this operation takes only short topic names: log in as USER@TENANT/NAMESPACE"
+                    .into(),
+            );
+        }
+        (TOPIC | GROUP | CLUSTER | TRANSACTIONAL_ID, ALL.., _) => {
+            if !(1..=NAME_BYTES_MAX).contains(&acl.resource_name.len()) {
+                return Err(format!("the resource name must have 1 to {NAME_BYTES_MAX} bytes"));
+            }
+            Stored::Entry(acl.clone())
+        }
+        _ => {
+            return Err(
+                "no grant matches this resource and operation: use geminga grant add".into()
+            );
+        }
+    };
+    match to_entry(&stored, namespace) {
+        Some(shown) if shown == *acl => Ok(stored),
+        _ => Err(format!(
+            "the entry would read back under another name: name topics of {namespace} without their namespace, and use * only alone"
+        )),
+    }
+}
+
+fn principal(text: &str) -> Result<Principal, String> {
+    principal_of(text).ok_or_else(|| {
+        "the principal must be User:NAME, User:ANONYMOUS, or User: before another principal, as in User:cert:NAME".to_owned()
+    })
+}
+
+fn grant(
+    acl: &KafkaAcl,
+    principal: &Principal,
+    role: Role,
+    namespace: &NamespaceName,
+) -> Result<Grant, String> {
+    let name = &acl.resource_name;
+    let full = if name.contains('/') { name.clone() } else { format!("{namespace}/{name}") };
+    let scope = match acl.pattern_type as i8 {
+        PREFIXED => format!("{full}*"),
+        _ => full.strip_suffix("/*").unwrap_or(&full).to_owned(),
+    };
+    Grant::parse(principal.as_str(), role.as_str(), &scope).map_err(|why| why.to_string())
+}
+
+/// None for a grant that no entry can express: the roles `admin` and `declare`, and scopes such as a tenant, a subscription or a suffix.
+#[must_use]
+pub fn to_entry(stored: &Stored, namespace: &NamespaceName) -> Option<KafkaAcl> {
+    let grant = match stored {
+        Stored::Grant(grant) => grant,
+        Stored::Entry(acl) => return Some(KafkaAcl { is_enforced: false, ..acl.clone() }),
+    };
+    let (of, name, pattern_type) = match &grant.scope {
+        Scope::Namespace(of) => (of, WILDCARD, LITERAL),
+        Scope::Prefix(of, prefix) if prefix.is_empty() => (of, WILDCARD, LITERAL),
+        Scope::Prefix(of, prefix) => (of, &**prefix, PREFIXED),
+        Scope::Topic(topic) => (topic.namespace(), topic.topic(), LITERAL),
+        Scope::Matching(..) => return entry_of(grant, namespace),
+        Scope::Cluster | Scope::Tenant(_) | Scope::Subscription(..) => return None,
+    };
+    Some(KafkaAcl {
+        resource_type: TOPIC.into(),
+        resource_name: if of == namespace { name.to_owned() } else { format!("{of}/{name}") },
+        pattern_type: pattern_type.into(),
+        principal: kafka_principal(&grant.principal),
+        operation: TOPIC_ROLES.iter().find(|(_, role)| *role == grant.role)?.0.into(),
+        is_enforced: false,
+    })
 }

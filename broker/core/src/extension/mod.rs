@@ -1,4 +1,4 @@
-//! The interface between the core and its extension, `geminga-exchanges`. A test keeps protocols from using it.
+//! The interface between the core and its extensions, `geminga-exchanges` and `geminga-mirror`. A test keeps protocols from using it.
 //!
 //! ```text
 //! Core::extend ─► CoreAccess ─► the extension's own state and tasks
@@ -17,6 +17,7 @@ mod admission;
 mod brokers;
 mod metadata;
 mod queues;
+mod secrets;
 
 pub use self::{
     admission::{Caller, Declarer, PublishMemory, PublishQuota, administer},
@@ -26,7 +27,7 @@ pub use crate::{
     auth::{Authorized, Needs},
     errors::newer,
     hooks::{Extension, Letter, Letters, RoutedLetter, Routes},
-    store_watch::{Seen, follow},
+    store_watch::{Seen, follow, read_all},
     subscription::{
         Forwarder, MessageKind, QueueWriter, Verdict,
         inboxes::{LANE_BATCH_BYTES_MAX, LANE_PRODUCER, Loss},
@@ -34,7 +35,7 @@ pub use crate::{
 };
 use crate::{config::BrokerConfig, session::CoreHandle};
 
-/// The extension's calls to the core. Only [`Core::extend`](crate::Core::extend) makes one.
+/// The extension's calls to the core. Only the [`Core`](crate::Core) makes one.
 #[derive(Debug)]
 pub struct CoreAccess(pub(crate) CoreHandle);
 

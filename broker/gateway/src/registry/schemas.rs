@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use geminga_core::ConfluentSchema;
 use geminga_proto::{
     SCHEMA_EXTENSIONS_SINCE,
     v1::{
@@ -10,8 +11,7 @@ use geminga_proto::{
     },
 };
 use prost::Message;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{Answer, Asked, Failure, found, text, unknown};
 
@@ -19,55 +19,17 @@ use super::{Answer, Asked, Failure, found, text, unknown};
 const SCHEMAS_LISTED: usize = 1_000;
 const LISTED_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Body {
-    schema: Option<String>,
-    schema_type: Option<String>,
-    references: Option<Vec<Reference>>,
-    id: Option<i32>,
-    version: Option<i32>,
-    guid: Option<Value>,
-    metadata: Option<Value>,
-    rule_set: Option<Value>,
-}
-
-#[derive(Deserialize)]
-struct Reference {
-    name: String,
-    subject: String,
-    /// -1 is the latest.
-    version: Option<i32>,
-}
-
 /// The schema in a request's body, with the id and the version that an import gives it, or 0.
 pub(super) fn given(asked: &Asked<'_>) -> Result<(Option<Schema>, u32, u32), Failure> {
-    let body: Body = asked.parse()?;
-    // During an upgrade an import goes on without its GUID.
-    let guid =
-        body.guid.filter(|guid| guid != "" && asked.feature_level >= SCHEMA_EXTENSIONS_SINCE);
-    let parts = [("metadata", body.metadata), ("ruleSet", body.rule_set), ("guid", guid)];
-    let parts: Map<_, _> =
-        parts.into_iter().filter_map(|(name, part)| Some((name.to_owned(), part?))).collect();
-    let extensions = if parts.is_empty() { String::new() } else { Value::from(parts).to_string() };
-    let kind = match body.schema_type.unwrap_or_default().to_ascii_uppercase().as_str() {
-        "" | "AVRO" => SchemaType::Avro,
-        "PROTOBUF" => SchemaType::Protobuf,
-        "JSON" => SchemaType::Json,
-        _ => return Err(Failure::new(42201, "schemaType must be AVRO, PROTOBUF or JSON")),
-    };
-    let text = body.schema.ok_or_else(|| Failure::new(42201, "the body has no field `schema`"))?;
-    let positive = |number: Option<i32>| number.unwrap_or(0).max(0).cast_unsigned();
-    let mut references = Vec::new();
-    for Reference { name, subject, version } in body.references.unwrap_or_default() {
-        references.push(SchemaReference {
-            name,
-            subject: asked.subject(&subject)?,
-            version: positive(version),
-        });
+    let mut body: ConfluentSchema = asked.parse()?;
+    if asked.feature_level < SCHEMA_EXTENSIONS_SINCE {
+        body.guid = None; // during an upgrade an import goes on without it
     }
-    let schema = Schema { r#type: kind.into(), text, references, pulsar: None, extensions };
-    Ok((Some(schema), positive(body.id), positive(body.version)))
+    let mut given = body.into_request().map_err(|why| Failure::new(42201, why))?;
+    for reference in given.schema.iter_mut().flat_map(|schema| &mut schema.references) {
+        reference.subject = asked.subject(&reference.subject)?;
+    }
+    Ok((given.schema, given.id, given.version))
 }
 
 /// Python's and Go's clients ask for a Protobuf schema as its descriptor.

@@ -1,4 +1,4 @@
-//! The Kafka error codes that this server returns.
+//! The Kafka error codes that this server returns, or that a mirror expects.
 
 use crate::wire::{Malformed, Reader, Wire, Writer};
 
@@ -76,6 +76,9 @@ codes! {
     GROUP_ID_NOT_FOUND = 69,
     FETCH_SESSION_ID_NOT_FOUND = 70,
     INVALID_FETCH_SESSION_EPOCH = 71,
+    FENCED_LEADER_EPOCH = 74,
+    UNKNOWN_LEADER_EPOCH = 75,
+    OFFSET_NOT_AVAILABLE = 78,
     MEMBER_ID_REQUIRED = 79,
     GROUP_MAX_SIZE_REACHED = 81,
     FENCED_INSTANCE_ID = 82,

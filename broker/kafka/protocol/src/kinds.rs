@@ -55,6 +55,8 @@ macro_rules! kinds {
     };
 }
 
+/// The limit on the items of a response, which may describe a whole cluster.
+const RESPONSE_ITEMS_MAX: usize = 1_000_000;
 const NEVER: i16 = i16::MAX;
 
 // Key, versions, and the first flexible version. librdkafka compresses only if Produce is announced from version 0, and does SASL
@@ -167,6 +169,36 @@ impl RequestHeader {
     #[must_use]
     pub fn kind(&self) -> Option<Kind> {
         Kind::of(self.key).filter(|kind| kind.versions().contains(&self.version))
+    }
+
+    /// Builds the frame of this request, for a client.
+    #[must_use]
+    pub fn frame<R: Request>(&self, request: &R) -> Bytes {
+        let mut to = Writer::new(0, false);
+        self.key.write(&mut to);
+        self.version.write(&mut to);
+        self.correlation_id.write(&mut to);
+        self.client_id.write(&mut to);
+        if R::KIND.is_flexible(self.version) {
+            0_i8.write(&mut to); // no tagged fields
+        }
+        let mut frame = R::KIND.encode(request, self.version);
+        frame.prepend(to.finish().into_bytes());
+        frame.prepend(Bytes::copy_from_slice(&(frame.remaining() as u32).to_be_bytes()));
+        frame.into_bytes()
+    }
+
+    /// Reads the response to this request from the bytes behind its correlation id.
+    ///
+    /// # Errors
+    /// [`Malformed`].
+    pub fn response<R: Request>(&self, rest: Bytes) -> Result<R::Response, Malformed> {
+        let mut from = Reader::new(rest, self.version, R::KIND.is_flexible(self.version));
+        from.items_left = RESPONSE_ITEMS_MAX;
+        if R::KIND != Kind::ApiVersions {
+            from.skip_tags()?;
+        }
+        Wire::read(&mut from)
     }
 
     /// Builds the response frame for this request.

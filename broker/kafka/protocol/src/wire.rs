@@ -45,7 +45,7 @@ pub struct Reader {
     rest: Bytes,
     pub(crate) version: i16,
     is_flexible: bool,
-    items_left: usize,
+    pub(crate) items_left: usize,
 }
 
 impl Reader {

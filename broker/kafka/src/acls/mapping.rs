@@ -1,142 +1,35 @@
-//! Maps Kafka's ACL entries to grants and back, and matches them against filters. Pure.
-//!
-//! An entry is accepted only if it reads back exactly as it was given, and never gives more than it says.
+//! Converts ACL entries between their wire form and the core's, and matches them against filters. Pure.
 
-use geminga_core::kafka_acl::{
-    CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, entry_of, kafka_principal,
-    principal_of,
-};
+use geminga_core::kafka_acl::{self, ALLOW, ANY, PREFIXED, Stored, WILDCARD};
 use geminga_kafka_protocol::messages::{AclCreation, AclFilter};
-use geminga_proto::{
-    access::{Grant, Principal, Role, Scope},
-    names::{NAME_BYTES_MAX, NamespaceName},
-    storage::v1::KafkaAcl,
-};
+use geminga_proto::{names::NamespaceName, storage::v1::KafkaAcl};
 
-use crate::operations::{ALL, DESCRIBE, READ, WRITE};
-
-/// In a filter, for the resource type, pattern type, operation and permission type.
-const ANY: i8 = 1;
-/// Pattern types. `MATCH` selects every entry that applies to a name.
+/// The pattern type that selects every entry that applies to a name.
 const MATCH: i8 = 2;
-const ALLOW: i8 = 3;
-const WILDCARD: &str = "*";
-
-const ROLES: [(i8, Role); 4] =
-    [(WRITE, Role::Publish), (READ, Role::Consume), (DESCRIBE, Role::View), (ALL, Role::Manage)];
-
-/// The stored form of an entry.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Stored {
-    Grant(Grant),
-    /// The core stores it as a grant if it can, and otherwise with the namespace.
-    Entry(KafkaAcl),
-}
 
 /// # Errors
 /// The reason why no grant means the same.
 pub(super) fn to_stored(acl: &AclCreation, namespace: &NamespaceName) -> Result<Stored, String> {
-    if acl.permission_type != ALLOW {
-        return Err("grants cannot deny: allow only what the principal needs".to_owned());
-    }
-    if acl.host != WILDCARD {
-        return Err("grants apply to every host: use the host *".to_owned());
-    }
-    if ![LITERAL, PREFIXED].contains(&acl.resource_pattern_type) {
-        return Err("the pattern type must be LITERAL or PREFIXED".to_owned());
-    }
-    let principal = principal(&acl.principal)?;
-    let role = ROLES.iter().find(|row| row.0 == acl.operation).map(|row| row.1);
-    let stored = match (acl.resource_type, acl.operation, role) {
-        (TOPIC, _, Some(role)) => Stored::Grant(grant(acl, &principal, role, namespace)?),
-        (TOPIC, ..) if acl.resource_name.contains('/') => {
-            return Err(
-                "this operation takes only short topic names: log in as USER@TENANT/NAMESPACE"
-                    .into(),
-            );
-        }
-        (TOPIC | GROUP | CLUSTER | TRANSACTIONAL_ID, ALL.., _) => {
-            if !(1..=NAME_BYTES_MAX).contains(&acl.resource_name.len()) {
-                return Err(format!("the resource name must have 1 to {NAME_BYTES_MAX} bytes"));
-            }
-            Stored::Entry(KafkaAcl {
-                resource_type: acl.resource_type.into(),
-                resource_name: acl.resource_name.clone(),
-                pattern_type: acl.resource_pattern_type.into(),
-                principal: acl.principal.clone(),
-                operation: acl.operation.into(),
-                is_enforced: false, // the core decides
-            })
-        }
-        _ => {
-            return Err(
-                "no grant matches this resource and operation: use geminga grant add".into()
-            );
-        }
+    let entry = KafkaAcl {
+        resource_type: acl.resource_type.into(),
+        resource_name: acl.resource_name.clone(),
+        pattern_type: acl.resource_pattern_type.into(),
+        principal: acl.principal.clone(),
+        operation: acl.operation.into(),
+        is_enforced: false,
     };
-    match to_acl(&stored, namespace) {
-        Some(shown) if shown == *acl => Ok(stored),
-        _ => Err(format!(
-            "the entry would read back under another name: name topics of {namespace} without their namespace, and use * only alone"
-        )),
-    }
+    kafka_acl::to_stored(&entry, acl.permission_type, &acl.host, namespace)
 }
 
-fn principal(text: &str) -> Result<Principal, String> {
-    principal_of(text).ok_or_else(|| {
-        "the principal must be User:NAME, User:ANONYMOUS, or User: before another principal, as in User:cert:NAME".to_owned()
-    })
-}
-
-fn grant(
-    acl: &AclCreation,
-    principal: &Principal,
-    role: Role,
-    namespace: &NamespaceName,
-) -> Result<Grant, String> {
-    let name = &acl.resource_name;
-    let full = if name.contains('/') { name.clone() } else { format!("{namespace}/{name}") };
-    let scope = match acl.resource_pattern_type {
-        PREFIXED => format!("{full}*"),
-        _ => full.strip_suffix("/*").unwrap_or(&full).to_owned(),
-    };
-    Grant::parse(principal.as_str(), role.as_str(), &scope).map_err(|why| why.to_string())
-}
-
-/// None for a grant that no entry can express: the roles `admin` and `declare`, and scopes such as a tenant, a subscription or a suffix.
 pub(super) fn to_acl(stored: &Stored, namespace: &NamespaceName) -> Option<AclCreation> {
-    let allows =
-        AclCreation { host: WILDCARD.into(), permission_type: ALLOW, ..Default::default() };
-    let grant = match stored {
-        Stored::Grant(grant) => grant,
-        Stored::Entry(acl) => {
-            return Some(AclCreation {
-                resource_type: acl.resource_type as i8,
-                resource_name: acl.resource_name.clone(),
-                resource_pattern_type: acl.pattern_type as i8,
-                principal: acl.principal.clone(),
-                operation: acl.operation as i8,
-                ..allows
-            });
-        }
-    };
-    let (of, name, resource_pattern_type) = match &grant.scope {
-        Scope::Namespace(of) => (of, WILDCARD, LITERAL),
-        Scope::Prefix(of, prefix) if prefix.is_empty() => (of, WILDCARD, LITERAL),
-        Scope::Prefix(of, prefix) => (of, &**prefix, PREFIXED),
-        Scope::Topic(topic) => (topic.namespace(), topic.topic(), LITERAL),
-        Scope::Matching(..) => {
-            return to_acl(&Stored::Entry(entry_of(grant, namespace)?), namespace);
-        }
-        Scope::Cluster | Scope::Tenant(_) | Scope::Subscription(..) => return None,
-    };
-    Some(AclCreation {
-        resource_type: TOPIC,
-        resource_name: if of == namespace { name.to_owned() } else { format!("{of}/{name}") },
-        resource_pattern_type,
-        principal: kafka_principal(&grant.principal),
-        operation: ROLES.iter().find(|(_, role)| *role == grant.role)?.0,
-        ..allows
+    kafka_acl::to_entry(stored, namespace).map(|acl| AclCreation {
+        resource_type: acl.resource_type as i8,
+        resource_name: acl.resource_name,
+        resource_pattern_type: acl.pattern_type as i8,
+        principal: acl.principal,
+        host: WILDCARD.into(),
+        operation: acl.operation as i8,
+        permission_type: ALLOW,
     })
 }
 
@@ -160,7 +53,8 @@ pub(super) fn matches(filter: &AclFilter, acl: &AclCreation) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use geminga_core::kafka_acl::ANONYMOUS;
+    use geminga_core::kafka_acl::{ALL, ANONYMOUS, CLUSTER, DESCRIBE, LITERAL, READ, TOPIC, WRITE};
+    use geminga_proto::access::Grant;
 
     use super::*;
 

@@ -14,13 +14,15 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     access::{Action, Principal, Scope},
-    admin::v1::{self as pb, AddGrantRequest, RemoveGrantRequest},
     reason::Reason,
 };
 
-use self::mapping::Stored;
 use super::{client::Client, failure::Failure};
-use geminga_core::{Refusal, config::Mode, kafka_acl::kafka_principal};
+use geminga_core::{
+    Refusal,
+    config::Mode,
+    kafka_acl::{Stored, kafka_principal},
+};
 
 /// Each filter is compared with every entry.
 const FILTERS_MAX: usize = 1_000;
@@ -70,7 +72,7 @@ pub(super) async fn create(client: &Client, request: CreateAclsRequest) -> Creat
             check_admin(client)?;
             let stored = mapping::to_stored(&acl, &client.namespace)
                 .map_err(|why| Failure::new(Code::INVALID_REQUEST, why))?;
-            set(client, &stored, true).await.map_err(failure)
+            client.session.set_acl(&client.namespace, &stored, true).await.map_err(failure)
         };
         let (error_code, error_message) = client.outcome(created.await);
         results.push(CreatedAcl { error_code, error_message });
@@ -99,8 +101,9 @@ pub(super) async fn delete(client: &Client, request: DeleteAclsRequest) -> Delet
             }
         };
         for (acl, stored) in matching {
-            let (error_code, error_message) =
-                client.outcome(set(client, &stored, false).await.map_err(failure));
+            let (error_code, error_message) = client.outcome(
+                client.session.set_acl(&client.namespace, &stored, false).await.map_err(failure),
+            );
             result.matching_acls.push(DeletedAcl {
                 error_code,
                 error_message,
@@ -156,26 +159,6 @@ fn user_of(client: &Client, principal: &str) -> Option<Principal> {
 fn by_login_name(client: &Client, principal: String) -> String {
     let login = user_of(client, &principal).and_then(|user| client.session.login_name_of(&user));
     login.map_or(principal, |login| format!("User:{login}"))
-}
-
-/// Adds or removes an entry, with the checks and the audit of the native calls.
-async fn set(client: &Client, stored: &Stored, is_wanted: bool) -> Result<(), Refusal> {
-    let session = &client.session;
-    match stored {
-        Stored::Grant(grant) => {
-            let pb::Grant { principal, role, scope } = grant.into();
-            match is_wanted {
-                true => {
-                    session.add_grant(AddGrantRequest { principal, role, scope }).await.map(drop)
-                }
-                false => session
-                    .remove_grant(RemoveGrantRequest { principal, role, scope })
-                    .await
-                    .map(drop),
-            }
-        }
-        Stored::Entry(acl) => session.set_acl_entry(&client.namespace, acl, is_wanted).await,
-    }
 }
 
 fn failure(refusal: Refusal) -> Failure {

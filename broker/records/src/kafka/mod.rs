@@ -9,6 +9,7 @@
 
 mod append_time;
 mod deflate;
+mod fetched;
 mod inflate;
 #[cfg(test)]
 pub(crate) mod other_side;
@@ -28,6 +29,7 @@ pub(crate) use self::{
     writer::{BatchWriter, undecodable},
 };
 pub use self::{
+    fetched::{FetchedBatch, Fingerprint},
     inflate::{INFLATED_BYTES_MAX, inflate_within},
     reader::Records,
     writer::{Served, abort_marker, skip},

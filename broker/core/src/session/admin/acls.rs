@@ -3,7 +3,7 @@
 use geminga_proto::{
     ENFORCED_ACLS_SINCE, KAFKA_APPLICATIONS_SINCE,
     access::{Action, Grant, Scope},
-    admin::v1::{self as pb, AddGrantRequest},
+    admin::v1::{self as pb, AddGrantRequest, RemoveGrantRequest},
     names::NamespaceName,
     storage::v1::KafkaAcl,
 };
@@ -12,7 +12,7 @@ use geminga_runtime::boxed;
 use crate::{
     auth::{
         SetKafkaAcl,
-        kafka_acl::{GROUP, grant_of},
+        kafka_acl::{GROUP, Stored, grant_of},
     },
     catalog,
     errors::Refusal,
@@ -44,13 +44,36 @@ impl Session {
         Ok((grants, entries))
     }
 
+    /// Adds or removes an entry, with the checks and the audit of the native calls.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if there are too many.
+    #[boxed]
+    pub async fn set_acl(
+        &self,
+        namespace: &NamespaceName,
+        stored: &Stored,
+        is_wanted: bool,
+    ) -> Result<(), Refusal> {
+        let pb::Grant { principal, role, scope } = match stored {
+            Stored::Grant(grant) => pb::Grant::from(grant),
+            Stored::Entry(acl) => return self.set_acl_entry(namespace, acl, is_wanted).await,
+        };
+        match is_wanted {
+            true => self.add_grant(AddGrantRequest { principal, role, scope }).await.map(drop),
+            false => {
+                self.remove_grant(RemoveGrantRequest { principal, role, scope }).await.map(drop)
+            }
+        }
+    }
+
     /// Adds or removes an entry that is no role on a topic. Once every node is upgraded, one for a group or a transactional id is added
     /// as a grant, which replaces a stored entry for that id.
     ///
     /// # Errors
     /// PERMISSION_DENIED; NAMESPACE_NOT_FOUND; INVALID_REQUEST if the namespace has too many entries.
     #[boxed]
-    pub async fn set_acl_entry(
+    async fn set_acl_entry(
         &self,
         namespace: &NamespaceName,
         acl: &KafkaAcl,
