@@ -73,14 +73,33 @@ impl TopicId {
         Self::HIDDEN.map(|bit| Self(self.0 | bit))
     }
 
-    /// The topic that has this one among its [`Self::half_logs`].
+    /// The id of the hidden topic with this topic's scheduled messages. Part of the stored format.
+    #[must_use]
+    pub fn scheduled_log(self) -> Self {
+        Self(self.0 | Self::HIDDEN[0] | Self::HIDDEN[1])
+    }
+
+    /// Whether this is a topic's [`Self::scheduled_log`].
+    #[must_use]
+    pub fn is_scheduled_log(self) -> bool {
+        self == self.scheduled_log()
+    }
+
+    /// The ids of all hidden topics that this topic can have.
+    #[must_use]
+    pub fn hidden_logs(self) -> [Self; 3] {
+        let [messages, outcomes] = self.half_logs();
+        [messages, outcomes, self.scheduled_log()]
+    }
+
+    /// The topic that has this one among its [`Self::hidden_logs`].
     #[must_use]
     pub fn owner_of_half_log(self) -> Option<Self> {
         let owner = Self(self.0 & !(Self::HIDDEN[0] | Self::HIDDEN[1]));
         (owner != self).then_some(owner)
     }
 
-    /// The topic that clients know: this one, or the one whose half messages it holds.
+    /// The topic that clients know: this one, or the one whose half or scheduled messages it holds.
     #[must_use]
     pub fn visible(self) -> Self {
         self.owner_of_half_log().unwrap_or(self)
@@ -89,7 +108,7 @@ impl TopicId {
     /// Whether this is the first of a topic's [`Self::half_logs`].
     #[must_use]
     pub fn has_half_messages(self) -> bool {
-        self.0 & Self::HIDDEN[0] != 0
+        self.0 & Self::HIDDEN[0] != 0 && !self.is_scheduled_log()
     }
 }
 

@@ -101,6 +101,12 @@ pub const GROWTH_CHECK_SINCE: u32 = 17;
 /// From this level on, a topic's rules can bind the publishers of every protocol.
 pub const STRICT_PUBLISH_SINCE: u32 = 17;
 
+/// The feature level since which messages can wait in a hidden topic until they are due.
+pub const SCHEDULED_SINCE: u32 = 17;
+
+/// The feature level since which a shared subscription can become key-shared on demand.
+pub const ORDER_ON_DEMAND_SINCE: u32 = 17;
+
 /// From this level on, the owner of segment 0 decides the deletion of a temporary subscription.
 pub const OWNER_DELETES_UNUSED_SINCE: u32 = 17;
 

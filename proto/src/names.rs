@@ -8,8 +8,8 @@ pub const NAME_BYTES_MAX: usize = 200;
 const PART_BYTES_MAX: usize = 90;
 /// The last part of the name of a schema registry's log.
 const SCHEMAS: &str = "$schemas";
-/// The endings of the names of a topic's hidden topics for half messages.
-const HALF_LOGS: [&str; 2] = ["$half", "$outcomes"];
+/// The endings of the names of a topic's hidden topics, in the order of their ids in `TopicId::hidden_logs`.
+const HIDDEN_LOGS: [&str; 3] = ["$half", "$outcomes", "$scheduled"];
 
 /// Why a name was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -202,16 +202,16 @@ impl TopicName {
         &*self.topic == SCHEMAS
     }
 
-    /// The names of the hidden topics with this topic's half messages, and with their outcomes. [`Self::parse`] refuses them.
+    /// The names of the hidden topics with this topic's half messages, their outcomes, and its scheduled messages. [`Self::parse`] refuses them.
     #[must_use]
-    pub fn half_logs(&self) -> [Self; 2] {
-        HALF_LOGS.map(|ending| self.with_topic(&format!("{}{ending}", self.topic)))
+    pub fn hidden_logs(&self) -> [Self; 3] {
+        HIDDEN_LOGS.map(|ending| self.with_topic(&format!("{}{ending}", self.topic)))
     }
 
-    /// The topic that has this one among its [`Self::half_logs`].
+    /// The topic that has this one among its [`Self::hidden_logs`].
     #[must_use]
     pub fn owner_of_half_log(&self) -> Option<Self> {
-        let topic = HALF_LOGS.iter().find_map(|ending| self.topic.strip_suffix(ending))?;
+        let topic = HIDDEN_LOGS.iter().find_map(|ending| self.topic.strip_suffix(ending))?;
         Some(self.with_topic(topic))
     }
 
@@ -224,9 +224,9 @@ impl TopicName {
     /// # Errors
     /// As [`Self::parse`].
     pub fn parse_stored(text: &str) -> Result<Self, NameError> {
-        for (index, ending) in HALF_LOGS.iter().enumerate() {
+        for (index, ending) in HIDDEN_LOGS.iter().enumerate() {
             if let Some(owner) = text.strip_suffix(ending) {
-                return Ok(Self::parse(owner)?.half_logs()[index].clone());
+                return Ok(Self::parse(owner)?.hidden_logs()[index].clone());
             }
         }
         match text.rsplit_once('/') {
