@@ -191,6 +191,13 @@ impl MetadataCache {
         of.half_logs().iter().all(|log| store_watch.half_logs.contains(log))
     }
 
+    /// The topics that have such hidden topics.
+    pub(crate) fn owners_of_half_logs(&self) -> Vec<TopicId> {
+        let store_watch = self.store_watch.read();
+        let logs = store_watch.half_logs.iter().filter(|log| log.has_half_messages());
+        logs.filter_map(|log| log.owner_of_half_log()).collect()
+    }
+
     /// Whether one of them was seen. The topic's followers are notified when that changes.
     pub(crate) fn has_any_half_log(&self, of: TopicId) -> bool {
         let store_watch = self.store_watch.read();

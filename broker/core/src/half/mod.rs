@@ -1,4 +1,4 @@
-//! Half messages at the owners of their segments (docs/internals/protocol.md, HM1 to HM6). `session/half` makes the calls.
+//! Half messages at the owners of their segments (docs/internals/protocol.md, HM1 to HM7). `session/half` makes the calls.
 //!
 //! ```text
 //! TOPIC$half      segment 0: prepared messages   ┐ a message is open until the
@@ -8,6 +8,7 @@
 //! ```
 //! Each message of these topics is a batch of its own, whose value is a `HalfRecord` or a `HalfOutcome`.
 
+mod due;
 mod id;
 mod search;
 
@@ -18,12 +19,12 @@ use geminga_proto::{
     access::Principal,
     internal::v1::{
         HalfCall, HalfReply,
-        half_call::{Accept, Call, Due},
+        half_call::{Accept, Call},
         half_reply::Found,
     },
     reason::Reason,
     storage::v1::HalfRecord,
-    v1::{Batch, Delivery, Record, RecordBatch},
+    v1::{Batch, Record, RecordBatch},
 };
 use prost::Message;
 
@@ -43,9 +44,6 @@ use crate::{
     subscription::by_offset,
     transactions::participant,
 };
-
-/// No checker gets a dead letter, but the search for due messages meets it this often.
-const DEAD_LETTER_INTERVAL_MS: u64 = 3_600_000;
 
 /// The batch that stores a value in a hidden topic.
 pub(crate) fn batch_of(value: &impl Message, deliver_at_ms: u64) -> Batch {
@@ -142,21 +140,7 @@ pub(crate) async fn serve(
             let ack = TxnAck::of_offset(txn, &asked.principal, *offset)?;
             by_offset::accept(shared, segment, &check_of(segment)?, ack).await?;
         }
-        Call::Due(Due { messages_max, interval_ms }) => {
-            let check = check_of(segment)?;
-            let is_dead = |due: &Delivery| {
-                segment.id().segment != 0
-                    && !value_in::<HalfRecord>(due.payload.clone()).is_ok_and(|one| one.set_aside)
-            };
-            let interval_of =
-                |due: &Delivery| if is_dead(due) { DEAD_LETTER_INTERVAL_MS } else { *interval_ms };
-            for due in by_offset::due(shared, segment, &check, *messages_max, interval_of).await? {
-                if !is_dead(&due) {
-                    let one = found(segment, due.base_offset, due.payload)?;
-                    reply.found.push(Found { attempt: due.attempt, ..one });
-                }
-            }
-        }
+        Call::Due(asked) => reply.found = Box::pin(due::take(shared, segment, asked)).await?,
         Call::List(list) => return search::list(shared, segment, *list).await,
         Call::FindDeadLetter(find) => return search::dead_letter(shared, segment, *find).await,
         Call::FindOutcome(find) => return search::outcome(shared, segment, *find).await,

@@ -95,7 +95,8 @@ pub fn batch(messages: Vec<Outgoing>, sequences: (u64, u64)) -> Batch {
 }
 
 /// As [`batch`], for messages that the caller keeps.
-pub(super) fn batch_of<'a>(
+#[must_use]
+pub fn batch_of<'a>(
     messages: impl ExactSizeIterator<Item = &'a Outgoing> + Clone,
     (lo, hi): (u64, u64),
 ) -> Batch {

@@ -24,7 +24,7 @@ mod send;
 mod unsent;
 
 pub use self::{
-    batches::{Outgoing, batch, sent},
+    batches::{Outgoing, batch, batch_of, sent},
     fields::{FIELDS_MAX, count as count_fields},
     recall::RecallHandle,
     received_id::ReceivedId,
@@ -32,7 +32,12 @@ pub use self::{
     unsent::UnsentMessages,
 };
 pub(crate) use self::{
-    done::done, pull::pull, recall::recall, receive::receive, request::request, send::send,
+    done::done,
+    pull::pull,
+    recall::recall,
+    receive::receive,
+    request::{first_reply, request},
+    send::send,
 };
 use crate::errors::Refusal;
 pub use crate::subscription::Charged;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use geminga_proto::{
     inbox::{CORRELATION_ID, REPLY_TO},
     names::TopicName,
@@ -88,17 +89,27 @@ async fn ask(
         }
     }
     let inbox = inboxes::open(shared, connection, name.namespace(), Default::default()).await?;
-    let mut replies = inbox.deliveries()?;
+    let reply = first_reply(&inbox)?;
     message.headers.insert(REPLY_TO.to_owned(), inbox.address().to_string());
     let id = || format!("{:016x}", shared.random.u64());
     message.headers.entry(CORRELATION_ID.to_owned()).or_insert_with(id);
     message.ttl_ms = Some(message.ttl_ms.map_or(timeout_ms, |own| own.min(timeout_ms)));
     let sending = SendRequest { topic: topic.to_owned(), ..SendRequest::default() };
     send(shared, connection, &sending, &[message.into()]).await?;
-    while let Some(delivery) = replies.next().await {
-        if let Some(reply) = Delivered::of(0, &delivery).find_map(|seen| seen.content.ok()) {
-            return Ok(Outgoing::from(reply).into());
+    reply.await
+}
+
+/// Becomes the consumer of a new inbox, and returns the wait for its first message.
+pub(crate) fn first_reply(
+    inbox: &inboxes::Opened,
+) -> Result<BoxFuture<'static, Result<Message, Refusal>>, Refusal> {
+    let mut replies = inbox.deliveries()?;
+    Ok(Box::pin(async move {
+        while let Some(delivery) = replies.next().await {
+            if let Some(reply) = Delivered::of(0, &delivery).find_map(|seen| seen.content.ok()) {
+                return Ok(Outgoing::from(reply).into());
+            }
         }
-    }
-    Err(shutting_down())
+        Err(shutting_down())
+    }))
 }

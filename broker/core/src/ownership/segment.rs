@@ -59,6 +59,7 @@ pub(crate) struct Segment {
     coverage_turn: tokio::sync::Mutex<()>,
     fetch_starts: FetchStarts,
     invalid_sends: Mutex<InvalidSends>,
+    waiting_checks: Mutex<BTreeMap<(String, u64), u32>>,
     keys: KeyState,
     unordered: UnorderedClients,
     /// The highest layout epoch that this broker has begun a split of the segment for, whatever its outcome.
@@ -161,6 +162,7 @@ impl Segment {
             coverage_turn: tokio::sync::Mutex::default(),
             fetch_starts: FetchStarts::default(),
             invalid_sends: Mutex::default(),
+            waiting_checks: Mutex::default(),
             keys: KeyState::default(),
             unordered: known.as_ref().and_then(|it| it.unordered.clone()).unwrap_or_default(),
             split_begun: AtomicU64::new(0),
@@ -289,6 +291,11 @@ impl Segment {
     /// Held while a subscription gains or loses this segment (C9).
     pub(crate) fn coverage_turn(&self) -> &tokio::sync::Mutex<()> {
         &self.coverage_turn
+    }
+
+    /// The number of each check of a half message that waits for its checkers, by their group and its offset (HM7).
+    pub(crate) fn waiting_checks(&self) -> &Mutex<BTreeMap<(String, u64), u32>> {
+        &self.waiting_checks
     }
 
     pub(crate) fn invalid_sends(&self) -> &Mutex<InvalidSends> {

@@ -16,15 +16,21 @@ pub(crate) enum Callers {
     Amqp,
     /// Calls with keys and without a layout epoch.
     Pinned,
+    /// They order messages without keys by their choice of a segment.
+    Choosing,
 }
 
 impl Callers {
-    const ALL: [Self; 3] = [Self::Kafka, Self::Amqp, Self::Pinned];
+    const ALL: [Self; 4] = [Self::Kafka, Self::Amqp, Self::Pinned, Self::Choosing];
 
     /// The client and the cause.
     fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Kafka => ("Kafka producers", "they choose partitions themselves"),
+            Self::Choosing => (
+                "RocketMQ remoting producers",
+                "their ordered sends choose a queue by the number of queues",
+            ),
             Self::Amqp => (
                 "AMQP publishers",
                 "without keys, only new connections can use the new segment, and connections have no order among them",
@@ -47,7 +53,7 @@ struct State {
     streams: BTreeMap<u64, (String, &'static str)>,
     streams_listed: u64,
     /// For each of [`Callers::ALL`].
-    last_batch_at: [Option<Instant>; 3],
+    last_batch_at: [Option<Instant>; 4],
 }
 
 /// Keeps a stream's client on the list until dropped.

@@ -46,8 +46,8 @@ macro_rules! owner_calls {
 
 owner_calls! {
     empty {
-        AppendSchemas, Cover, Delete, DeleteIfUnused, Expect, Recall, RemoveCursor, SettingsChanged,
-        StoreReplayed, StoreRouted, Take, Uncover, Unload
+        AppendSchemas, Cover, Delete, DeleteIfUnused, Expect, NoteChosen, Recall, RemoveCursor,
+        SettingsChanged, StoreReplayed, StoreRouted, Take, Uncover, Unload
     }
     field {
         CancelDelayed(CancelDelayed) => u64 = cancelled;

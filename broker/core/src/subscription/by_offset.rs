@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The payload bytes of one answer, unless its only message is larger. The answer must fit the default limit of gRPC clients.
-const DUE_BYTES_MAX: u64 = 3 << 20;
+pub(crate) const DUE_BYTES_MAX: u64 = 3 << 20;
 
 /// # Errors
 /// TXN_CONFLICT if the message is settled, or pending in another transaction; INVALID_HANDLE while its release is being recorded.
@@ -42,7 +42,8 @@ pub(crate) async fn skip(
     ask(shared, segment, subscription, command, shared.config.limits.unary_deadline).await.map(drop)
 }
 
-/// Returns messages that are due. Each has used up an attempt, and is due again after its interval. Each must be a batch of its own.
+/// Returns messages that are due. `release_of` gives the time until one is due again, and whether it uses up an attempt. Each must
+/// be a batch of its own.
 ///
 /// # Errors
 /// Any reason why the subscription is not served.
@@ -51,7 +52,7 @@ pub(crate) async fn due(
     segment: &Arc<Segment>,
     subscription: &Subscription,
     messages_max: u32,
-    interval_ms_of: impl Fn(&Delivery) -> u64,
+    release_of: impl Fn(&Delivery) -> (u64, bool),
 ) -> Result<Vec<Delivery>, Refusal> {
     let deadline = shared.config.limits.unary_deadline;
     let pull = PullAsked {
@@ -69,11 +70,12 @@ pub(crate) async fn due(
     let (mut releases, mut bytes) = (Vec::new(), 0);
     for delivery in ask(shared, segment, subscription, command, deadline).await? {
         bytes += delivery.payload.len() as u64;
-        let counts = releases.is_empty() || bytes <= DUE_BYTES_MAX;
+        let fits = releases.is_empty() || bytes <= DUE_BYTES_MAX;
+        let (interval_ms, counts) = release_of(&delivery);
         let verb = Verb::Release {
             runs: vec![(delivery.base_offset, delivery.base_offset + 1)],
-            delay_ms: counts.then(|| interval_ms_of(&delivery)),
-            counts,
+            delay_ms: fits.then_some(interval_ms),
+            counts: fits && counts,
             reason: String::new(),
             backs_off: false,
         };
@@ -82,7 +84,7 @@ pub(crate) async fn due(
             let command = move |answer| Command::Settle(wanted, answer);
             // The release of a message that was settled meanwhile is refused.
             let released = ask(shared, segment, subscription, command, deadline).await;
-            (counts && released.is_ok()).then_some(delivery)
+            (fits && released.is_ok()).then_some(delivery)
         });
     }
     Ok(join_all(releases).await.into_iter().flatten().collect())

@@ -4,7 +4,7 @@ use geminga_proto::{
     inbox::InboxAddress,
     names::NamespaceName,
     reason::Reason,
-    v1::{PublishRequest, RequestCall, RequestReply, SendRequest},
+    v1::{Message, PublishRequest, RequestCall, RequestReply, SendRequest},
 };
 
 use crate::{
@@ -16,6 +16,11 @@ use crate::{
 };
 
 impl Inbox {
+    /// Waits for the first message, as the only consumer.
+    pub fn first_message(&self) -> Call<'_, Message> {
+        Box::pin(async move { messages::first_reply(self)?.await })
+    }
+
     /// Replaces the settings of an inbox that was opened with attributes. Its type and its filter must stay.
     ///
     /// # Errors

@@ -4,10 +4,13 @@
 use std::{sync::Arc, time::Duration};
 
 use geminga_proto::{
+    access::{Action, Scope},
     internal::v1::{
         half_call::{Call as Ask, Due},
+        half_reply::Found,
         segment_request::AwaitMessages,
     },
+    names::TopicName,
     storage::v1::HalfRecord,
     v1::{CheckHalfRequest, CheckHalfResponse, HalfMessage},
 };
@@ -16,7 +19,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::{decide::Open, field, shown};
+use super::{GROUPS_SINCE, decide::Open, field, shown};
 use crate::{
     catalog::{
         Topic,
@@ -26,7 +29,7 @@ use crate::{
     half::first_check_ms,
     messages::MESSAGES_MAX,
     relay,
-    session::{Call, Session, call::too_late},
+    session::{Call, CoreHandle, Session, call::too_late},
 };
 
 /// The default and the limit of a request's field.
@@ -50,7 +53,42 @@ fn may_be_dead_letter(record: &HalfRecord, now_ms: u64) -> bool {
     now_ms >= first_check_ms(record) + GRACE_MS_MAX.min(9 * record.check_after_ms)
 }
 
+impl CoreHandle {
+    /// The cached topics that have had half messages.
+    #[must_use]
+    pub fn topics_with_half_messages(&self) -> Vec<TopicName> {
+        let cache = &self.shared.metadata_cache;
+        let ids = cache.owners_of_half_logs().into_iter();
+        ids.filter_map(|id| cache.with_topic(id, |topic| topic.name.clone())).collect()
+    }
+}
+
 impl Session {
+    /// The messages of these checker groups that are due now, each with its group. The caller has not named the topic itself, so
+    /// its connection does not come to count for the topic's tenant.
+    pub fn check_half_for(
+        &self,
+        groups: Vec<String>,
+        topic: TopicName,
+        messages_max: u32,
+    ) -> Call<'_, Vec<(String, HalfMessage)>> {
+        self.in_time(async move {
+            self.authorize(Action::Publish, Scope::Topic(topic.clone()))?;
+            if groups.is_empty() || self.shared.feature_level.get() < GROUPS_SINCE {
+                return Ok(Vec::new());
+            }
+            let topic = self.half_topic(&topic.to_string(), false).await?;
+            let Some(logs) = self.half_logs(&topic).await? else { return Ok(Vec::new()) };
+            let due = Due { messages_max, interval_ms: INTERVAL_MS.0, groups };
+            let taken = self.take_due(&topic, logs, &due, CHECKS.0 as u32).await?;
+            let with_group = |found: Found| {
+                let group = found.record.as_ref().map(|record| record.checker_group.clone());
+                (group.unwrap_or_default(), shown(found, false))
+            };
+            Ok(taken.into_iter().map(with_group).collect())
+        })
+    }
+
     /// Waits for undecided messages that are due for a check. The caller holds nothing afterwards: a message that it does not decide
     /// is due again later.
     ///
@@ -68,6 +106,7 @@ impl Session {
         let due = Due {
             messages_max: field("messages_max", request.messages_max.into(), MESSAGES)? as u32,
             interval_ms: field("check_interval_ms", request.check_interval_ms, INTERVAL_MS)?,
+            groups: Vec::new(),
         };
         let checks_max = field("checks_max", request.checks_max.into(), CHECKS)? as u32;
         let wait = Duration::from_millis(field("wait_ms", request.wait_ms, WAIT_MS)?);
@@ -80,11 +119,11 @@ impl Session {
             let has_any = shared.metadata_cache.has_any_half_log(topic.id);
             let logs = if has_any { self.half_logs(&topic).await? } else { None };
             if let Some(logs) = logs {
-                let taken = self.take_due(&topic, logs, due, checks_max);
+                let taken = self.take_due(&topic, logs, &due, checks_max);
                 let taken = timeout(shared.config.limits.unary_deadline, taken).await;
                 let messages = taken.unwrap_or_else(|_| Err(too_late()))?;
                 if !messages.is_empty() {
-                    return Ok(messages);
+                    return Ok(messages.into_iter().map(|found| shown(found, false)).collect());
                 }
             }
             let woken = async {
@@ -130,12 +169,12 @@ impl Session {
         &self,
         topic: &Topic,
         logs: Logs,
-        due: Due,
+        due: &Due,
         checks_max: u32,
-    ) -> Result<Vec<HalfMessage>, Refusal> {
+    ) -> Result<Vec<Found>, Refusal> {
         let mut messages = Vec::new();
         for log in [logs.prepared, logs.dead_letters] {
-            let asked = self.ask_half(log, Ask::Due(due));
+            let asked = self.ask_half(log, Ask::Due(due.clone()));
             let reply = if log == logs.prepared {
                 asked.await?
             } else {
@@ -147,7 +186,7 @@ impl Session {
             for found in reply.found {
                 let is_refused = found.record.as_ref().is_some_and(|record| record.commit_refused);
                 if found.attempt <= checks_max || is_refused {
-                    messages.push(shown(found, false));
+                    messages.push(found);
                     continue;
                 }
                 let (checks, at) = (checks_max, (log, found.offset));

@@ -48,6 +48,8 @@ use crate::{
 /// The default and the limit of a request's field.
 const CHECK_AFTER_MS: (u64, u64) = (6_000, 24 * 3_600_000);
 const PAGE_SIZE: (u64, u64) = (100, MESSAGES_MAX as u64);
+/// The feature level since which every owner knows checker groups.
+const GROUPS_SINCE: u32 = 17;
 /// The most messages that a broker turns into dead letters at a time.
 const LETTERS_MAX: usize = 256;
 
@@ -102,7 +104,18 @@ impl Session {
     /// # Errors
     /// As [`Self::send`]; BACKLOG_QUOTA while the topic has too many undecided messages, or too many bytes of them.
     pub fn prepare_half(&self, request: PrepareHalfRequest) -> Call<'_, PrepareHalfResponse> {
-        self.in_time(async move { Box::pin(self.admitted(&request)?.prepare(request)).await })
+        self.prepare_half_for(String::new(), request)
+    }
+
+    /// As [`Self::prepare_half`], for a message that only [`Self::check_half_for`] this group returns.
+    pub fn prepare_half_for(
+        &self,
+        group: String,
+        request: PrepareHalfRequest,
+    ) -> Call<'_, PrepareHalfResponse> {
+        self.in_time(
+            async move { Box::pin(self.admitted(&request)?.prepare(group, request)).await },
+        )
     }
 
     /// Lists a topic's undecided messages, and then its dead letters.
@@ -135,14 +148,19 @@ impl Session {
         })
     }
 
-    async fn prepare(&self, request: PrepareHalfRequest) -> Result<PrepareHalfResponse, Refusal> {
+    async fn prepare(
+        &self,
+        checker_group: String,
+        request: PrepareHalfRequest,
+    ) -> Result<PrepareHalfResponse, Refusal> {
         let shared = &self.shared;
         let check_after_ms = field("check_after_ms", request.check_after_ms, CHECK_AFTER_MS)?;
         let message = request.message.ok_or_else(|| Refusal::request("message is missing"))?;
         let sent = messages::batch(vec![Outgoing::from(message.clone())], (1, 1));
         publish::check_batch(&sent, &self.connection, &shared.config.limits)?;
         let words = "half messages are not available until every node is upgraded";
-        shared.feature_level.check(HALF_MESSAGES_SINCE, words, shared.catalog.store()).await?;
+        let since = if checker_group.is_empty() { HALF_MESSAGES_SINCE } else { GROUPS_SINCE };
+        shared.feature_level.check(since, words, shared.catalog.store()).await?;
         let topic = self.half_topic(&request.topic, true).await?;
         self.note_activity(Activity::producer(&topic.name), 1, sent.payload.len() as u64);
         publish::check_rules_ahead(shared, &topic, &sent)?;
@@ -170,6 +188,7 @@ impl Session {
             principal: principal_of(&self.connection).to_owned(),
             message: Some(message),
             check_after_ms,
+            checker_group,
             ..HalfRecord::default()
         };
         let batch = Batch { traceparent, ..batch_of(&record, first_check_ms(&record)) };

@@ -5,23 +5,40 @@ mod recall;
 
 use futures::FutureExt;
 use geminga_proto::{
+    access::{Action, Scope},
     inbox::InboxAddress,
+    internal::v1::segment_request::NoteChosen,
     v1::{PublishFrame, PublishReply, PublishRequest, PublishResponse, SendRequest, SendResponse},
 };
 use geminga_runtime::boxed;
 
-use super::Session;
+use super::{Call, Session};
 use crate::{
     auth::Authorized,
+    catalog::Topic,
     errors::Refusal,
     listener::{Activity, Connection, Inbound, OutboxStream, inline},
     messages::{self, Outgoing},
     metrics::CallOf,
-    publish,
+    publish, relay,
     subscription::publish_anywhere,
 };
 
+/// The feature level since which every owner knows [`NoteChosen`].
+const CHOSEN_SINCE: u32 = 17;
+
 impl Session {
+    /// Notes that the caller may order messages without keys by choosing this segment. For a minute, a split must accept that risk.
+    pub fn note_chosen<'a>(&'a self, topic: &'a Topic, segment: u32) -> Call<'a, ()> {
+        Box::pin(async move {
+            self.authorize(Action::Publish, Scope::Topic(topic.name.clone()))?;
+            if self.shared.feature_level.get() < CHOSEN_SINCE {
+                return Ok(());
+            }
+            relay::ask(&self.shared, topic.segment(segment)?, NoteChosen {}).await
+        })
+    }
+
     /// Opens a producer on one segment. The first frame names it, and the replies are receipts in the order of the batches.
     ///
     /// # Errors
