@@ -398,6 +398,9 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         Vec::from_iter(layout.segments.iter().map(|info| segment_row(topic, &layout, info)));
     let mut row = topic_row(topic);
     row["segments"] = segments.clone().into();
+    if let Some(scheduled) = topic.scheduled_messages {
+        row["scheduled_messages"] = scheduled.into();
+    }
     if format != Format::Table {
         return output::document(format, &row);
     }
@@ -406,6 +409,7 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     let (all, known) = (topic.segments.len(), topic.segments.iter().filter(|it| is_known(it)));
     let counts = format!("{kept} of {} published", sum(|state| state.next_offset));
     let stored = output::size(sum(|state| state.stored_bytes));
+    let scheduled = topic.scheduled_messages.map(|count| format!("; {count} scheduled"));
     let (messages, stored) = match known.count() {
         known if known == all => (counts, stored),
         0 => ("unknown: no segment is loaded yet".to_owned(), "unknown".to_owned()),
@@ -416,7 +420,7 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     };
     output::fields(&[
         ("topic", topic.name.clone()),
-        ("messages", messages),
+        ("messages", messages + &scheduled.unwrap_or_default()),
         ("stored", stored),
         ("created", output::time(topic.created_at_ms)),
         ("id", topic.id.to_string()),

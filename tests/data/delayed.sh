@@ -30,3 +30,16 @@ questions_of_delayed() {
     tell new produce reminders
     ask_recent consume reminders -s second -n 1
 }
+
+# The shape `scheduled`: the same clients on a topic of feature level 17.
+content_of_scheduled() {
+    g topic create reminders
+    rocketmq_client send
+    rocketmq_client join
+    g topic describe reminders | jq -e '.scheduled_messages == 19'
+}
+
+questions_of_scheduled() {
+    how='{"eventually":true}' ask topic describe reminders
+    ask sub describe reminders second
+}

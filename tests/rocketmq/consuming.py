@@ -69,6 +69,11 @@ def a_fifo_group_keeps_its_order_on_a_further_topic(test: Test) -> None:
     _second_waits_for_first(test, topic)
 
 
+@scenario(*GEMINGA, group=None)
+def a_group_that_consumers_create_keeps_the_order_of_fifo_messages(test: Test) -> None:
+    _second_waits_for_first(test, test.name)
+
+
 def _second_waits_for_first(test: Test, topic: str) -> None:
     producer, holder, other = test.producer(topic=topic), test.simple(topic=topic), test.simple(topic=topic)
     producer.send("first", group="a")

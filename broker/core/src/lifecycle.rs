@@ -358,7 +358,7 @@ pub(crate) async fn delete_topic(context: &SharedContext, name: &TopicName) -> R
 #[boxed]
 pub(crate) async fn finish_delete(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
     // Its hidden topics go first, because only the topic leads to them (HM1).
-    for log in context.catalog.half_logs(topic.id).await? {
+    for log in context.catalog.hidden_logs(topic.id).await? {
         context.catalog.mark_topic_deleting(&log).await?;
         remove(context, &log).await?;
     }

@@ -15,7 +15,6 @@ use crate::{
     metrics::RocketMqMetrics,
     names::{self, Group},
     pb::Resource,
-    unordered::Unordered,
 };
 
 pub(crate) struct Shared {
@@ -23,7 +22,6 @@ pub(crate) struct Shared {
     pub(crate) metrics: RocketMqMetrics,
     pub(crate) clients: Mutex<Clients>,
     pub(crate) checkers: Checkers,
-    pub(crate) unordered: Unordered,
     /// True from just before the drain. Each Telemetry stream holds a receiver until it has renewed its client's leases.
     pub(crate) stopping: watch::Sender<bool>,
 }

@@ -32,7 +32,6 @@ mod service;
 mod settings;
 mod settle;
 mod telemetry;
-mod unordered;
 
 pub use self::{
     metrics::RocketMqMetrics,

@@ -7,8 +7,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use geminga_core::{Refusal, messages::MESSAGES_MAX};
-use geminga_proto::v1::{ReceiveRequest, Received};
+use geminga_core::{Refusal, Subscription, Topic, messages::MESSAGES_MAX};
+use geminga_proto::v1::{self, ReceiveRequest, Received};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -87,12 +87,8 @@ pub(crate) async fn receive(
         expiry_counts: !is_push,
         ..ReceiveRequest::default()
     };
-    let order = match (groups::is_fifo(&found.1), is_push) {
-        (false, _) => Order::Any,
-        (true, false) => Order::ByKey,
-        (true, true) => Order::OneOfKey,
-    };
-    let received = Box::pin(take(caller, (&group, order), &wanted, asked, deadline)).await?;
+    let of = (&group, found.0.as_ref(), found.1);
+    let received = Box::pin(take_in_order(caller, of, is_push, &wanted, asked, deadline)).await?;
     if is_push && lost.is_some() && !received.is_empty() {
         let delivery =
             Delivery { attempt_id, at_ms: caller.now_ms(), lease_ms, ..Delivery::default() };
@@ -104,14 +100,46 @@ pub(crate) async fn receive(
             return Ok(Vec::new());
         }
     }
-    if order == Order::Any {
-        caller.shared.unordered.delivered(&group, &received);
-    }
     let is_stopping = *caller.shared.stopping.borrow();
     if is_stopping {
         Box::pin(heartbeats::renew_last(caller)).await;
     }
     Ok(received.into_iter().map(|one| delivered(one, &topic, is_push)).collect())
+}
+
+/// A group that a consumer has created becomes a FIFO group before it delivers its first FIFO message.
+async fn take_in_order(
+    caller: &Caller,
+    (group, topic, mut subscription): (&Group, &Topic, Subscription),
+    is_push: bool,
+    wanted: &Wanted,
+    asked: ReceiveRequest,
+    deadline: Instant,
+) -> Result<Vec<Received>, Refusal> {
+    loop {
+        let order = match (groups::is_fifo(&subscription), is_push) {
+            (false, _) => Order::Any,
+            (true, false) => Order::ByKey,
+            (true, true) => Order::OneOfKey,
+        };
+        match take(caller, (group, order), wanted, asked.clone(), deadline).await {
+            Ok(all) if subscription.awaits_order() && all.iter().any(is_fifo_message) => {
+                let ids: Vec<String> = all.into_iter().map(|one| one.id).collect();
+                let unsent = caller.session.release_if_dropped(|| giving_back(group, &ids, None));
+                Box::pin(give_back(caller, group, &ids, None)).await;
+                unsent.keep();
+            }
+            Err(why) if subscription.awaits_order() && why.fact("type_changed").is_some() => {}
+            taken => return taken,
+        }
+        subscription = caller.session.order_by_key(topic, &group.name).await?;
+    }
+}
+
+/// The keys of other protocols ask for no order among a group's members.
+fn is_fifo_message(received: &Received) -> bool {
+    let is_fifo = |one: &v1::Message| one.key.is_some() && one.headers.contains_key(message::ID);
+    received.message.as_ref().is_some_and(is_fifo)
 }
 
 /// Waits for messages that the member's own filter matches.
@@ -200,7 +228,7 @@ fn delivered(received: Received, topic: &pb::Resource, is_push: bool) -> pb::Mes
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::{SUBJECT_HEADER, v1};
+    use geminga_proto::SUBJECT_HEADER;
 
     use super::*;
 

@@ -8,6 +8,7 @@ use geminga_core::{
     retrying,
 };
 use geminga_proto::{
+    SCHEDULED_SINCE,
     access::{Action, Scope},
     names::TopicName,
     reason::Reason,
@@ -67,6 +68,9 @@ pub(crate) async fn send(
         messages.push(message::stored(message, &mut inflated_left)?);
     }
     let mut receipts = match half {
+        None if messages.iter().any(|one| one.deliver_at_ms.is_some()) => {
+            Box::pin(store_delayed(caller, &topic, messages, &ids)).await?
+        }
         None => store(caller, &topic, messages, &ids).await?,
         Some(check_after_ms) => vec![prepare(caller, &topic, messages, check_after_ms).await?],
     };
@@ -75,6 +79,55 @@ pub(crate) async fn send(
     }
     let status = Some(pb::Status::of_parts(receipts.iter().map(|receipt| &receipt.status)));
     Ok(pb::SendResponse { status, receipts })
+}
+
+/// Schedules the messages that are not due. On a topic without `strict_publish` they wait in its log instead.
+async fn store_delayed(
+    caller: &Caller,
+    name: &TopicName,
+    messages: Vec<v1::Message>,
+    ids: &[String],
+) -> Result<Vec<pb::Receipt>, Refusal> {
+    let (session, now_ms) = (&caller.session, caller.now_ms());
+    session.authorize(Action::Publish, Scope::Topic(name.clone()))?;
+    let topic = session.topic_on_first_use(name).await?;
+    let waits: Vec<bool> = messages.iter().map(|one| one.deliver_at_ms > Some(now_ms)).collect();
+    if !topic.kafka.strict_publish
+        || caller.shared.core.feature_level() < SCHEDULED_SINCE
+        || !waits.contains(&true)
+    {
+        return store(caller, name, messages, ids).await;
+    }
+    let (mut later, mut due, mut due_ids) = (Vec::new(), Vec::new(), Vec::new());
+    for (place, message) in messages.into_iter().enumerate() {
+        if waits[place] {
+            later.push(message);
+        } else {
+            due.push(message);
+            due_ids.push(ids[place].clone());
+        }
+    }
+    let schedule =
+        || session.schedule(name, None, later.iter().cloned().map(Outgoing::from).collect());
+    let mut handles = through_outage(schedule).await?.into_iter();
+    let mut receipts = Vec::new();
+    if !due.is_empty() {
+        receipts = store(caller, name, due, &due_ids).await.unwrap_or_else(|refusal| {
+            let refused = pb::Receipt { status: Some(refusal.into()), ..pb::Receipt::default() };
+            vec![refused; due_ids.len()]
+        });
+    }
+    let mut stored = receipts.into_iter();
+    let receipts = waits.iter().zip(ids).filter_map(|(waits, id)| {
+        if !waits {
+            return stored.next();
+        }
+        let handle = RecallHandle { label: id.clone(), ..handles.next()? };
+        let (status, recall_handle) =
+            (Some(pb::Status::ok()), session.sign_recall(&topic, &handle));
+        Some(pb::Receipt { status, recall_handle, ..pb::Receipt::default() })
+    });
+    Ok(receipts.collect())
 }
 
 async fn store(

@@ -153,10 +153,11 @@ async fn greet_consumer(caller: &Caller, asked: pb::Settings) -> Result<pb::Sett
     for joined in join_all(joins).await {
         found.extend(joined?);
     }
-    // One FIFO topic makes the consumer work in order on all of them.
-    let leading = found.iter().find(|one| groups::is_fifo(one)).or(found.first());
+    // A group that was created as FIFO makes the consumer work in order on all of its topics. For any other the broker keeps the order.
+    let fifo = found.iter().find(|one| groups::is_fifo(one) && !one.has_taken_order());
+    let leading = fifo.or(found.first());
     let retry = leading.and_then(|one| one.settings.retry.as_ref());
-    Ok(settings::of_consumer(asked, retry, leading.is_some_and(groups::is_fifo)))
+    Ok(settings::of_consumer(asked, retry, fifo.is_some()))
 }
 
 /// A permanent problem is left to the consumer's receives, which report it. After a transient one the consumer must not start, because

@@ -9,13 +9,13 @@ use geminga_proto::{
         CursorState, KafkaGroup, Namespace, SegmentState, SegmentTier, Subscription, Tenant, Topic,
     },
     ids::{SegmentId, SubscriptionId},
-    internal::v1::segment_request::Describe,
+    internal::v1::segment_request::{Describe, DescribeCursor},
     storage::v1::SegmentSummary,
     v1::{self as pb, Policies, SubscriptionStart},
 };
 
 use crate::{
-    catalog::{self, Limit, Start},
+    catalog::{self, Limit, Start, half},
     context::SharedContext,
     limits::SegmentLimits,
     ownership::Segment,
@@ -52,6 +52,7 @@ pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
         created_at_ms: topic.created_at_ms,
         segments: Vec::new(),
         strict_publish: topic.kafka.strict_publish,
+        scheduled_messages: None,
     }
 }
 
@@ -77,7 +78,18 @@ pub(crate) async fn topic_with_segments(context: &SharedContext, found: &catalog
             }
         }
     }
-    Topic { segments, ..topic(found) }
+    Topic { segments, scheduled_messages: scheduled(context, found).await, ..topic(found) }
+}
+
+/// The number of scheduled messages. Their log is loaded only if it has no current summary, and then it would be anyway.
+async fn scheduled(context: &SharedContext, topic: &catalog::Topic) -> Option<u64> {
+    if !context.metadata_cache.has_scheduled_log(topic.id) {
+        return None;
+    }
+    let call = DescribeCursor { subscription: half::CHECK_ID.0 };
+    let asked = relay::ask(context, half::scheduled_log(topic.id), call);
+    let reply = tokio::time::timeout(context.config.limits.busy_after, asked).await.ok()?.ok()?;
+    Some(reply.cursor?.backlog_messages)
 }
 
 pub(crate) fn segment_state(segment: &Segment) -> SegmentState {

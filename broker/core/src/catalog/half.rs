@@ -1,4 +1,5 @@
-//! The two hidden topics of a topic with half messages (HM1). Their ids follow from that of the topic, and their subscription and
+//! A topic's hidden topics: two for half messages (HM1), and one for scheduled messages (SM1).
+//! Their ids follow from that of the topic, and their subscription and
 //! policies are constants. So they have no name key, and a restore needs nothing but their ledgers.
 
 use bytes::Bytes;
@@ -7,7 +8,9 @@ use geminga_proto::{
     ids::{SegmentId, SubscriptionId, TopicId},
     names::SubscriptionName,
     storage::v1::TopicValue,
-    v1::{Policies, QueueSettings, RetryPolicy, SubscriptionSettings, SubscriptionType},
+    v1::{
+        ExpiredAction, Policies, QueueSettings, RetryPolicy, SubscriptionSettings, SubscriptionType,
+    },
 };
 
 use super::{
@@ -19,6 +22,8 @@ use crate::errors::Refusal;
 /// The subscription whose unsettled messages are the undecided ones and the dead letters. Its id is part of the stored format.
 pub(crate) const CHECK: &str = "check";
 pub(crate) const CHECK_ID: SubscriptionId = SubscriptionId(1);
+/// The subscription whose unsettled messages are the scheduled ones. It has the same id.
+const DUE: &str = "due";
 const OUTCOMES_KEPT_MS: u64 = 3_600_000;
 
 /// The segments that hold the half messages of a topic.
@@ -40,12 +45,26 @@ impl Logs {
     }
 }
 
-/// The subscription [`CHECK`], if this topic has it. It has no limit of attempts, so its dispatcher settles nothing by itself.
+/// The segment that holds the scheduled messages of a topic.
+pub(crate) fn scheduled_log(topic: TopicId) -> SegmentId {
+    SegmentId { topic: topic.scheduled_log(), segment: 0 }
+}
+
+/// The subscription of a hidden topic, if this topic has one. [`CHECK`] has no limit of attempts, so its dispatcher settles nothing by
+/// itself. For [`DUE`] a message expires as soon as it is due.
 pub(crate) fn subscription(topic: TopicId) -> Option<Subscription> {
-    topic.has_half_messages().then(|| Subscription {
+    let (name, queue) = if topic.is_scheduled_log() {
+        let expired = ExpiredAction::DeadLetter.into();
+        (DUE, QueueSettings { ttl_ms: Some(0), expired, ..QueueSettings::default() })
+    } else if topic.has_half_messages() {
+        (CHECK, QueueSettings::default())
+    } else {
+        return None;
+    };
+    Some(Subscription {
         id: CHECK_ID,
         topic,
-        name: SubscriptionName::parse(CHECK).expect("a name"),
+        name: SubscriptionName::parse(name).expect("a name"),
         start: Start::Earliest,
         state: State::Ready,
         created_at_ms: 0,
@@ -59,7 +78,7 @@ pub(crate) fn subscription(topic: TopicId) -> Option<Subscription> {
             }),
             ..SubscriptionSettings::default()
         }),
-        queue: QueueSettings::default(),
+        queue,
         attributes: Bytes::new(),
         coverage: super::Coverage::default(),
         letters_by: Vec::new(),
@@ -70,9 +89,18 @@ pub(crate) fn subscription(topic: TopicId) -> Option<Subscription> {
     })
 }
 
-/// The policies of a hidden topic, given those of its owner. Only the publish rates of `Prepare` are inherited, because a TTL or a
-/// quota would remove undecided messages.
+/// The policies of a hidden topic, given those of its owner. Only the publish rates of `Prepare` and the offload of scheduled
+/// messages are inherited, because a TTL or a quota would remove messages that wait.
 pub(super) fn policies(topic: TopicId, of_owner: &Policies) -> Policies {
+    if topic.is_scheduled_log() {
+        return Policies {
+            retention_ms: Some(0),
+            offload_after_ms: of_owner.offload_after_ms,
+            offload_above_bytes: of_owner.offload_above_bytes,
+            delete_lag_ms: of_owner.delete_lag_ms,
+            ..Policies::default()
+        };
+    }
     if !topic.has_half_messages() {
         return Policies { retention_ms: Some(OUTCOMES_KEPT_MS), ..Policies::default() };
     }
@@ -89,8 +117,8 @@ impl Catalog {
     ///
     /// # Errors
     /// An error of the metadata store.
-    pub(crate) async fn half_logs(&self, of: TopicId) -> Result<Vec<Topic>, Refusal> {
-        let (ids, mut logs) = (of.half_logs(), Vec::new());
+    pub(crate) async fn hidden_logs(&self, of: TopicId) -> Result<Vec<Topic>, Refusal> {
+        let (ids, mut logs) = (of.hidden_logs(), Vec::new());
         let (_, found) = self.read(self.store.get_many(&ids.map(keys::topic))).await?;
         for (id, found) in ids.into_iter().zip(found) {
             let Some(found) = found else { continue };
@@ -99,18 +127,34 @@ impl Catalog {
         Ok(logs)
     }
 
-    /// Creates the hidden topics that a topic lacks, unless it is being deleted.
+    /// As [`Self::hidden_logs`], of those for half messages.
+    pub(crate) async fn half_logs(&self, of: TopicId) -> Result<Vec<Topic>, Refusal> {
+        let mut logs = self.hidden_logs(of).await?;
+        logs.retain(|log| !log.id.is_scheduled_log());
+        Ok(logs)
+    }
+
+    /// As [`Self::create_hidden_logs`], of those for half messages.
+    pub(crate) async fn create_half_logs(&self, of: &Topic) -> Result<(), Refusal> {
+        self.create_hidden_logs(of, &of.id.half_logs()).await
+    }
+
+    /// Creates those of these hidden topics that a topic lacks, unless it is being deleted.
     ///
     /// # Errors
     /// TOPIC_NOT_FOUND; an error of the metadata store.
-    pub(crate) async fn create_half_logs(&self, of: &Topic) -> Result<(), Refusal> {
+    pub(crate) async fn create_hidden_logs(
+        &self,
+        of: &Topic,
+        wanted: &[TopicId],
+    ) -> Result<(), Refusal> {
         for _ in 0..TRIES_MAX {
             let found = self.topic_by_id(of.id).await?.filter(|found| !found.deleting);
             let found = found.ok_or_else(|| topic_not_found(&of.name))?;
-            let existing = self.half_logs(of.id).await?;
+            let existing = self.hidden_logs(of.id).await?;
             let mut txn = Txn::new().when(Compare::ModRevision(keys::topic(of.id), found.revision));
-            for (topic, name) in of.id.half_logs().into_iter().zip(of.name.half_logs()) {
-                if existing.iter().any(|log| log.id == topic) {
+            for (topic, name) in of.id.hidden_logs().into_iter().zip(of.name.hidden_logs()) {
+                if !wanted.contains(&topic) || existing.iter().any(|log| log.id == topic) {
                     continue;
                 }
                 let segments = if topic.has_half_messages() { 2 } else { 1 };

@@ -71,6 +71,8 @@ pub struct Flags {
     pub routes_dead_letters: bool,
     /// Its start at the latest message includes the delayed messages that are not due yet (C8).
     pub starts_with_delayed: bool,
+    /// It was created as shared, and becomes key-shared when a consumer meets a message that needs its order.
+    pub orders_on_demand: bool,
 }
 
 /// Options for the creation of a subscription.
@@ -115,6 +117,16 @@ impl Subscription {
     /// Whether its filter settles messages only while a consumer waits for some (L11).
     pub(crate) fn filters_on_demand(&self) -> bool {
         self.attributes.starts_with(Self::ROCKETMQ_MARK)
+    }
+
+    /// Whether it may still become key-shared on demand.
+    pub fn awaits_order(&self) -> bool {
+        self.flags.orders_on_demand && self.settings.r#type() == SubscriptionType::Shared
+    }
+
+    /// Whether it has become key-shared on demand.
+    pub fn has_taken_order(&self) -> bool {
+        self.flags.orders_on_demand && !self.awaits_order()
     }
 
     /// Stands for the client libraries with batch-index acks on a subscription that was stored before these were recorded.
@@ -197,6 +209,7 @@ impl Subscription {
                 owns_topic: value.owns_topic,
                 routes_dead_letters: value.routes_dead_letters,
                 starts_with_delayed: value.starts_with_delayed,
+                orders_on_demand: value.orders_on_demand,
             },
             queue: value.queue.unwrap_or_default(),
             attributes: value.attributes,
@@ -303,6 +316,7 @@ impl Subscription {
             owns_topic: self.flags.owns_topic,
             routes_dead_letters: self.flags.routes_dead_letters,
             starts_with_delayed: self.flags.starts_with_delayed,
+            orders_on_demand: self.flags.orders_on_demand,
             attributes: self.attributes.clone(),
             queue: queue_settings::if_set(&self.queue),
             coverage,

@@ -7,7 +7,7 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
 use crate::{
-    catalog::Topic,
+    catalog::{Topic, half::scheduled_log},
     context::{Context, SharedContext},
     errors::Refusal,
     relay,
@@ -15,6 +15,8 @@ use crate::{
 
 /// The feature level since which the cursor log has recalls.
 const RECALLS_SINCE: u32 = 16;
+/// The segment in the handle of a scheduled message.
+pub(super) const SCHEDULED: u32 = u32::MAX;
 /// Bytes of the signature: the first half of an HMAC-SHA256.
 const SIGNATURE: usize = 16;
 /// Far more than a handle has; a longer text is not decoded.
@@ -77,6 +79,7 @@ pub(crate) async fn recall(
     let words = "a recall is not available until every node is upgraded";
     shared.feature_level.check(RECALLS_SINCE, words, shared.catalog.store()).await?;
     let call = Recall { offset, due_ms };
-    relay::ask(shared, topic.segment(segment)?, call).await?;
+    let id = if segment == SCHEDULED { scheduled_log(topic.id) } else { topic.segment(segment)? };
+    relay::ask(shared, id, call).await?;
     Ok(label)
 }

@@ -189,7 +189,11 @@ fn response(
 }
 
 /// Refuses the whole call for errors that can be detected before anything is stored.
-fn check(request: &SendRequest, messages: &[Outgoing], limits: &Limits) -> Result<(), Refusal> {
+pub(super) fn check(
+    request: &SendRequest,
+    messages: &[Outgoing],
+    limits: &Limits,
+) -> Result<(), Refusal> {
     if messages.is_empty() && request.layout_epoch == 0 {
         return Err(Refusal::request("there is no message to send"));
     }

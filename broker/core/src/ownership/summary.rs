@@ -28,6 +28,7 @@ impl Segment {
     pub(crate) fn backlogs(&self) -> Vec<Cursor> {
         let cursor = |(id, known): (SubscriptionId, Known)| {
             let (backlog, delayed_messages) = self.backlog(id)?;
+            let decided = self.ledger().dead_letters(id)?.decided;
             Some(Cursor {
                 subscription: id.0,
                 name: known.name.to_string(),
@@ -36,7 +37,7 @@ impl Segment {
                 delayed_messages,
                 bytes: backlog.bytes,
                 oldest_ms: backlog.oldest_publish_ms,
-                dead_letters: self.ledger().dead_letters(id)?.decided,
+                dead_letters: if self.id().topic.is_scheduled_log() { 0 } else { decided },
                 ..Cursor::default()
             })
         };

@@ -188,10 +188,10 @@ impl UnloadedSegments {
         self.table.lock().segments.len()
     }
 
-    /// Also removes its segments for half messages.
+    /// Also removes the segments of its hidden topics.
     pub(crate) fn remove_topic(&self, topic: TopicId) {
         let mut table = self.table.lock();
-        for topic in topic.half_logs().into_iter().chain([topic]) {
+        for topic in topic.hidden_logs().into_iter().chain([topic]) {
             let all = SegmentId { topic, segment: 0 }..=SegmentId { topic, segment: u32::MAX };
             let ids: Vec<SegmentId> = table.segments.range(all).map(|(id, _)| *id).collect();
             ids.into_iter().for_each(|id| table.remove(id));

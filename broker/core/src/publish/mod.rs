@@ -13,6 +13,7 @@ mod order;
 mod replayed;
 mod routed;
 mod rules;
+mod scheduled;
 mod service;
 mod stored;
 mod stream;
@@ -42,6 +43,7 @@ pub(crate) use replayed::store as store_replayed;
 pub(crate) use routed::{store as store_routed, store_own};
 pub use rules::RuleCheck;
 pub(crate) use rules::check_ahead as check_rules_ahead;
+pub(crate) use scheduled::{producer as scheduled_producer, serve as serve_scheduled};
 pub(crate) use unary::admitted as publish_admitted;
 
 /// Whether a stream for another broker's segment is relayed: only if the client asks for it, and never twice (O6). Otherwise the

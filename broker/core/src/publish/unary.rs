@@ -193,7 +193,7 @@ pub(super) async fn store(
 }
 
 /// Checks a client's batch against the schema and the rules of its topic.
-async fn validate(
+pub(super) async fn validate(
     shared: &SharedContext,
     segment: &Arc<Segment>,
     batch: &Batch,

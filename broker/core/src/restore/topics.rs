@@ -73,7 +73,7 @@ async fn make_unless_replaced(
     }
     make_topic(store, topic, name, birth, ranges).await?;
     if let Some(before) = before.filter(|before| *before != topic) {
-        for gone in before.half_logs().into_iter().chain([before]) {
+        for gone in before.hidden_logs().into_iter().chain([before]) {
             forget_topic(store, gone).await?;
         }
     }

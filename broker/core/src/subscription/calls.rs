@@ -161,15 +161,17 @@ pub(crate) async fn settle_admitted(
     (topic, subscription): &(Topic, Subscription),
     request: SettleRequest,
 ) -> Result<SettleResponse, Refusal> {
-    let settle = request.settle.clone().ok_or_else(|| Refusal::request("settle is missing"))?;
+    let settle = request.settle.as_ref().ok_or_else(|| Refusal::request("settle is missing"))?;
     let token = settle.token;
     let ranges_max = shared.config.limits.settle_ranges_max;
-    let wanted = if settle.txn.is_empty() {
-        Either::Left(SettleWanted::parse(settle, ranges_max)?)
-    } else {
+    let parse = || -> Result<Either<SettleWanted, Box<TxnAck>>, Refusal> {
+        if settle.txn.is_empty() {
+            return Ok(Either::Left(SettleWanted::parse(settle.clone(), ranges_max)?));
+        }
         let principal = connection.pass().caller.principal.as_str();
-        Either::Right(Box::new(TxnAck::parse(settle, principal, ranges_max)?))
+        Ok(Either::Right(Box::new(TxnAck::parse(settle.clone(), principal, ranges_max)?)))
     };
+    let mut next = parse()?;
     let id = topic.segment(request.segment)?;
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
@@ -178,11 +180,21 @@ pub(crate) async fn settle_admitted(
         }
     };
     let deadline = shared.config.limits.unary_deadline;
-    let command = |answer| match wanted {
-        Either::Left(wanted) => Command::Settle(wanted, answer),
-        Either::Right(ack) => Command::SettleIn(ack, answer),
+    let mut changed: Option<Box<Subscription>> = None;
+    let mark_delete_next = loop {
+        let command = move |answer| match next {
+            Either::Left(wanted) => Command::Settle(wanted, answer),
+            Either::Right(ack) => Command::SettleIn(ack, answer),
+        };
+        let current = changed.as_deref().unwrap_or(subscription);
+        match ask(shared, &segment, current, command, deadline).await {
+            // Leases outlast the dispatcher of the earlier type.
+            Err(why) if changed.is_none() && why.fact("type_changed").is_some() => {}
+            settled => break settled?,
+        }
+        changed = Some(Box::new(shared.catalog.subscription(topic, &subscription.name).await?));
+        next = parse()?;
     };
-    let mark_delete_next = ask(shared, &segment, subscription, command, deadline).await?;
     Ok(SettleResponse { settled: Some(Settled { token, mark_delete_next }) })
 }
 

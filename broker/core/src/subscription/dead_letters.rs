@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Forwarder, MessageKind, Verdict,
     copies::{self, Copy, Extent, Origin, Source},
-    dead_letter_topic, router,
+    dead_letter_topic, router, scheduled,
 };
 use crate::{
     auth::{Caller, Pass},
@@ -114,6 +114,9 @@ impl DeadLetters {
         letters: Vec<DeadLetter>,
     ) -> BoxFuture<'static, u64> {
         let (this, shared, segment) = (self.clone(), Arc::clone(shared), Arc::clone(segment));
+        if segment.id().topic.is_scheduled_log() {
+            return Box::pin(scheduled::publish_due(shared, segment, letters));
+        }
         Box::pin(async move {
             let mut forwarder = Forwarder::new(MessageKind::DeadLetter, letters.as_slice());
             forwarder.limit_batches(this.batch_max.load(Relaxed));

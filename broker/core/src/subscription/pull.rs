@@ -232,10 +232,12 @@ async fn pull_at(
     let segment = match shared.ownership.find(id).await? {
         Found::Here(segment) => segment,
         Found::Elsewhere(owner) => {
-            if subscription.filters_on_demand() && !connection.is_relayed() {
-                // The owner's cache may still have a narrower filter (L11).
+            let settings = subscription.has_taken_order().then(|| subscription.settings.clone());
+            if (subscription.filters_on_demand() || settings.is_some()) && !connection.is_relayed()
+            {
+                // The owner's cache may still have a narrower filter (L11), or the earlier type.
                 let (subscription, revision) = (subscription.id.0, subscription.revision.0);
-                let known = SettingsChanged { subscription, settings: None, revision };
+                let known = SettingsChanged { subscription, settings, revision };
                 relay::ask(shared, id, known).await?;
             }
             let due = Instant::now() + Duration::from_millis(request.wait_ms);

@@ -8,6 +8,7 @@ use geminga_proto::{ids::Offset, internal::v1::segment_request::Recall};
 
 use super::calls::ask;
 use crate::{
+    catalog::half,
     context::SharedContext,
     dispatchers::{Command, policy},
     errors::Refusal,
@@ -57,7 +58,8 @@ pub(crate) async fn recall_here(
 async fn settle_everywhere(shared: &SharedContext, segment: &Arc<Segment>, offset: u64) {
     let (topic, deadline) = (segment.id().topic, shared.config.limits.busy_after);
     let cached = segment.subscriptions().into_iter().filter_map(|(id, name)| {
-        let found = shared.metadata_cache.subscription(topic, &name)?;
+        let found = half::subscription(topic)
+            .or_else(|| shared.metadata_cache.subscription(topic, &name))?;
         let waits = policy(&found.settings).is_ok_and(|policy| policy.kind.is_shared());
         (found.id == id && waits).then_some(found)
     });

@@ -171,7 +171,7 @@ async fn set_aside(
     publish::publish_admitted(shared, &own, request).await.map(drop)
 }
 
-fn batch_of(letters: &[RoutedLetter]) -> Batch {
+pub(super) fn batch_of(letters: &[RoutedLetter]) -> Batch {
     let number = |letter: Option<&RoutedLetter>| letter.map_or(0, |letter| letter.number);
     let messages = letters.iter().map(|letter| {
         let hash = letter.record.key.as_deref().map_or(0, key_hash);

@@ -53,6 +53,10 @@ pub(super) async fn send(
                 return Err(why);
             }
         };
+        if subscription.has_taken_order() {
+            // A call that began before the change may have started a shared dispatcher. The send to that one then fails.
+            segment.dispatchers().follow_type(subscription).await;
+        }
         match commands.send(command).await {
             Ok(()) => return Ok(()),
             // The dispatcher ended in between.

@@ -35,7 +35,7 @@ const TTL_MS_MAX: u64 = 3_600_000;
 /// The topics of a scan. The many others must not delay those with timers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Topics {
-    /// A subscription has a filter, an expiry or a length limit.
+    /// A subscription has a filter, an expiry or a length limit, or the topic has scheduled messages.
     WithTimers,
     Others,
 }
@@ -81,7 +81,8 @@ pub(super) async fn run(shared: SharedContext, which: Topics) {
         };
         topics.sort_unstable();
         topics.dedup();
-        topics.retain(|id| cache.has_always_on(*id) == (which == Topics::WithTimers));
+        let has_timers = |id: TopicId| cache.has_always_on(id) || cache.has_scheduled_log(id);
+        topics.retain(|id| has_timers(*id) == (which == Topics::WithTimers));
         count = topics.len();
         match scan.visit(topics, which).await {
             Ok(()) => scanned = versions,
@@ -173,7 +174,7 @@ impl Scan<'_> {
             (segment.summary.as_ref(), cache.settings_revision(id.topic.visible()));
         let has_changed =
             summary.is_none_or(|it| revision.is_some_and(|now| now.0 > it.settings_revision));
-        if has_changed && cache.has_always_on(id.topic) {
+        if has_changed && (cache.has_always_on(id.topic) || id.topic.is_scheduled_log()) {
             return unloaded.schedule(id, Need::UnknownTimers, self.urgency(id.topic));
         }
         let hash = *self
@@ -192,6 +193,9 @@ impl Scan<'_> {
     /// A time long past, and the earlier the sooner a timer matters. Applications wait for the dead letters of a queue with a short TTL.
     fn urgency(&self, topic: TopicId) -> u64 {
         let cache = &self.context.metadata_cache;
+        if cache.has_scheduled_log(topic.visible()) {
+            return 0;
+        }
         let names = cache.subscription_names(topic);
         let queues = names.iter().filter_map(|name| Some(cache.subscription(topic, name)?.queue));
         let routing = queues.filter(|queue| queue.expired() == ExpiredAction::DeadLetter);
@@ -199,9 +203,9 @@ impl Scan<'_> {
     }
 
     fn name_of(&self, id: TopicId) -> Option<TopicName> {
-        let half_log = id.visible().half_logs().iter().position(|log| *log == id);
-        self.context.metadata_cache.with_topic(id.visible(), |topic| match half_log {
-            Some(index) => topic.name.half_logs()[index].clone(),
+        let hidden = id.visible().hidden_logs().iter().position(|log| *log == id);
+        self.context.metadata_cache.with_topic(id.visible(), |topic| match hidden {
+            Some(index) => topic.name.hidden_logs()[index].clone(),
             None => topic.name.clone(),
         })
     }

@@ -119,6 +119,7 @@ pub(crate) struct Shared {
     is_compacting: AtomicBool,
     /// See [`ManagedLedger::holds_publishes`].
     holds_publishes: AtomicBool,
+    is_over_quota: AtomicBool,
     end: watch::Sender<Offset>,
     /// The last stable offset. It changes under the lock of `end`.
     stable: AtomicU64,
@@ -278,6 +279,7 @@ pub(crate) fn start(
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
         holds_publishes: AtomicBool::new(false),
+        is_over_quota: AtomicBool::new(false),
         end: watch::Sender::new(end),
         stable: AtomicU64::new(stable.0),
         stable_watch: watch::Sender::new(stable),

@@ -113,6 +113,12 @@ impl ManagedLedger {
     pub fn holds_publishes(&self) -> bool {
         self.shared.holds_publishes.load(Ordering::Relaxed)
     }
+
+    /// Whether the backlog quota would make a new batch wait, or refuse it.
+    #[must_use]
+    pub fn is_over_quota(&self) -> bool {
+        self.shared.is_over_quota.load(Ordering::Relaxed)
+    }
 }
 
 impl Owner {
@@ -133,6 +139,7 @@ impl Owner {
             None => (self.quota.over, self.quota.evicting) = (slowest, false),
         }
         self.shared.holds_publishes.store(self.quota.holds(), Ordering::Relaxed);
+        self.shared.is_over_quota.store(self.quota.over.is_some(), Ordering::Relaxed);
         self.release_held();
     }
 

@@ -258,6 +258,56 @@ async fn a_push_consumer_of_a_fifo_group_gets_one_message_of_each_message_group_
     }
 }
 
+#[tokio::test]
+async fn a_group_that_a_consumer_creates_keeps_order_from_its_first_fifo_message_at_any_broker() {
+    let pair = Pair::start(|_| {}).await;
+    pair.cluster.client().await.topic(TOPIC, 1).await;
+    let clients = [Mq::of(pair.cluster.broker()).await, Mq::of(&pair.other).await];
+    let client = &clients[0];
+    client.telemetry(consumer_of("g")).await.command().await;
+    client.send("ordinary", System::default()).await;
+    let ordinary = only(client, simple("t", "g")).await;
+    let before = pair.cluster.subscription(TOPIC, "g").await;
+    assert_eq!(before.settings.expect("settings").r#type(), SubscriptionType::Shared);
+    assert_eq!(before.queue.expect("priorities").priority_max, 31);
+
+    let in_group = || System { message_group: Some("order".into()), ..System::default() };
+    for body in ["1", "2", "3"] {
+        client.send(body, in_group()).await;
+    }
+    // The first attempt of "2" fails.
+    for (turn, expected) in [("1", 1), ("2", 1), ("2", 2), ("3", 1)].into_iter().enumerate() {
+        let (holder, other) = (&clients[turn % 2], &clients[1 - turn % 2]);
+        let one = only(holder, push(&turn.to_string())).await;
+        assert_eq!((&one.body[..], system(&one).attempt()), (expected.0.as_bytes(), expected.1));
+        assert!(other.receive(without_waiting(simple("t", "g"))).await.is_empty());
+        let code = match turn {
+            1 => holder.change("g", &one, 200).await,
+            _ => holder.ack("g", &one).await,
+        };
+        assert_eq!(code, Code::Ok);
+    }
+    assert_eq!(client.ack("g", &ordinary).await, Code::Ok, "its lease outlasts the change");
+
+    // On its other topics it stays an ordinary group.
+    let settings = client.telemetry(consumer_of("g")).await.command().await.settings;
+    assert_eq!(settings.expect("settings").consuming.expect("for a consumer").fifo, Some(false));
+    client.receive(without_waiting(simple("u", "g"))).await;
+    let further = pair.cluster.subscription("public/default/u", "g").await;
+    assert_eq!(further.settings.expect("settings").r#type(), SubscriptionType::Shared);
+}
+
+#[tokio::test]
+async fn a_shared_group_of_an_administrator_gets_fifo_messages_in_parallel() {
+    let (cluster, client) = started().await;
+    create_group(&cluster.client().await, TOPIC, "g", settings(SubscriptionType::Shared)).await;
+    for body in ["1", "2"] {
+        let in_group = System { message_group: Some("order".into()), ..System::default() };
+        client.send(body, in_group).await;
+        assert_eq!(only(&client, simple("t", "g")).await.body, body);
+    }
+}
+
 fn tagged(tag: &str) -> Option<pb::Expression> {
     Some(pb::Expression { language: pb::Syntax::Tag.into(), text: tag.into() })
 }

@@ -1,7 +1,7 @@
-//! Delayed messages: recalls, and groups that begin after the send.
+//! Delayed messages that wait in their topic's log: recalls, and groups that begin after the send.
 
 use geminga_proto::{
-    admin::v1::ListDelayedRequest,
+    admin::v1::{ListDelayedRequest, UpdateTopicRequest},
     v1::{
         self, ReadFrom, SeekRequest, SubscriptionStart, SubscriptionType,
         messages_client::MessagesClient, read_from::From,
@@ -21,15 +21,30 @@ use crate::{
     types::settings,
 };
 
-const HOUR_MS: u64 = 3_600_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
 
-fn after(ms: u64) -> System {
+pub(super) fn after(ms: u64) -> System {
     System { deliver_at: Some(Time::of_ms(SystemClock.now().0 + ms)), ..System::default() }
 }
 
-async fn recall(client: &Mq, topic: &str, handle: &str) -> Code {
+pub(super) async fn recall(client: &Mq, topic: &str, handle: &str) -> Code {
     let request = pb::RecallRequest { topic: named(topic), handle: handle.into() };
     client.code("RecallMessage", request).await
+}
+
+async fn set_strict(cluster: &mut Cluster, is_strict: bool) -> Mq {
+    let strict_publish = Some(is_strict);
+    let request = UpdateTopicRequest { name: TOPIC.into(), strict_publish, ..Default::default() };
+    cluster.client().await.admin().update_topic(request).await.expect("updated");
+    super::restart_after_hours(cluster, 0).await; // the new broker's cache has the setting
+    Mq::of(cluster.broker()).await
+}
+
+/// As [`started`], with a topic like those of earlier versions.
+async fn with_delays_in_log() -> (Cluster, Mq) {
+    let (mut cluster, _) = started().await;
+    let client = set_strict(&mut cluster, false).await;
+    (cluster, client)
 }
 
 /// The offsets of the group's messages that are not due.
@@ -58,7 +73,7 @@ async fn seek_to_earliest(admin: &Client, group: &str) {
 }
 
 /// Receives and acknowledges messages up to the one with this body, and returns their bodies in sorted order.
-async fn until(client: &Mq, group: &str, last: &str) -> Vec<String> {
+pub(super) async fn until(client: &Mq, group: &str, last: &str) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     let consume = async {
         while !all.iter().any(|body| body == last) {
@@ -76,7 +91,7 @@ async fn until(client: &Mq, group: &str, last: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_recall_cancels_its_own_message_on_every_group_and_no_other() {
-    let (cluster, client) = started().await;
+    let (cluster, client) = with_delays_in_log().await;
     let admin = cluster.client().await;
     let handle = client.send("recalled", after(HOUR_MS)).await.recall_handle;
     for (group, kind) in [("g", SubscriptionType::Shared), ("h", SubscriptionType::KeyShared)] {
@@ -103,7 +118,7 @@ async fn a_recall_cancels_its_own_message_on_every_group_and_no_other() {
 
 #[tokio::test]
 async fn a_recall_holds_after_a_crash_for_later_groups_and_after_a_seek() {
-    let (mut cluster, client) = started().await;
+    let (mut cluster, client) = with_delays_in_log().await;
     let handle = client.send("recalled", after(8_000)).await.recall_handle;
     assert_eq!(recall(&client, "t", &handle).await, Code::Ok, "the topic has no group yet");
     let tomorrow = client.send("tomorrow", after(24 * HOUR_MS)).await.recall_handle;
@@ -125,7 +140,7 @@ async fn a_recall_holds_after_a_crash_for_later_groups_and_after_a_seek() {
 
 #[tokio::test]
 async fn a_recall_is_refused_while_an_older_node_could_meet_its_record() {
-    let (mut cluster, client) = started().await;
+    let (mut cluster, client) = with_delays_in_log().await;
     let handle = client.send("recalled", after(HOUR_MS)).await.recall_handle;
     kill_and_hold_level(&mut cluster, 15).await;
     cluster.start_broker(|_| {}).await;
@@ -137,7 +152,7 @@ async fn a_recall_is_refused_while_an_older_node_could_meet_its_record() {
 
 /// `kind` is the type that the later group has on another topic, and so gets on this one.
 async fn a_later_group_gets_the_messages_that_are_due_after_its_start(kind: SubscriptionType) {
-    let (mut cluster, client) = started().await;
+    let (mut cluster, client) = with_delays_in_log().await;
     let admin = cluster.client().await;
     admin.topic("public/default/u", 1).await;
     create_group(&admin, "public/default/u", "second", settings(kind)).await;
@@ -186,7 +201,7 @@ async fn a_later_fifo_group_of_an_old_topic_gets_the_messages_that_are_due_after
 
 #[tokio::test]
 async fn a_native_delivery_time_and_priority_reach_a_consumer() {
-    let (cluster, client) = started().await;
+    let (cluster, client) = with_delays_in_log().await;
     let admin = cluster.client().await;
     create_group(&admin, TOPIC, "g", settings(SubscriptionType::Shared)).await;
     let due = v1::Message { deliver_at_ms: Some(9_000), priority: Some(7), ..Default::default() };
@@ -195,4 +210,17 @@ async fn a_native_delivery_time_and_priority_reach_a_consumer() {
     MessagesClient::new(admin.channel.clone()).send(request).await.expect("sent");
     let system = client.receive(simple("t", "g")).await.remove(0).system.expect("set");
     assert_eq!((system.deliver_at, system.priority), (Some(Time::of_ms(9_000)), Some(7)));
+}
+
+#[tokio::test]
+async fn a_recall_handle_outlasts_the_switch_to_scheduled_messages() {
+    let (mut cluster, client) = with_delays_in_log().await;
+    create_group(&cluster.client().await, TOPIC, "g", settings(SubscriptionType::Shared)).await;
+    let handle = client.send("in the log", after(HOUR_MS)).await.recall_handle;
+    let client = set_strict(&mut cluster, true).await;
+    client.send("scheduled", after(HOUR_MS)).await;
+    let admin = cluster.client().await;
+    assert_eq!(waiting(&admin, "g").await, [0]);
+    assert_eq!(recall(&client, "t", &handle).await, Code::Ok);
+    assert!(waiting(&admin, "g").await.is_empty());
 }

@@ -6,6 +6,7 @@ mod consumers;
 mod delayed;
 mod filters;
 mod producers;
+mod scheduled;
 
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{

@@ -311,11 +311,17 @@ impl Session {
     }
 
     /// As [`Self::create_subscription`]. A start at the latest message includes the delayed messages that are not due yet.
+    /// Unless it consumes dead letters, a shared one can later [order by key](Self::order_by_key).
     pub fn create_subscription_with_delayed(
         &self,
         request: pb::CreateSubscriptionRequest,
     ) -> Call<'_, pb::Subscription> {
-        let flags = catalog::Flags { starts_with_delayed: true, ..Default::default() };
+        let kind = request.settings.as_ref().map(|settings| settings.r#type());
+        let orders_on_demand = kind == Some(geminga_proto::v1::SubscriptionType::Shared)
+            && !request.topic.ends_with("~dlq")
+            && self.shared.feature_level.get() >= geminga_proto::ORDER_ON_DEMAND_SINCE;
+        let flags =
+            catalog::Flags { starts_with_delayed: true, orders_on_demand, ..Default::default() };
         self.create_flagged_subscription(request, flags)
     }
 

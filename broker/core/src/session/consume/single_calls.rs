@@ -4,7 +4,7 @@ use bytes::Bytes;
 use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
-    v1::ReceiveRequest,
+    v1::{ReceiveRequest, SubscriptionType},
 };
 
 use crate::{
@@ -31,6 +31,33 @@ impl Session {
         name: &SubscriptionName,
     ) -> Option<(TopicName, Subscription)> {
         self.shared.metadata_cache.key_shared_in(namespace, name)
+    }
+
+    /// Makes a subscription key-shared if it [awaits that](Subscription::awaits_order), and returns it as it is cached then. Once that
+    /// one is key-shared, every later receive through this broker keeps the order of each key.
+    pub fn order_by_key(&self, topic: &Topic, name: &SubscriptionName) -> Call<'_, Subscription> {
+        let (topic, name) = (topic.clone(), name.clone());
+        let consume = ReceiveRequest {
+            topic: topic.name.to_string(),
+            subscription: name.to_string(),
+            ..ReceiveRequest::default()
+        };
+        self.call(consume, move |shared, _| async move {
+            let mut found = shared.catalog.subscription(&topic, &name).await?;
+            while found.awaits_order() {
+                (found.queue.priority_max, found.queue.keeps_active) = (0, false);
+                shared.catalog.change_type(&found, SubscriptionType::KeyShared).await?;
+                tracing::info!(topic = %topic.name, subscription = %name, "a subscription has met a message that needs its order, and becomes key-shared");
+                found = shared.catalog.subscription(&topic, &name).await?;
+            }
+            let cached = || {
+                let cached = shared.metadata_cache.subscription(topic.id, &name);
+                cached.filter(|cached| cached.revision >= found.revision)
+            };
+            self.until_subscriptions(|| cached().is_some()).await;
+            let words = "the subscription has just changed; try again";
+            cached().ok_or_else(|| Refusal::new(Reason::Busy, words))
+        })
     }
 
     /// Replaces a subscription's filter and attributes. The caller must be allowed to consume it, and so could settle any message anyway.

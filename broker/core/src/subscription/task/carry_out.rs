@@ -171,6 +171,9 @@ impl Dispatcher {
     }
 
     fn count_events(&mut self, tally: Tally) {
+        if self.segment.id().topic.is_scheduled_log() {
+            return; // its expiries and dead letters are messages that have come due
+        }
         self.count_ignored_delays(tally.delays_ignored);
         self.count_removed(&tally);
         let metrics = &self.shared.metrics;
