@@ -105,6 +105,13 @@ async fn performed(
                 let cached = context.metadata_cache.subscription_revision(&key);
                 if call.revision == 0 || cached.is_none_or(|cached| cached.0 < call.revision) {
                     subscription::reread_settings(context, &segment, &key.1).await?;
+                    // A pull follows, which could start a dispatcher of the cached type.
+                    if let Some(asked) = call.settings.as_ref().filter(|_| call.revision != 0)
+                        && let Some(cached) = context.metadata_cache.subscription(id.topic, &key.1)
+                        && cached.settings.r#type != asked.r#type
+                    {
+                        return Err(crate::errors::loading(id));
+                    }
                 }
             }
         },
@@ -174,6 +181,7 @@ async fn performed(
         CancelDelayed => subscription::cancel_delayed_here(context, segment, &call.name, &call.ranges).await?,
         Recall => Box::pin(subscription::recall_here(context, segment, *call)).await?,
         NoteChosen => segment.unordered_clients().note(Callers::Choosing),
+        Scheduled => Box::pin(publish::serve_scheduled(context, segment, call)).await?,
         TakeOffLetters => take_off_here(context, segment, call).await?,
         ReadProducers => read_producers_here(segment, &call.names).await?,
         StoreReplayed => Box::pin(publish::store_replayed(context, segment, call.clone())).await?,

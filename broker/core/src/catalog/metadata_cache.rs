@@ -24,7 +24,7 @@ use tokio::{sync::Notify, time::Instant};
 use super::{
     ChangedTopics, MetadataCost, MetadataMemory, Record, State, Subscription, Topic,
     announced::{self, Announced, Step},
-    half::Logs,
+    half::{Logs, scheduled_log},
     queue_settings::is_always_on,
 };
 use crate::{
@@ -71,7 +71,7 @@ struct Cached {
     schema_logs: BTreeMap<TopicId, (NamespaceName, bool)>,
     /// Those that are not being deleted.
     schema_log_of: BTreeMap<NamespaceName, TopicId>,
-    /// The hidden topics for half messages, which are not among the others either.
+    /// The hidden topics for half and scheduled messages, which are not among the others either.
     half_logs: BTreeSet<TopicId>,
     /// The cache has every change of `topics/` up to this revision.
     topics_seen: Option<Revision>,
@@ -204,6 +204,11 @@ impl MetadataCache {
         of.half_logs().iter().any(|log| store_watch.half_logs.contains(log))
     }
 
+    /// Whether the hidden topic for this topic's scheduled messages was seen.
+    pub(crate) fn has_scheduled_log(&self, of: TopicId) -> bool {
+        self.store_watch.read().half_logs.contains(&of.scheduled_log())
+    }
+
     /// The log of a namespace's schema registry, as last seen.
     pub(crate) fn schema_log(&self, namespace: &NamespaceName) -> Option<TopicId> {
         self.store_watch.read().schema_log_of.get(namespace).copied()
@@ -273,13 +278,16 @@ impl MetadataCache {
         )
     }
 
-    /// A topic's segments with those for its half messages; none while it is being deleted.
+    /// A topic's segments with those of its hidden topics; none while it is being deleted.
     pub(crate) fn segment_ids(&self, id: TopicId) -> Vec<SegmentId> {
         let own = |topic: &Topic| topic.segment_ids().filter(|_| !topic.deleting).collect();
         let mut segments: Vec<_> = self.with_topic(id, own).unwrap_or_default();
         if !segments.is_empty() && self.has_half_logs(id) {
             let Logs { prepared, dead_letters, outcomes } = Logs::of(id);
             segments.extend([prepared, dead_letters, outcomes]);
+        }
+        if !segments.is_empty() && self.has_scheduled_log(id) {
+            segments.push(scheduled_log(id));
         }
         segments
     }
@@ -328,7 +336,7 @@ impl MetadataCache {
         topics.filter(|topic| !topic.deleting).take(most).map(|topic| Topic::clone(topic)).collect()
     }
 
-    /// The first key-shared subscription of this name in a namespace, with its topic.
+    /// The first subscription of this name in a namespace that was created as key-shared, with its topic.
     pub(crate) fn key_shared_in(
         &self,
         namespace: &NamespaceName,
@@ -339,7 +347,8 @@ impl MetadataCache {
         named.find_map(|((id, _), stored)| {
             let topic = store_watch.topics.get(id).filter(|it| it.name.namespace() == namespace)?;
             let found = Subscription::of(*id, name, &stored.value, stored.revision).ok()?;
-            (found.settings.r#type() == SubscriptionType::KeyShared)
+            (found.settings.r#type() == SubscriptionType::KeyShared
+                && !found.flags.orders_on_demand)
                 .then(|| (topic.name.clone(), found))
         })
     }
@@ -441,9 +450,12 @@ impl MetadataCache {
         }
     }
 
-    /// The topic of each subscription whose dispatchers run without clients.
+    /// The topic of each subscription whose dispatchers run without clients, and those with scheduled messages.
     pub(crate) fn always_on_topics(&self) -> Vec<TopicId> {
-        self.store_watch.read().always_on.iter().map(|(topic, _)| *topic).collect()
+        let store_watch = self.store_watch.read();
+        let logs = store_watch.half_logs.iter().filter(|log| log.is_scheduled_log());
+        let topics = store_watch.always_on.iter().map(|(topic, _)| *topic);
+        topics.chain(logs.map(|log| log.visible())).collect()
     }
 
     pub(crate) fn has_any_always_on(&self) -> bool {
@@ -527,13 +539,14 @@ impl Cached {
         from.map_while(move |((of, name), stored)| (*of == topic).then_some((name, stored)))
     }
 
-    /// With its subscriptions and its segments for half messages.
+    /// With its subscriptions and the segments of its hidden topics.
     fn cost_of(&self, topic: &Topic) -> MetadataCost {
         let its = self.subscriptions_of.get(&topic.id).copied().unwrap_or_default();
         let has_half_logs = topic.id.half_logs().iter().any(|log| self.half_logs.contains(log));
+        let scheduled = u64::from(self.half_logs.contains(&topic.id.scheduled_log()));
         MetadataCost::of_topic(topic, its.count)
             .plus(MetadataCost::of_subscriptions(its.count, its.bytes))
-            .plus(MetadataCost::of_segments(if has_half_logs { 3 } else { 0 }, 1))
+            .plus(MetadataCost::of_segments(scheduled + if has_half_logs { 3 } else { 0 }, 1))
     }
 
     /// Makes a change that affects only these topics, and keeps their charges right.

@@ -5,6 +5,7 @@
 //! receive.rs  pull.rs ─► messages, each with one id
 //! done.rs     ids ─► a settle for each delivery and verb
 //! unsent.rs   a dropped call ─► done.rs
+//! schedule.rs admitted by their segments ─► a hidden topic, until they are due
 //! recall.rs   a signed handle ─► a record on the segment's owner
 //! request.rs  an inbox, send.rs ─► the first message in the inbox
 //! ```
@@ -19,6 +20,7 @@ mod recall;
 mod receive;
 mod received_id;
 mod request;
+mod schedule;
 mod seen;
 mod send;
 mod unsent;

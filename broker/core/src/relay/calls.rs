@@ -65,6 +65,7 @@ owner_calls! {
         Purge(Purge) => u64 = purged;
         ReadProducers(ReadProducers) => Vec<internal::ProducerStored> = producers;
         ReadSchemas(ReadSchemas) => internal::SchemaEntries = schemas.unwrap_or_default();
+        Scheduled(Scheduled) => u64 = scheduled_offset;
         SkipOffsets(SkipOffsets) => u64 = mark_delete_next;
         SplitAt(SplitAt) => Vec<admin::UnorderedClient> = unordered;
         Statistics(Statistics) => Option<internal::report_reply::Segment> = statistics;

@@ -2,6 +2,7 @@
 
 pub(super) mod producer;
 mod recall;
+mod schedule;
 
 use futures::FutureExt;
 use geminga_proto::{
