@@ -14,7 +14,7 @@ FROM scratch
 COPY --from=build /out/image /
 USER 65532:65532
 VOLUME /geminga-data
-EXPOSE 5672 6650 8650 8651 9092 15672
+EXPOSE 5672 6650 8650 8651 9092 9876 15672
 HEALTHCHECK --interval=5s --timeout=5s --start-period=300s CMD ["geminga", "health"]
 ENTRYPOINT ["/usr/bin/geminga"]
 CMD ["standalone", "--dev-container"]

@@ -48,7 +48,7 @@ func startServer(t *testing.T, flags ...string) *server {
 
 // start takes the same port and data again after a kill.
 func (s *server) start() {
-	args := []string{"standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off", "-o", "json", "--listen", s.address, "--health-listen", "127.0.0.1:0", "--data-dir", s.data}
+	args := []string{"standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off", "--rocketmq-listen=off", "-o", "json", "--listen", s.address, "--health-listen", "127.0.0.1:0", "--data-dir", s.data}
 	command := exec.Command(executable(s.t), append(args, s.flags...)...)
 	log := must(os.CreateTemp(s.t.TempDir(), "log"))
 	defer log.Close()

@@ -123,12 +123,13 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
 }
 
 /// The protocols beside gRPC, each with the bound address of its listener.
-pub(crate) fn protocol_addresses(broker: &Broker) -> [(&'static str, Option<SocketAddr>); 4] {
+pub(crate) fn protocol_addresses(broker: &Broker) -> [(&'static str, Option<SocketAddr>); 5] {
     [
         ("Kafka", broker.kafka_address()),
         ("Pulsar", broker.pulsar_address()),
         ("AMQP", broker.amqp_address()),
         ("AMQP management", broker.amqp_management_address()),
+        ("RocketMQ", broker.rocketmq_address()),
     ]
 }
 

@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 
 use geminga_broker::config::{
-    AMQP, AMQP_MANAGEMENT, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, host_and_port,
+    AMQP, AMQP_MANAGEMENT, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, ROCKETMQ, host_and_port,
 };
 
 use crate::settings::{Effective, SettingsError};
 
 /// The protocols beside gRPC, with their usual ports. A new protocol needs a row here and its settings in the table.
-const PROTOCOLS: [(&str, u16); 3] = [(KAFKA, 9092), (PULSAR, 6650), (AMQP, 5672)];
+const PROTOCOLS: [(&str, u16); 4] = [(KAFKA, 9092), (PULSAR, 6650), (AMQP, 5672), (ROCKETMQ, 9876)];
 const MANAGEMENT_PORT: u16 = 15672;
 
 /// Returns the listeners that are on, gRPC's first.
@@ -108,9 +108,11 @@ fn listener(
         let why = format!("expected host:port, such as {protocol}.example.com:{port}");
         return Err(settings.invalid(&advertise_key, why));
     }
-    let addressing = settings.parse(&addressing_key)?;
+    // RocketMQ's routes have one broker, which relays to the others.
+    let addressing =
+        if protocol == ROCKETMQ { Addressing::Front } else { settings.parse(&addressing_key)? };
     // A Pulsar client can be asked to stay at the address that it has dialed.
-    if addressing == Addressing::Front && advertise.is_none() && protocol != PULSAR {
+    if addressing == Addressing::Front && advertise.is_none() && protocol == KAFKA {
         let why = format!("it needs {advertise_key}, the one address of all brokers");
         return Err(settings.invalid(&addressing_key, why));
     }
@@ -201,11 +203,14 @@ mod tests {
                 found[..4],
                 [at(GRPC, "127.0.0.2:1"), kafka.clone(), pulsar.clone(), amqp.clone()]
             );
+            let listen = "127.0.0.2:9876".parse().unwrap();
+            assert_eq!(found[4], ListenerConfig { protocol: ROCKETMQ, listen, ..pulsar.clone() });
         }
         let variables = [
             ("GEMINGA_KAFKA_LISTEN", "off"),
             ("GEMINGA_PULSAR_LISTEN", "off"),
             ("GEMINGA_AMQP_LISTEN", "off"),
+            ("GEMINGA_ROCKETMQ_LISTEN", "off"),
             ("GEMINGA_BROKER_LISTEN", "0.0.0.0:1"),
         ];
         assert_eq!(read(Reader::Standalone, &variables), [at(GRPC, "127.0.0.1:8650")]);

@@ -26,6 +26,7 @@ pub(crate) fn geminga() -> Command {
         "GEMINGA_KAFKA_LISTEN",
         "GEMINGA_PULSAR_LISTEN",
         "GEMINGA_AMQP_LISTEN",
+        "GEMINGA_ROCKETMQ_LISTEN",
         "GEMINGA_AMQP_MANAGEMENT_LISTEN",
     ] {
         command.env_remove(name);
@@ -94,6 +95,7 @@ impl Standalone {
             .env("GEMINGA_KAFKA_LISTEN", "off")
             .env("GEMINGA_PULSAR_LISTEN", "off")
             .env("GEMINGA_AMQP_LISTEN", "off")
+            .env("GEMINGA_ROCKETMQ_LISTEN", "off")
             .envs(variables.iter().copied())
             .arg("--bookies")
             .arg(bookies.to_string())

@@ -42,6 +42,7 @@ fn the_tour_runs_as_printed() {
         .env("GEMINGA_KAFKA_LISTEN", "127.0.0.1:0")
         .env("GEMINGA_PULSAR_LISTEN", "127.0.0.1:0")
         .env("GEMINGA_AMQP_LISTEN", "127.0.0.1:0")
+        .env("GEMINGA_ROCKETMQ_LISTEN", "127.0.0.1:0")
         .env("GEMINGA_SERVER", format!("http://{listen}"))
         .output()
         .expect("bash runs");

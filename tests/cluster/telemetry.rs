@@ -266,6 +266,8 @@ async fn a_standalone_and_a_client_export_spans_over_https_and_trust_the_system_
             "off",
             "--pulsar-listen",
             "off",
+            "--rocketmq-listen",
+            "off",
             "--amqp-listen",
             "off",
             "--data-dir",

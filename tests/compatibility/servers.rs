@@ -50,6 +50,7 @@ impl Server {
             ("kafka-listen", kafka.clone()),
             ("pulsar-listen", "off".to_owned()),
             ("amqp-listen", "off".to_owned()),
+            ("rocketmq-listen", "off".to_owned()),
             ("tier-url", tier_url(directory)),
         ];
         let flags = [&flags[..], more].concat();

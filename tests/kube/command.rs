@@ -285,7 +285,13 @@ async fn a_plan_says_what_would_be_done_and_does_nothing_and_a_report_has_no_sec
     let (port, health) = (free_port(), free_port());
     let mut command = geminga();
     command
-        .args(["standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off"])
+        .args([
+            "standalone",
+            "--kafka-listen=off",
+            "--pulsar-listen=off",
+            "--amqp-listen=off",
+            "--rocketmq-listen=off",
+        ])
         .args(["--bookies", "3", "--data-dir"])
         .arg(kubernetes.directory().join("data"))
         .arg(format!("--listen=127.0.0.1:{port}"))

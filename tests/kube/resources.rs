@@ -85,7 +85,13 @@ impl World {
 fn standalone(kubernetes: &Kubernetes, [port, metrics]: [u16; 2]) -> Process {
     let mut command = geminga();
     command
-        .args(["standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off"])
+        .args([
+            "standalone",
+            "--kafka-listen=off",
+            "--pulsar-listen=off",
+            "--amqp-listen=off",
+            "--rocketmq-listen=off",
+        ])
         .args(["--bookies", "3", "--data-dir"])
         .arg(kubernetes.directory().join("data"))
         .arg(format!("--listen=127.0.0.1:{port}"))

@@ -102,7 +102,7 @@ pub struct BrokerConfig {
     pub pulsar: PulsarConfig,
     pub amqp: AmqpConfig,
     pub links: Links,
-    /// If `links` has no certificate, the gRPC port takes TLS with this one beside plain text.
+    /// If `links` has no certificate, the ports for gRPC and RocketMQ take TLS with this one beside plain text.
     pub optional_tls: Option<ServerTls>,
     /// Replaces the network between brokers. Only the simulation sets it.
     pub peer_transport: Option<Arc<dyn PeerTransport>>,

@@ -107,7 +107,7 @@ mod users;
 mod work;
 
 pub use self::{
-    auth::{basic_credentials, kafka_acl},
+    auth::{SigningKey, basic_credentials, kafka_acl},
     catalog::{
         AutoCreation, Coverage, LOG_RETENTION_MS, NewTopic, ScopeChange, ScopeSettings, State,
         Subscription, Topic, default_retention_ms, inheriting,

@@ -556,7 +556,10 @@ async fn serve_port(
     mut port: Port,
     parts: ListenerParts,
 ) {
-    let parts = ListenerParts { outlasts_partitions: protocol.outlasts_partitions(), ..parts };
+    let mut parts = ListenerParts { outlasts_partitions: protocol.outlasts_partitions(), ..parts };
+    if protocol.always_takes_tls() {
+        parts.tls = parts.tls.or_else(|| shared.config.optional_tls.clone());
+    }
     let mut listener = port.listen().await;
     if listener.is_some() {
         Arc::clone(&protocol).start();

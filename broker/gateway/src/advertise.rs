@@ -1,7 +1,7 @@
 //! `PUT /dev/advertise/PROTOCOL`: gives a development container the address of a mapped port. Other brokers lack the path.
 
 use axum::{Router, extract::Request, http::StatusCode, routing::put};
-use geminga_core::config::{KAFKA, PULSAR, host_and_port, without_wildcard};
+use geminga_core::config::{KAFKA, PULSAR, ROCKETMQ, host_and_port, without_wildcard};
 use geminga_proto::access::{Action, Scope};
 
 use crate::{Gateway, answer::Refused, guard};
@@ -12,7 +12,7 @@ const ADDRESS_BYTES_MAX: usize = 260;
 pub(crate) fn routes(gateway: &Gateway) -> Router {
     let mut router = Router::new();
     let Some(container) = &gateway.core.config().dev_container else { return router };
-    for protocol in [KAFKA, PULSAR] {
+    for protocol in [KAFKA, PULSAR, ROCKETMQ] {
         let (gateway, container) = (gateway.clone(), container.clone());
         let handler = move |request: Request| async move {
             let address = Box::pin(authorized_address(&gateway, request)).await?;

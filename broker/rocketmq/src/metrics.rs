@@ -21,7 +21,7 @@ geminga_runtime::metrics! {
     pub struct RocketMqMetrics {
         requests: Family<OfCall, Counter> = "geminga_broker_rocketmq_requests", "Authenticated requests of RocketMQ clients, by call";
         errors: Family<OfCode, Counter> = "geminga_broker_rocketmq_errors",
-            "Errors returned to authenticated RocketMQ clients, by RocketMQ status code";
+            "Errors returned to RocketMQ clients, by RocketMQ status code";
         pub(crate) clients: Gauge = "geminga_broker_rocketmq_clients", "RocketMQ clients with an open Telemetry stream";
         pub(crate) connections: Gauge = "geminga_broker_rocketmq_connections", "Open connections of RocketMQ remoting clients";
         pub(crate) renewals: Counter = "geminga_broker_rocketmq_renewals", "Leases that were extended for RocketMQ push consumers";

@@ -30,6 +30,7 @@ x-broker: &broker
     # A Kafka client stays at the broker that it dialed, which relays to the other one.
     GEMINGA_KAFKA_ADDRESSING: front
     GEMINGA_PULSAR_LISTEN: 0.0.0.0:6650
+    GEMINGA_ROCKETMQ_LISTEN: 0.0.0.0:9876
     GEMINGA_AMQP_LISTEN: 0.0.0.0:5672
     GEMINGA_AMQP_SPILL_DIR: /geminga-data
     GEMINGA_TIER_URL: s3://geminga/cold
@@ -77,12 +78,13 @@ services:
     <<: *broker
     command: >-
       broker --broker-id broker-1 --grpc-advertise broker-1:8650
-      --kafka-advertise localhost:9092 --pulsar-advertise localhost:6650
+      --kafka-advertise localhost:9092 --pulsar-advertise localhost:6650 --rocketmq-advertise localhost:9876
     ports:
       - 127.0.0.1:8650:8650
       - 127.0.0.1:9092:9092
       - 127.0.0.1:6650:6650
       - 127.0.0.1:5672:5672
+      - 127.0.0.1:9876:9876
       - 127.0.0.1:15672:15672
   # For clients in other containers.
   broker-2:

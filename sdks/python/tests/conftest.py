@@ -37,6 +37,7 @@ class Server:
 def standalone(directory: Path, *flags: str, listen: str = "127.0.0.1:0") -> Iterator[Server]:
     command = [executable(), "standalone", "-o", "json", "--listen", listen, "--health-listen", "127.0.0.1:0"]
     command += ["--kafka-listen", "off", "--pulsar-listen", "off", "--amqp-listen", "off"]
+    command += ["--rocketmq-listen", "off"]
     command += ["--bookies", "1", "--data-dir", str(directory / "data"), *flags]
     log = directory / "log"
     with log.open("ab") as errors, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as process:

@@ -8,7 +8,8 @@ import { after, before } from "node:test";
 /** Runs a standalone for the tests of a file. They may use its directory. */
 export function useServer(): { url: string; directory: string } {
   const server = { url: "", directory: mkdtempSync(join(tmpdir(), "geminga-")) };
-  const off = ["kafka", "pulsar", "amqp"].flatMap((protocol) => [`--${protocol}-listen`, "off"]);
+  const protocols = ["kafka", "pulsar", "amqp", "rocketmq"];
+  const off = protocols.flatMap((protocol) => [`--${protocol}-listen`, "off"]);
   const flags = [
     ...off,
     "--listen",

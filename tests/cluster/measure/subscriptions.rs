@@ -57,7 +57,8 @@ impl Standalone {
         command
             .env("GEMINGA_KAFKA_LISTEN", "off")
             .env("GEMINGA_PULSAR_LISTEN", "off")
-            .env("GEMINGA_AMQP_LISTEN", "off");
+            .env("GEMINGA_AMQP_LISTEN", "off")
+            .env("GEMINGA_ROCKETMQ_LISTEN", "off");
         if let Some(bytes) = self.memory_limit_bytes {
             command.env("GEMINGA_MEMORY_LIMIT_BYTES", bytes.to_string());
         }

@@ -67,7 +67,10 @@ impl Standalone {
     fn launch(flags: &[String], directory: &TempDir) -> Process {
         let mut command = geminga();
         // A flag wins over the variable.
-        command.env("GEMINGA_PULSAR_LISTEN", "off").env("GEMINGA_AMQP_LISTEN", "off");
+        command
+            .env("GEMINGA_PULSAR_LISTEN", "off")
+            .env("GEMINGA_AMQP_LISTEN", "off")
+            .env("GEMINGA_ROCKETMQ_LISTEN", "off");
         command.env("GEMINGA_KAFKA_LISTEN", "off").arg("standalone").args(flags);
         Process::start("standalone", command, directory.path())
     }

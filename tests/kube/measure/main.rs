@@ -113,7 +113,13 @@ fn standalone(kubernetes: &Kubernetes) -> (Process, String) {
     let port = free_port();
     let mut command = geminga();
     command
-        .args(["standalone", "--kafka-listen=off", "--pulsar-listen=off", "--amqp-listen=off"])
+        .args([
+            "standalone",
+            "--kafka-listen=off",
+            "--pulsar-listen=off",
+            "--amqp-listen=off",
+            "--rocketmq-listen=off",
+        ])
         .args(["--bookies", "3", "--data-dir"])
         .arg(kubernetes.directory().join("data"))
         .arg(format!("--listen=127.0.0.1:{port}"))

@@ -36,6 +36,19 @@ impl Authorizer {
         self.pass_for(shown, address)
     }
 
+    /// As [`Self::identify_by`], for a `key` that is a token, or the name of the user who has signed.
+    pub(crate) async fn identify_signer(
+        &self,
+        key: &str,
+        evidence: Evidence<'_>,
+        peer: &Peer,
+        address: SocketAddr,
+    ) -> Result<Pass, Refusal> {
+        self.check_tls(peer, false, address)?;
+        let shown = self.token_or_login(key, key, evidence, address).await;
+        self.pass_for(shown, address)
+    }
+
     /// Checks that a connection's credentials are still valid.
     ///
     /// # Errors

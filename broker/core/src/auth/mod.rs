@@ -28,6 +28,7 @@ mod relayed;
 mod reservations;
 mod rights;
 pub(crate) mod sasl;
+mod signing;
 mod table;
 mod throttle;
 mod verify;
@@ -68,6 +69,7 @@ use self::{
 };
 pub use self::{
     basic::basic_credentials,
+    signing::SigningKey,
     table::{Authorized, Needs},
 };
 use crate::{

@@ -8,6 +8,7 @@ pub const GRPC: &str = "grpc";
 pub const KAFKA: &str = "kafka";
 /// The name of the listener for Pulsar clients.
 pub const PULSAR: &str = "pulsar";
+/// The name of the listener for RocketMQ's remoting clients.
 pub const ROCKETMQ: &str = "rocketmq";
 /// The name of the listener for AMQP 0-9-1 clients.
 pub const AMQP: &str = "amqp";

@@ -37,6 +37,8 @@ pub enum Credentials<'a> {
     Token(Secret),
     /// A login name and its password, or any name and a token.
     Password { user: String, password: Secret },
+    /// A login name with the HMAC-SHA1 of `signed` under its secret key, or a token with any signature.
+    Signature { key: Secret, signed: Vec<u8>, signature: Vec<u8> },
     /// Those that [`Accepted::authenticate`] has accepted on this connection.
     Of(&'a Session),
     /// The result of a SASL exchange.
@@ -209,6 +211,11 @@ impl Accepted {
             Credentials::Password { user, password } => {
                 let login = SaslCredentials::Password { user, password };
                 Box::pin(authorizer.identify_by(Some(login), peer, self.peer())).await
+            }
+            Credentials::Signature { key, signed, signature } => {
+                let evidence = Evidence::Signature { signed: &signed, signature: &signature };
+                Box::pin(authorizer.identify_signer(key.reveal(), evidence, peer, self.peer()))
+                    .await
             }
             Credentials::Of(session) => {
                 let pass = session.connection.pass();

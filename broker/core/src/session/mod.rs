@@ -77,8 +77,13 @@ pub(crate) use self::{
 };
 pub use crate::subscription::inboxes::{Opened as Inbox, QueueCounts};
 use crate::{
-    auth::ReadMetrics, config::BrokerConfig, context::SharedContext, errors::Refusal,
-    limits::RequestBudget, listener::Connection, metrics::Metrics,
+    auth::{ReadMetrics, SigningKey},
+    config::BrokerConfig,
+    context::SharedContext,
+    errors::Refusal,
+    limits::RequestBudget,
+    listener::Connection,
+    metrics::Metrics,
 };
 
 /// A wire protocol with a port of its own. The core binds the port, accepts and limits connections, terminates TLS and drains.
@@ -91,6 +96,11 @@ pub trait Protocol: Send + Sync + 'static {
 
     /// Whether its connections stay open while their clients cannot be reached. Otherwise the core closes them (O10).
     fn outlasts_partitions(&self) -> bool {
+        false
+    }
+
+    /// Whether its port takes TLS even if the broker has no certificate, with [`BrokerConfig::optional_tls`].
+    fn always_takes_tls(&self) -> bool {
         false
     }
 
@@ -199,6 +209,12 @@ impl Session {
     /// UNAUTHENTICATED.
     pub fn check_credentials(&self) -> Result<(), Refusal> {
         self.counted(self.shared.authorizer.still_valid(self.connection.pass()))
+    }
+
+    /// None unless the caller has logged in with a secret key.
+    #[must_use]
+    pub fn signing_key(&self) -> Option<SigningKey> {
+        self.shared.authorizer.signing_key(self.connection.pass())
     }
 
     /// Resolves when the credentials are revoked, so that an idle connection ends too. Expiry does not count, since some clients

@@ -51,6 +51,7 @@ struct Outgoing {
     /// None during a pass of the connection, which ends with a write anyway.
     waker: Option<Waker>,
     closed_because: Option<String>,
+    hung_up: bool,
     last_opaque: i32,
     /// The broker's requests that wait for a response.
     asked: BTreeMap<i32, oneshot::Sender<Command>>,
@@ -128,7 +129,8 @@ impl Client {
                 &failure.message,
             );
             // Java's client 4.9 takes any error for "no offset", and jumps to the end of the queue.
-            if request.code == code::QUERY_CONSUMER_OFFSET {
+            let reads_errors = request.language == "JAVA" && !request.is_of_old_java();
+            if request.code == code::QUERY_CONSUMER_OFFSET && !reads_errors {
                 self.close(&format!("a group's offset cannot be read: {}", failure.message));
             }
             Response::of(failure.code).with_remark(failure.message)
@@ -162,12 +164,25 @@ impl Client {
         self.out.lock().closed_because.is_some()
     }
 
-    /// Ends the connection. Discards its frames, also later ones.
+    /// Ends the connection. Later frames are discarded.
     pub(crate) fn close(&self, why: &str) {
         let mut out = self.out.lock();
         out.wake();
-        *out = Outgoing { closed_because: Some(why.to_owned()), ..Outgoing::default() };
+        out.closed_because = Some(why.to_owned());
+    }
+
+    /// Whether it was the client that ended the connection.
+    pub(crate) fn hung_up(&self) -> bool {
+        self.out.lock().hung_up
+    }
+
+    /// Records the end of the connection, and returns the bytes that were not written.
+    pub(super) fn end(&self, hung_up: bool) -> WriteBuffer {
+        let ended =
+            Outgoing { closed_because: Some(String::new()), hung_up, ..Outgoing::default() };
+        let before = std::mem::replace(&mut *self.out.lock(), ended);
         self.changed.notify_waiters();
+        before.buffer
     }
 
     /// Begins a pass of the connection, which must end with [`Self::poll_write`].

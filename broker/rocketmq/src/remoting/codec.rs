@@ -121,6 +121,17 @@ impl Command {
         self.flag & RESPONSE != 0
     }
 
+    /// The release of a Java client. From 4.0.0, which is 213, each possible release of three digits takes two numbers.
+    pub(super) fn java_version(&self) -> Option<[i32; 3]> {
+        let is_known = self.language == "JAVA" && self.version >= 213;
+        let digits = is_known.then(|| 400 + (self.version - 213) / 2)?;
+        Some([digits / 100, digits / 10 % 10, digits % 10])
+    }
+
+    pub(super) fn is_of_old_java(&self) -> bool {
+        self.java_version().is_some_and(|version| version < [5, 3, 2])
+    }
+
     /// A field. Those of a compact send, which are `a` to `m`, are also found by their long names.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -167,7 +178,8 @@ impl Command {
     /// # Errors
     /// `InvalidData`.
     pub fn decode(mut frame: Bytes) -> io::Result<Self> {
-        let lengths = Lengths::of(&frame)?.filter(|lengths| lengths.frame == frame.len());
+        let lengths =
+            Lengths::of(&frame, usize::MAX)?.filter(|lengths| lengths.frame == frame.len());
         let lengths = lengths.ok_or_else(|| malformed("its length is wrong"))?;
         let header = &frame[LENGTHS_BYTES..LENGTHS_BYTES + lengths.header];
         let command = match lengths.format {
@@ -278,7 +290,7 @@ pub(super) struct Lengths {
 
 impl Lengths {
     /// None if they have not arrived yet.
-    pub(super) fn of(bytes: &[u8]) -> io::Result<Option<Self>> {
+    pub(super) fn of(bytes: &[u8], bytes_max: usize) -> io::Result<Option<Self>> {
         let Some(mut lengths) = bytes.get(..LENGTHS_BYTES) else { return Ok(None) };
         let frame = lengths.get_u32() as usize + 4;
         let format = match lengths.get_u8() {
@@ -289,6 +301,12 @@ impl Lengths {
         let header = lengths.get_uint(3) as usize;
         if header > HEADER_BYTES_MAX || LENGTHS_BYTES + header > frame {
             return Err(malformed("its header is too long"));
+        }
+        if frame > bytes_max {
+            let message = format!(
+                "a frame has {frame} bytes, but the limit is {bytes_max}: send smaller messages or batches"
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         Ok(Some(Self { frame, header, format }))
     }
@@ -518,7 +536,7 @@ mod tests {
             assert!(Command::decode(full.encode()).is_ok());
             assert!(Command::decode(full.with("a", 0).encode()).is_err());
             let long = empty.with("a", "x".repeat(HEADER_BYTES_MAX)).encode();
-            assert!(Lengths::of(&long[..LENGTHS_BYTES]).is_err());
+            assert!(Lengths::of(&long[..LENGTHS_BYTES], usize::MAX).is_err());
         }
     }
 

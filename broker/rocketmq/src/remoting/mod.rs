@@ -69,6 +69,11 @@ impl Protocol for Remoting {
         ROCKETMQ
     }
 
+    /// As RocketMQ does by default. Its clients check no certificate unless they are told to.
+    fn always_takes_tls(&self) -> bool {
+        true
+    }
+
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
         Box::pin(connection::serve(self, socket, accepted))
     }

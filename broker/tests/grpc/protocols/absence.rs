@@ -53,7 +53,9 @@ pub(super) async fn a_broker_without_the_store_steps_aside_for_another_and_retur
     let expected = [Refused::Retriable, Refused::Closed, Reason::SegmentFenced.into()];
     assert!(expected.map(Err).contains(&late), "{late:?}");
     for port in
-        [cut.kafka_address(), cut.pulsar_address(), cut.amqp_address()].into_iter().flatten()
+        [cut.kafka_address(), cut.pulsar_address(), cut.amqp_address(), cut.rocketmq_address()]
+            .into_iter()
+            .flatten()
     {
         tokio::net::TcpStream::connect(port).await.expect_err("its clients try their next address");
     }

@@ -85,6 +85,10 @@ impl Remote {
                 return Some(self.unread.remove(at));
             }
             let bytes = self.buffer.get(..4).map(|mut length| 4 + length.get_u32() as usize);
+            // Java's client closes the connection at an empty frame.
+            if bytes == Some(4) {
+                return None;
+            }
             if let Some(bytes) = bytes.filter(|bytes| *bytes <= self.buffer.len()) {
                 let frame = self.buffer.split_to(bytes).freeze();
                 self.unread.push(Command::decode(frame).expect("a frame"));

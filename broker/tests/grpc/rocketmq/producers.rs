@@ -52,7 +52,7 @@ async fn pulls_lite_topics_and_remoting_clients_get_an_answer_that_says_what_to_
     assert_eq!(answer[..4], (answer.len() as u32 - 4).to_be_bytes());
     let answer: serde_json::Value = serde_json::from_slice(&answer[8..]).expect("JSON");
     assert_eq!((answer["opaque"].as_i64(), answer["flag"].as_i64()), (Some(42), Some(1)));
-    assert!(answer["remark"].as_str().expect("a remark").contains("RocketMQ 5"));
+    assert!(answer["remark"].as_str().expect("a remark").contains("rocketmq.listen"));
 }
 
 #[tokio::test]

@@ -41,7 +41,8 @@ class ServerTest {
     @BeforeAll
     static void start() throws IOException {
         var command = new ProcessBuilder(System.getenv("GEMINGA_EXECUTABLE"), "standalone", "--data-dir", directory.resolve("data").toString(),
-                "--listen", "127.0.0.1:0", "--health-listen", "127.0.0.1:0", "--kafka-listen", "off", "--pulsar-listen", "off", "--amqp-listen", "off");
+                "--listen", "127.0.0.1:0", "--health-listen", "127.0.0.1:0", "--kafka-listen", "off", "--pulsar-listen", "off", "--amqp-listen", "off",
+                "--rocketmq-listen", "off");
         command.environment().keySet().removeIf(name -> name.startsWith("GEMINGA_"));
         server = command.redirectError(directory.resolve("log").toFile()).start();
         var ready = Pattern.compile("127\\.0\\.0\\.1:\\d+").matcher(String.valueOf(server.inputReader().readLine()));

@@ -1,0 +1,242 @@
+//! One connection. Each pass reads the frames that have arrived, runs the work that they and the core have woken, and writes once.
+
+use std::{
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, MaybeDone, maybe_done},
+};
+use geminga_core::{Accepted, Refusal, Session, Socket, config::ROCKETMQ};
+use geminga_runtime::{
+    metrics::Counted,
+    waits::{Alarm, PollOnWake, without_self_wakes},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWriteExt, ReadBuf},
+    task::coop,
+    time::{Instant, timeout},
+};
+use tracing::Instrument;
+
+use super::{
+    Client, Command, Remoting, Request,
+    incoming::{Held, Incoming},
+    login::{Logins, log_in},
+    members,
+    router::{Router, STREAMS_MAX},
+};
+
+/// A pass reads requests with about this much memory before it lets them work.
+const PASS_BYTES: u64 = 512 << 10;
+/// A connection ends after this many keep-alive intervals without a frame: by default RocketMQ's 120 s. Heartbeats come every 30 s.
+const SILENT_INTERVALS_MAX: u32 = 6;
+/// The time to finish a client's last requests after its connection has ended, unless it has given them up.
+const LINGER_MAX: Duration = Duration::from_secs(10);
+/// The time for a client to read its last answers and disconnect.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+
+pub(super) async fn serve(remoting: Arc<Remoting>, socket: Socket, accepted: Accepted) {
+    let span = tracing::info_span!("rocketmq", peer = %accepted.peer());
+    let _counted = Counted::new(&remoting.metrics.connections);
+    accepted.allow_streams(STREAMS_MAX);
+    let connection = Connection::new(Client::new(&remoting, accepted), socket);
+    tokio::select! {
+        biased;
+        () = Box::pin(connection.run().instrument(span)) => {}
+        () = PollOnWake::new(remoting.core.drain_deadline()) => {}
+    }
+}
+
+/// A request with the result of its login.
+type LoggedIn = (Command, Held, Result<Session, Refusal>);
+
+struct Connection {
+    client: Arc<Client>,
+    socket: Socket,
+    incoming: Incoming,
+    logins: Logins,
+    /// Nothing is read meanwhile, so that requests keep their order.
+    logging_in: Option<BoxFuture<'static, LoggedIn>>,
+    router: Router,
+    is_old_java: bool,
+    alarm: Alarm,
+    check_at: Instant,
+    silent_intervals: u32,
+    /// Once it is done, the client may have repeated its requests elsewhere, and none is carried out (O9).
+    given_up: MaybeDone<PollOnWake<'static, ()>>,
+    drain: MaybeDone<PollOnWake<'static, ()>>,
+}
+
+impl Connection {
+    fn new(client: Arc<Client>, socket: Socket) -> Self {
+        let (core, accepted) = (client.remoting.core.clone(), client.accepted.clone());
+        let given_up = async move {
+            tokio::select! {
+                biased;
+                () = accepted.closed() => {}
+                () = accepted.clone().all_given_up() => {}
+            }
+        };
+        Self {
+            socket,
+            incoming: Incoming::new(&core),
+            logins: Logins::default(),
+            logging_in: None,
+            router: Router::new(&client),
+            is_old_java: false,
+            alarm: Alarm::default(),
+            check_at: Instant::now() + core.config().limits.keepalive_interval,
+            silent_intervals: 0,
+            given_up: maybe_done(PollOnWake::new(given_up)),
+            drain: maybe_done(PollOnWake::new(async move { core.drain_started().await })),
+            client,
+        }
+    }
+
+    async fn run(mut self) {
+        let ended = without_self_wakes(|context| self.poll(context)).await;
+        let Self { client, mut socket, incoming, router, given_up, is_old_java, .. } = self;
+        drop(incoming);
+        // Clients report only "closed", so the reason is logged here.
+        match &ended {
+            Err(error) if is_refusal(error) => {
+                tracing::info!(%error, "closed the connection of a RocketMQ client");
+            }
+            Err(error) => tracing::debug!(%error, "the connection of a RocketMQ client has ended"),
+            Ok(()) => {}
+        }
+        let mut unwritten = client.end(ended.is_err_and(|error| is_hang_up(&error)));
+        if is_old_java {
+            // It notices no end of the stream, and its requests would wait for their timeouts: 30 s for a pull. At an empty frame it
+            // closes the connection itself, and repeats them.
+            unwritten.tail().extend_from_slice(&[0; 4]);
+        }
+        // Closing a socket with unread data resets it, and the client would lose the answers that it has not read.
+        let closing = timeout(CLOSE_MAX, async move {
+            poll_fn(|context| unwritten.poll_write(context, &mut socket)).await?;
+            socket.shutdown().await?;
+            tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+        });
+        let finishing = async {
+            tokio::select! {
+                biased;
+                () = given_up => {}
+                _or_dropped = timeout(LINGER_MAX, Box::pin(router.finish())) => {}
+            }
+            Box::pin(members::closed(&client)).await;
+        };
+        let _closed_anyway = futures::future::join(closing, finishing).await;
+    }
+
+    /// One pass. Ready without an error when the broker drains and everything is answered.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.client.begin_pass();
+        // A producer repeats a refused send at once, on the same connection. Unread, it is repeated on a new one.
+        let is_draining = self.drain.poll_unpin(context).is_ready();
+        let is_blocked = !self.client.takes_answers();
+        // An empty read finds out whether the connection is over, also if no frame is read.
+        let _always_ready =
+            Pin::new(&mut self.socket).poll_read(context, &mut ReadBuf::new(&mut []))?;
+        // A wait for memory goes on, since other connections are queued behind it.
+        if !is_draining && (!is_blocked || self.incoming.is_reserving()) {
+            self.read(context)?;
+        }
+        if self.given_up.poll_unpin(context).is_ready() {
+            let why = "the client has given up its requests";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
+        }
+        self.logins.check_revoked(context)?;
+        self.router.poll(context);
+        if self.alarm.poll_until(context, Some(self.check_at)).is_ready() {
+            self.check_silence()?;
+            context.waker().wake_by_ref();
+        }
+        let (client, socket) = (&self.client, &mut self.socket);
+        // The work may have used up the task's budget, and its answers must not wait for that.
+        let writing =
+            coop::unconstrained(poll_fn(|context| client.poll_write(context, &mut *socket)));
+        let is_written = pin!(writing).poll(context)?.is_ready();
+        if is_blocked && client.takes_answers() {
+            context.waker().wake_by_ref();
+        }
+        let has_drained = is_draining && is_written && self.router.is_idle();
+        if has_drained { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let (arrived, mut bytes) = (Instant::now(), 0);
+        while bytes < PASS_BYTES {
+            if let Some(logging_in) = &mut self.logging_in {
+                let Poll::Ready(done) = logging_in.poll_unpin(context) else { return Ok(()) };
+                self.logging_in = None;
+                self.finish_login(done, arrived)?;
+            }
+            let polled = self.incoming.poll_frame(context, &mut self.socket)?;
+            let Poll::Ready((command, held)) = polled else { return Ok(()) };
+            bytes += held.bytes();
+            if command.is_response() {
+                self.client.take_response(command);
+            } else if let Some(session) = self.logins.find(&command)? {
+                let client = Arc::clone(&self.client);
+                self.router.route(Request { command, session, client, arrived, held });
+            } else {
+                self.is_old_java = command.is_of_old_java();
+                let accepted = self.client.accepted.clone();
+                self.logging_in = Some(Box::pin(async move {
+                    let session = log_in(&accepted, &command).await;
+                    (command, held, session)
+                }));
+            }
+            if !self.client.takes_answers() {
+                break;
+            }
+        }
+        context.waker().wake_by_ref();
+        Ok(())
+    }
+
+    fn finish_login(&mut self, done: LoggedIn, arrived: Instant) -> io::Result<()> {
+        match done {
+            (command, held, Ok(session)) => {
+                self.incoming.requests = session.request_budget(ROCKETMQ);
+                let session = self.logins.add(&command, session)?;
+                let client = Arc::clone(&self.client);
+                self.router.route(Request { command, session, client, arrived, held });
+            }
+            (command, _, Err(refusal)) => self.client.answer(&command, Err(refusal.into())),
+        }
+        Ok(())
+    }
+
+    fn check_silence(&mut self) -> io::Result<()> {
+        let interval = self.client.remoting.core.config().limits.keepalive_interval;
+        self.check_at = Instant::now() + interval;
+        let is_alive = self.incoming.take_sign_of_life();
+        self.silent_intervals = if is_alive { 0 } else { self.silent_intervals + 1 };
+        if self.silent_intervals >= SILENT_INTERVALS_MAX {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the client sends no heartbeats"));
+        }
+        Ok(())
+    }
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, Other, PermissionDenied};
+    matches!(error.kind(), InvalidData | PermissionDenied | Other)
+}
+
+/// The resets of the core have no error number.
+fn is_hang_up(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(
+        (error.kind(), error.raw_os_error()),
+        (UnexpectedEof, _) | (ConnectionReset | BrokenPipe, Some(_))
+    )
+}

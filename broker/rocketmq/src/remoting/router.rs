@@ -1,0 +1,167 @@
+//! Starts the work that answers each request.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+
+use super::{
+    Client, Code, Failure, Request, Response, code, members, names::RETRY_PREFIX, pull, routes,
+    send,
+};
+
+/// The pulls, and the streams, of one connection. A client has one for each queue, and all on one connection.
+pub(super) const STREAMS_MAX: usize = 10_000;
+
+/// It returns the number of its request.
+type Work = BoxFuture<'static, u64>;
+
+pub(super) struct Router {
+    sends: send::Sends,
+    pulls: FuturesUnordered<Work>,
+    others: FuturesUnordered<Work>,
+    last_number: u64,
+    /// The numbers of the unfinished commits.
+    commits: BTreeSet<u64>,
+    /// Clients commit one-way, and then give their queue up. Its next holder would repeat messages if that overtook the commit.
+    behind_commits: VecDeque<(u64, Request)>,
+}
+
+impl Router {
+    pub(super) fn new(client: &Arc<Client>) -> Self {
+        Self {
+            sends: send::Sends::new(client),
+            pulls: FuturesUnordered::new(),
+            others: FuturesUnordered::new(),
+            last_number: 0,
+            commits: BTreeSet::new(),
+            behind_commits: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn route(&mut self, mut request: Request) {
+        request.remoting().metrics.request(code::name(request.code));
+        self.last_number += 1;
+        let number = self.last_number;
+        match request.command.code {
+            code::SEND_MESSAGE | code::SEND_MESSAGE_V2
+                if request.get("topic").is_some_and(|topic| topic.starts_with(RETRY_PREFIX)) =>
+            {
+                self.others.push(work(number, request));
+            }
+            code::SEND_MESSAGE | code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE => {
+                self.sends.accept(request);
+            }
+            code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => match self.admit_pull(&mut request) {
+                Ok(()) => self.pulls.push(work(number, request)),
+                Err(failure) => request.answer(Err(failure)),
+            },
+            code::UPDATE_CONSUMER_OFFSET => {
+                self.commits.insert(number);
+                self.others.push(work(number, request));
+            }
+            // A lock waits too, or it would overtake an unlock.
+            code::QUERY_CONSUMER_OFFSET
+            | code::UNREGISTER_CLIENT
+            | code::LOCK_BATCH_MQ
+            | code::UNLOCK_BATCH_MQ
+                if !self.commits.is_empty() =>
+            {
+                self.behind_commits.push_back((number, request));
+            }
+            _ => self.others.push(work(number, request)),
+        }
+    }
+
+    fn admit_pull(&self, request: &mut Request) -> Result<(), Failure> {
+        if self.pulls.len() >= STREAMS_MAX {
+            let message = format!(
+                "the connection is at its limit of {STREAMS_MAX} pulls: divide the queues among more clients"
+            );
+            return Err(Failure::new(Code::SystemBusy, message));
+        }
+        let charge = request.session.hold_channel()?;
+        request.held.leave_connection(charge);
+        Ok(())
+    }
+
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+        self.sends.poll(context);
+        while let Poll::Ready(Some(done)) = self.others.poll_next_unpin(context) {
+            self.commits.remove(&done);
+            let oldest = self.commits.first().copied().unwrap_or(u64::MAX);
+            let free = self.behind_commits.partition_point(|(number, _)| *number < oldest);
+            for (number, request) in self.behind_commits.drain(..free) {
+                self.others.push(work(number, request));
+            }
+        }
+        while let Poll::Ready(Some(_)) = self.pulls.poll_next_unpin(context) {}
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.sends.is_idle() && self.pulls.is_empty() && self.others.is_empty()
+    }
+
+    /// Carries out the requests of a connection that has ended, since some were one-way.
+    pub(super) async fn finish(mut self) {
+        self.pulls.clear();
+        poll_fn(|context| {
+            self.poll(context);
+            if self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
+
+fn work(number: u64, request: Request) -> Work {
+    Box::pin(async move {
+        let result = handle(&request).await;
+        request.answer(result);
+        number
+    })
+}
+
+fn handle(request: &Request) -> BoxFuture<'_, Result<Response, Failure>> {
+    match request.code {
+        code::GET_ROUTEINFO_BY_TOPIC => routes::route(request).boxed(),
+        code::END_TRANSACTION => send::end_transaction(request).boxed(),
+        code::RECALL_MESSAGE => send::recall(request).boxed(),
+        code::SEND_REPLY_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => send::reply(request).boxed(),
+        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => pull::pull(request).boxed(),
+        code::QUERY_CONSUMER_OFFSET => pull::query_offset(request).boxed(),
+        code::UPDATE_CONSUMER_OFFSET => pull::update_offset(request).boxed(),
+        code::SEARCH_OFFSET_BY_TIMESTAMP => pull::search_offset(request).boxed(),
+        code::GET_MAX_OFFSET => pull::max_offset(request).boxed(),
+        code::GET_MIN_OFFSET => pull::min_offset(request).boxed(),
+        code::GET_EARLIEST_MSG_STORETIME => pull::earliest_time(request).boxed(),
+        code::CONSUMER_SEND_MSG_BACK => pull::send_back(request).boxed(),
+        code::SEND_MESSAGE | code::SEND_MESSAGE_V2 => pull::send_to_retry(request).boxed(),
+        code::CHECK_CLIENT_CONFIG => pull::check_config(request).boxed(),
+        code::HEART_BEAT => members::heartbeat(request).boxed(),
+        code::UNREGISTER_CLIENT => members::unregister(request).boxed(),
+        code::GET_CONSUMER_LIST_BY_GROUP => members::list(request).boxed(),
+        code::LOCK_BATCH_MQ => members::lock(request).boxed(),
+        code::UNLOCK_BATCH_MQ => members::unlock(request).boxed(),
+        other => std::future::ready(Err(left_out(other))).boxed(),
+    }
+}
+
+fn left_out(code: i32) -> Failure {
+    let instead = match code {
+        // Assignments, pops and their acks.
+        400 | 401 | 200_050..=200_055 | 200_151 => {
+            "it has no pop mode, so leave clientRebalance on, or use a RocketMQ 5 gRPC client"
+        }
+        // Queries by key and by id.
+        12 | 33 => "search for messages in its console",
+        17 => "create topics with `geminga topic create`",
+        _ => {
+            "in place of mqadmin and the dashboard, use `geminga topic`, `geminga sub` and its console"
+        }
+    };
+    Failure::new(Code::NotSupported, format!("Geminga does not serve request {code}: {instead}"))
+}

@@ -1,0 +1,154 @@
+//! Routes, logins, and the life of a connection.
+
+use std::{fs, time::Duration};
+
+use geminga_broker::config::{ListenerConfig, ROCKETMQ};
+use geminga_proto::admin::v1::{CredentialKind, NewCredential, SetUserRequest};
+use geminga_rocketmq::remoting::{Code, Command, Format, code};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::timeout,
+};
+
+use super::{Remote, listening, started};
+use crate::{
+    access::{ADMIN_TOKEN, on},
+    harness::{Cluster, TIMEOUT},
+};
+
+/// RocketMQ's number for 5.3.2.
+const NEW_JAVA: i32 = 477;
+
+fn route(topic: &str) -> Command {
+    Command::new(code::GET_ROUTEINFO_BY_TOPIC).with("topic", topic)
+}
+
+/// The bytes up to the end of the connection.
+async fn rest(mut remote: Remote) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    timeout(TIMEOUT, remote.socket.read_to_end(&mut bytes)).await.expect("closed").expect("read");
+    bytes
+}
+
+#[tokio::test]
+async fn a_route_has_one_broker_at_the_advertised_address_and_a_queue_for_each_segment() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        let listener = config.listener(ROCKETMQ).expect("set").clone();
+        config.set_listener(ListenerConfig { advertise: Some("mq.example:1".into()), ..listener });
+    })
+    .await;
+    cluster.client().await.topic("public/default/wide", 3).await;
+    let mut remote = Remote::to(cluster.broker()).await;
+    for (topic, queues) in [("wide", 3), ("default%wide", 3), ("TBW102", 8), ("%RETRY%new", 1)] {
+        let found: Value = remote.ok(route(topic)).await.json().expect("JSON");
+        let broker = json!({"brokerAddrs": {"0": "mq.example:1"}, "brokerName": "geminga", "cluster": "geminga"});
+        assert_eq!(found["brokerDatas"], json!([broker]));
+        for kind in ["readQueueNums", "writeQueueNums"] {
+            assert_eq!(found["queueDatas"][0][kind].as_i64(), Some(queues), "{topic}");
+        }
+    }
+    for missing in [route("new"), route("new"), route("wide").with("ns", "other")] {
+        assert_eq!(remote.call(missing).await.code, Code::TopicNotExist as i32);
+    }
+}
+
+#[tokio::test]
+async fn an_answer_has_the_format_of_its_request_and_a_version_that_allows_sql() {
+    let (_cluster, mut remote) = started().await;
+    for format in [Format::Binary, Format::Json] {
+        let mut request = route("t");
+        request.format = format;
+        let answer = remote.ok(request).await;
+        assert_eq!((answer.format, answer.version), (format, 401));
+    }
+}
+
+#[tokio::test]
+async fn pops_and_mqadmin_get_an_answer_that_names_the_native_way() {
+    let (_cluster, mut remote) = started().await;
+    for (left_out, way) in [(400, "clientRebalance"), (200_050, "gRPC"), (106, "geminga topic")] {
+        let answer = remote.call(Command::new(left_out)).await;
+        assert!(
+            answer.code == Code::NotSupported as i32 && answer.remark.contains(way),
+            "{answer:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_signature_of_every_request_is_checked_and_a_token_needs_none() {
+    let file = tempfile::NamedTempFile::new().expect("made");
+    fs::write(&file, "k".repeat(32)).expect("written");
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        on(config);
+        config.auth.encryption_key_file = Some(file.path().to_owned());
+    })
+    .await;
+    let credentials = vec![NewCredential::new(CredentialKind::SecretKey, "secret")];
+    let user = SetUserRequest { name: "user:ak".into(), credentials, ..Default::default() };
+    cluster.admin().await.set_user(user).await.expect("set");
+    // The HMAC-SHA1 of "ak0TBW102body".
+    let signed = route("TBW102").with("Signature", "z9EvgMOeQUdqEbwoslpxaEkKXlM=");
+    let signed = signed.with("ReqT", 0).with("AccessKey", "ak").with_body("body");
+
+    let mut remote = Remote::to(cluster.broker()).await;
+    remote.ok(signed.clone()).await;
+    for changed in [signed.clone().with_body("other"), signed.clone().with("ns", "a"), route("t")] {
+        assert_eq!(remote.call(changed).await.code, Code::NoPermission as i32);
+    }
+    // More often than a connection may log in.
+    for _ in 0..20 {
+        remote.ok(signed.clone().with("topic", "TBW102")).await;
+    }
+    remote.ok(route("TBW102").with("AccessKey", ADMIN_TOKEN)).await;
+}
+
+#[tokio::test]
+async fn a_client_that_takes_an_error_for_a_missing_offset_is_disconnected_instead() {
+    let (_cluster, mut remote) = started().await;
+    let old = Command::new(code::QUERY_CONSUMER_OFFSET);
+    let mut new = old.clone();
+    new.version = NEW_JAVA;
+    assert_eq!(remote.call(new).await.code, Code::SystemError as i32);
+    let opaque = remote.start(old).await;
+    assert_eq!(remote.try_answer(opaque).await, None);
+}
+
+#[tokio::test]
+async fn a_stopping_broker_sends_an_empty_frame_to_the_clients_that_notice_no_close() {
+    let (mut cluster, mut old) = started().await;
+    let (mut new, mut request) = (Remote::to(cluster.broker()).await, route("t"));
+    old.ok(request.clone()).await;
+    request.version = NEW_JAVA;
+    new.ok(request).await;
+    let stopping = Box::pin(cluster.broker.take().expect("it runs").shutdown(TIMEOUT));
+    let ((), old, new) = tokio::join!(stopping, rest(old), rest(new));
+    assert_eq!((old, new), (vec![0_u8; 4], Vec::<u8>::new()));
+}
+
+#[tokio::test]
+async fn a_frame_that_is_too_long_or_invalid_ends_only_its_connection() {
+    let (cluster, mut other) = started().await;
+    for bytes in [&b"\x7f\0\0\0\0\0\0\x02"[..], b"\0\0\0\x06\0\0\0\x02{}", b"GET / HTTP/1.1"] {
+        let mut remote = Remote::to(cluster.broker()).await;
+        remote.ok(route("t")).await;
+        remote.socket.write_all(bytes).await.expect("written");
+        assert_eq!(remote.try_answer(0).await, None);
+        other.ok(route("t")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_silent_connection_is_closed() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        config.limits.keepalive_interval = Duration::from_millis(100);
+    })
+    .await;
+    let mut remote = Remote::to(cluster.broker()).await;
+    remote.one_way(route("TBW102")).await;
+    assert_eq!(remote.try_answer(1).await, None);
+}
