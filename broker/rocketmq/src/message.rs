@@ -22,7 +22,7 @@ pub(crate) const BORN_HOST: &str = "rocketmq-born-host";
 pub(crate) const DELIVERY_MS: &str = "rocketmq-delivery-ms";
 pub(crate) const PRIORITY: &str = "rocketmq-priority";
 /// A recall handle contains the id.
-const ID_BYTES_MAX: usize = 128;
+pub(crate) const ID_BYTES_MAX: usize = 128;
 
 /// The message to store. `inflated_left` is the limit for the call's remaining compressed bodies.
 pub(crate) fn stored(

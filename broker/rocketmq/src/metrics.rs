@@ -27,6 +27,8 @@ geminga_runtime::metrics! {
         pub(crate) renewals: Counter = "geminga_broker_rocketmq_renewals", "Leases that were extended for RocketMQ push consumers";
         pub(crate) put_back: Counter = "geminga_broker_rocketmq_put_back",
             "Messages that were put back for a member of a RocketMQ group with another filter";
+        pub(crate) one_way_refused: Counter = "geminga_broker_rocketmq_one_way_refused",
+            "One-way sends of RocketMQ clients that were refused, which those clients do not notice";
         pub(crate) checks: Counter = "geminga_broker_rocketmq_checks", "Checks of half messages that were sent to RocketMQ producers";
     }
     init = Self::start_at_zero;

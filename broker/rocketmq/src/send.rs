@@ -24,8 +24,8 @@ use crate::{
 };
 
 /// A refused send is repeated for this long, which is within the clients' default timeout of 3 s.
-const REPEAT_FOR: Duration = Duration::from_secs(2);
-const REPEAT_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const REPEAT_FOR: Duration = Duration::from_secs(2);
+pub(crate) const REPEAT_EVERY: Duration = Duration::from_millis(100);
 
 /// A limit (BUSY) is no outage: repeats would add to the load.
 fn pause_after(refusal: &Refusal) -> Option<Duration> {

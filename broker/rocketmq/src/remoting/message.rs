@@ -13,7 +13,7 @@ use geminga_runtime::telemetry::TraceContext;
 use crate::message::{BORN_HOST, DELIVERY_MS, ID, KEYS, PRIORITY};
 
 /// The number that an application has set with `setFlag`.
-const FLAG: &str = "rocketmq-flag";
+pub(crate) const FLAG: &str = "rocketmq-flag";
 /// The sender of a transactional message.
 pub(crate) const PRODUCER_GROUP: &str = "rocketmq-producer-group";
 /// Of a retry or a dead letter: the topic as its consumer names it, the first id, and the failed attempts.

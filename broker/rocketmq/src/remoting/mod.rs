@@ -17,6 +17,7 @@ mod failure;
 mod incoming;
 mod login;
 mod members;
+mod message;
 mod names;
 mod pull;
 mod router;
@@ -54,7 +55,7 @@ impl Remoting {
     #[must_use]
     pub fn new(core: CoreHandle, metrics: RocketMqMetrics) -> Arc<Self> {
         Arc::new(Self {
-            send: send::State::new(&core),
+            send: send::State::default(),
             pull: pull::State::new(&core),
             members: members::State::new(&core),
             next_client: AtomicU64::new(1),
@@ -72,6 +73,10 @@ impl Protocol for Remoting {
     /// As RocketMQ does by default. Its clients check no certificate unless they are told to.
     fn always_takes_tls(&self) -> bool {
         true
+    }
+
+    fn start(self: Arc<Self>) {
+        self.core.spawn("rocketmq checks", Box::pin(send::check_transactions(Arc::clone(&self))));
     }
 
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {

@@ -34,7 +34,7 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(client: &Arc<Client>) -> Self {
         Self {
-            sends: send::Sends::new(client),
+            sends: send::Sends::default(),
             pulls: FuturesUnordered::new(),
             others: FuturesUnordered::new(),
             last_number: 0,
