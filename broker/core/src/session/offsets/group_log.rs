@@ -1,0 +1,287 @@
+//! A segment as a group uses it whose members pull by offset, through any broker. The group's position is the cursor of a shared
+//! subscription, so it never expires, and workers can take it over. Messages for a later attempt wait in the group's *retry topic*.
+
+use std::{sync::Arc, time::Duration};
+
+use geminga_proto::{
+    access::{Action, Scope},
+    ids::SegmentId,
+    internal::v1::{
+        LogRead,
+        segment_request::{CommitOffset, ReadLog},
+    },
+    names::{NamespaceName, SubscriptionName, TopicName},
+    reason::Reason,
+    storage::v1::Commit,
+    v1::{Policies, ReadFrom, SubscriptionSettings, SubscriptionType, read_from::From as Place},
+};
+use geminga_runtime::boxed;
+use tokio::time::sleep;
+
+use super::{CursorOf, offset_in, read_call};
+use crate::{
+    catalog::{NewTopic, Start, State, Subscription, Topic, with_defaults},
+    dispatchers::deleted,
+    errors::Refusal,
+    lifecycle,
+    listener::Activity,
+    messages::{self, Outgoing},
+    relay::{self, ends},
+    session::{Routed, Session},
+    subscription::store_dead_letters,
+};
+
+/// The feature level since which every owner serves these calls.
+const SINCE: u32 = 17;
+const NEEDS_UPGRADE: &str = "groups cannot pull by offset until every node is upgraded";
+const RETRY_ENDING: &str = "~retry";
+/// The pause of a wait at a segment that is moving.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// The reason for a read, which decides what it does with the messages that the group has settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadFor {
+    /// A member that never goes back gets none of them.
+    Forward,
+    /// A member that may seek gets them if it reads from below the group's position.
+    Seeking,
+    /// The broker copies a message that a member has got already.
+    Copy,
+}
+
+/// A segment that the caller may consume as a member of a group. It is valid for one request.
+#[derive(Clone, Debug)]
+pub struct GroupLog {
+    session: Session,
+    topic: Arc<Topic>,
+    id: SegmentId,
+    subscription: Option<Subscription>,
+}
+
+impl Session {
+    /// None for the group's retry topic before its first message. That topic needs no grant of its own, so the protocol must check
+    /// the grant for the topic that each of its messages came from.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED; as [`Self::lookup`]; SEGMENT_NOT_FOUND.
+    #[boxed]
+    pub async fn group_log(
+        &self,
+        name: &TopicName,
+        segment: u32,
+        group: &SubscriptionName,
+    ) -> Result<Option<GroupLog>, Refusal> {
+        let shared = &self.shared;
+        let is_retry = name.topic().strip_suffix(RETRY_ENDING) == Some(group.as_str());
+        if !(is_retry && self.may_be_member(name.namespace(), group)) {
+            self.counted(self.check_subscription(Action::Consume, name, group))?;
+        }
+        shared.feature_level.check(SINCE, NEEDS_UPGRADE, shared.catalog.store()).await?;
+        let topic = match shared.metadata_cache.topic_named(name) {
+            None if is_retry => return Ok(None),
+            Some(topic) if (segment as usize) < topic.segments.len() => topic,
+            _ => Arc::new(self.counted(self.find_topic(name, segment).await)?),
+        };
+        let subscription = shared.metadata_cache.subscription(topic.id, group);
+        let subscription = subscription.filter(|found| found.state == State::Ready);
+        if is_retry && subscription.is_none() {
+            return Ok(None);
+        }
+        let tenant = name.namespace().tenant().as_str();
+        self.connection.unsent().count_for_named(tenant, &shared.shares);
+        let id = topic.segment(segment)?;
+        Ok(Some(GroupLog { session: self.clone(), topic, id, subscription }))
+    }
+
+    /// Whether the caller may consume any topic of the namespace under this name.
+    fn may_be_member(&self, namespace: &NamespaceName, group: &SubscriptionName) -> bool {
+        let whole = Scope::Namespace(namespace.clone());
+        let allows = |scope: &Scope| match scope {
+            Scope::Subscription(_, name) if name != group => false,
+            _ => !scope.is_amqp() && (scope.contains(&whole) || whole.contains(scope)),
+        };
+        self.scopes(Action::Consume).iter().any(allows)
+            && self.may_use_group(Action::Consume, namespace, group)
+    }
+
+    /// The offset of a position, through any broker; and `with_time` the publish time of its message, if it has one.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`]; SEGMENT_NOT_FOUND; an error of the segment's owner.
+    #[boxed]
+    pub async fn find_offset(
+        &self,
+        name: &TopicName,
+        segment: u32,
+        place: Place,
+        with_time: bool,
+    ) -> Result<(u64, Option<u64>), Refusal> {
+        let shared = &self.shared;
+        let id = self.lookup(name, segment).await?.segment(segment)?;
+        shared.feature_level.check(SINCE, NEEDS_UPGRADE, shared.catalog.store()).await?;
+        let from = Some(ReadFrom { from: Some(place) });
+        let call = ReadLog { from, messages_max: with_time.into(), ..ReadLog::default() };
+        let read = relay::ask(shared, id, call).await?;
+        let first = read.deliveries.first();
+        let offset = first.and_then(|it| it.deliver.first()).map_or(read.next, |run| run.first);
+        Ok((offset, first.map(|it| it.publish_time_ms)))
+    }
+}
+
+impl GroupLog {
+    #[must_use]
+    pub fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    #[must_use]
+    pub fn id(&self) -> SegmentId {
+        self.id
+    }
+
+    #[must_use]
+    pub fn subscription(&self) -> Option<&Subscription> {
+        self.subscription.as_ref()
+    }
+
+    /// For a member that keeps its position by itself.
+    #[must_use]
+    pub fn without_subscription(self) -> Self {
+        Self { subscription: None, ..self }
+    }
+
+    fn existing(&self) -> Result<&Subscription, Refusal> {
+        self.subscription().ok_or_else(deleted)
+    }
+
+    /// Reads whole batches with about `messages_max` messages, or more to read ahead. An offset below the log counts as its first one.
+    ///
+    /// # Errors
+    /// An error of the segment's owner.
+    #[boxed]
+    pub async fn read(
+        &self,
+        from: u64,
+        messages_max: u32,
+        reason: ReadFor,
+    ) -> Result<LogRead, Refusal> {
+        let (session, is_delivery) = (&self.session, reason != ReadFor::Copy);
+        let address = session.connection.pass().address;
+        let call = ReadLog {
+            from: Some(ReadFrom { from: Some(Place::Offset(from)) }),
+            messages_max,
+            subscription: self.subscription().map_or(0, |found| found.id.0),
+            skips_settled: is_delivery,
+            only_forward: reason == ReadFor::Forward,
+            client: if is_delivery { address.to_string() } else { String::new() },
+        };
+        if self.subscription.is_none() {
+            crate::default_retention::note_use(&session.shared, &self.topic).await;
+        }
+        session.counted(relay::ask(&session.shared, self.id, call).await)
+    }
+
+    /// Counts messages that go to the client.
+    pub fn delivered(&self, messages: u64, bytes: u64) {
+        let metrics = &self.session.shared.metrics;
+        metrics.dispatch_messages.inc_by(messages);
+        metrics.dispatch_bytes.inc_by(bytes);
+        let group = self.subscription().map_or("", |found| found.name.as_str());
+        self.session.note_activity(Activity::consumer(&self.topic.name, group, ""), messages, bytes);
+    }
+
+    /// Resolves when an end may be beyond `seen`, or the segment may have another owner. Cancel-safe.
+    #[boxed]
+    pub async fn moved(&self, protocol: &'static str, seen: ends::LogEnds) {
+        match self.session.route(protocol, self.id).await {
+            Ok(Routed::Local(segment)) => {
+                if !ends::moved(&segment, seen).await {
+                    sleep(LOOK_AGAIN).await;
+                }
+            }
+            Ok(Routed::Remote(owner)) => {
+                ends::watch_owner(&self.session.shared, &owner.address, self.id).moved(seen).await;
+            }
+            Err(_) => sleep(LOOK_AGAIN).await,
+        }
+    }
+
+    /// The group's position. None only after [`super::CommitKind::Clear`].
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND; an error of the segment's owner.
+    #[boxed]
+    pub async fn position(&self) -> Result<Option<u64>, Refusal> {
+        let subscription = self.existing()?;
+        let of = CursorOf { topic: &self.topic, subscription, segment: self.id.segment };
+        let reply = relay::ask(&self.session.shared, self.id, read_call(&of, None)).await?;
+        let cursor = reply.mark_delete_next;
+        Ok(offset_in(reply, subscription).map(|_| cursor))
+    }
+
+    /// Durably settles the messages below this offset. Unless `only_forward`, a lower offset than the position unsettles the others.
+    ///
+    /// # Errors
+    /// CONSUMER_EXISTS if workers are attached; INVALID_REQUEST for an offset beyond the log; as [`Self::position`].
+    #[boxed]
+    pub async fn commit(&self, offset: u64, only_forward: bool) -> Result<(), Refusal> {
+        let (subscription, offset) = (self.existing()?, offset.try_into().unwrap_or(i64::MAX));
+        let call = CommitOffset {
+            name: subscription.name.to_string(),
+            subscription: subscription.id.0,
+            commit: Some(Commit { offset, leader_epoch: -1, ..Commit::default() }),
+            only_forward,
+            ..CommitOffset::default()
+        };
+        self.session.counted(relay::ask(&self.session.shared, self.id, call).await).map(drop)
+    }
+
+    /// Stores messages that reach the group's retry topic at their delivery times.
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND; a refusal of the topic's creation, or of the messages.
+    #[boxed]
+    pub async fn retry(&self, messages: Vec<Outgoing>) -> Result<(), Refusal> {
+        let topic = self.retry_topic().await?;
+        self.session.schedule_unchecked(&topic, Some(0), messages).await.map(drop)
+    }
+
+    /// Finds or creates the topic. It keeps only the messages that the group has not settled.
+    async fn retry_topic(&self) -> Result<Arc<Topic>, Refusal> {
+        let (shared, group) = (&self.session.shared, &self.existing()?.name);
+        let name = format!("{}/{group}{RETRY_ENDING}", self.topic.name.namespace());
+        let (name, cache) = (TopicName::parse(&name)?, &shared.metadata_cache);
+        if let Some(topic) = cache.topic_named(&name)
+            && cache.subscription(topic.id, group).is_some_and(|it| it.state == State::Ready)
+        {
+            return Ok(topic);
+        }
+        let topic = match shared.catalog.topic(&name).await {
+            Err(refusal) if refusal.reason == Reason::TopicNotFound => {
+                let policies = Some(Policies { retention_ms: Some(0), ..Policies::default() });
+                let new = NewTopic { policies, ..NewTopic::default() };
+                tracing::info!(topic = %name, "creating a group's retry topic");
+                lifecycle::create_topic_unlimited(shared, &name, new).await?
+            }
+            found => found?,
+        };
+        let settings = with_defaults(&SubscriptionSettings {
+            r#type: SubscriptionType::Shared.into(),
+            ..SubscriptionSettings::default()
+        });
+        let start = (Start::Earliest, true);
+        lifecycle::create_subscription(shared, &topic, group, start, Some(&settings), &[]).await?;
+        Ok(Arc::new(topic))
+    }
+
+    /// Stores a message in the subscription's dead-letter topic.
+    ///
+    /// # Errors
+    /// SUBSCRIPTION_NOT_FOUND; a refusal of that topic.
+    #[boxed]
+    pub async fn dead_letter(&self, letter: Outgoing) -> Result<(), Refusal> {
+        let batch = messages::batch(vec![letter], (1, 1));
+        let of = (&self.topic.name, self.existing()?);
+        store_dead_letters(&self.session.shared, of, batch).await
+    }
+}
