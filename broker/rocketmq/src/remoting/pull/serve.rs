@@ -1,0 +1,361 @@
+//! Answers pulls. A commit settles all earlier messages, so a pull may pass only a message that no member of the group wants.
+//!
+//! A message that is not due, or is for a member with another filter, is *deferred*: a copy of it goes to the retry topic. A consumer
+//! that keeps order, or has no retry topic, waits at it instead.
+
+use std::{sync::Arc, time::Duration};
+
+use geminga_core::{GroupLog, LogEnds, ReadFor, Subscription, config::ROCKETMQ};
+use geminga_proto::{
+    access::{Action, Scope},
+    internal::v1::LogRead,
+};
+use geminga_records::filter::{self, Filter};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    Target,
+    ahead::{Ahead, Found},
+    check_type, offsets,
+    queues::ATTEND_EVERY,
+    retries::{self, Position},
+};
+use crate::{
+    expression::Wanted,
+    pb::{Expression, Syntax},
+    remoting::{
+        Code, Failure, Request, Response,
+        members::{self, Subscribed},
+        message::{Content, Place},
+    },
+};
+
+/// The bits of `sysFlag`.
+const COMMITS: i32 = 1;
+const SUSPENDS: i32 = 2;
+const HAS_FILTER: i32 = 4;
+
+const WAIT_MS_MAX: u64 = 30_000;
+const MESSAGES_MAX: u32 = 1_024;
+/// An answer takes no further message after this many bytes.
+const ANSWER_BYTES_MAX: usize = 256 << 10;
+/// Clients close the connection at a frame above 16 MiB.
+const BODY_BYTES_MAX: usize = (16 << 20) - 2 * ANSWER_BYTES_MAX;
+/// The pause of a pull that waits at a message, or for its retry topic.
+const LOOK_AGAIN_MS: u64 = 500;
+/// A message for another member is deferred for as long again as it has been, within these limits.
+const DEFER_MS: (u64, u64) = (5_000, 600_000);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Checked {
+    subscription_data: CheckedFilter,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct CheckedFilter {
+    expression_type: Option<String>,
+    sub_string: Option<String>,
+}
+
+pub(crate) async fn check_config(request: &Request) -> Result<Response, Failure> {
+    let asked = request.json::<Checked>()?.subscription_data;
+    parse(asked.expression_type.as_deref(), asked.sub_string.as_deref()).map(|_| Response::ok())
+}
+
+fn parse(kind: Option<&str>, text: Option<&str>) -> Result<Wanted, Failure> {
+    let language = if kind == Some("SQL92") { Syntax::Sql } else { Syntax::Tag };
+    let asked = Expression { language: language.into(), text: text.unwrap_or_default().into() };
+    Wanted::of(Some(&asked)).map_err(|bad| Failure::new(Code::SubscriptionParseFailed, bad.message))
+}
+
+fn passes(filter: Option<&Filter>, content: &Content<'_>) -> bool {
+    let header = |name: &str| if name == filter::KEY { content.key } else { content.header(name) };
+    // A message that cannot be decoded may be a match.
+    filter.is_none_or(|filter| {
+        filter.matches_headers(header)
+            || content.header(geminga_proto::dead_letter::UNDECODABLE).is_some()
+    })
+}
+
+fn wants(member: &Subscribed, content: &Content<'_>) -> bool {
+    member.wanted.as_ref().is_ok_and(|wanted| passes(wanted.filter(), content))
+}
+
+/// The filter that an administrator has set. That of gRPC consumers is only their own.
+fn stored_filter(subscription: &Subscription) -> Option<Filter> {
+    let is_own = subscription.attributes.starts_with(Subscription::ROCKETMQ_MARK);
+    let text = &subscription.queue.filter;
+    if is_own || text.is_empty() { None } else { Filter::parse(text).ok() }
+}
+
+fn answer(code: Code, next: u64, read: &LogRead) -> Response {
+    Response::of(code)
+        .with("nextBeginOffset", next)
+        .with("minOffset", read.first_offset)
+        .with("maxOffset", read.stable_offset)
+        .with("suggestWhichBrokerId", 0)
+}
+
+pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
+    let (target, flags) = (Target::of(request)?, request.parse::<i32>("sysFlag")?);
+    let Ok(offset) = u64::try_from(request.parse::<i64>("queueOffset")?) else {
+        // A client whose query has failed pulls from -1.
+        let Some(next) = Box::pin(offsets::position(request, &target)).await? else {
+            return Err(Failure::new(Code::SystemError, "the pull's offset is negative"));
+        };
+        return Ok(answer(Code::PullRetryImmediately, next, &LogRead::default()));
+    };
+    let sent = match flags & HAS_FILTER {
+        0 => None,
+        _ => Some(parse(request.get("expressionType"), request.get("subscription"))?),
+    };
+    let wait_ms: u64 = if flags & SUSPENDS == 0 { 0 } else { request.parse("suspendTimeoutMillis")? };
+    let deadline = request.arrived + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
+    let commit: i64 = if flags & COMMITS == 0 { -1 } else { request.parse("commitOffset")? };
+    let mut commit = u64::try_from(commit).ok();
+    let messages_max = request.parse::<u32>("maxMsgNums")?.clamp(1, MESSAGES_MAX);
+    let (mut queue, mut last) = (None, LogRead::default());
+    loop {
+        request.client.until_writable().await;
+        // Grants and filters may change during a wait.
+        let subscribed = target.subscribed(request);
+        let log = target.log(request).await?.map(|log| match &subscribed {
+            Some(found) if found.is_broadcast => log.without_subscription(),
+            _ => log,
+        });
+        let (is_first, mut pause_ms) = (queue.is_none(), LOOK_AGAIN_MS);
+        let queue = queue.get_or_insert_with(|| request.client.pull.queue(&target));
+        if queue.has_left() {
+            break;
+        }
+        if let Some(log) = &log {
+            check_type(log)?;
+            let is_pushed = target.is_pushed(subscribed.as_deref());
+            let own = own_filter(&target, sent.as_ref(), subscribed.as_deref())?;
+            queue.attend(request, log).await?;
+            // At the end of the log, the wait below tells when a read is worth it.
+            let is_useful = |kept: &Ahead| {
+                !kept.is_empty() || (is_first && wait_ms > 0 && offset >= kept.read.stable_offset)
+            };
+            let mut ahead = match queue.take_ahead(log, offset).filter(is_useful) {
+                Some(kept) => kept,
+                None => {
+                    let reason = if is_pushed { ReadFor::Forward } else { ReadFor::Seeking };
+                    let read = log.read(offset, messages_max, reason).await?;
+                    if offset > read.log_end {
+                        tracing::warn!(topic = %target.topic, queue = target.queue, group = %target.group, offset, next = read.next, "a RocketMQ consumer is beyond the end of its queue, and is moved back");
+                        return Ok(answer(Code::PullOffsetMoved, read.next, &read));
+                    }
+                    if read.has_no_offset {
+                        log.commit(offset, true).await?;
+                    }
+                    Ahead::new(read)
+                }
+            };
+            if let Some(commit) = commit.take().filter(|_| log.subscription().is_some()) {
+                queue.commit_soon(request, log, commit);
+            }
+            let mut pulling = Pulling { request, target: &target, log, own, is_pushed, others: None };
+            let Taken { body, stop } = pulling.take(&mut ahead, messages_max).await?;
+            last = ahead.read.clone();
+            let next = stop.map_or(ahead.next_offset(), |(at, _)| at);
+            pause_ms = stop.map_or(last.pause_ms, |(_, pause_ms)| pause_ms);
+            if stop.is_none() {
+                queue.keep_ahead(request, log, ahead);
+            }
+            if !body.is_empty() {
+                return Ok(answer(Code::Success, next, &last).with_body(body));
+            }
+            // Also below the log: after the code 21 a client would drop the messages that it works on.
+            if next > offset {
+                return Ok(answer(Code::PullRetryImmediately, next, &last));
+            }
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+        let seen = LogEnds { stable_offset: last.stable_offset, log_end: last.log_end };
+        let changed = async {
+            match &log {
+                Some(log) if pause_ms == 0 => log.moved(ROCKETMQ, seen).await,
+                _ => sleep(Duration::from_millis(pause_ms)).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = request.core().drain_started() => break,
+            () = changed => {}
+            () = sleep_until(deadline.min(Instant::now() + ATTEND_EVERY)) => {}
+        }
+    }
+    Ok(answer(Code::PullNotFound, offset, &last))
+}
+
+/// Clients test tags again, but not SQL, so a pull whose filter is unknown gets nothing.
+fn own_filter<'a>(
+    target: &Target,
+    sent: Option<&'a Wanted>,
+    subscribed: Option<&'a Subscribed>,
+) -> Result<Option<&'a Filter>, Failure> {
+    match (sent, subscribed.map(|found| &found.wanted)) {
+        _ if target.is_retry() => Ok(None),
+        (Some(wanted), _) | (None, Some(Ok(wanted))) => Ok(wanted.filter()),
+        (None, Some(Err(cause))) => Err(Failure::new(Code::SubscriptionParseFailed, cause.clone())),
+        (None, None) => {
+            let message = "the consumer's filter is unknown until its next heartbeat";
+            Err(Failure::new(Code::SubscriptionNotExist, message))
+        }
+    }
+}
+
+enum Verdict {
+    Deliver,
+    Pass,
+    NotBefore(u64),
+    ForOthers,
+}
+
+struct Taken {
+    body: Vec<u8>,
+    /// The offset of a message at which the consumer must wait, and the pause before the next look.
+    stop: Option<(u64, u64)>,
+}
+
+struct Pulling<'a> {
+    request: &'a Request,
+    target: &'a Target,
+    log: &'a GroupLog,
+    own: Option<&'a Filter>,
+    is_pushed: bool,
+    /// The filters of the group's members, once they were needed.
+    others: Option<Vec<Arc<Subscribed>>>,
+}
+
+impl Pulling<'_> {
+    async fn take(&mut self, ahead: &mut Ahead, messages_max: u32) -> Result<Taken, Failure> {
+        let (request, target, log) = (self.request, self.target, self.log);
+        let (topic, queue, is_retry) = (request.text("topic")?, target.queue, target.is_retry());
+        let (of_admin, now_ms) = (log.subscription().and_then(stored_filter), request.core().now_ms());
+        let (mut body, mut messages, mut stop) = (Vec::new(), 0, None);
+        let (mut deferred, mut deferred_bytes, mut for_others) = (Vec::new(), 0, 0);
+        while messages < messages_max
+            && deferred.len() < messages_max as usize
+            && body.len() + deferred_bytes < ANSWER_BYTES_MAX
+            && let Some(mut found) = ahead.take()
+        {
+            let Found { offset, stored_ms, .. } = found;
+            let verdict = if !passes(of_admin.as_ref(), &found.content) {
+                Verdict::Pass
+            } else if is_retry {
+                Box::pin(self.judge_retry(&found.content)).await?
+            } else {
+                self.judge(&found)
+            };
+            let due_ms = match verdict {
+                Verdict::Pass => continue,
+                Verdict::Deliver if found.content.body.len() > BODY_BYTES_MAX => {
+                    if body.is_empty() && deferred.is_empty() {
+                        return Err(too_large(target, offset));
+                    }
+                    stop = Some((offset, LOOK_AGAIN_MS));
+                    break;
+                }
+                Verdict::Deliver => {
+                    let position = Position { is_retry, queue, offset }.packed();
+                    retries::show_attempts(&mut found.content, is_retry);
+                    let place = Place { topic, queue, offset, position, stored_ms, properties: &[] };
+                    found.content.write(&place, &mut body);
+                    messages += 1;
+                    continue;
+                }
+                Verdict::NotBefore(due_ms) => due_ms,
+                Verdict::ForOthers => {
+                    let since_ms = found.content.parsed(retries::DEFERRED_MS).unwrap_or(now_ms);
+                    let pause_ms = now_ms.saturating_sub(since_ms).clamp(DEFER_MS.0, DEFER_MS.1);
+                    found.due_ms.unwrap_or(0).max(now_ms + pause_ms)
+                }
+            };
+            if !self.may_defer() {
+                stop = Some((offset, due_ms.saturating_sub(now_ms).clamp(10, LOOK_AGAIN_MS)));
+                break;
+            }
+            for_others += u64::from(matches!(verdict, Verdict::ForOthers));
+            let copy = retries::deferred((target, topic), &found, now_ms, due_ms);
+            deferred_bytes += copy.bytes() as usize;
+            deferred.push(copy);
+        }
+        if !deferred.is_empty() {
+            log.retry(deferred).await?;
+            request.remoting().metrics.put_back.inc_by(for_others);
+        }
+        log.delivered(messages.into(), body.len() as u64);
+        Ok(Taken { body, stop })
+    }
+
+    fn may_defer(&self) -> bool {
+        self.is_pushed
+            && self.log.subscription().is_some()
+            && (self.target.is_retry()
+                || !members::holds_locks(&self.request.client, &self.target.group))
+    }
+
+    fn judge(&mut self, found: &Found<'_>) -> Verdict {
+        if passes(self.own, &found.content) {
+            return found.due_ms.map_or(Verdict::Deliver, Verdict::NotBefore);
+        }
+        if self.log.subscription().is_none() {
+            return Verdict::Pass;
+        }
+        let (client, Target { group, topic, .. }) = (&self.request.client, self.target);
+        let others = self.others.get_or_insert_with(|| members::other_filters(client, group, topic));
+        match others.iter().any(|member| wants(member, &found.content)) {
+            true => Verdict::ForOthers,
+            false => Verdict::Pass,
+        }
+    }
+
+    /// A message in the retry topic follows the grants of the topic that it came from. A deferred one also follows its filters and recalls.
+    async fn judge_retry(&self, content: &Content<'_>) -> Result<Verdict, Failure> {
+        let (request, group) = (self.request, &self.target.group);
+        let Some((origin, offset)) = retries::origin(group, content) else {
+            request.session.check_subscription(Action::Consume, &self.target.topic, &group.name)?;
+            return Ok(Verdict::Deliver);
+        };
+        let scope = Scope::Subscription(origin.topic.clone(), group.name.clone());
+        if !request.session.may(Action::Consume, &scope) {
+            return Ok(Verdict::ForOthers);
+        }
+        let Some(offset) = offset.filter(|_| content.header(retries::DEFERRED_MS).is_some()) else {
+            return Ok(Verdict::Deliver);
+        };
+        let own = origin.subscribed(request).map(|own| wants(&own, content));
+        if own != Some(true) {
+            let others = members::other_filters(&request.client, group, &origin.topic);
+            if others.iter().any(|member| wants(member, content)) {
+                return Ok(Verdict::ForOthers);
+            }
+            if own.is_some() || !others.is_empty() {
+                return Ok(Verdict::Pass);
+            }
+        }
+        let read = match origin.log(request).await {
+            Ok(Some(log)) => log.read(offset, 1, ReadFor::Copy).await?,
+            Err(refusal) if refusal.is_transient() => return Err(refusal.into()),
+            _ => return Ok(Verdict::Deliver),
+        };
+        let is_stored = (read.first_offset..read.stable_offset).contains(&offset);
+        let is_recalled = is_stored && Ahead::new(read).next_offset() != offset;
+        Ok(if is_recalled { Verdict::Pass } else { Verdict::Deliver })
+    }
+}
+
+fn too_large(Target { queue, group, topic }: &Target, offset: u64) -> Failure {
+    tracing::warn!(%topic, queue, %group, offset, "a message is too large for RocketMQ's remoting clients: seek past it");
+    let message = format!(
+        "message {offset} of queue {queue} has more than {BODY_BYTES_MAX} bytes: read it with another client, and pass it with geminga sub seek"
+    );
+    Failure::new(Code::MessageIllegal, message)
+}
