@@ -150,6 +150,8 @@ async fn performed(
         },
         SkipOffsets => Box::pin(subscription::skip_here(context, segment, call)).await?,
         CommitOffset => subscription::commit_here(context, segment, call).await?,
+        ReadLog => subscription::read_log_here(context, segment, call).await?,
+        CountLetter => subscription::count_letter_here(segment, SubscriptionId(call.subscription)).await?,
         ReadCommit => subscription::read_commit_here(context, segment, call).await?,
         Attend => {
             let has_no_native_consumer = segment.dispatchers().attend(call);

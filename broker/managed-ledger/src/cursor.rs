@@ -14,8 +14,8 @@ use geminga_proto::{
     offset_set::{OffsetSet, unpack},
     storage::v1::{
         Acked, AckedRuns, AcksEnded, BarrierOpened, Commit, CursorState, DeadLettered, Delivered,
-        DueStart, GroupBegan, Idle, KeyTable, Leased, PendingAck, Redelivered, Reset,
-        cursor_record::Record,
+        DueStart, ExternalLetter, GroupBegan, Idle, KeyTable, Leased, PendingAck, Redelivered,
+        Reset, cursor_record::Record,
     },
     txn::TxnId,
 };
@@ -51,6 +51,7 @@ pub struct Cursor {
     is_barrier_open: bool,
     due_start: Option<DueStart>,
     group_began: Option<u64>,
+    external_letters: u64,
 }
 
 /// Why a settlement was refused.
@@ -272,6 +273,9 @@ impl Cursor {
             Settlement::GroupBegan(offset) => {
                 plain(Record::GroupBegan(GroupBegan { subscription, offset: offset.0 }))
             }
+            Settlement::ExternalLetter => {
+                plain(Record::ExternalLetter(ExternalLetter { subscription }))
+            }
             Settlement::BarrierOpened => {
                 plain(Record::BarrierOpened(BarrierOpened { subscription, reset_epoch }))
             }
@@ -445,6 +449,10 @@ impl Cursor {
             }
             Record::Delivered(delivered) => {
                 self.delivered = Some(delivered.clone());
+                return;
+            }
+            Record::ExternalLetter(_) => {
+                self.external_letters += 1;
                 return;
             }
             Record::GroupBegan(began) => {
@@ -668,6 +676,7 @@ impl Cursor {
             barrier_open: self.is_barrier_open,
             due_start: self.due_start,
             group_began: self.group_began,
+            external_letters: self.external_letters,
             ..Default::default()
         };
         let more = self.redelivery.encode(id, &mut state);
@@ -697,6 +706,7 @@ impl Cursor {
             is_barrier_open: state.barrier_open,
             due_start: state.due_start,
             group_began: state.group_began,
+            external_letters: state.external_letters,
         }
     }
 
@@ -720,7 +730,8 @@ impl Cursor {
     /// Dead-letter decisions so far.
     #[must_use]
     pub fn dead_letters(&self) -> DeadLetterCounts {
-        self.redelivery.dead_letter_counts()
+        let counts = self.redelivery.dead_letter_counts();
+        DeadLetterCounts { decided: counts.decided.saturating_add(self.external_letters), ..counts }
     }
 }
 
@@ -739,6 +750,7 @@ pub fn subscription_of(record: &Record) -> Option<SubscriptionId> {
         Record::Stamped(record) => record.subscription,
         Record::Idle(record) => record.subscription,
         Record::Delivered(record) => record.subscription,
+        Record::ExternalLetter(record) => record.subscription,
         Record::GroupBegan(record) => record.subscription,
         Record::BarrierOpened(record) => record.subscription,
         Record::Reset(record) => record.subscription,

@@ -207,6 +207,8 @@ pub enum Settlement {
     /// An external consumer without an offset has chosen to read nothing below this one. The lowest counts, until a reset. Needs
     /// feature level 17.
     GroupBegan(Offset),
+    /// Counts a dead letter that was stored for an external consumer. Needs feature level 17.
+    ExternalLetter,
     /// Acks that settle their messages when the transaction commits (TX13). The segment must have joined it.
     PendingAck { txn: TxnId, acked: Vec<LeaseRecord> },
     /// An external consumer's commit that takes effect, forward or back, when the transaction commits (TX15). The segment must have
@@ -258,7 +260,7 @@ pub struct DeadLetter {
 /// Dead-letter decisions of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterCounts {
-    /// The number of the last decision.
+    /// The number of the last decision, plus each [`Settlement::ExternalLetter`].
     pub decided: u64,
     /// Whether some of these messages are not settled, so that their copies may be missing.
     pub waiting: bool,

@@ -53,7 +53,16 @@ pub(crate) async fn find(
     caller: &Caller,
     group: &Group,
 ) -> Result<(Arc<Topic>, Subscription), Refusal> {
-    let session = &caller.session;
+    find_as(&caller.session, group, caller.now_ms(), true).await
+}
+
+/// As [`find`]. Unless `may_skip`, a new subscription starts at the earliest message on every topic.
+pub(crate) async fn find_as(
+    session: &Session,
+    group: &Group,
+    now_ms: u64,
+    may_skip: bool,
+) -> Result<(Arc<Topic>, Subscription), Refusal> {
     session.check_subscription(Action::Consume, &group.topic, &group.name)?;
     if let Some(found) = cached(session, group) {
         return Ok(found);
@@ -65,7 +74,11 @@ pub(crate) async fn find(
         {
             return Ok((Arc::new(topic), found));
         }
-        match session.create_subscription_with_delayed(new(caller, &topic, group)).await {
+        let start = match may_skip && !gets_history(session, &topic, group, now_ms) {
+            true => SubscriptionStart::Latest,
+            false => SubscriptionStart::Earliest,
+        };
+        match session.create_subscription_with_delayed(new(session, &topic, group, start)).await {
             Ok(_) => session.until_subscriptions(|| cached(session, group).is_some()).await,
             Err(refusal) if refusal.reason == Reason::AlreadyExists => {}
             Err(refusal) => return Err(refusal),
@@ -74,15 +87,20 @@ pub(crate) async fn find(
     Err(contended())
 }
 
-/// A shared one has no backoff, because a simple consumer's retry follows its invisible duration, and a push consumer's nack has its own delay.
-fn new(caller: &Caller, topic: &Topic, group: &Group) -> CreateSubscriptionRequest {
-    let session = &caller.session;
-    let is_young = caller.now_ms().saturating_sub(topic.created_at_ms) < YOUNG_MS;
+/// Whether a new group starts at the earliest message, whatever its consumers ask for.
+pub(crate) fn gets_history(session: &Session, topic: &Topic, group: &Group, now_ms: u64) -> bool {
+    let is_young = now_ms.saturating_sub(topic.created_at_ms) < YOUNG_MS;
     let is_first = !session.has_other_subscriptions(topic, &group.name);
-    let start = match is_first || is_young || group.consumes_dead_letters() {
-        true => SubscriptionStart::Earliest,
-        false => SubscriptionStart::Latest,
-    };
+    is_first || is_young || group.consumes_dead_letters()
+}
+
+/// A shared one has no backoff, because a simple consumer's retry follows its invisible duration, and a push consumer's nack has its own delay.
+fn new(
+    session: &Session,
+    topic: &Topic,
+    group: &Group,
+    start: SubscriptionStart,
+) -> CreateSubscriptionRequest {
     // A caller without these grants gets the default dead-letter topic, which needs none.
     let letters = group.dead_letter_topic().filter(|letters| {
         let scope = Scope::Topic(letters.clone());

@@ -127,6 +127,8 @@ pub(crate) struct CommitAsked {
     pub txn: Option<TxnId>,
     /// The cursor's new position, for a commit that names the start or the end of the log instead of an offset.
     pub moves_to: Option<u64>,
+    /// An offset below the cursor leaves it where it is.
+    pub only_forward: bool,
 }
 
 /// Asks for a page of the messages that wait for a time.

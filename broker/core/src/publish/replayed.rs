@@ -9,6 +9,7 @@ use geminga_proto::{
     internal::v1::segment_request::StoreReplayed,
     names::ProducerName,
     reason::Reason,
+    v1::SubscriptionType,
 };
 
 use super::{
@@ -74,6 +75,13 @@ async fn is_consumed_externally(
     segment: &Segment,
     id: SubscriptionId,
 ) -> Result<bool, Refusal> {
+    let Some(name) = segment.subscription_name(id) else { return Ok(false) };
+    let found = shared.catalog.subscription_of(segment.id().topic, &name).await?;
+    // Those that pull from a shared subscription read in its name.
+    let kind = found.as_ref().filter(|it| !it.flags.is_untyped).map(|it| it.settings.r#type());
+    if matches!(kind, Some(SubscriptionType::Shared | SubscriptionType::KeyShared)) {
+        return Ok(false);
+    }
     let dispatchers = segment.dispatchers();
     if dispatchers.seen(id).is_some_and(|seen| seen.consumers > 0) {
         return Ok(dispatchers.external_consumer(id).is_some());
@@ -82,8 +90,6 @@ async fn is_consumed_externally(
         return Ok(true);
     }
     // It may have committed on other segments only.
-    let Some(name) = segment.subscription_name(id) else { return Ok(false) };
-    let found = shared.catalog.subscription_of(segment.id().topic, &name).await?;
     Ok(found.is_some_and(|found| found.has_external_offsets()))
 }
 

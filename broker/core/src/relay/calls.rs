@@ -46,7 +46,7 @@ macro_rules! owner_calls {
 
 owner_calls! {
     empty {
-        AppendSchemas, Cover, Delete, DeleteIfUnused, Expect, NoteChosen, Recall, RemoveCursor,
+        AppendSchemas, CountLetter, Cover, Delete, DeleteIfUnused, Expect, NoteChosen, Recall, RemoveCursor,
         SettingsChanged, StoreReplayed, StoreRouted, Take, Uncover, Unload
     }
     field {
@@ -63,6 +63,7 @@ owner_calls! {
         ListUnsettled(ListUnsettled) => Vec<OffsetRange> = unsettled;
         PreviewSeek(PreviewSeek) => admin::SeekEffect = seek_effect.unwrap_or_default();
         Purge(Purge) => u64 = purged;
+        ReadLog(ReadLog) => internal::LogRead = log_read.unwrap_or_default();
         ReadProducers(ReadProducers) => Vec<internal::ProducerStored> = producers;
         ReadSchemas(ReadSchemas) => internal::SchemaEntries = schemas.unwrap_or_default();
         Scheduled(Scheduled) => u64 = scheduled_offset;

@@ -80,7 +80,8 @@ pub(crate) async fn commit_here(
         None => None,
         to => Some(Box::pin(reader::offset_of(segment, to)).await?),
     };
-    let command = |answer| Command::Commit(Box::new(CommitAsked { commit, txn, moves_to }), answer);
+    let commit = CommitAsked { commit, txn, moves_to, only_forward: asked.only_forward };
+    let command = |answer| Command::Commit(Box::new(commit), answer);
     let deadline = shared.config.limits.unary_deadline;
     let mark_delete_next = calls::ask(shared, segment, &subscription, command, deadline).await?;
     // A successor may have stored another offset. Only the store or a write shows that there is none (C7).

@@ -1,21 +1,26 @@
 //! Keeps dead letters until somebody handles them: the subscription `replay` holds them, and no inherited policy takes them from it.
 
+use geminga_managed_ledger::Settlement;
 use geminga_proto::{
     RETENTION_RULE_SINCE,
     dead_letter::REPLAY,
+    ids::SubscriptionId,
     names::{SubscriptionName, TopicName},
     policies::{BYTES_MAX, TIME_MAX_MS},
     reason::Reason,
-    v1::{Policies, SubscriptionSettings, SubscriptionType},
+    v1::{Batch, Policies, PublishRequest, SubscriptionSettings, SubscriptionType},
 };
 use geminga_runtime::boxed;
 
 use crate::{
-    auth::Pass,
-    catalog::{Beginning, Flags, NewTopic, Start, Topic, with_defaults},
+    auth::{Caller, Pass},
+    catalog::{Beginning, Flags, NewTopic, Start, Subscription, Topic, with_defaults},
     context::SharedContext,
-    errors::Refusal,
+    errors::{Refusal, newer},
     lifecycle,
+    listener::{Connection, NOWHERE},
+    ownership::Segment,
+    publish, storage_errors,
 };
 
 /// Finds or creates a dead-letter topic, and protects it. Unless a caller has configured it, the topic is the broker's own, and no
@@ -38,6 +43,50 @@ pub(super) async fn prepare(
     };
     protect(shared, &topic).await?;
     Ok(topic)
+}
+
+/// Stores the dead letters of a consumer that pulls by offset. Whoever configured their topic must still be allowed to publish there (S1).
+///
+/// # Errors
+/// PERMISSION_DENIED; as [`prepare`]; a refusal of the batch.
+#[boxed]
+pub(crate) async fn store_dead_letters(
+    shared: &SharedContext,
+    topic: &TopicName,
+    subscription: &Subscription,
+    batch: Batch,
+) -> Result<(), Refusal> {
+    let name = TopicName::parse(&subscription.dead_letter_topic(topic))?;
+    let request = PublishRequest {
+        topic: name.to_string(),
+        segment: Some(0),
+        batch: Some(batch),
+        ..PublishRequest::default()
+    };
+    let is_default = name == topic.of_dead_letters(&subscription.name, subscription.id.0);
+    let mut namer = None;
+    if !is_default && !subscription.letters_by.is_empty() {
+        let caller = Caller::of_names(&subscription.letters_by);
+        let pass = Pass::new(caller.ok_or_else(|| newer("a kind of principal"))?, NOWHERE);
+        shared.authorizer.check(&pass, &request)?;
+        namer = Some(pass);
+    }
+    prepare(shared, &name, namer.as_ref()).await?;
+    let own = Connection::internal(&shared.config.limits);
+    Box::pin(publish::publish_admitted(shared, &own, request)).await.map(drop)
+}
+
+/// Adds such a dead letter to the count of its cursor, which the console and the alerts show.
+///
+/// # Errors
+/// An error of the cursor log.
+#[boxed]
+pub(crate) async fn count_letter_here(
+    segment: &Segment,
+    id: SubscriptionId,
+) -> Result<(), Refusal> {
+    let counted = segment.ledger().settle(id, Settlement::ExternalLetter).await;
+    counted.map(drop).map_err(|error| storage_errors::of_settle(&error))
 }
 
 /// A dead-letter topic as the broker creates it.

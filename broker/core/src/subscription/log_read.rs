@@ -129,7 +129,8 @@ fn wanted(
     for offset in base.max(from)..end {
         let index = stored.header.index.as_ref();
         let due_ms = index.map_or(0, |it| it.schedule((offset - base) as usize).deliver_at_ms);
-        let was_due = start.as_ref().is_some_and(|it| offset < it.end_offset && due_ms <= it.time_ms);
+        let was_due =
+            start.as_ref().is_some_and(|it| offset < it.end_offset && due_ms <= it.time_ms);
         if was_due || ledger.is_settled(id, Offset(offset)) {
             wanted.remove(offset, offset + 1);
         }

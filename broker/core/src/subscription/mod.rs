@@ -11,7 +11,7 @@
 //! - `barrier`: the calls between the child of a split and its parent;
 //! - `unused`: subscriptions that change their type, or are deleted, when they have no consumers;
 //! - `coverage`: subscriptions on only some segments; `takeover`: a native consumer's start where a group has no offset;
-//! - `commits`: the offsets of external consumers; `leased_pull`: pulls that return stored batches;
+//! - `commits`: the offsets of external consumers; `log_read`: their reads through any broker; `leased_pull`: pulls that return stored batches;
 //! - `by_offset`: the checks and acks of half messages; `recall`: withdraws a delayed message from all subscriptions.
 
 mod abandoned;
@@ -34,6 +34,7 @@ mod handle;
 pub(crate) mod inboxes;
 mod inspect;
 mod leased_pull;
+mod log_read;
 mod peek;
 mod pull;
 pub(crate) mod read_budget;
@@ -67,7 +68,9 @@ pub(crate) use calls::{
 };
 pub(crate) use commits::{FENCE, commit_here, read_commit_here};
 pub(crate) use coverage::{cover_here, first_coverage, has_partial_subscriptions, uncover_here};
-pub(crate) use dead_letter_topic::create_replay_subscription;
+pub(crate) use dead_letter_topic::{
+    count_letter_here, create_replay_subscription, store_dead_letters,
+};
 pub(crate) use dead_letters::decided as dead_letters;
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
 pub(crate) use due::{count_due, count_due_here};
@@ -75,6 +78,7 @@ pub use forwarder::{Forwarder, MessageKind, QueueWriter, Verdict};
 pub(crate) use inboxes::publish_anywhere;
 pub(crate) use inspect::inspect_here;
 pub(crate) use leased_pull::pull_leased_here;
+pub(crate) use log_read::read_log_here;
 pub(crate) use pull::{await_any, await_messages_here, pull_admitted};
 pub(crate) use reader::offset_of;
 pub(crate) use recall::recall_here;

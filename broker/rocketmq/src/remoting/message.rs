@@ -254,11 +254,11 @@ pub(crate) struct Place<'a> {
 }
 
 impl Content<'_> {
-    fn header(&self, name: &str) -> Option<&[u8]> {
+    pub(crate) fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers.iter().find(|header| header.0 == name.as_bytes()).map(|header| header.1)
     }
 
-    fn parsed<T: FromStr>(&self, name: &str) -> Option<T> {
+    pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Option<T> {
         str::from_utf8(self.header(name)?).ok()?.parse().ok()
     }
 

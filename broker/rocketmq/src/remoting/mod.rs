@@ -46,7 +46,6 @@ pub struct Remoting {
     pub(crate) core: CoreHandle,
     pub(crate) metrics: RocketMqMetrics,
     pub(crate) send: send::State,
-    pub(crate) pull: pull::State,
     pub(crate) members: members::State,
     next_client: AtomicU64,
 }
@@ -56,7 +55,6 @@ impl Remoting {
     pub fn new(core: CoreHandle, metrics: RocketMqMetrics) -> Arc<Self> {
         Arc::new(Self {
             send: send::State::default(),
-            pull: pull::State::new(&core),
             members: members::State::new(&core),
             next_client: AtomicU64::new(1),
             core,

@@ -92,9 +92,17 @@ impl<'a> CopySearch<'a> {
         let letters = self.readable(&name).await?;
         let (offset, mut others, mut has_unnamed) =
             (self.original.offset.to_string(), 0_u64, false);
+        // The copies for a consumer that pulls by offset are not numbered by a cursor.
+        let notes = [
+            (dead_letter::ORIGIN_TOPIC, self.topic.name.to_string()),
+            (dead_letter::ORIGIN_SEGMENT, self.original.segment.to_string()),
+            (dead_letter::ORIGIN_OFFSET, offset.clone()),
+            (dead_letter::SUBSCRIPTION, subscription.name.to_string()),
+        ];
         let is_copy = |seen: &Seen<'_>| {
             if seen.delivery.producer_name != cursor.dead_letter_producer {
-                return false;
+                return !seen.delivery.producer_name.ends_with("~dlq")
+                    && notes.iter().all(|(name, text)| note(seen, name) == text.as_str());
             }
             let origin = note(seen, dead_letter::ORIGIN_OFFSET);
             (others, has_unnamed) = (others + 1, has_unnamed || origin.is_empty());

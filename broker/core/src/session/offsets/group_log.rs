@@ -8,7 +8,7 @@ use geminga_proto::{
     ids::SegmentId,
     internal::v1::{
         LogRead,
-        segment_request::{CommitOffset, ReadLog},
+        segment_request::{CommitOffset, CountLetter, ReadLog},
     },
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
@@ -187,7 +187,11 @@ impl GroupLog {
         metrics.dispatch_messages.inc_by(messages);
         metrics.dispatch_bytes.inc_by(bytes);
         let group = self.subscription().map_or("", |found| found.name.as_str());
-        self.session.note_activity(Activity::consumer(&self.topic.name, group, ""), messages, bytes);
+        self.session.note_activity(
+            Activity::consumer(&self.topic.name, group, ""),
+            messages,
+            bytes,
+        );
     }
 
     /// Resolves when an end may be beyond `seen`, or the segment may have another owner. Cancel-safe.
@@ -281,7 +285,14 @@ impl GroupLog {
     #[boxed]
     pub async fn dead_letter(&self, letter: Outgoing) -> Result<(), Refusal> {
         let batch = messages::batch(vec![letter], (1, 1));
-        let of = (&self.topic.name, self.existing()?);
-        store_dead_letters(&self.session.shared, of, batch).await
+        let (shared, subscription) = (&self.session.shared, self.existing()?);
+        store_dead_letters(shared, &self.topic.name, subscription, batch).await?;
+        shared.metrics.dead_letters.inc();
+        // After an error the client would send the letter again.
+        let call = CountLetter { subscription: subscription.id.0 };
+        if let Err(refusal) = relay::ask(shared, self.id, call).await {
+            tracing::warn!(topic = %self.topic.name, subscription = %subscription.name, %refusal, "a dead letter is stored, but missing from the subscription's count");
+        }
+        Ok(())
     }
 }

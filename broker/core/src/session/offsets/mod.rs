@@ -3,6 +3,7 @@
 
 mod expiry;
 pub(super) mod external;
+mod group_log;
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use self::external::SEGMENTS_AT_ONCE;
+pub use self::group_log::{GroupLog, ReadFor};
 use super::{CoreHandle, Session};
 use crate::{
     catalog::{Subscription, Topic},

@@ -55,15 +55,21 @@ impl Commits {
 impl Dispatcher {
     pub(super) fn commit(
         &mut self,
-        CommitAsked { mut commit, txn, moves_to }: CommitAsked,
+        CommitAsked { mut commit, txn, moves_to, only_forward }: CommitAsked,
         answer: Answer<u64>,
     ) {
         if self.core.gauges().1 > 0 || self.core.has_pending_acks() {
             let words = format!(
-                "subscription {} has native consumers; a Kafka group takes it over once they have left",
+                "subscription {} has native consumers; a consumer group takes it over once they have left",
                 self.name
             );
             return drop(answer.send(Err(Refusal::new(Reason::ConsumerExists, words))));
+        }
+        // Such an offset is of an earlier log, from before a restore or a deletion. It would settle messages that nobody has got.
+        let end = self.segment.ledger().next_offset().0;
+        if self.core.kind().is_shared() && commit.offset > end.cast_signed() {
+            let words = format!("offset {} is beyond the segment's end, {end}", commit.offset);
+            return drop(answer.send(Err(Refusal::request(words))));
         }
         let fence = self.commits.fence.max(self.segment.ledger().commit_fence(self.id));
         // A coordinator before feature level 11 sends no fence.
@@ -90,7 +96,11 @@ impl Dispatcher {
             let on_its_way = if self.records.is_empty() { 0 } else { self.commits.last };
             self.commits.last = offset;
             let reached = on_its_way.max(ledger.mark_delete_next(self.id).map_or(0, |next| next.0));
-            if moves_to.is_some() || offset < reached {
+            if only_forward {
+                let at_cursor = ledger.mark_delete_next(self.id).map_or(0, |next| next.0);
+                commit.offset = offset.max(at_cursor).cast_signed();
+                self.commits.last = offset.max(reached);
+            } else if moves_to.is_some() || offset < reached {
                 let record = self.core.reset(offset);
                 self.commits.back.insert(record, Commit { left_at: offset, ..commit });
                 self.answers.insert(record, to);
@@ -140,7 +150,7 @@ impl Dispatcher {
     pub(super) fn refuse_beside_member(&self) -> Result<(), Refusal> {
         let Some(member) = self.external_consumer() else { return Ok(()) };
         let words = format!(
-            "the subscription is consumed by the Kafka client {member:?}; stop the members of its group first"
+            "the subscription is consumed by the client {member:?}; stop the members of its group first"
         );
         Err(Refusal::new(Reason::ConsumerExists, words).with("consumer", member))
     }
@@ -195,7 +205,7 @@ impl Dispatcher {
             (held.by, held.consumer) = (HeldBy::Lease.into(), name.clone());
             held_messages += held.messages;
             explained.summary = format!(
-                "message {}: the Kafka client {name:?} has not committed it yet",
+                "message {}: the client {name:?} has not committed it yet",
                 held.first_offset
             );
         }

@@ -172,7 +172,7 @@ fn presence(client: &Client, valid_ms: u32) -> Presence {
 
 /// Stores the last offsets of a client that has left this group or all, and ends its presence.
 pub(crate) async fn left(client: &Arc<Client>, group: Option<&GroupName>) {
-    let mut queues = Vec::new();
+    let mut queues: Vec<Arc<Queue>> = Vec::new();
     client.pull.queues.lock().all.retain(|target, (queue, _)| {
         let is_left = group.is_none_or(|group| *group == target.group);
         queues.extend(is_left.then(|| Arc::clone(queue)));

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use geminga_core::{GroupLog, ReadFor, messages::Outgoing};
 use geminga_proto::{
     dead_letter::{
-        self, ATTEMPTS, ORIGIN_OFFSET, ORIGIN_PUBLISH_TIME_MS, ORIGIN_SEGMENT, ORIGIN_TOPIC, REASON,
-        SUBSCRIPTION, UNDECODABLE,
+        self, ATTEMPTS, ORIGIN_OFFSET, ORIGIN_PUBLISH_TIME_MS, ORIGIN_SEGMENT, ORIGIN_TOPIC,
+        REASON, SUBSCRIPTION, UNDECODABLE,
     },
     names::TopicName,
     v1::{Header, Record},
@@ -120,7 +120,12 @@ fn copy((target, named): (&Target, &str), found: &Found<'_>) -> Record {
 }
 
 /// A copy that uses up no attempt.
-pub(super) fn deferred(of: (&Target, &str), found: &Found<'_>, now_ms: u64, due_ms: u64) -> Outgoing {
+pub(super) fn deferred(
+    of: (&Target, &str),
+    found: &Found<'_>,
+    now_ms: u64,
+    due_ms: u64,
+) -> Outgoing {
     let mut record = copy(of, found);
     record.headers.entry(DEFERRED_MS.to_owned()).or_insert_with(|| now_ms.to_string());
     Outgoing { deliver_at_ms: due_ms, ..Outgoing::from(record) }
@@ -166,7 +171,8 @@ pub(crate) async fn send_to_retry(request: &Request) -> Result<Response, Failure
     let topic = format!("{}/{}", group.namespace, request.topic(named)?.topic());
     let origin = Target { queue: 0, group, topic: TopicName::parse(&topic)? };
     let log = origin.subscribe(request, false).await?;
-    let mut record = Outgoing::from(send::message_of(request).await?).record;
+    let (message, _memory) = send::message_of(request).await?;
+    let mut record = Outgoing::from(message).record;
     record.headers.retain(|name, _| !is_note(name) && name != DELIVERY_MS);
     record.headers.insert(ORIGIN_TOPIC.to_owned(), topic);
     let attempts = request.optional::<i32>("reconsumeTimes")?.unwrap_or(0).max(1);

@@ -112,7 +112,8 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
         0 => None,
         _ => Some(parse(request.get("expressionType"), request.get("subscription"))?),
     };
-    let wait_ms: u64 = if flags & SUSPENDS == 0 { 0 } else { request.parse("suspendTimeoutMillis")? };
+    let wait_ms: u64 =
+        if flags & SUSPENDS == 0 { 0 } else { request.parse("suspendTimeoutMillis")? };
     let deadline = request.arrived + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
     let commit: i64 = if flags & COMMITS == 0 { -1 } else { request.parse("commitOffset")? };
     let mut commit = u64::try_from(commit).ok();
@@ -158,7 +159,8 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
             if let Some(commit) = commit.take().filter(|_| log.subscription().is_some()) {
                 queue.commit_soon(request, log, commit);
             }
-            let mut pulling = Pulling { request, target: &target, log, own, is_pushed, others: None };
+            let mut pulling =
+                Pulling { request, target: &target, log, own, is_pushed, others: None };
             let Taken { body, stop } = pulling.take(&mut ahead, messages_max).await?;
             last = ahead.read.clone();
             let next = stop.map_or(ahead.next_offset(), |(at, _)| at);
@@ -238,7 +240,8 @@ impl Pulling<'_> {
     async fn take(&mut self, ahead: &mut Ahead, messages_max: u32) -> Result<Taken, Failure> {
         let (request, target, log) = (self.request, self.target, self.log);
         let (topic, queue, is_retry) = (request.text("topic")?, target.queue, target.is_retry());
-        let (of_admin, now_ms) = (log.subscription().and_then(stored_filter), request.core().now_ms());
+        let (of_admin, now_ms) =
+            (log.subscription().and_then(stored_filter), request.core().now_ms());
         let (mut body, mut messages, mut stop) = (Vec::new(), 0, None);
         let (mut deferred, mut deferred_bytes, mut for_others) = (Vec::new(), 0, 0);
         while messages < messages_max
@@ -266,7 +269,8 @@ impl Pulling<'_> {
                 Verdict::Deliver => {
                     let position = Position { is_retry, queue, offset }.packed();
                     retries::show_attempts(&mut found.content, is_retry);
-                    let place = Place { topic, queue, offset, position, stored_ms, properties: &[] };
+                    let place =
+                        Place { topic, queue, offset, position, stored_ms, properties: &[] };
                     found.content.write(&place, &mut body);
                     messages += 1;
                     continue;
@@ -310,7 +314,8 @@ impl Pulling<'_> {
             return Verdict::Pass;
         }
         let (client, Target { group, topic, .. }) = (&self.request.client, self.target);
-        let others = self.others.get_or_insert_with(|| members::other_filters(client, group, topic));
+        let others =
+            self.others.get_or_insert_with(|| members::other_filters(client, group, topic));
         match others.iter().any(|member| wants(member, &found.content)) {
             true => Verdict::ForOthers,
             false => Verdict::Pass,

@@ -27,7 +27,7 @@ impl Dispatcher {
             };
             return Some(MessageStatus {
                 state: MessageState::Uncommitted.into(),
-                summary: format!("the Kafka group has not committed it; {why}"),
+                summary: format!("the group has not committed it; {why}"),
                 consumer: member.map(|name| self.consumer_named(name)),
                 ..MessageStatus::default()
             });
