@@ -12,6 +12,7 @@
 //! - `unused`: subscriptions that change their type, or are deleted, when they have no consumers;
 //! - `coverage`: subscriptions on only some segments; `takeover`: a native consumer's start where a group has no offset;
 //! - `commits`: the offsets of external consumers; `log_read`: their reads through any broker; `leased_pull`: pulls that return stored batches;
+//! - `scheduled`: publishes scheduled messages when they are due;
 //! - `by_offset`: the checks and acks of half messages; `recall`: withdraws a delayed message from all subscriptions.
 
 mod abandoned;
@@ -43,6 +44,7 @@ mod reader_filter;
 mod reader_throttle;
 mod recall;
 mod router;
+mod scheduled;
 mod service;
 mod settings;
 mod settled;
@@ -82,6 +84,7 @@ pub(crate) use log_read::read_log_here;
 pub(crate) use pull::{await_any, await_messages_here, pull_admitted};
 pub(crate) use reader::offset_of;
 pub(crate) use recall::recall_here;
+pub(crate) use scheduled::wrap as wrap_scheduled;
 pub(crate) use service::serve as serve_stream;
 pub(crate) use settings::keep as keep_settings;
 pub(crate) use takeover::note_group_start;
