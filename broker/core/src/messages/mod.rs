@@ -39,6 +39,7 @@ pub(crate) use self::{
     recall::recall,
     receive::receive,
     request::{first_reply, request},
+    schedule::schedule,
     send::send,
 };
 use crate::errors::Refusal;

@@ -24,6 +24,7 @@ pub(crate) async fn schedule(
     (topic, segment): (&Topic, Option<u32>),
     mut messages: Vec<Outgoing>,
 ) -> Result<Vec<RecallHandle>, Refusal> {
+    topic.check_writable()?;
     super::send::check(&SendRequest::default(), &messages, &shared.config.limits)?;
     let sequences = (1, messages.len() as u64);
     let whole = batch_of(messages.iter(), sequences);
