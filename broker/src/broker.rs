@@ -217,6 +217,12 @@ impl Broker {
         &self.exchanges
     }
 
+    /// See [`Core::access`].
+    #[must_use]
+    pub fn access(&self) -> geminga_core::extension::CoreAccess {
+        self.core.access()
+    }
+
     /// Refuses `/metrics` to callers without the grant for it.
     #[must_use]
     pub fn metrics_guard(&self) -> MetricsGuard {

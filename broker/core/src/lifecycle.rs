@@ -181,7 +181,11 @@ pub(crate) async fn create_topic_unlimited(
         return Err(Refusal::new(Reason::InvalidName, message));
     }
     check_segments(context, new.segments)?;
-    if new.segments > 1 && context.feature_level.get() >= geminga_proto::KAFKA_APPLICATIONS_SINCE {
+    // A mirror does not look at the keys that it copies.
+    if new.segments > 1
+        && new.standby.is_none()
+        && context.feature_level.get() >= geminga_proto::KAFKA_APPLICATIONS_SINCE
+    {
         new.kafka.set_key_placement(KeyPlacement::Open);
     }
     new.kafka.strict_publish = context.feature_level.get() >= geminga_proto::STRICT_PUBLISH_SINCE;
@@ -578,6 +582,7 @@ pub(crate) async fn update_subscription(
     edit: impl Fn(&mut Subscription) -> Result<(), Refusal>,
 ) -> Result<Subscription, Refusal> {
     let checked = move |subscription: &mut Subscription| {
+        subscription.check_released(topic.standby.is_some())?;
         edit(subscription)?;
         if subscription.removes_messages() && subscription.has_external_offsets() {
             let message = format!(

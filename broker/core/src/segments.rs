@@ -153,6 +153,12 @@ async fn performed(
         ReadLog => subscription::read_log_here(context, segment, call).await?,
         CountLetter => subscription::count_letter_here(segment, SubscriptionId(call.subscription)).await?,
         ReadCommit => subscription::read_commit_here(context, segment, call).await?,
+        ReadEnd => {
+            if call.is_promoted {
+                ownership.end_copies(segment).await?;
+            }
+            segment.ledger().next_offset().0
+        },
         Attend => {
             let has_no_native_consumer = segment.dispatchers().attend(call);
             if !call.member.is_empty() {

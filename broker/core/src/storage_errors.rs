@@ -54,6 +54,7 @@ pub(crate) fn of_producer(error: &ProducerError) -> Refusal {
             refuse(Reason::ProducerExists)
         }
         ProducerError::BacklogQuota => refuse(Reason::BacklogQuota),
+        ProducerError::Standby => refuse(Reason::Standby).after(LOADING_DELAY),
         ProducerError::NotNamed => refuse(Reason::InvalidRequest),
         ProducerError::NotEnoughBookies(_) => refuse(Reason::NotEnoughBookies),
         ProducerError::MetadataUnavailable => {
@@ -86,6 +87,8 @@ pub(crate) fn of_publish(error: &PublishError) -> Refusal {
         PublishError::LayoutChanged { split_epoch } => {
             refuse(Reason::LayoutChanged).with("layout_epoch", split_epoch)
         }
+        PublishError::Standby => refuse(Reason::Standby).after(LOADING_DELAY),
+        PublishError::Promoted => refuse(Reason::InvalidRequest).with("promoted", true),
         PublishError::Busy => refuse(Reason::Busy),
         PublishError::BacklogQuota { .. } => refuse(Reason::BacklogQuota),
         PublishError::Full { free } => subscription_full(free),

@@ -1,7 +1,7 @@
 //! The offsets and sizes of batches that are addressed to one subscription, such as replayed dead letters, or to none, because
-//! their transaction was aborted. They are no part of another subscription's backlog quota. Pure.
+//! their transaction was aborted or they are gaps. They are no part of another subscription's backlog quota. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use geminga_proto::ids::SubscriptionId;
 
@@ -10,6 +10,10 @@ const RUNS_MAX: usize = 100_000;
 
 /// The addressee of aborted batches, as in their stand-ins.
 pub(crate) const NOBODY: SubscriptionId = SubscriptionId(u64::MAX);
+/// The addressee of gaps.
+const GAP: SubscriptionId = SubscriptionId(u64::MAX - 1);
+/// Only the last gaps are kept, since a copied log has one after each transaction.
+const GAPS_MAX: usize = 1_024;
 
 /// Neighbouring messages for one subscription.
 #[derive(Clone, Copy, Debug)]
@@ -22,13 +26,17 @@ pub(crate) struct Run {
     pub(crate) bytes: u64,
 }
 
-/// Disjoint runs by their first offset.
+/// Disjoint runs by their first offset, and the first offsets of the gaps among them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Addressed(BTreeMap<u64, Run>);
+pub(crate) struct Addressed(BTreeMap<u64, Run>, BTreeSet<u64>);
 
 impl Addressed {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn has_gaps(&self) -> bool {
+        !self.1.is_empty()
     }
 
     /// Adds one batch, unless it is known.
@@ -40,7 +48,15 @@ impl Addressed {
                 (before.end, before.bytes) = (run.end, before.bytes + run.bytes);
             }
             _ if is_full => {}
-            _ => drop(self.0.insert(run.first, run)),
+            _ => {
+                self.0.insert(run.first, run);
+                self.1.extend((run.addressee == GAP).then_some(run.first));
+            }
+        }
+        if self.1.len() > GAPS_MAX
+            && let Some(oldest) = self.1.pop_first()
+        {
+            self.0.remove(&oldest);
         }
     }
 
@@ -48,7 +64,7 @@ impl Addressed {
         while let Some(entry) = self.0.first_entry()
             && entry.get().end <= first
         {
-            entry.remove();
+            self.1.remove(&entry.remove().first);
         }
     }
 

@@ -102,6 +102,9 @@ pub enum ProducerError {
     /// Open again when the subscriptions have caught up.
     #[error("the backlog exceeds its quota: consume it, or raise the quota")]
     BacklogQuota,
+    /// Open again after the promotion (MR1).
+    #[error("the topic is on standby: only its mirror writes to it until it is promoted")]
+    Standby,
     /// Only a named producer can fence others.
     #[error("only a named producer can fence other producers")]
     NotNamed,
@@ -173,6 +176,12 @@ pub enum PublishError {
         "the segment was split at layout epoch {split_epoch}; route the batch's messages again"
     )]
     LayoutChanged { split_epoch: u64 },
+    /// Nothing was stored, and the batches chained after this one are refused too. Send again after the promotion (MR1).
+    #[error("the topic is on standby: only its mirror writes to it until it is promoted")]
+    Standby,
+    /// Nothing was stored, and no further copy will be (MR5).
+    #[error("the topic is not on standby, so it takes no copies")]
+    Promoted,
     /// Nothing was stored: the owner is overloaded.
     #[error("the segment's queue is full")]
     Busy,

@@ -13,7 +13,7 @@ use crate::{Chunk, Envelope, Payload, Records, kept_runs, native::signed, pulsar
 
 /// The addressee of an aborted batch as it is read. No subscription has this id, and it is never stored.
 const NOBODY: u64 = u64::MAX;
-/// In the same way, the addressee of a [gap](StoredBatch::gap).
+/// The addressee of a [gap](StoredBatch::gap). It is stored in the log of a mirror (MR3).
 const GAP: u64 = u64::MAX - 1;
 
 /// A stored batch.

@@ -59,6 +59,7 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::SegmentFenced => segment_fenced().boxed(),
         Reason::NotEnoughBookies => not_enough_bookies().boxed(),
         Reason::MetadataUnavailable => metadata_unavailable().boxed(),
+        Reason::Standby => crate::kafka::standby::refusal().boxed(),
         Reason::OutOfSequence => out_of_sequence().boxed(),
         Reason::SequenceConflict => sequence_conflict().boxed(),
         Reason::ProducerFenced => producer_fenced().boxed(),

@@ -60,6 +60,8 @@ pub(crate) struct Pass {
     pub is_relayed: bool,
     /// A broker publishes for itself, so policies do not limit the request.
     pub is_internal: bool,
+    /// A mirror makes the request, so it may change what is on standby (MR1).
+    pub is_mirror: bool,
     /// A missing topic is not created for the request.
     pub creates_no_topic: bool,
     /// The broker opens the stream for a worker, so it uses no stream slot of the connection.
@@ -78,6 +80,7 @@ impl Pass {
             problem: None,
             is_relayed: false,
             is_internal: false,
+            is_mirror: false,
             creates_no_topic: false,
             is_feed: false,
             needs: Mutex::default(),

@@ -103,6 +103,8 @@ pub(crate) struct ConfiguredPolicies {
     pub deleted_below: BTreeMap<u32, u64>,
     /// The topic was created with Kafka's partitioner: `delete_acknowledged` does not apply to it.
     pub is_log: bool,
+    /// The topic is on standby, so they delete nothing yet (MR1).
+    pub is_standby: bool,
     /// From the topic's Kafka configuration.
     pub compaction: CompactionPolicy,
     /// The keys of a topic's four levels.
@@ -441,6 +443,7 @@ impl Catalog {
                 segments,
                 deleted_below,
                 is_log,
+                is_standby: topic.standby.is_some(),
                 compaction,
                 read_from,
             };
@@ -591,6 +594,7 @@ impl Catalog {
                     if value.deleting {
                         return Err(topic_not_found(name));
                     }
+                    super::standby::check_writable(name, value.standby.as_ref())?;
                     let above = self.configured_policies_in(name.namespace()).await?.policies;
                     value.policies = Some(to_stored(change.apply_to_topic(&value, &above)));
                     put_if_unchanged(key, revision, &value)

@@ -73,6 +73,8 @@ pub struct Flags {
     pub starts_with_delayed: bool,
     /// It was created as shared, and becomes key-shared when a consumer meets a message that needs its order.
     pub orders_on_demand: bool,
+    /// A mirror copies its offsets, and nobody else uses it while its topic is on standby (MR4).
+    pub is_held: bool,
 }
 
 /// Options for the creation of a subscription.
@@ -210,6 +212,7 @@ impl Subscription {
                 routes_dead_letters: value.routes_dead_letters,
                 starts_with_delayed: value.starts_with_delayed,
                 orders_on_demand: value.orders_on_demand,
+                is_held: value.is_held,
             },
             queue: value.queue.unwrap_or_default(),
             attributes: value.attributes,
@@ -317,6 +320,7 @@ impl Subscription {
             routes_dead_letters: self.flags.routes_dead_letters,
             starts_with_delayed: self.flags.starts_with_delayed,
             orders_on_demand: self.flags.orders_on_demand,
+            is_held: self.flags.is_held,
             attributes: self.attributes.clone(),
             queue: queue_settings::if_set(&self.queue),
             coverage,
@@ -402,6 +406,9 @@ impl Catalog {
             else {
                 return Err(topic_not_found(&topic.name));
             };
+            if flags.is_held && topic.standby.is_none() {
+                return Err(super::promoted(&topic.name));
+            }
             let (id, txn) = self.next_id(SUBSCRIPTIONS).await?;
             let mut subscription = Subscription {
                 id: SubscriptionId(id),

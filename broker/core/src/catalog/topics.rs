@@ -14,15 +14,15 @@ use geminga_proto::{
     names::{NamespaceName, TopicName},
     reason::Reason,
     storage::v1::{
-        self as storage, KafkaTopic, TopicValue, kafka_topic::KeyPlacement, topic_value,
+        self as storage, KafkaTopic, Standby, TopicValue, kafka_topic::KeyPlacement, topic_value,
     },
     txn::COORDINATORS,
     v1::{KeyRange, Layout, Partitioner, Policies, SegmentInfo},
 };
 
 use super::{
-    Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, contended, put, put_if_unchanged,
-    records::FORMAT, retention, subscriptions::name_in,
+    Catalog, Listing, PageRequest, Record, TOPICS, TRIES_MAX, contended, promoted, put,
+    put_if_unchanged, records::FORMAT, retention, subscriptions::name_in,
 };
 use crate::{
     config::SEGMENTS_MAX,
@@ -49,6 +49,8 @@ pub struct Topic {
     pub trims_settled: bool,
     /// It was created for a queue, whose subscription owns it.
     pub is_of_queue: bool,
+    /// Set while only a mirror writes it (MR1).
+    pub standby: Option<Arc<Standby>>,
     pub created_at_ms: u64,
     /// Its deletion has begun; clients do not find it.
     pub deleting: bool,
@@ -66,10 +68,11 @@ pub struct NewTopic {
     pub partitioner: Partitioner,
     pub policies: Option<Policies>,
     pub kafka: KafkaTopic,
-    /// As in [`Topic`], like the next two.
+    /// As in [`Topic`], like the next three.
     pub default_retention_ms: Option<u64>,
     pub trims_settled: bool,
     pub is_of_queue: bool,
+    pub standby: Option<Arc<Standby>>,
 }
 
 impl NewTopic {
@@ -135,6 +138,7 @@ impl Topic {
             default_retention_ms: None,
             trims_settled: false,
             is_of_queue: false,
+            standby: None,
             created_at_ms: 0,
             deleting: false,
             policies: None,
@@ -324,6 +328,7 @@ impl Topic {
             default_retention_ms: value.default_retention_ms,
             trims_settled: value.trims_settled,
             is_of_queue: value.is_of_queue,
+            standby: value.standby.clone().map(Arc::new),
             created_at_ms,
             deleting: value.deleting,
             policies: value.policies.map(retention::from_stored).map(Box::new),
@@ -345,6 +350,7 @@ impl Topic {
             default_retention_ms: self.default_retention_ms,
             trims_settled: self.trims_settled,
             is_of_queue: self.is_of_queue,
+            standby: self.standby.as_deref().cloned(),
         }
     }
 }
@@ -382,6 +388,7 @@ impl Catalog {
                 default_retention_ms: new.default_retention_ms,
                 trims_settled: new.trims_settled,
                 is_of_queue: new.is_of_queue,
+                standby: new.standby.clone(),
                 created_at_ms: self.clock.now().0,
                 deleting: false,
                 policies: new.policies.map(Box::new),
@@ -424,8 +431,46 @@ impl Catalog {
     /// Changes a topic, and creates the ledger lists of its new segments. `edit` may be applied to its own result.
     ///
     /// # Errors
-    /// TOPIC_NOT_FOUND; an error of `edit`.
-    pub(crate) async fn change_topic(
+    /// TOPIC_NOT_FOUND; STANDBY; an error of `edit`.
+    pub(crate) fn change_topic(
+        &self,
+        topic: &Topic,
+        edit: impl Fn(&mut Topic) -> Result<(), Refusal>,
+    ) -> impl Future<Output = Result<Topic, Refusal>> {
+        self.change_topic_as(false, topic, edit)
+    }
+
+    /// As [`Self::change_topic`]. A mirror changes only topics on standby, and nobody else changes those (MR1).
+    pub(crate) fn change_topic_as(
+        &self,
+        is_mirror: bool,
+        topic: &Topic,
+        edit: impl Fn(&mut Topic) -> Result<(), Refusal>,
+    ) -> impl Future<Output = Result<Topic, Refusal>> {
+        self.edit_stored_topic(topic, move |found: &mut Topic| {
+            if !is_mirror {
+                found.check_writable()?;
+            } else if found.standby.is_none() {
+                return Err(promoted(&found.name));
+            }
+            edit(found)
+        })
+    }
+
+    /// Takes a topic off standby, for good (MR5).
+    ///
+    /// # Errors
+    /// TOPIC_NOT_FOUND; an error of the metadata store.
+    #[boxed]
+    pub(crate) async fn promote_topic(&self, topic: &Topic) -> Result<Topic, Refusal> {
+        let edit = |found: &mut Topic| {
+            found.standby = None;
+            Ok(())
+        };
+        self.edit_stored_topic(topic, edit).await
+    }
+
+    async fn edit_stored_topic(
         &self,
         topic: &Topic,
         edit: impl Fn(&mut Topic) -> Result<(), Refusal>,

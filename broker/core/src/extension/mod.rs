@@ -12,16 +12,21 @@
 //! | the metadata store and the catalog | `metadata` | [`CoreAccess::commit`], [`follow`], [`CoreAccess::find_topic`] |
 //! | other brokers | `brokers` | [`CoreAccess::registered_brokers`], [`CoreAccess::await_topology`] |
 //! | store and count messages | `queues` | [`CoreAccess::forward`], [`CoreAccess::count_waiting`] |
+//! | copy another cluster's topics, for `geminga-mirror` | `standby`, `copier` | [`CoreAccess::create_standby`], [`CoreAccess::copier`], [`CoreAccess::promote`] |
 
 mod admission;
 mod brokers;
+mod copier;
 mod metadata;
 mod queues;
 mod secrets;
+mod standby;
 
 pub use self::{
     admission::{Caller, Declarer, PublishMemory, PublishQuota, administer},
     brokers::PresentPeriod,
+    copier::Copier,
+    standby::{CopiedCommit, GroupCopy},
 };
 pub use crate::{
     auth::{Authorized, Needs},

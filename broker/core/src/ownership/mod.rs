@@ -40,6 +40,7 @@ mod placement;
 mod registry;
 mod repair;
 mod segment;
+mod standby;
 mod step_aside;
 mod summary;
 mod turns;
@@ -610,6 +611,11 @@ impl Ownership {
         }
         let segment =
             Arc::new(Segment::new(id, topic.name.clone(), ledger, &self.inner.unloaded, memory));
+        if topic.standby.is_some() {
+            // The last owner may have taken publishes since the topic was read (MR5).
+            segment.ledger().set_standby(true);
+            self.follow_promotion(&segment).await?;
+        }
         let policies = policies?.pop().flatten();
         // Missing cursors are created before the segment is served, and before a policy trims it (C6).
         cursors::restore(&parts.catalog, &segment).await?;

@@ -313,6 +313,7 @@ async fn open_and_check(
 /// # Errors
 /// As [`RuleCheck::verdict`]; INVALID_REQUEST if another protocol places the topic's keys.
 pub(crate) fn check_ahead(shared: &Context, topic: &Topic, batch: &Batch) -> Result<(), Refusal> {
+    topic.check_writable()?;
     let check = RuleCheck::of_batch(shared, topic, 0, batch).after_seeing(batch);
     check.map_err(batch::unreadable)?.verdict()?;
     match batch::has_keys(batch) && keys::has_rule(shared, topic) {

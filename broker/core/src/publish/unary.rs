@@ -460,6 +460,7 @@ mod tests {
             default_retention_ms: None,
             trims_settled: false,
             is_of_queue: false,
+            standby: None,
             revision: Revision(1),
         }
     }

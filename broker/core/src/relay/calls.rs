@@ -64,6 +64,7 @@ owner_calls! {
         PreviewSeek(PreviewSeek) => admin::SeekEffect = seek_effect.unwrap_or_default();
         Purge(Purge) => u64 = purged;
         ReadLog(ReadLog) => internal::LogRead = log_read.unwrap_or_default();
+        ReadEnd(ReadEnd) => u64 = log_end;
         ReadProducers(ReadProducers) => Vec<internal::ProducerStored> = producers;
         ReadSchemas(ReadSchemas) => internal::SchemaEntries = schemas.unwrap_or_default();
         Scheduled(Scheduled) => u64 = scheduled_offset;

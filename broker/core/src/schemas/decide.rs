@@ -84,6 +84,17 @@ pub(crate) fn register(
             ));
         }
     }
+    add_version(state, wanted, now_ms, bytes_max)
+}
+
+/// As [`register`], in any mode.
+pub(crate) fn add_version(
+    state: &State,
+    wanted: &Wanted,
+    now_ms: u64,
+    bytes_max: u64,
+) -> Result<SchemaChange, Refusal> {
+    let Wanted { subject, schema, .. } = wanted;
     let guid = guid_of(schema);
     let id = match schema.id {
         0 => state.schema(SchemaKey::Guid(guid)).map_or(state.next_id(), |known| known.id),

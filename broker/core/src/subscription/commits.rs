@@ -59,9 +59,18 @@ pub(crate) async fn commit_here(
 ) -> Result<CommitReply, Refusal> {
     let ledger = segment.ledger();
     let (unchanged, lease_reads) = (ledger.unchanged_commits(), shared.ownership.lease_reads());
-    let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
+    let mut subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
+    let (mut commit, mut txn) = (asked.commit.clone().unwrap_or_default(), None);
+    if asked.is_copy {
+        if !(subscription.flags.is_held && ledger.is_standby()) {
+            return Ok(CommitReply::default());
+        }
+        subscription.flags.is_held = false; // for this commit alone (MR4)
+        commit.offset = commit.offset.min(ledger.next_offset().0.cast_signed());
+    }
+    // The stamp of a transaction would keep later copies out.
+    subscription.check_released(ledger.is_standby())?;
     coverage::widen(shared, &subscription).await?;
-    let (commit, mut txn) = (asked.commit.clone().unwrap_or_default(), None);
     if let Some(transaction) = &asked.transaction {
         let join = participant::join(shared, segment, transaction, &asked.principal, &asked.name);
         txn = Some(Box::pin(join).await?);
@@ -114,6 +123,10 @@ pub(crate) async fn read_commit_here(
 ) -> Result<ReadCommitReply, Refusal> {
     let subscription = find(shared, segment, (&asked.name, asked.subscription)).await?;
     let (ledger, id) = (segment.ledger(), subscription.id);
+    // A consumer waits for the release, while tools see the copied offsets.
+    if asked.stable {
+        subscription.check_released(ledger.is_standby())?;
+    }
     if !subscription.coverage.covers(segment.id().segment) && ledger.mark_delete_next(id).is_none()
     {
         // The group's first commit creates the cursor here. A tool that only looks must not.

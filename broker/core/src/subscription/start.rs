@@ -24,6 +24,14 @@ pub(super) async fn send(
     subscription: &Subscription,
     mut command: Command,
 ) -> Result<(), Refusal> {
+    if subscription.flags.is_held
+        && (command.is_use()
+            || matches!(command, Command::Seek(..) | Command::Skip(..) | Command::Purge(_)))
+        && let Err(why) = subscription.check_released(segment.ledger().is_standby())
+    {
+        refuse(command, &why);
+        return Err(why);
+    }
     if command.is_use() {
         segment.note_consumer_call();
     }

@@ -177,12 +177,17 @@ pub(crate) fn tell(
 ) {
     if let Some(set) = set {
         segment.set_limits(rates, limits_of(set));
+        // The broker that promoted the topic may have failed before it reached this owner (MR5).
+        if !set.is_standby {
+            segment.ledger().set_standby(false);
+        }
     }
     let policy = set.and_then(|set| {
         let policy = policy_of(set, segment.id().segment)?;
         Some(TierPolicy { read_from: set.read_from.clone(), ..policy })
     });
-    let policy = if keeps_all { policy.map(TierPolicy::keeping_all) } else { policy };
+    let is_standby = set.is_some_and(|set| set.is_standby);
+    let policy = if keeps_all || is_standby { policy.map(TierPolicy::keeping_all) } else { policy };
     set_policy(segment, policy);
     segment.set_policy_version(PolicyVersion {
         revision: set.and_then(|set| set.read_from.revision()),

@@ -154,7 +154,7 @@ impl Coordinated<'_> {
         core.has_native_consumers(&topic, &subscription).await
     }
 
-    /// Refuses a member beside native consumers. Topics that the group has already are not asked for again.
+    /// Refuses a member beside native consumers, or before its mirror has released the group. Topics that the group has already are not asked for again.
     pub(super) async fn check_free(&self, topics: Vec<String>) -> Result<(), Failure> {
         let held = self
             .client
@@ -164,10 +164,13 @@ impl Coordinated<'_> {
             .flatten()
             .unwrap_or_default();
         for topic in topics {
-            if let Some((_, found)) =
+            if let Some((of, found)) =
                 seen(&self.client.kafka.core, &self.key, &topic, &self.subscription)
             {
                 check_ordered(&found)?;
+                found
+                    .check_released(of.standby.is_some())
+                    .map_err(|why| Failure::from(why).of_group())?;
             }
             if !held.contains(&topic) && self.is_taken(&topic).await {
                 let words = format!(

@@ -171,14 +171,15 @@ fn first_and_count(runs: impl Iterator<Item = (u64, u64)>, end: Offset) -> (Offs
 
 impl ManagedLedger {
     /// The first offset and the size of a subscription's backlog. An external consumer never gets the messages that are addressed to
-    /// another subscription, so they are no part of its lag.
+    /// another subscription, so they are no part of its lag. Gaps are no part of any backlog.
     pub(super) fn lag_of(&self, id: SubscriptionId) -> Option<(Offset, u64)> {
         let end = *self.shared.end.borrow();
         let (dues, cursors) = (self.shared.dues.lock(), self.shared.cursors.lock());
         let cursor = cursors.get(&id)?;
         let (from, messages) = self.shared.backlog_of(id, cursor, end);
         let addressed = &dues.addressed;
-        Some(if messages == 0 || addressed.is_empty() || !cursor.is_at_commit() {
+        let skips_some = addressed.has_gaps() || (!addressed.is_empty() && cursor.is_at_commit());
+        Some(if messages == 0 || !skips_some {
             (from, messages)
         } else if from <= cursor.mark_delete_next() {
             let runs = once((from.0, cursor.mark_delete_next().0)).chain(cursor.open_below(end));

@@ -39,6 +39,7 @@ mod settle;
 mod settling;
 mod sleep;
 mod split;
+mod standby;
 mod storage;
 mod traffic;
 mod transactions;
@@ -62,7 +63,7 @@ use geminga_proto::{
     ids::{Epoch, LedgerId, Offset, SegmentId, SubscriptionId},
     storage::v1::SegmentSummary,
 };
-use geminga_runtime::watch;
+use geminga_runtime::{budget::Permit, watch};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -93,7 +94,7 @@ use crate::{
     transactions::Transactions,
     types::{
         LeaseRecord, Origin, ProducerOpen, ProducerOpened, PublishBatch, Settlement, Start, Status,
-        Stored, TierProgress,
+        Stored, StoredBatch, TierProgress,
     },
 };
 
@@ -117,6 +118,7 @@ pub(crate) struct Shared {
     policy: watch::Sender<Option<TierPolicy>>,
     errors: Mutex<offload::StepErrors>,
     is_compacting: AtomicBool,
+    is_standby: AtomicBool,
     /// See [`ManagedLedger::holds_publishes`].
     holds_publishes: AtomicBool,
     is_over_quota: AtomicBool,
@@ -199,6 +201,8 @@ impl Shared {
 enum Command {
     Publish(Box<PublishBatch>, oneshot::Sender<Result<Stored, PublishError>>),
     OpenProducer(Box<ProducerOpen>, oneshot::Sender<Result<ProducerOpened, ProducerError>>),
+    Copy(Box<(StoredBatch, Permit)>, oneshot::Sender<Result<Stored, PublishError>>),
+    AcceptedEnd(oneshot::Sender<Offset>),
     EndTransaction(Box<transactions::Ending>),
     /// Asks for a producer's last stored sequence and checkpoint.
     ProducerStored(ProducerId, oneshot::Sender<(u64, bytes::Bytes)>),
@@ -278,6 +282,7 @@ pub(crate) fn start(
         policy: watch::Sender::new(None),
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
+        is_standby: AtomicBool::new(false),
         holds_publishes: AtomicBool::new(false),
         is_over_quota: AtomicBool::new(false),
         end: watch::Sender::new(end),

@@ -307,6 +307,8 @@ impl Owner {
         match command {
             Command::Publish(batch, answer) => self.publish(batch, answer),
             Command::OpenProducer(open, answer) => self.open_producer(*open, answer),
+            Command::Copy(copy, answer) => self.copy(*copy, answer),
+            Command::AcceptedEnd(answer) => drop(answer.send(self.publishing.next_offset())),
             Command::EndTransaction(ending) => self.end_transaction(*ending),
             Command::ProducerStored(id, answer) => drop(answer.send(self.publishing.stored(&id))),
             Command::Cursor(change, answer) => self.change_cursor(change, answer),
@@ -476,6 +478,8 @@ impl Owner {
                 | Command::SetOrigin(_)
                 | Command::Split(_)
                 | Command::Leases(..)
+                | Command::Copy(..)
+                | Command::AcceptedEnd(_)
                 | Command::State(_)
                 | Command::DoDueWork(_)
                 | Command::Unload(_)

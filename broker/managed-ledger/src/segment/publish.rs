@@ -1,7 +1,10 @@
 //! The owner's part in publishing: it admits or refuses a batch, and handles the effects of durable batches. Offsets and answers
 //! are assigned in `publishing.rs`.
 
-use geminga_proto::storage::v1::entry_header::{Probe, control::Kind};
+use geminga_proto::{
+    ids::Offset,
+    storage::v1::entry_header::{Probe, control::Kind},
+};
 
 use super::{
     lane::Appended,
@@ -30,6 +33,9 @@ impl Owner {
     ) {
         if self.life.is_closing() {
             return drop(answer.send(Err(ProducerError::Closed)));
+        }
+        if self.shared.is_standby() {
+            return drop(answer.send(Err(ProducerError::Standby)));
         }
         if open.checks_quota && self.quota.rejects() {
             return drop(answer.send(Err(ProducerError::BacklogQuota)));
@@ -80,16 +86,26 @@ impl Owner {
 
     /// The reason to refuse a batch that is in sequence, if any.
     fn refusal_of_new(&self, batch: &PublishBatch) -> Option<PublishError> {
+        if self.shared.is_standby() {
+            return Some(PublishError::Standby);
+        }
+        self.refusal_of_entry(batch.expected_offset)
+            .or_else(|| self.quota.refusal())
+            .or_else(|| self.refusal_by_length(batch))
+    }
+
+    /// The reason why the log takes no entry now, or none at the offset that it expects.
+    pub(super) fn refusal_of_entry(&self, expected: Option<Offset>) -> Option<PublishError> {
         let next = self.publishing.next_offset();
         // A batch gets here during a split only after it was held for too long.
         if self.refuses_batches() || self.split.is_some() {
             Some(PublishError::MetadataUnavailable)
         } else if self.publishing.takes_only_markers() {
             Some(PublishError::NotEnoughBookies(DISKS_FULL.to_owned()))
-        } else if batch.expected_offset.is_some_and(|expected| expected != next) {
+        } else if expected.is_some_and(|expected| expected != next) {
             Some(PublishError::UnexpectedOffset { next })
         } else {
-            self.quota.refusal().or_else(|| self.refusal_by_length(batch))
+            None
         }
     }
 

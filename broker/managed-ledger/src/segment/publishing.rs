@@ -1,5 +1,6 @@
 //! The data side of a segment: batches get their offsets in order, are written, and are answered once they are durable.
 
+mod copies;
 mod markers;
 mod names;
 mod outcomes;
@@ -412,7 +413,9 @@ impl Publishing {
     }
 
     fn control_header(&mut self, kind: Kind) -> Box<EntryHeader> {
-        let now_ms = self.shared.now_ms();
+        // The copies after it must keep their earlier times.
+        let keeps_time = self.shared.is_standby() && self.last_publish_ms > 0;
+        let now_ms = if keeps_time { self.last_publish_ms } else { self.shared.now_ms() };
         Box::new(EntryHeader {
             base_offset: self.next_offset.0,
             publish_time_ms: self.stamp(now_ms),

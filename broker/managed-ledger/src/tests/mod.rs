@@ -31,6 +31,7 @@ mod redelivery;
 mod retention;
 mod salvage;
 mod split;
+mod standby;
 mod store_costs;
 mod takeover;
 mod time;

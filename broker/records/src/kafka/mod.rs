@@ -8,6 +8,7 @@
 //! It is checked once and stored as it came. A fetch does not inflate it; a native reader, compaction and a search by time do.
 
 mod append_time;
+mod copy;
 mod deflate;
 mod fetched;
 mod inflate;
@@ -29,6 +30,7 @@ pub(crate) use self::{
     writer::{BatchWriter, undecodable},
 };
 pub use self::{
+    copy::as_copy,
     fetched::{FetchedBatch, Fingerprint},
     inflate::{INFLATED_BYTES_MAX, inflate_within},
     reader::Records,
@@ -139,7 +141,8 @@ impl<'a> Batch<'a> {
         Self::inspect(bytes, |_| ()).map(|_| Self(bytes))
     }
 
-    fn with_valid_head(bytes: &'a Bytes) -> Result<Self, Unfit> {
+    /// Exactly one batch, with the right checksum.
+    fn intact(bytes: &'a Bytes) -> Result<Self, Unfit> {
         let invalid = |why: &str| Unfit::Invalid(why.to_owned());
         if bytes.get(MAGIC_AT).is_some_and(|magic| *magic != MAGIC) {
             return Err(invalid("only magic 2 is stored, which clients write since Kafka 0.11"));
@@ -153,6 +156,11 @@ impl<'a> Batch<'a> {
         if length != bytes.len() || u32::from_be_bytes(batch.field(CRC_AT)) != checksum(bytes) {
             return Err(Unfit::Corrupt);
         }
+        Ok(batch)
+    }
+
+    fn with_valid_head(bytes: &'a Bytes) -> Result<Self, Unfit> {
+        let batch = Self::intact(bytes)?;
         let (attributes, count) = (batch.attributes(), batch.count());
         let is_numbered = i64::from_be_bytes(batch.field(PRODUCER_AT)) >= 0;
         let flaws = [
@@ -167,7 +175,7 @@ impl<'a> Batch<'a> {
             ),
         ];
         if let Some((_, why)) = flaws.iter().find(|(has_it, _)| *has_it) {
-            return Err(invalid(why));
+            return Err(Unfit::Invalid((*why).to_owned()));
         }
         if count > RECORDS_MAX {
             return Err(Unfit::TooMany);

@@ -27,7 +27,7 @@ struct Member {
 }
 
 /// The join of a static member, which needs no second request to get its id.
-fn joining(instance: &str, member_id: &str, user_data: &[u8]) -> JoinGroupRequest {
+pub(super) fn joining(instance: &str, member_id: &str, user_data: &[u8]) -> JoinGroupRequest {
     let metadata = [&[0, 0, 0, 0, 0, 1, 0, 1, b't'], user_data].concat().into();
     JoinGroupRequest {
         group_id: "g".into(),

@@ -23,6 +23,7 @@ mod retention;
 mod schemas;
 mod sessions;
 mod share;
+pub(crate) mod standby;
 mod tables;
 mod transactions;
 mod view;

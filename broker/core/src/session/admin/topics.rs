@@ -146,7 +146,7 @@ impl Session {
     ) -> Result<Topic, Refusal> {
         let change = async {
             self.shared.require(Feature::Kafka).await?;
-            self.shared.catalog.change_topic(topic, edit).await
+            self.shared.catalog.change_topic_as(self.connection.pass().is_mirror, topic, edit).await
         };
         let changed = self.administer(request, change).await?;
         self.until_cached(&changed).await;

@@ -92,7 +92,8 @@ async fn delete(
     on_expired: impl Fn(),
 ) -> Result<(), Refusal> {
     let Some(topic) = shared.catalog.topic_by_id(subscription.topic).await? else { return Ok(()) };
-    if shared.catalog.mark_deleting_if_unchanged(subscription).await? {
+    let is_mirrored = topic.standby.is_some() || subscription.flags.is_held;
+    if !is_mirrored && shared.catalog.mark_deleting_if_unchanged(subscription).await? {
         tracing::info!(topic = %topic.name, subscription = %subscription.name, "the subscription of an idle consumer group has expired");
         on_expired();
         lifecycle::delete_subscription(shared, &topic, &subscription.name).await?;

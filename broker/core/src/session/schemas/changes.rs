@@ -23,7 +23,7 @@ use crate::{
         self, View,
         decide::{self, Wanted, check_subject},
     },
-    session::{Call, Session},
+    session::{Call, Session, lookup::cached_topics},
 };
 
 /// The result of the search that comes before a registration.
@@ -70,15 +70,17 @@ fn add(
     now_ms: u64,
     bytes_max: u64,
     feature_level: u32,
+    is_mirror: bool,
 ) -> Result<Option<SchemaChange>, Refusal> {
     let (state, subject) = (view.state(), &request.subject);
     let (wanted, parsed) = wanted(view, request)?;
     if decide::registered(state, &wanted).is_some() {
         return Ok(None);
     }
+    let register = if is_mirror { decide::add_version } else { decide::register };
     let (mut change, settings) =
-        (decide::register(state, &wanted, now_ms, bytes_max)?, state.settings(subject));
-    if settings.mode() != SchemaMode::Import {
+        (register(state, &wanted, now_ms, bytes_max)?, state.settings(subject));
+    if !is_mirror && settings.mode() != SchemaMode::Import {
         let problems = view.problems(subject, &parsed, 0, false)?;
         if !problems.is_empty() {
             let mode = settings.compatibility().as_str_name().trim_start_matches("COMPATIBILITY_");
@@ -111,6 +113,20 @@ fn needs(
 }
 
 impl Session {
+    /// The source may give any new id to another schema (MR6).
+    fn check_not_mirrored(&self, namespace: &NamespaceName) -> Result<(), Refusal> {
+        if self.connection.pass().is_mirror {
+            return Ok(());
+        }
+        let mut all = cached_topics(&self.shared, namespace).filter_map(|topic| topic.standby);
+        let Some(standby) = all.find(|standby| standby.holds_schemas) else { return Ok(()) };
+        let message = format!(
+            "mirror {} copies the schemas of {namespace}: change them at its source until its last topic is promoted",
+            standby.mirror
+        );
+        Err(Refusal::new(Reason::Standby, message).with("mirror", &standby.mirror))
+    }
+
     pub fn register_schema(&self, request: RegisterSchemaRequest) -> Call<'_, SchemaVersion> {
         Box::pin(async move {
             // Every serializer registers its schema when it starts. That is a read, unless the schema is new.
@@ -146,10 +162,15 @@ impl Session {
             .await?;
         let (now_ms, bytes_max) =
             (self.shared.catalog.now_ms(), self.config().limits.registry_bytes_max);
-        let level = self.shared.feature_level.get();
+        self.check_not_mirrored(&namespace)?;
+        let (level, is_mirror) =
+            (self.shared.feature_level.get(), self.connection.pass().is_mirror);
         let decide = |view: View| {
             let request = Arc::clone(&request);
-            async move { view.parsing(move |view| add(view, &request, now_ms, bytes_max, level)).await }
+            async move {
+                view.parsing(move |view| add(view, &request, now_ms, bytes_max, level, is_mirror))
+                    .await
+            }
         };
         let (view, change) = schemas::change(&self.shared, &namespace, decide).await?;
         let added = change.and_then(|mut change| change.versions.pop());
@@ -183,8 +204,12 @@ impl Session {
                 version => format!("{how}: version {version}"),
             };
             let needs = needs(&namespace, &request.subject, Action::Delete, what);
-            let decide =
-                |view: View| std::future::ready(decide::delete(view.state(), &request).map(Some));
+            let decide = |view: View| {
+                let allowed = self.check_not_mirrored(&namespace);
+                std::future::ready(
+                    allowed.and_then(|()| decide::delete(view.state(), &request).map(Some)),
+                )
+            };
             let (_, change) =
                 self.administer(&needs, schemas::change(&self.shared, &namespace, decide)).await?;
             let versions = change.and_then(|change| change.deletion).unwrap_or_default().versions;
@@ -215,6 +240,7 @@ impl Session {
             };
             let set = request.settings.unwrap_or_default();
             let change = async {
+                self.check_not_mirrored(&namespace)?;
                 if set.id_in_header.or(set.strip_prefix).is_some() {
                     let too_new = "the settings id_in_header and strip_prefix are not available until every node is upgraded";
                     let store = self.shared.catalog.store();
