@@ -119,7 +119,7 @@ impl BackupReader {
     }
 }
 
-/// Whether a key is restored. Leased keys belong to processes that end, a generation has its own keys, and the members of a Kafka
+/// Whether a key is restored. Leased keys belong to processes that end, a generation has its own keys, and the members of a
 /// group would be outdated, like the load balancer's pins. The backups may go to another store from now on.
 fn belongs(item: &KeyValue) -> bool {
     let own = |key| match key {
@@ -131,6 +131,7 @@ fn belongs(item: &KeyValue) -> bool {
         | ParsedKey::RelayKey
         | ParsedKey::Pins
         | ParsedKey::ActiveTopic(_)
+        | ParsedKey::Roster(..)
         | ParsedKey::KafkaGroup(..) => true,
         ParsedKey::ObjectStore(purpose) => purpose == "backup",
         _ => false,
@@ -247,6 +248,9 @@ mod tests {
         }
         memory.txn(txn).await.expect("put");
         let namespace = NamespaceName::parse("acme/prod").expect("a name");
+        let name = geminga_proto::names::SubscriptionName::parse("billing").expect("a name");
+        let roster = Op::put(keys::roster(&namespace, &name), "members");
+        memory.txn(Txn::new().then(roster)).await.expect("put");
         let group = Op::put(keys::kafka_group(&namespace, "billing"), "members");
         memory.txn(Txn::new().then(group).then(Op::put(keys::pins(), "pins"))).await.expect("put");
         let lease = Some(memory.grant_lease(Duration::from_secs(9)).await.expect("granted"));

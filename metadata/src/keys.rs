@@ -56,6 +56,8 @@ pub enum ParsedKey {
     Subscription(TopicId, SubscriptionName),
     /// `groups/<tenant>/<namespace>/<group id>`
     KafkaGroup(NamespaceName, String),
+    /// `rosters/<tenant>/<namespace>/<group>`
+    Roster(NamespaceName, SubscriptionName),
     /// `mirrors/<mirror>/<part>`
     Mirror(String, String),
     /// `amqp/routers`
@@ -420,6 +422,18 @@ pub fn mirror_part(name: &str, part: &str) -> Key {
 /// The part of a mirror that each of its rounds writes.
 pub const MIRROR_ROUND: &str = "round";
 
+/// The members and locks of a group without a coordinator. It is in no backup.
+#[must_use]
+pub fn roster(namespace: &NamespaceName, group: &SubscriptionName) -> Key {
+    key(format!("rosters/{namespace}/{group}"))
+}
+
+/// The rosters of all groups.
+#[must_use]
+pub fn rosters() -> Key {
+    key("rosters/".to_owned())
+}
+
 /// The AMQP topology of all namespaces, and its routers.
 #[must_use]
 pub fn amqp() -> Key {
@@ -596,6 +610,11 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         "mirrors" => {
             let (name, part) = rest.split_once('/')?;
             ParsedKey::Mirror(unescape(name)?, unescape(part)?)
+        }
+        "rosters" => {
+            let (namespace, group) = rest.rsplit_once('/')?;
+            let group = SubscriptionName::parse(group).ok()?;
+            ParsedKey::Roster(NamespaceName::parse(namespace).ok()?, group)
         }
         "amqp" if rest == "routers" => ParsedKey::AmqpRouters,
         "amqp" => {

@@ -300,6 +300,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::ActiveTopic(_)
         | K::ObjectStoreVote(..)
         | K::KafkaGroup(..)
+        | K::Roster(..)
         | K::AmqpRouters
         | K::Election(_)
         | K::ReplicationLock(_)

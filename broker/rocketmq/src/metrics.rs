@@ -24,6 +24,10 @@ geminga_runtime::metrics! {
             "Errors returned to RocketMQ clients, by RocketMQ status code";
         pub(crate) clients: Gauge = "geminga_broker_rocketmq_clients", "RocketMQ clients with an open Telemetry stream";
         pub(crate) connections: Gauge = "geminga_broker_rocketmq_connections", "Open connections of RocketMQ remoting clients";
+        pub(crate) members: Gauge = "geminga_broker_rocketmq_members", "Members of RocketMQ remoting groups that this broker keeps";
+        pub(crate) locks: Gauge = "geminga_broker_rocketmq_locks", "Queue locks of orderly RocketMQ consumers that this broker keeps";
+        pub(crate) locks_refused: Counter = "geminga_broker_rocketmq_locks_refused", "Queue locks that RocketMQ consumers asked for and did not get";
+        pub(crate) roster_writes: Counter = "geminga_broker_rocketmq_roster_writes", "Attempts to store the members and locks of a RocketMQ group";
         pub(crate) renewals: Counter = "geminga_broker_rocketmq_renewals", "Leases that were extended for RocketMQ push consumers";
         pub(crate) put_back: Counter = "geminga_broker_rocketmq_put_back",
             "Messages that were put back for a member of a RocketMQ group with another filter";

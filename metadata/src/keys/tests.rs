@@ -51,6 +51,11 @@ fn any_key() -> impl Strategy<Value = (Key, ParsedKey)> {
             let name = NamespaceName::parse(&format!("{a}/{b}")).expect("valid");
             (kafka_group(&name, &id), ParsedKey::KafkaGroup(name, id))
         }),
+        (name(), name(), name()).prop_map(|(a, b, group)| {
+            let name = NamespaceName::parse(&format!("{a}/{b}")).expect("valid");
+            let group = SubscriptionName::parse(&group).expect("valid");
+            (roster(&name, &group), ParsedKey::Roster(name, group))
+        }),
         (any::<String>(), any::<String>())
             .prop_map(|(name, part)| (mirror_part(&name, &part), ParsedKey::Mirror(name, part))),
         (name(), name(), 0..5usize, any::<String>()).prop_map(|(a, b, entry, id)| {

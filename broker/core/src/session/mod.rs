@@ -33,6 +33,7 @@ mod offsets;
 mod publish;
 mod redirects;
 mod relay;
+mod rosters;
 mod schemas;
 mod socket;
 mod transactions;
@@ -66,6 +67,7 @@ pub use self::{
     publish::producer::*,
     redirects::Redirects,
     relay::*,
+    rosters::{RosterChanges, RosterKey, StoredRoster},
     schemas::PulsarVersion,
     socket::Socket,
     transactions::*,

@@ -74,6 +74,7 @@ impl Protocol for Remoting {
     }
 
     fn start(self: Arc<Self>) {
+        members::start(&self);
         self.core.spawn("rocketmq checks", Box::pin(send::check_transactions(Arc::clone(&self))));
     }
 

@@ -2,6 +2,7 @@
 
 mod client;
 mod connections;
+mod members;
 mod send;
 
 use geminga_broker::{
