@@ -89,7 +89,7 @@ impl Connection {
             incoming: Incoming::new(&core),
             logins: Logins::default(),
             logging_in: None,
-            router: Router::new(&client),
+            router: Router::default(),
             is_old_java: false,
             alarm: Alarm::default(),
             check_at: Instant::now() + core.config().limits.keepalive_interval,

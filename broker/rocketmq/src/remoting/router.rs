@@ -3,15 +3,13 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     future::poll_fn,
-    sync::Arc,
     task::{Context, Poll},
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
 use super::{
-    Client, Code, Failure, Request, Response, code, members, names::RETRY_PREFIX, pull, routes,
-    send,
+    Code, Failure, Request, Response, code, members, names::RETRY_PREFIX, pull, routes, send,
 };
 
 /// The pulls, and the streams, of one connection. A client has one for each queue, and all on one connection.
@@ -20,6 +18,7 @@ pub(super) const STREAMS_MAX: usize = 10_000;
 /// It returns the number of its request.
 type Work = BoxFuture<'static, u64>;
 
+#[derive(Default)]
 pub(super) struct Router {
     sends: send::Sends,
     pulls: FuturesUnordered<Work>,
@@ -32,17 +31,6 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(client: &Arc<Client>) -> Self {
-        Self {
-            sends: send::Sends::default(),
-            pulls: FuturesUnordered::new(),
-            others: FuturesUnordered::new(),
-            last_number: 0,
-            commits: BTreeSet::new(),
-            behind_commits: VecDeque::new(),
-        }
-    }
-
     pub(super) fn route(&mut self, mut request: Request) {
         request.remoting().metrics.request(code::name(request.code));
         self.last_number += 1;

@@ -3,7 +3,9 @@
 use geminga_core::config::ROCKETMQ;
 use serde_json::json;
 
-use super::{BROKER_NAME, Code, Failure, Request, Response, names::RETRY_PREFIX};
+use super::{
+    BROKER_NAME, Code, Failure, Request, Response, names::RETRY_PREFIX, send::REPLY_TOPIC,
+};
 
 /// A producer uses this topic's route for a topic that is missing, and its first send creates that one.
 const TEMPLATE: &str = "TBW102";
@@ -17,6 +19,7 @@ pub(super) async fn route(request: &Request) -> Result<Response, Failure> {
         TEMPLATE => TEMPLATE_QUEUES,
         // Also before it exists: the client would ask again only after 30 s.
         _ if name.starts_with(RETRY_PREFIX) => 1,
+        _ if name.rsplit('%').next() == Some(REPLY_TOPIC) => 1,
         _ => {
             let found = request.session.lookup(&topic, 0).await?;
             request.session.note_producer(&found);

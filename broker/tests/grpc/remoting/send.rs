@@ -262,6 +262,9 @@ async fn a_reply_finds_its_request_through_another_broker() {
         request(code::SEND_REPLY_MESSAGE_V2, 0, &format!("REPLY_TO_CLIENT={to}"), "answer")
     };
     let mut answering = Remote::to(&pair.other).await;
+    answering
+        .ok(Command::new(code::GET_ROUTEINFO_BY_TOPIC).with("topic", "geminga_REPLY_TOPIC"))
+        .await;
     assert_eq!(answering.call(reply("host@1")).await.code, Code::MessageIllegal as i32);
     answering.ok(reply(&headers["reply-to"])).await;
     let pushed = asking.pushed().await;

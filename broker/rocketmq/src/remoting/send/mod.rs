@@ -29,7 +29,7 @@ pub(crate) use self::{
     convert::message_of,
     delayed::recall,
     half::{OfClient, check_transactions, end_transaction, heard_of, left},
-    replies::reply,
+    replies::{REPLY_TOPIC, reply},
 };
 use super::{Client, Failure, Request, Response, message::offset_id};
 

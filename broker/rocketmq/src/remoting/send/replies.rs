@@ -23,7 +23,7 @@ use crate::remoting::{
 
 const CORRELATION_ID: &str = "CORRELATION_ID";
 /// Clients derive it from a request's property `CLUSTER`. Nothing is stored in it.
-const REPLY_TOPIC: &str = "geminga_REPLY_TOPIC";
+pub(crate) const REPLY_TOPIC: &str = "geminga_REPLY_TOPIC";
 /// The default and the limit of the wait for a reply.
 const WAIT_MS: (u64, u64) = (30_000, 3_600_000);
 
