@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, path::Path};
 use repository::{files, read};
 
 /// The prefixes of rule codes; one or two digits follow.
-const PREFIXES: [&str; 25] = [
-    "A", "C", "D", "DC", "DD", "EC", "G", "HM", "I", "L", "M", "MD", "O", "R", "RD", "S", "SM",
-    "SP", "T", "TK", "TX", "U", "W", "WK", "X",
+const PREFIXES: [&str; 26] = [
+    "A", "C", "D", "DC", "DD", "EC", "G", "HM", "I", "L", "M", "MD", "MR", "O", "R", "RD", "S",
+    "SM", "SP", "T", "TK", "TX", "U", "W", "WK", "X",
 ];
 
 fn is_code(word: &str) -> bool {
