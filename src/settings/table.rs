@@ -282,6 +282,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "4294967296",
         "Largest size of that file; 0 turns spilling off",
     ),
+    setting(
+        "rocketmq.listen",
+        Broker,
+        "",
+        "Listen address for RocketMQ's remoting clients, as name server and broker, such as 0.0.0.0:9876, or off; empty: off on a broker, and port 9876 on the host of --listen on a standalone",
+    ),
+    setting(
+        "rocketmq.advertise",
+        Broker,
+        "",
+        "Advertised host:port for RocketMQ's remoting clients, best that of a load balancer; empty: the host of grpc.advertise with the port of rocketmq.listen. {ip} is replaced as in kafka.advertise",
+    ),
     setting("bookie.id", Bookie, "", "Name of this bookie in the cluster; empty: the host name"),
     setting(
         "bookie.data_dir",
@@ -726,6 +738,7 @@ impl Setting {
                                 | "kafka"
                                 | "pulsar"
                                 | "amqp"
+                                | "rocketmq"
                                 | "cluster",
                             _
                         ))
