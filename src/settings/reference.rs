@@ -29,7 +29,7 @@ listen = "0.0.0.0:9092"
 ## Listeners
 
 A broker has one listener for each protocol that is on. `PROTOCOL.listen` is the address that it binds, and `PROTOCOL.advertise` is
-the address that is advertised to clients. For protocols other than gRPC, `PROTOCOL.addressing` says whether clients reach each broker or
+the address that is advertised to clients. For Kafka and Pulsar, `PROTOCOL.addressing` says whether clients reach each broker or
 one address for all. In a GemingaCluster and in the Helm chart the same listener is `listeners.PROTOCOL`.
 
 These settings have a second name, which is the only one that versions before 0.3.0 know. Giving both names with different values is
