@@ -178,9 +178,14 @@ async fn unordered_clients(
     segment: &Segment,
 ) -> Result<Vec<UnorderedClient>, Refusal> {
     let subscriptions = context.catalog.all_subscriptions_of(segment.id().topic).await?;
-    let groups = subscriptions.iter().filter(|one| one.has_external_offsets());
+    let groups = subscriptions.iter().filter(|one| {
+        one.has_external_offsets() || segment.dispatchers().external_consumer(one.id).is_some()
+    });
     let groups = groups.map(|group| UnorderedClient {
-        client: format!("Kafka group {}", group.name),
+        client: match group.has_external_offsets() {
+            true => format!("Kafka group {}", group.name),
+            false => format!("group {}", group.name),
+        },
         cause: "it reads each partition on its own".to_owned(),
     });
     let single = subscriptions.iter().filter(|one| one.queue.keeps_active);

@@ -505,6 +505,19 @@ fn only_the_next_owner_continues_an_idle_time_and_only_once() {
 }
 
 #[test]
+fn the_stored_record_of_an_external_dead_letter_counts_after_a_reset_and_a_snapshot() {
+    let mut cursor = Cursor::default();
+    let record = cursor.settle(SubscriptionId(1), &Settlement::ExternalLetter, &bounds(10));
+    let (record, mut bytes) = (record.expect("valid").record, Vec::<u8>::new());
+    record.encode(&mut bytes);
+    assert_eq!(bytes, [0x9a, 0x02, 2, 0x08, 1]);
+    cursor.apply(&record);
+    let reset = cursor.settle(ID, &Settlement::Reset(Offset(0)), &bounds(10)).expect("valid");
+    cursor.apply(&reset.record);
+    assert_eq!(restored(&cursor).dead_letters().decided, 1);
+}
+
+#[test]
 fn an_open_barrier_survives_a_snapshot_but_no_reset() {
     let mut cursor = Cursor::default();
     let opened = cursor.settle(ID, &Settlement::BarrierOpened, &bounds(10)).expect("valid").record;

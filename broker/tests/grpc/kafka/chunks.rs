@@ -55,10 +55,11 @@ pub(super) fn chunks<const N: usize>(uuid: &str, parts: [&str; N]) -> [Vec<u8>; 
     })
 }
 
-/// Both listeners, and small ledgers.
+/// The listeners of Kafka, Pulsar and RocketMQ, and small ledgers.
 pub(super) fn with_pulsar(settings: &mut Settings) {
     listens(&mut settings.broker);
     pulsar::listens(&mut settings.broker);
+    crate::remoting::listening(&mut settings.broker);
     (settings.managed.roll_bytes, settings.managed.dedup_snapshot_bytes) = (1_000, 500);
 }
 
@@ -118,6 +119,8 @@ async fn interleaved_chunks_across_ledgers_are_one_message_for_every_reader() {
 
     assert_eq!(fetch_until(&cluster, 0, 7).await, expected);
     assert_eq!(fetch_until(&cluster, 7, 7).await, expected[2..]);
+    let pulled = crate::remoting::pull::all_bodies(cluster.broker()).await;
+    assert_eq!(pulled, expected.clone().map(|(_, value)| value));
     let request = v1::PeekRequest {
         topic: TOPIC.into(),
         from: offset(0),

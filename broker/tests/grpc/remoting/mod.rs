@@ -3,6 +3,7 @@
 mod client;
 mod connections;
 mod members;
+pub(crate) mod pull;
 mod send;
 
 use geminga_broker::{

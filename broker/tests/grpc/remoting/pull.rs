@@ -151,7 +151,8 @@ impl Member {
 
     async fn offset(&mut self, topic: &str) -> Option<u64> {
         let response = self.remote.call(self.asking(code::QUERY_CONSUMER_OFFSET, topic)).await;
-        (response.code != Code::QueryNotFound as i32).then(|| response.parse("offset").unwrap())
+        (response.code != Code::QueryNotFound as i32)
+            .then(|| response.parse("offset").expect("set"))
     }
 
     async fn commit(&mut self, offset: u64) -> i32 {
@@ -294,7 +295,8 @@ async fn a_pull_gets_only_committed_messages_and_a_broadcast_stores_nothing() {
     client.commit(&open).await;
     assert_eq!(outcome(&member.remote.answer(waiting).await), found("open", 2));
     for (time_ms, offset) in [(0, "0"), (SystemClock.now().0 + 60_000, "2")] {
-        let search = member.asking(code::SEARCH_OFFSET_BY_TIMESTAMP, "t").with("timestamp", time_ms);
+        let search =
+            member.asking(code::SEARCH_OFFSET_BY_TIMESTAMP, "t").with("timestamp", time_ms);
         assert_eq!(member.remote.ok(search).await.get("offset"), Some(offset));
     }
     let request = ExplainRequest { topic: TOPIC.into(), subscription: "g".into(), segment: None };
@@ -410,7 +412,8 @@ async fn the_grant_to_consume_is_enough_for_a_retry_a_dead_letter_and_its_replay
     let (topic, subscription) = (TOPIC.into(), "g".into());
     let request = ListDeadLettersRequest { topic, subscription, ..Default::default() };
     let listed = console(&client).list_dead_letters(request).await.expect("listed").into_inner();
-    let letters: Vec<_> = listed.letters.iter().map(|it| (&*it.origin, it.attempts, it.foreign)).collect();
+    let letters: Vec<_> =
+        listed.letters.iter().map(|it| (&*it.origin, it.attempts, it.foreign)).collect();
     assert_eq!(letters, [("0:1", 2, false)]);
     let (topic, subscription) = (TOPIC.into(), "g".into());
     let request = ReplayDeadLettersRequest { topic, subscription, ..Default::default() };
@@ -444,6 +447,9 @@ async fn a_group_moves_between_both_protocols_and_can_be_sought_once_its_members
     for done in [0, 2] {
         assert_eq!(grpc.ack("g", &received[done]).await, pb::Code::Ok);
     }
+    assert_eq!(grpc.change("g", &received[1], 1).await, pb::Code::Ok);
+    let consumers = async || cluster.subscription(TOPIC, "g").await.cursors[0].consumers;
+    eventually("the last lease has ended", async || consumers().await == 0).await;
     send(&cluster, "de").await;
     let mut member = Member::join(&cluster, "g", PUSH, "*").await;
     assert_eq!((member.offset("t").await, member.pull(1).await), (Some(1), found("bde", 5)));
@@ -451,7 +457,10 @@ async fn a_group_moves_between_both_protocols_and_can_be_sought_once_its_members
 
     let request = ExplainRequest { topic: TOPIC.into(), subscription: "g".into(), segment: None };
     let explained = client.subscriber().explain(request).await.expect("explained").into_inner();
-    assert_eq!(explained.segments[0].summary, "message 4: the client \"*\" has not committed it yet");
+    assert_eq!(
+        explained.segments[0].summary,
+        "message 4: the client \"*\" has not committed it yet"
+    );
     assert_eq!(cluster.subscription(TOPIC, "g").await.kafka_group, None);
     let to = Some(ReadFrom { from: Some(Place::Offset(1)) });
     let seek = SeekRequest { topic: TOPIC.into(), subscription: "g".into(), segment: Some(0), to };

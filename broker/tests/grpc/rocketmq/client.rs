@@ -13,7 +13,7 @@ use tonic_prost::ProstCodec;
 use crate::harness::TIMEOUT;
 
 #[derive(Clone)]
-pub(super) struct Mq {
+pub(crate) struct Mq {
     channel: Channel,
     /// Without a token it is empty, as Python's client sends it.
     access_key: String,
@@ -38,12 +38,12 @@ pub(super) fn system(message: &pb::Message) -> &pb::System {
     message.system.as_ref().expect("it has system properties")
 }
 
-pub(super) fn bodies(messages: &[pb::Message]) -> Vec<&str> {
+pub(crate) fn bodies(messages: &[pb::Message]) -> Vec<&str> {
     messages.iter().map(|message| std::str::from_utf8(&message.body).expect("text")).collect()
 }
 
 /// A simple consumer's receive, which waits for messages.
-pub(super) fn simple(topic: &str, group: &str) -> pb::ReceiveRequest {
+pub(crate) fn simple(topic: &str, group: &str) -> pb::ReceiveRequest {
     pb::ReceiveRequest {
         group: named(group),
         queue: Some(pb::Queue { topic: named(topic), ..pb::Queue::default() }),
@@ -69,7 +69,7 @@ impl Mq {
         Some(Self { channel, access_key: token.unwrap_or_default().to_owned() })
     }
 
-    pub(super) async fn of(broker: &Broker) -> Self {
+    pub(crate) async fn of(broker: &Broker) -> Self {
         Self::connect(broker, None).await.expect("connected")
     }
 
@@ -127,7 +127,7 @@ impl Mq {
         code(self.call::<pb::Answer>(call, request).await.status.as_ref())
     }
 
-    pub(super) async fn send(&self, body: &str, system: pb::System) -> pb::Receipt {
+    pub(crate) async fn send(&self, body: &str, system: pb::System) -> pb::Receipt {
         let request = pb::SendRequest { messages: vec![message("t", body, system)] };
         let mut sent: pb::SendResponse = self.call("SendMessage", request).await;
         assert_eq!(code(sent.status.as_ref()), Code::Ok, "{sent:?}");
@@ -158,11 +158,11 @@ impl Mq {
         Ok(frames.map(message).collect())
     }
 
-    pub(super) async fn receive(&self, request: pb::ReceiveRequest) -> Vec<pb::Message> {
+    pub(crate) async fn receive(&self, request: pb::ReceiveRequest) -> Vec<pb::Message> {
         self.try_receive(request).await.expect("received")
     }
 
-    pub(super) async fn ack(&self, group: &str, message: &pb::Message) -> Code {
+    pub(crate) async fn ack(&self, group: &str, message: &pb::Message) -> Code {
         let ack = pb::Ack {
             receipt_handle: system(message).receipt_handle().into(),
             ..pb::Ack::default()
@@ -172,7 +172,7 @@ impl Mq {
         self.code("AckMessage", request).await
     }
 
-    pub(super) async fn change(&self, group: &str, message: &pb::Message, ms: u64) -> Code {
+    pub(crate) async fn change(&self, group: &str, message: &pb::Message, ms: u64) -> Code {
         let handle = system(message).receipt_handle();
         let request = pb::ChangeRequest {
             group: named(group),

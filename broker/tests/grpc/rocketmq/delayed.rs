@@ -23,11 +23,11 @@ use crate::{
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 
-pub(super) fn after(ms: u64) -> System {
+pub(crate) fn after(ms: u64) -> System {
     System { deliver_at: Some(Time::of_ms(SystemClock.now().0 + ms)), ..System::default() }
 }
 
-pub(super) async fn recall(client: &Mq, topic: &str, handle: &str) -> Code {
+pub(crate) async fn recall(client: &Mq, topic: &str, handle: &str) -> Code {
     let request = pb::RecallRequest { topic: named(topic), handle: handle.into() };
     client.code("RecallMessage", request).await
 }
@@ -41,7 +41,7 @@ async fn set_strict(cluster: &mut Cluster, is_strict: bool) -> Mq {
 }
 
 /// As [`started`], with a topic like those of earlier versions.
-async fn with_delays_in_log() -> (Cluster, Mq) {
+pub(crate) async fn with_delays_in_log() -> (Cluster, Mq) {
     let (mut cluster, _) = started().await;
     let client = set_strict(&mut cluster, false).await;
     (cluster, client)

@@ -1,9 +1,9 @@
 //! The service for RocketMQ clients, called as they call it. The real clients are in `tests/rocketmq`.
 
 pub(crate) mod adapter;
-mod client;
+pub(crate) mod client;
 mod consumers;
-mod delayed;
+pub(crate) mod delayed;
 mod filters;
 mod producers;
 mod scheduled;
@@ -31,7 +31,7 @@ async fn started() -> (Cluster, Mq) {
 }
 
 /// Restarts the broker, and makes the topic so old that further groups begin at the latest message.
-async fn restart_with_old_topic(cluster: &mut Cluster) {
+pub(crate) async fn restart_with_old_topic(cluster: &mut Cluster) {
     restart_after_hours(cluster, 72).await;
 }
 
