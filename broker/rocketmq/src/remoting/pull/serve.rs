@@ -37,7 +37,7 @@ const SUSPENDS: i32 = 2;
 const HAS_FILTER: i32 = 4;
 
 const WAIT_MS_MAX: u64 = 30_000;
-const MESSAGES_MAX: u32 = 1_024;
+const MESSAGES_MAX: u32 = geminga_core::messages::MESSAGES_MAX as u32;
 /// An answer takes no further message after this many bytes.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 /// Clients close the connection at a frame above 16 MiB.
@@ -160,7 +160,7 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
                 queue.commit_soon(request, log, commit);
             }
             let mut pulling =
-                Pulling { request, target: &target, log, own, is_pushed, others: None };
+                Pulling { request, target: &target, log, own, is_pushed, is_first, others: None };
             let Taken { body, stop } = pulling.take(&mut ahead, messages_max).await?;
             last = ahead.read.clone();
             let next = stop.map_or(ahead.next_offset(), |(at, _)| at);
@@ -232,6 +232,8 @@ struct Pulling<'a> {
     log: &'a GroupLog,
     own: Option<&'a Filter>,
     is_pushed: bool,
+    /// The pull has not waited yet.
+    is_first: bool,
     /// The filters of the group's members, once they were needed.
     others: Option<Vec<Arc<Subscribed>>>,
 }
@@ -283,6 +285,9 @@ impl Pulling<'_> {
                 }
             };
             if !self.may_defer() {
+                if self.is_first && matches!(verdict, Verdict::ForOthers) {
+                    tracing::warn!(topic = %target.topic, queue, group = %target.group, offset, "a RocketMQ queue waits at a message that only another member wants; give all members the same filter");
+                }
                 stop = Some((offset, due_ms.saturating_sub(now_ms).clamp(10, LOOK_AGAIN_MS)));
                 break;
             }
