@@ -2,7 +2,6 @@
 //! a system call.
 
 use std::{
-    collections::BTreeMap,
     io,
     net::SocketAddr,
     ops::Deref,
@@ -10,13 +9,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use geminga_core::{Accepted, CoreHandle, RequestMemory, Session, Socket, WriteBuffer};
+use geminga_core::{Accepted, CoreHandle, Session, Socket, WriteBuffer};
 use geminga_proto::names::TopicName;
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, oneshot},
-    time::Instant,
-};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{
     Command, Failure, Remoting, Response, code,
@@ -41,7 +37,7 @@ pub(crate) struct Client {
     pub pull: pull::OfClient,
     pub members: members::OfClient,
     out: Mutex<Outgoing>,
-    /// Notified when the connection has space for messages again, or closes.
+    /// Notified when the connection has space for messages again, stops or closes.
     changed: Notify,
 }
 
@@ -52,9 +48,7 @@ struct Outgoing {
     waker: Option<Waker>,
     closed_because: Option<String>,
     hung_up: bool,
-    last_opaque: i32,
-    /// The broker's requests that wait for a response.
-    asked: BTreeMap<i32, oneshot::Sender<Command>>,
+    is_stopping: bool,
 }
 
 impl Outgoing {
@@ -64,16 +58,6 @@ impl Outgoing {
             self.buffer.put_part(&command.body, &command.body);
             self.wake();
         }
-    }
-
-    fn request(&mut self, mut command: Command) -> Option<i32> {
-        if self.closed_because.is_some() || self.buffer.bytes() >= WAITING_BYTES_MAX {
-            return None;
-        }
-        self.last_opaque = self.last_opaque.wrapping_add(1);
-        command.opaque = self.last_opaque;
-        self.put(&command);
-        Some(command.opaque)
     }
 
     fn wake(&mut self) {
@@ -100,25 +84,12 @@ impl Client {
 
     /// Sends a one-way request. False if the client has left or does not read.
     pub(crate) fn push(&self, command: Command) -> bool {
-        self.out.lock().request(command.one_way()).is_some()
-    }
-
-    /// Sends a request, and waits for its response. None if the client has left or does not read.
-    pub(crate) async fn ask(&self, command: Command) -> Option<Command> {
-        let (sender, response) = oneshot::channel();
-        {
-            let mut out = self.out.lock();
-            let opaque = out.request(command)?;
-            out.asked.retain(|_, waiting| !waiting.is_closed());
-            out.asked.insert(opaque, sender);
+        let mut out = self.out.lock();
+        let is_taken = out.closed_because.is_none() && out.buffer.bytes() < WAITING_BYTES_MAX;
+        if is_taken {
+            out.put(&command.one_way());
         }
-        response.await.ok()
-    }
-
-    pub(super) fn take_response(&self, response: Command) {
-        if let Some(waiting) = self.out.lock().asked.remove(&response.opaque) {
-            let _or_too_late = waiting.send(response);
-        }
+        is_taken
     }
 
     pub(super) fn answer(&self, request: &Command, result: Result<Response, Failure>) {
@@ -150,6 +121,16 @@ impl Client {
         self.until(|out| out.closed_because.is_some()).await;
     }
 
+    /// Resolves when the broker stops, and waits for the last answers of this connection. Cancel-safe.
+    pub(crate) async fn stopping(&self) {
+        self.until(|out| out.is_stopping).await;
+    }
+
+    pub(super) fn stop(&self) {
+        self.out.lock().is_stopping = true;
+        self.changed.notify_waiters();
+    }
+
     async fn until(&self, holds: fn(&Outgoing) -> bool) {
         loop {
             let changed = self.changed.notified();
@@ -165,7 +146,7 @@ impl Client {
     }
 
     /// Ends the connection. Later frames are discarded.
-    pub(crate) fn close(&self, why: &str) {
+    fn close(&self, why: &str) {
         let mut out = self.out.lock();
         out.wake();
         out.closed_because = Some(why.to_owned());
@@ -244,11 +225,6 @@ impl Request {
 
     pub(crate) fn answer(&self, result: Result<Response, Failure>) {
         self.client.answer(&self.command, result);
-    }
-
-    /// The request's share of its tenant's memory.
-    pub(crate) fn take_memory(&mut self) -> Option<RequestMemory> {
-        self.held.of_tenant.take()
     }
 
     /// The topic that this caller means by the name.

@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     io,
-    pin::{Pin, pin},
+    pin::pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -13,13 +13,13 @@ use futures::{
     FutureExt,
     future::{BoxFuture, MaybeDone, maybe_done},
 };
-use geminga_core::{Accepted, Refusal, Session, Socket, config::ROCKETMQ};
+use geminga_core::{Accepted, Refusal, Session, Socket, WriteBuffer, config::ROCKETMQ};
 use geminga_runtime::{
     metrics::Counted,
     waits::{Alarm, PollOnWake, without_self_wakes},
 };
 use tokio::{
-    io::{AsyncRead, AsyncWriteExt, ReadBuf},
+    io::AsyncWriteExt,
     task::coop,
     time::{Instant, timeout},
 };
@@ -40,11 +40,12 @@ const SILENT_INTERVALS_MAX: u32 = 6;
 /// The time to finish a client's last requests after its connection has ended, unless it has given them up.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// The time for a client to read its last answers and disconnect.
-const CLOSE_MAX: Duration = Duration::from_secs(1);
+const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve(remoting: Arc<Remoting>, socket: Socket, accepted: Accepted) {
     let span = tracing::info_span!("rocketmq", peer = %accepted.peer());
     let _counted = Counted::new(&remoting.metrics.connections);
+    let _awaited_at_the_stop = remoting.stopping.subscribe();
     accepted.allow_streams(STREAMS_MAX);
     let connection = Connection::new(Client::new(&remoting, accepted), socket);
     tokio::select! {
@@ -56,6 +57,15 @@ pub(super) async fn serve(remoting: Arc<Remoting>, socket: Socket, accepted: Acc
 
 /// A request with the result of its login.
 type LoggedIn = (Command, Held, Result<Session, Refusal>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Serving,
+    /// Nothing new is read. A producer would repeat a refused send at once, on the same connection.
+    Stopping,
+    /// The last answer is written. Only one-way requests are carried out: the client repeats the others on a new connection.
+    Closing,
+}
 
 struct Connection {
     client: Arc<Client>,
@@ -71,19 +81,15 @@ struct Connection {
     silent_intervals: u32,
     /// Once it is done, the client may have repeated its requests elsewhere, and none is carried out (O9).
     given_up: MaybeDone<PollOnWake<'static, ()>>,
-    drain: MaybeDone<PollOnWake<'static, ()>>,
+    stops: PollOnWake<'static, ()>,
+    phase: Phase,
 }
 
 impl Connection {
     fn new(client: Arc<Client>, socket: Socket) -> Self {
-        let (core, accepted) = (client.remoting.core.clone(), client.accepted.clone());
-        let given_up = async move {
-            tokio::select! {
-                biased;
-                () = accepted.closed() => {}
-                () = accepted.clone().all_given_up() => {}
-            }
-        };
+        let (core, mut stopping) =
+            (client.remoting.core.clone(), client.remoting.stopping.subscribe());
+        let stops = async move { drop(stopping.wait_for(|is_stopping| *is_stopping).await) };
         Self {
             socket,
             incoming: Incoming::new(&core),
@@ -94,16 +100,15 @@ impl Connection {
             alarm: Alarm::default(),
             check_at: Instant::now() + core.config().limits.keepalive_interval,
             silent_intervals: 0,
-            given_up: maybe_done(PollOnWake::new(given_up)),
-            drain: maybe_done(PollOnWake::new(async move { core.drain_started().await })),
+            given_up: maybe_done(PollOnWake::new(client.accepted.clone().all_given_up())),
+            stops: PollOnWake::new(stops),
+            phase: Phase::Serving,
             client,
         }
     }
 
     async fn run(mut self) {
         let ended = without_self_wakes(|context| self.poll(context)).await;
-        let Self { client, mut socket, incoming, router, given_up, is_old_java, .. } = self;
-        drop(incoming);
         // Clients report only "closed", so the reason is logged here.
         match &ended {
             Err(error) if is_refusal(error) => {
@@ -112,40 +117,52 @@ impl Connection {
             Err(error) => tracing::debug!(%error, "the connection of a RocketMQ client has ended"),
             Ok(()) => {}
         }
-        let mut unwritten = client.end(ended.is_err_and(|error| is_hang_up(&error)));
-        if is_old_java {
+        // While the broker stops, a load balancer may close connections whose clients go on.
+        let hung_up = self.phase == Phase::Serving && ended.as_ref().is_err_and(is_hang_up);
+        let unwritten = self.client.end(hung_up);
+        let _closed_anyway = timeout(CLOSE_MAX, self.close(unwritten, ended.is_ok())).await;
+        let Self { client, socket, incoming, router, given_up, .. } = self;
+        drop((socket, incoming));
+        tokio::select! {
+            biased;
+            () = given_up => {}
+            _or_dropped = timeout(LINGER_MAX, Box::pin(router.finish())) => {}
+        }
+        Box::pin(members::closed(&client)).await;
+    }
+
+    /// Reads on until the client closes its end. Unread data would reset the socket, and the client would lose its last answers.
+    async fn close(&mut self, mut unwritten: WriteBuffer, takes_one_way: bool) -> io::Result<()> {
+        if self.is_old_java {
             // It notices no end of the stream, and its requests would wait for their timeouts: 30 s for a pull. At an empty frame it
             // closes the connection itself, and repeats them.
             unwritten.tail().extend_from_slice(&[0; 4]);
         }
-        // Closing a socket with unread data resets it, and the client would lose the answers that it has not read.
-        let closing = timeout(CLOSE_MAX, async move {
-            poll_fn(|context| unwritten.poll_write(context, &mut socket)).await?;
-            socket.shutdown().await?;
-            tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
-        });
-        let finishing = async {
-            tokio::select! {
-                biased;
-                () = given_up => {}
-                _or_dropped = timeout(LINGER_MAX, Box::pin(router.finish())) => {}
-            }
-            Box::pin(members::closed(&client)).await;
-        };
-        let _closed_anyway = futures::future::join(closing, finishing).await;
+        poll_fn(|context| unwritten.poll_write(context, &mut self.socket)).await?;
+        self.socket.shutdown().await?;
+        if !takes_one_way {
+            return tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await.map(drop);
+        }
+        self.phase = Phase::Closing;
+        poll_fn(|context| -> Poll<io::Result<()>> {
+            self.read(context)?;
+            self.router.poll(context);
+            Poll::Pending
+        })
+        .await
     }
 
-    /// One pass. Ready without an error when the broker drains and everything is answered.
+    /// One pass. Ready without an error when the broker stops and everything is answered.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.client.begin_pass();
-        // A producer repeats a refused send at once, on the same connection. Unread, it is repeated on a new one.
-        let is_draining = self.drain.poll_unpin(context).is_ready();
-        let is_blocked = !self.client.takes_answers();
-        // An empty read finds out whether the connection is over, also if no frame is read.
-        let _always_ready =
-            Pin::new(&mut self.socket).poll_read(context, &mut ReadBuf::new(&mut []))?;
+        if self.phase == Phase::Serving && self.stops.poll_unpin(context).is_ready() {
+            self.phase = Phase::Stopping;
+            self.client.stop();
+        }
+        let (is_stopping, is_blocked) =
+            (self.phase == Phase::Stopping, !self.client.takes_answers());
         // A wait for memory goes on, since other connections are queued behind it.
-        if !is_draining && (!is_blocked || self.incoming.is_reserving()) {
+        if !(is_stopping || is_blocked) || self.incoming.is_reserving() {
             self.read(context)?;
         }
         if self.given_up.poll_unpin(context).is_ready() {
@@ -166,8 +183,8 @@ impl Connection {
         if is_blocked && client.takes_answers() {
             context.waker().wake_by_ref();
         }
-        let has_drained = is_draining && is_written && self.router.is_idle();
-        if has_drained { Poll::Ready(Ok(())) } else { Poll::Pending }
+        let has_stopped = is_stopping && is_written && self.router.is_idle();
+        if has_stopped { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> io::Result<()> {
@@ -182,10 +199,10 @@ impl Connection {
             let Poll::Ready((command, held)) = polled else { return Ok(()) };
             bytes += held.bytes();
             if command.is_response() {
-                self.client.take_response(command);
-            } else if let Some(session) = self.logins.find(&command)? {
-                let client = Arc::clone(&self.client);
-                self.router.route(Request { command, session, client, arrived, held });
+                continue;
+            }
+            if let Some(session) = self.logins.find(&command)? {
+                self.route(command, session, arrived, held);
             } else {
                 self.is_old_java = command.is_of_old_java();
                 let accepted = self.client.accepted.clone();
@@ -194,7 +211,7 @@ impl Connection {
                     (command, held, session)
                 }));
             }
-            if !self.client.takes_answers() {
+            if self.phase == Phase::Stopping || !self.client.takes_answers() {
                 break;
             }
         }
@@ -202,13 +219,19 @@ impl Connection {
         Ok(())
     }
 
+    fn route(&mut self, command: Command, session: Arc<Session>, arrived: Instant, held: Held) {
+        if self.phase != Phase::Closing || command.is_one_way() {
+            let client = Arc::clone(&self.client);
+            self.router.route(Request { command, session, client, arrived, held });
+        }
+    }
+
     fn finish_login(&mut self, done: LoggedIn, arrived: Instant) -> io::Result<()> {
         match done {
             (command, held, Ok(session)) => {
                 self.incoming.requests = session.request_budget(ROCKETMQ);
                 let session = self.logins.add(&command, session)?;
-                let client = Arc::clone(&self.client);
-                self.router.route(Request { command, session, client, arrived, held });
+                self.route(command, session, arrived, held);
             }
             (command, _, Err(refusal)) => self.client.answer(&command, Err(refusal.into())),
         }

@@ -37,7 +37,7 @@ const PROGRESS_BYTES: usize = 256 << 10;
 /// A request's share of the budgets.
 pub(super) struct Held {
     of_connection: Option<Permit>,
-    pub of_tenant: Option<RequestMemory>,
+    of_tenant: Option<RequestMemory>,
     _of_pull: Option<Charge>,
 }
 

@@ -25,10 +25,14 @@ mod routes;
 mod send;
 mod wrong_port;
 
-use std::sync::{Arc, atomic::AtomicU64};
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::ROCKETMQ};
+use geminga_runtime::watch;
 
 pub(crate) use self::client::{Client, Request};
 pub use self::{
@@ -48,6 +52,8 @@ pub struct Remoting {
     pub(crate) send: send::State,
     pub(crate) members: members::State,
     next_client: AtomicU64,
+    /// True from just before the drain. Each connection holds a receiver until it has ended.
+    stopping: watch::Sender<bool>,
 }
 
 impl Remoting {
@@ -57,6 +63,7 @@ impl Remoting {
             send: send::State::default(),
             members: members::State::new(&core),
             next_client: AtomicU64::new(1),
+            stopping: watch::Sender::new(false),
             core,
             metrics,
         })
@@ -80,5 +87,11 @@ impl Protocol for Remoting {
 
     fn serve(self: Arc<Self>, socket: Socket, accepted: Accepted) -> BoxFuture<'static, ()> {
         Box::pin(connection::serve(self, socket, accepted))
+    }
+
+    /// In the drain the core would refuse the last one-way sends and commits, which nobody repeats.
+    fn close_connections(self: Arc<Self>, _within: Duration) -> Option<BoxFuture<'static, ()>> {
+        self.stopping.send_replace(true);
+        Some(Box::pin(async move { self.stopping.closed().await }))
     }
 }

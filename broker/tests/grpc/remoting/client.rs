@@ -74,10 +74,6 @@ impl Remote {
         self.next(|frame| !frame.is_response()).await.expect("the connection is open")
     }
 
-    pub(crate) async fn respond(&mut self, request: &Command, response: Response) {
-        self.socket.write_all(&response.answering(request).encode()).await.expect("written");
-    }
-
     /// Cancel-safe.
     async fn next(&mut self, is_wanted: impl Fn(&Command) -> bool) -> Option<Command> {
         loop {

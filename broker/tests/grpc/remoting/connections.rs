@@ -130,6 +130,25 @@ async fn a_stopping_broker_sends_an_empty_frame_to_the_clients_that_notice_no_cl
 }
 
 #[tokio::test]
+async fn of_the_sends_that_cross_a_brokers_close_only_the_one_way_ones_are_stored() {
+    let (mut cluster, mut remote) = started().await;
+    let send = Command::new(code::SEND_MESSAGE_V2).with("b", "t").with("e", 0).with_body("x");
+    remote.ok(send.clone()).await;
+    let stopping = Box::pin(cluster.broker.take().expect("it runs").shutdown(TIMEOUT));
+    let crossing = async {
+        assert_eq!(remote.try_answer(0).await, None);
+        remote.start(send.clone()).await;
+        remote.one_way(send.clone()).await;
+        remote.one_way(send.clone()).await;
+        remote.socket.shutdown().await.expect("closed");
+    };
+    tokio::join!(stopping, crossing);
+    cluster.start_broker(|settings| listening(&mut settings.broker)).await;
+    let receipt = Remote::to(cluster.broker()).await.ok(send).await;
+    assert_eq!(receipt.get("queueOffset"), Some("3"));
+}
+
+#[tokio::test]
 async fn a_frame_that_is_too_long_or_invalid_ends_only_its_connection() {
     let (cluster, mut other) = started().await;
     for bytes in [&b"\x7f\0\0\0\0\0\0\x02"[..], b"\0\0\0\x06\0\0\0\x02{}", b"GET / HTTP/1.1"] {

@@ -356,9 +356,8 @@ pub(crate) async fn unlock(request: &Request) -> Result<Response, Failure> {
     Ok(Response::ok())
 }
 
-/// In a drain a load balancer may close connections whose clients go on.
 pub(crate) async fn closed(client: &Arc<Client>) {
-    let has_left = client.hung_up() && !client.remoting.core.is_draining();
+    let has_left = client.hung_up();
     pull::left(client, None).await;
     let groups: Vec<_> = client.members.groups.lock().keys().cloned().collect();
     for group in groups {

@@ -188,7 +188,10 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
         };
         tokio::select! {
             biased;
-            () = request.core().drain_started() => break,
+            // After an empty answer the client would pull again at once, on a connection that is no longer read.
+            () = request.client.stopping() => {
+                return Err(Failure::new(Code::ServiceNotAvailable, "SHUTTING_DOWN: the broker is stopping; pull again"));
+            }
             () = changed => {}
             () = sleep_until(deadline.min(Instant::now() + ATTEND_EVERY)) => {}
         }
