@@ -35,16 +35,16 @@ pub(super) async fn run(
         builder = builder.window(count.min(WINDOW_MESSAGES), WINDOW_BYTES);
     }
     let consumer = builder.build().await?;
+    let idle = args.idle_timeout.as_ref().map_or(Duration::MAX, |period| period.0);
     let topics = BTreeSet::from_iter(consumer.topics().cloned());
+    let mut source = Matching { args, client, consumer, checked: BTreeSet::new(), idle };
     for topic in &topics {
-        if let Err(refusal) = Box::pin(args.check_filter(client, topic)).await {
-            consumer.close().await?;
+        if let Err(refusal) = source.admit(topic).await {
+            source.close().await?;
             return Err(refusal);
         }
     }
-    let idle = args.idle_timeout.as_ref().map_or(Duration::MAX, |period| period.0);
     let out = Printer::new(format, args.decode.then_some(client), None);
-    let source = Matching { args, client, consumer, checked: topics, idle };
     print_all(source, Printed::new(args, out, None)).await
 }
 

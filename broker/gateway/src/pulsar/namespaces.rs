@@ -47,10 +47,9 @@ pub(super) async fn tenants(asked: &Asked<'_>, path: &[&str]) -> Answer {
         ("PUT" | "POST", [_]) => {
             let scope = Scope::Tenant(TenantName::parse(&name).map_err(Refusal::from)?);
             let body = asked.json()?;
-            let admins = permissions::admins(asked, &scope, &body["adminRoles"])?;
+            let (admins, others) = permissions::admins(asked, &scope, &body["adminRoles"])?;
             let clusters = permissions::strings(&body["allowedClusters"], "allowedClusters")?;
             let clusters = (!clusters.is_empty()).then(|| Value::from(clusters).to_string());
-            let others = permissions::admins_without_user(asked, &body["adminRoles"])?;
             let sent =
                 vec![(ALLOWED_CLUSTERS.to_owned(), clusters), (OTHER_ADMINS.to_owned(), others)];
             let described =

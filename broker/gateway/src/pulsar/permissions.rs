@@ -330,24 +330,16 @@ pub(super) fn initial(
     Ok(roles)
 }
 
+/// Also returns the roles that are accepted without a grant, as a JSON list, if there are any.
 pub(super) fn admins(
     asked: &Asked<'_>,
     tenant: &Scope,
     roles: &Value,
-) -> Result<Vec<Permission>, Refused> {
-    let roles =
-        strings(roles, "adminRoles")?.into_iter().map(|role| (role, vec![ADMIN.to_owned()]));
-    checked(asked, tenant, roles.collect())
-}
-
-/// The admin roles that are accepted without a grant, as a JSON list, if there are any.
-pub(super) fn admins_without_user(
-    asked: &Asked<'_>,
-    roles: &Value,
-) -> Result<Option<String>, Refused> {
+) -> Result<(Vec<Permission>, Option<String>), Refused> {
     let mut roles = strings(roles, "adminRoles")?;
+    let all = roles.iter().map(|role| (role.clone(), vec![ADMIN.to_owned()])).collect();
     roles.retain(|role| !role.is_empty() && principal_of(asked, role).is_err());
-    Ok((!roles.is_empty()).then(|| Value::from(roles).to_string()))
+    Ok((checked(asked, tenant, all)?, (!roles.is_empty()).then(|| Value::from(roles).to_string())))
 }
 
 /// Makes these the only admins of a tenant. A caller that is not among them loses its grant last.

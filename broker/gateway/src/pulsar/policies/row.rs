@@ -41,7 +41,7 @@ pub(super) struct Row {
 pub(super) enum Effect {
     /// It sets native policies.
     Fields(&'static [Part]),
-    /// As `Fields`, but each part is optional.
+    /// As `Fields`, but the body may have further fields, which must name no store.
     Offload(&'static [Part]),
     Quota(Part),
     SubscriptionExpiry,
@@ -61,6 +61,8 @@ pub(super) struct Part {
     pub(super) name: &'static str,
     pub(super) field: &'static str,
     pub(super) kind: Kind,
+    /// It is absent from the body while its field is not set.
+    pub(super) is_optional: bool,
 }
 
 /// A `unit` is the number of our units in one of Pulsar's.
@@ -231,14 +233,11 @@ impl Row {
             Refused::request(format!("the body must be JSON like {}", self.default))
         })?;
         for part in self.parts() {
-            if matches!(self.effect, Effect::Offload(_)) && body[part.name].is_null() {
+            if part.is_optional && body[part.name].is_null() {
                 change.unset.push(part.field);
             } else {
                 part.read(body, now, change)?;
             }
-        }
-        if matches!(self.effect, Effect::Offload(_)) {
-            value.clone_from(body);
         }
         let is_written = |(name, copies): (&str, usize)| value[name] == 0 || value[name] == copies;
         match self.effect {
@@ -262,7 +261,7 @@ impl Row {
             }
             Effect::AutoCreation => change.settings.auto_creation = Some(auto_creation(&value)?),
             Effect::Quorum if QUORUM.into_iter().zip(now.quorum).all(is_written) => {}
-            Effect::Offload(_) if names_no_store(&value) => {}
+            Effect::Offload(_) if names_no_store(body) => value.clone_from(body),
             Effect::Fixed(holds) if holds(&value) => {}
             _ => return Err(left_out::refusal(&[self.paths[now.column]])),
         }
@@ -353,8 +352,7 @@ impl Row {
         for part in self.parts() {
             match part.name {
                 "" => value = part.show(policies),
-                _ if matches!(self.effect, Effect::Offload(_))
-                    && (part.field().get)(policies).is_none() => {}
+                _ if part.is_optional && (part.field().get)(policies).is_none() => {}
                 name => value[name] = part.show(policies),
             }
         }

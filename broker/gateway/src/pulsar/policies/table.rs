@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::row::{Effect, Kind, Part, Row};
 
 const fn part(name: &'static str, field: &'static str, kind: Kind) -> Part {
-    Part { name, field, kind }
+    Part { name, field, kind, is_optional: false }
 }
 
 const fn limit(name: &'static str, field: &'static str, unit: u64, off: i64) -> Part {
@@ -14,6 +14,10 @@ const fn limit(name: &'static str, field: &'static str, unit: u64, off: i64) -> 
 
 const fn threshold(field: &'static str, unit: u64, off: i64) -> Part {
     part("", field, Kind::Threshold { unit, off })
+}
+
+const fn optional(name: &'static str, field: &'static str, unit: u64) -> Part {
+    Part { name, is_optional: true, ..threshold(field, unit, -1) }
 }
 
 const fn row(
@@ -91,21 +95,9 @@ pub(super) const OFFLOAD: Row = row(
     "offload_policies",
     "{}",
     Effect::Offload(&[
-        part(
-            "managedLedgerOffloadThresholdInBytes",
-            "offload_above_bytes",
-            Kind::Threshold { unit: 1, off: -1 },
-        ),
-        part(
-            "managedLedgerOffloadThresholdInSeconds",
-            "offload_after_ms",
-            Kind::Threshold { unit: 1_000, off: -1 },
-        ),
-        part(
-            "managedLedgerOffloadDeletionLagInMillis",
-            "delete_lag_ms",
-            Kind::Threshold { unit: 1, off: -1 },
-        ),
+        optional("managedLedgerOffloadThresholdInBytes", "offload_above_bytes", 1),
+        optional("managedLedgerOffloadThresholdInSeconds", "offload_after_ms", 1_000),
+        optional("managedLedgerOffloadDeletionLagInMillis", "delete_lag_ms", 1),
     ]),
 );
 /// Any one name stands for this cluster.
