@@ -131,6 +131,13 @@ impl Subscription {
         self.flags.orders_on_demand && !self.awaits_order()
     }
 
+    /// The settings that a client means. A request for the type of the creation still fits after the change to key-shared.
+    pub(crate) fn meant_by(&self, asked: &SubscriptionSettings) -> SubscriptionSettings {
+        let follows = self.has_taken_order() && asked.r#type() == SubscriptionType::Shared;
+        let r#type = if follows { self.settings.r#type } else { asked.r#type };
+        SubscriptionSettings { r#type, ..asked.clone() }
+    }
+
     /// Stands for the client libraries with batch-index acks on a subscription that was stored before these were recorded.
     pub const ANY_LIBRARY: u32 = u32::MAX;
 
@@ -235,7 +242,9 @@ impl Subscription {
         topic: &Topic,
         settings: Option<&SubscriptionSettings>,
     ) -> Result<(), Refusal> {
-        let Some(requested) = settings.filter(|settings| **settings != self.settings) else {
+        let settings = settings.map(|asked| self.meant_by(asked));
+        let Some(requested) = settings.as_ref().filter(|settings| **settings != self.settings)
+        else {
             return Ok(());
         };
         let default_dead_letters = topic.name.of_dead_letters(&self.name, self.id.0).to_string();
@@ -282,7 +291,7 @@ impl Subscription {
         settings: Option<&SubscriptionSettings>,
         queue: Option<&QueueSettings>,
     ) -> Result<String, Refusal> {
-        let settings = settings.map(settings::with_defaults);
+        let settings = settings.map(|asked| self.meant_by(&settings::with_defaults(asked)));
         self.agrees(topic, settings.as_ref().filter(|asked| asked.r#type != self.settings.r#type))?;
         let compared = [self.agrees(topic, settings.as_ref()), self.agrees_on_queue(topic, queue)];
         let mut warning = String::new();

@@ -127,7 +127,7 @@ async fn open_stream(
         Source::Subscription(_, spec) => matches!(spec.acks, Acks::ByBatch { .. }),
     };
     let unordered = splits::list_if_unordered(connection, (&topic, &segment), &open, is_pulsar);
-    let (name, spec) = match source {
+    let (name, mut spec) = match source {
         Source::Subscription(name, spec) => (name, spec),
         Source::Reader { filter, whole_batches } => {
             let (next, compacted) = reader::begin(&segment, &open).await?;
@@ -153,8 +153,9 @@ async fn open_stream(
         }
     };
     let subscription = subscription(shared, connection, &topic, name, &spec, &open).await?;
-    let warning = match &spec.if_missing {
+    let warning = match &mut spec.if_missing {
         IfMissing::Create { settings, .. } => {
+            *settings = settings.as_ref().map(|asked| subscription.meant_by(asked));
             subscription.admits(&topic, settings.as_ref(), open.queue.as_ref())?
         }
         IfMissing::Refuse => String::new(),

@@ -298,6 +298,20 @@ async fn a_group_that_a_consumer_creates_keeps_order_from_its_first_fifo_message
 }
 
 #[tokio::test]
+async fn a_native_consumer_that_asks_for_shared_joins_a_group_that_has_become_key_shared() {
+    let (cluster, client) = started().await;
+    client.send("1", System { message_group: Some("order".into()), ..System::default() }).await;
+    let one = only(&client, simple("t", "s")).await;
+    assert_eq!(client.ack("s", &one).await, Code::Ok);
+    let admin = cluster.client().await;
+    let open = |kind| crate::types::open("native", &settings(kind));
+    let _joined = admin.open_consumer(open(SubscriptionType::Shared)).await.expect("opened");
+    assert!(admin.open_consumer(open(SubscriptionType::Failover)).await.is_err());
+    let stored = cluster.subscription(TOPIC, "s").await.settings.expect("settings");
+    assert_eq!(stored.r#type(), SubscriptionType::KeyShared);
+}
+
+#[tokio::test]
 async fn a_shared_group_of_an_administrator_gets_fifo_messages_in_parallel() {
     let (cluster, client) = started().await;
     create_group(&cluster.client().await, TOPIC, "g", settings(SubscriptionType::Shared)).await;
