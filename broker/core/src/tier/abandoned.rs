@@ -34,6 +34,7 @@ pub(super) async fn run_checks(shared: SharedContext) {
             if cache.subscriptions_of(topic) == Some(0)
                 && cache.with_topic(topic, is_disposable) == Some(true)
                 && !cache.has_any_half_log(topic)
+                && !cache.has_scheduled_log(topic)
                 && shared.ownership.is_placed_here(id)
                 && !is_used(&shared, id)
                 && let Err(refusal) = delete_if_abandoned(&shared, id).await

@@ -5,6 +5,7 @@ use geminga_proto::{
     admin::v1::{DeleteSubscriptionRequest, SetPoliciesRequest},
     v1::{BacklogAction, Policies, SeekRequest},
 };
+use geminga_rocketmq::pb as rocketmq;
 
 use super::*;
 use crate::{
@@ -14,6 +15,7 @@ use crate::{
     },
     console::offset,
     harness::SHORT_DEADLINE,
+    rocketmq::{client as mq, delayed},
 };
 
 async fn exists(cluster: &Cluster, queue: &str) -> bool {
@@ -124,11 +126,17 @@ async fn the_topic_of_a_deleted_queue_is_deleted_once_it_is_empty_and_unused() {
         client.admin().set_policies(request).await.expect("set");
     };
     client.topic(&topic("native"), 1).await;
-    let queues = ["declared", "subscribed", "configured", "history", "produced", "empty"];
+    let queues = ["declared", "subscribed", "configured", "history", "produced", "later", "empty"];
     for queue in queues {
         host.declare_queue(durable(queue, &[])).await.expect("declared");
         drop(client.consumer(&topic(queue), "other").await);
     }
+    let messages = vec![mq::message("later", "x", delayed::after(3_600_000))];
+    let sender = mq::Mq::of(cluster.broker()).await;
+    assert_eq!(
+        sender.code("SendMessage", rocketmq::SendRequest { messages }).await,
+        rocketmq::Code::Ok
+    );
     retain(topic("configured"), 3_600_000).await;
     client.producer(&topic("history")).await.publish(1, "x").await;
     let mut producer = client.producer(&topic("produced")).await;
@@ -144,7 +152,7 @@ async fn the_topic_of_a_deleted_queue_is_deleted_once_it_is_empty_and_unused() {
     assert!(exists(&cluster, "history").await);
     retain(NAMESPACE.to_owned(), 1).await;
     eventually("it goes with its history", async || !exists(&cluster, "history").await).await;
-    for kept in ["native", "declared", "subscribed", "configured", "produced"] {
+    for kept in ["native", "declared", "subscribed", "configured", "produced", "later"] {
         assert!(exists(&cluster, kept).await, "{kept}");
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn code(status: Option<&pb::Status>) -> Code {
     status.expect("every answer has a status").code()
 }
 
-pub(super) fn message(topic: &str, body: &str, system: pb::System) -> pb::Message {
+pub(crate) fn message(topic: &str, body: &str, system: pb::System) -> pb::Message {
     let (system, body) = (Some(pb::System { id: "m".into(), ..system }), body.to_owned().into());
     pb::Message { topic: named(topic), system, body, ..pb::Message::default() }
 }
@@ -123,7 +123,7 @@ impl Mq {
     }
 
     /// The status of a call, whatever else its answer has.
-    pub(super) async fn code(&self, call: &str, request: impl Message + 'static) -> Code {
+    pub(crate) async fn code(&self, call: &str, request: impl Message + 'static) -> Code {
         code(self.call::<pb::Answer>(call, request).await.status.as_ref())
     }
 
