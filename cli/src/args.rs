@@ -8,6 +8,7 @@ use std::{
 
 use clap::ValueEnum;
 use geminga_client::{Client, Position, Start, topic_name};
+use geminga_proto::SCHEDULED_SEGMENT;
 use geminga_runtime::{
     clock::{Clock, SystemClock},
     units::{ByteSize, Period},
@@ -205,12 +206,27 @@ pub(crate) fn range(text: &str) -> Result<Range, String> {
     let wrong = || "expected SEGMENT:OFFSET, or SEGMENT:FIRST-LAST".to_owned();
     let (segment, offsets) = text.split_once(':').ok_or_else(wrong)?;
     let (first, last) = offsets.split_once('-').unwrap_or((offsets, offsets));
-    let segment = segment.parse().map_err(|_| wrong())?;
+    let segment = segment_or_scheduled(segment).map_err(|_| wrong())?;
     let (first, last) = (first.parse().map_err(|_| wrong())?, last.parse().map_err(|_| wrong())?);
     if first > last {
         return Err(wrong());
     }
     Ok(Range { segment, first, last })
+}
+
+pub(crate) fn segment_or_scheduled(text: &str) -> Result<u32, String> {
+    match text {
+        "scheduled" => Ok(SCHEDULED_SEGMENT),
+        _ => text.parse().map_err(|_| "expected a segment's number, or scheduled".to_owned()),
+    }
+}
+
+/// A message's id as [`range`] reads it.
+pub(crate) fn id_text(segment: u32, offset: u64) -> String {
+    match segment {
+        SCHEDULED_SEGMENT => format!("scheduled:{offset}"),
+        _ => format!("{segment}:{offset}"),
+    }
 }
 
 /// The beginning of a value, for a cell of a table.

@@ -220,7 +220,7 @@ fn row(topic: &str, segment: u32, message: &FoundMessage) -> Value {
     let decoded = message.decoded_value.as_ref().filter(|value| value.error.is_empty());
     json!({
         "topic": topic,
-        "message": format!("{segment}:{}", message.offset),
+        "message": args::id_text(segment, message.offset),
         "published": output::time(message.publish_time_ms),
         "key": message.key.as_ref().map(|key| String::from_utf8_lossy(key)),
         "value": args::preview(decoded.map_or(message.value(), |value| value.json.as_bytes())),

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use geminga_client::{Admin, SubscriptionName, topic_name};
+use geminga_proto::{SCHEDULED_SEGMENT, reason::Reason};
 use serde_json::{Value, json};
 
 use super::{Failure, Global, args, listing, output};
@@ -13,8 +14,8 @@ pub enum DelayedCommand {
     Ls {
         topic: String,
         name: String,
-        /// Only this segment.
-        #[arg(long)]
+        /// Only this segment, or `scheduled` for the messages that enter the topic when they are due.
+        #[arg(long, value_parser = args::segment_or_scheduled)]
         segment: Option<u32>,
         /// Maximum messages per segment.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
@@ -24,7 +25,7 @@ pub enum DelayedCommand {
     Cancel {
         topic: String,
         name: String,
-        /// Message ids as `ls` prints them: SEGMENT:OFFSET, or SEGMENT:FIRST-LAST.
+        /// Message ids as `ls` prints them: SEGMENT:OFFSET, or SEGMENT:FIRST-LAST. A scheduled message is cancelled for all subscriptions.
         #[arg(required = true, value_parser = args::range)]
         messages: Vec<args::Range>,
     },
@@ -41,13 +42,23 @@ pub(super) async fn run(
             let mut rows: Vec<(u64, Value)> = Vec::new();
             let segments = match segment {
                 Some(segment) => vec![segment],
-                None => listing::segments(admin, &topic, None).await?,
+                None => [listing::segments(admin, &topic, None).await?, vec![SCHEDULED_SEGMENT]]
+                    .concat(),
             };
             for segment in segments {
-                let found = admin.delayed(&topic, &name, segment, limit as usize).await?;
+                let found = match admin.delayed(&topic, &name, segment, limit as usize).await {
+                    // Servers before 0.4.0 have no scheduled messages.
+                    Err(error)
+                        if segment == SCHEDULED_SEGMENT
+                            && error.reason() == Some(Reason::SegmentNotFound) =>
+                    {
+                        Vec::new()
+                    }
+                    found => found?,
+                };
                 rows.extend(found.iter().map(|message| {
                     let row = json!({
-                        "message": format!("{segment}:{}", message.offset),
+                        "message": args::id_text(segment, message.offset),
                         "due": output::time(message.due_ms),
                         "attempt": message.attempt,
                     });

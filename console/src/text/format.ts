@@ -6,6 +6,10 @@ export const count = (n: number) => WHOLE.format(n);
 export const plural = (n: number, one: string, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 export const sum = <T>(all: T[], of: (one: T) => number) => all.reduce((total, one) => total + of(one), 0);
 
+/** The segment of the messages that enter their topic when they are due. */
+export const SCHEDULED = 2 ** 32 - 1;
+export const segmentName = (segment: number) => (segment === SCHEDULED ? 'scheduled' : String(segment));
+
 /** A very low rate is not shown as 0. */
 export function rate(n: number): string {
   if (n > 0 && n < 0.1) return '<0.1';

@@ -115,6 +115,14 @@ fn peeked(request: &PeekRequest) -> Result<Scope, Refusal> {
     }
 }
 
+/// A scheduled message is cancelled for every subscription.
+fn cancelled(request: &CancelDelayedRequest) -> Result<Scope, Refusal> {
+    match request.segment {
+        geminga_proto::SCHEDULED_SEGMENT => topic(&request.topic),
+        _ => subscription(&request.topic, &request.subscription),
+    }
+}
+
 /// A tenant's user belongs to that tenant, every other principal to the cluster. A token in the place of its hash is refused
 /// here, before the audit sees it.
 fn principal<'a>(
@@ -197,7 +205,7 @@ table! {
     UpdateSubscriptionRequest   => |r| Configure, subscription(&r.topic, &r.name)?;
     PurgeSubscriptionRequest    => |r| Consume,  subscription(&r.topic, &r.name)?;
     SkipBarrierRequest          => |r| Consume,  subscription(&r.topic, &r.name)?;
-    CancelDelayedRequest        => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    CancelDelayedRequest        => |r| Consume,  cancelled(r)?;
     ReplayDeadLettersRequest    => |r| Publish,  topic(&r.topic)?; // and the permissions to consume its dead letters
     DiscardDeadLettersRequest   => |r| Consume,  subscription(&r.topic, &r.subscription)?; // the same
     CreateTenantRequest         => |_r| Create,  cluster();

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use geminga_metadata::{Compare, Revision, Txn, keys};
 use geminga_proto::{
+    SCHEDULED_SEGMENT,
     ids::{SegmentId, SubscriptionId, TopicId},
     names::SubscriptionName,
     storage::v1::TopicValue,
@@ -14,8 +15,8 @@ use geminga_proto::{
 };
 
 use super::{
-    Catalog, Flags, Record, Start, State, Subscription, TRIES_MAX, Topic, contended, put,
-    topics::topic_not_found, with_defaults,
+    Catalog, Flags, MetadataCache, Record, Start, State, Subscription, TRIES_MAX, Topic, contended,
+    put, topics::topic_not_found, with_defaults,
 };
 use crate::errors::Refusal;
 
@@ -23,7 +24,7 @@ use crate::errors::Refusal;
 pub(crate) const CHECK: &str = "check";
 pub(crate) const CHECK_ID: SubscriptionId = SubscriptionId(1);
 /// The subscription whose unsettled messages are the scheduled ones. It has the same id.
-const DUE: &str = "due";
+pub(crate) const DUE: &str = "due";
 const OUTCOMES_KEPT_MS: u64 = 3_600_000;
 
 /// The segments that hold the half messages of a topic.
@@ -48,6 +49,20 @@ impl Logs {
 /// The segment that holds the scheduled messages of a topic.
 pub(crate) fn scheduled_log(topic: TopicId) -> SegmentId {
     SegmentId { topic: topic.scheduled_log(), segment: 0 }
+}
+
+impl MetadataCache {
+    /// As [`Topic::segment`], for the calls that also take [`SCHEDULED_SEGMENT`].
+    pub(crate) fn segment_or_scheduled(
+        &self,
+        topic: &Topic,
+        segment: u32,
+    ) -> Result<SegmentId, Refusal> {
+        if segment == SCHEDULED_SEGMENT && self.has_scheduled_log(topic.id) {
+            return Ok(scheduled_log(topic.id));
+        }
+        topic.segment(segment)
+    }
 }
 
 /// The subscription of a hidden topic, if this topic has one. [`CHECK`] has no limit of attempts, so its dispatcher settles nothing by

@@ -4,6 +4,7 @@
 use std::{collections::VecDeque, fmt};
 
 use geminga_proto::{
+    SCHEDULED_SEGMENT,
     access::{Action, Scope},
     admin::v1::{
         FindMessagesRequest, FindMessagesResponse, MatchedMessage, SearchGap, SearchMessagesRequest,
@@ -69,8 +70,12 @@ struct Position {
 }
 
 impl Position {
-    fn start(topic: TopicName) -> Self {
-        Self { topic, segment: 0, offsets: None }
+    /// Scheduled messages come first, so that one which comes due during the search is not missed.
+    fn start(shared: &Context, topic: TopicName) -> Self {
+        let cache = &shared.metadata_cache;
+        let has_scheduled =
+            cache.topic_named(&topic).is_some_and(|it| cache.has_scheduled_log(it.id));
+        Self { topic, segment: if has_scheduled { SCHEDULED_SEGMENT } else { 0 }, offsets: None }
     }
 
     fn parse(token: &str) -> Option<Self> {
@@ -143,10 +148,10 @@ pub(crate) async fn find(
         while names.next().await.is_some() {
             search.found.topics += 1;
         }
-        Position::start(first)
+        Position::start(shared, first)
     } else {
         search.found.topics = 1;
-        Position::start(TopicName::parse(&request.topic)?)
+        Position::start(shared, TopicName::parse(&request.topic)?)
     };
     if at.topic.namespace() != namespace {
         return Err(Refusal::request(format!(
@@ -167,7 +172,7 @@ pub(crate) async fn find(
             search.found.searched_topics += 1;
             let next = if is_whole { names.next().await } else { None };
             let Some(next) = next else { return Ok(search.found) };
-            at = Position::start(next);
+            at = Position::start(shared, next);
         }
         if search.is_spent() {
             return Ok(FindMessagesResponse { next_page_token: at.to_string(), ..search.found });
@@ -228,14 +233,15 @@ impl<'a> Search<'a> {
 
     /// Advances the position by at least one step. Returns whether the topic is finished.
     async fn topic(&mut self, topic: &Topic, at: &mut Position) -> bool {
-        while topic.segment(at.segment).is_ok() {
+        let exists = |segment: u32| segment == SCHEDULED_SEGMENT || topic.segment(segment).is_ok();
+        while exists(at.segment) {
             at.offsets = self.segment(at).await;
-            at.segment += u32::from(at.offsets.is_none());
+            at.segment = at.segment.wrapping_add(u32::from(at.offsets.is_none()));
             if self.is_spent() {
                 break;
             }
         }
-        topic.segment(at.segment).is_err()
+        !exists(at.segment)
     }
 
     /// Searches a part of a segment, and returns the offsets that remain.

@@ -15,8 +15,6 @@ use crate::{
 
 /// The feature level since which the cursor log has recalls.
 const RECALLS_SINCE: u32 = 16;
-/// The segment in the handle of a scheduled message.
-pub(super) const SCHEDULED: u32 = u32::MAX;
 /// Bytes of the signature: the first half of an HMAC-SHA256.
 const SIGNATURE: usize = 16;
 /// Far more than a handle has; a longer text is not decoded.
@@ -79,7 +77,11 @@ pub(crate) async fn recall(
     let words = "a recall is not available until every node is upgraded";
     shared.feature_level.check(RECALLS_SINCE, words, shared.catalog.store()).await?;
     let call = Recall { offset, due_ms };
-    let id = if segment == SCHEDULED { scheduled_log(topic.id) } else { topic.segment(segment)? };
+    let id = if segment == geminga_proto::SCHEDULED_SEGMENT {
+        scheduled_log(topic.id)
+    } else {
+        topic.segment(segment)?
+    };
     relay::ask(shared, id, call).await?;
     Ok(label)
 }

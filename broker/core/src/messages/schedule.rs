@@ -1,12 +1,12 @@
 //! Takes scheduled messages: their segments admit them now, and the topic's hidden log keeps them until they are due (SM2).
 
 use geminga_proto::{
-    SCHEDULED_SINCE,
+    SCHEDULED_SEGMENT, SCHEDULED_SINCE,
     internal::v1::segment_request::{Scheduled, scheduled::Step},
     v1::{Batch, SendRequest},
 };
 
-use super::{Outgoing, RecallHandle, batches::batch_of, recall::SCHEDULED};
+use super::{Outgoing, RecallHandle, batches::batch_of};
 use crate::{
     catalog::{Topic, half::scheduled_log},
     context::SharedContext,
@@ -64,7 +64,7 @@ pub(crate) async fn schedule(
     let first = relay::ask(shared, log, Scheduled { step: Some(Step::Keep(kept)) }).await?;
     shared.metrics.scheduled.inc_by(messages.len() as u64);
     let handles = messages.iter().zip(first..).map(|(message, offset)| RecallHandle {
-        segment: SCHEDULED,
+        segment: SCHEDULED_SEGMENT,
         offset,
         due_ms: message.deliver_at_ms,
         label: String::new(),

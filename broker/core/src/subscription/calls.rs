@@ -396,7 +396,7 @@ pub(crate) async fn peek_admitted(
 ) -> Result<Charged<PeekResponse>, Refusal> {
     let topic =
         lifecycle::topic_for(shared, connection, &TopicName::parse(&request.topic)?, false).await?;
-    let id = topic.segment(request.segment)?;
+    let id = shared.metadata_cache.segment_or_scheduled(&topic, request.segment)?;
     match shared.ownership.find(id).await? {
         Found::Here(segment) => {
             let peeked = peek_here(shared, connection, &segment, request);

@@ -4,19 +4,21 @@ use std::sync::Arc;
 
 use geminga_managed_ledger::ReadError;
 use geminga_proto::{
+    SCHEDULED_SEGMENT,
     admin::v1::{
         CancelDelayedRequest, CancelDelayedResponse, DelayedMessage, ListDelayedRequest,
         ListDelayedResponse,
     },
-    ids::Offset,
+    ids::{Offset, SegmentId},
     internal::v1::segment_request::{CancelDelayed, ListDelayed},
+    names::TopicName,
     offset_set::merge_runs,
     v1::OffsetRange,
 };
 
 use super::calls::{ask, here, subscription_of};
 use crate::{
-    catalog::Subscription,
+    catalog::{Subscription, half},
     context::SharedContext,
     dispatchers::{Command, DelayedAsked, DelayedFound, policy, runs as checked},
     errors::Refusal,
@@ -32,22 +34,32 @@ const CANCEL_MAX: u32 = 10_000;
 const LOOK_BYTES: usize = 1 << 20;
 const LOOK_MESSAGES_MAX: u64 = 200_000;
 
+/// The segment and the subscription that have the messages of a request; none if there can be no such messages.
+async fn holder(
+    shared: &SharedContext,
+    topic: &str,
+    name: &str,
+    segment: u32,
+) -> Result<Option<(SegmentId, String)>, Refusal> {
+    if segment == SCHEDULED_SEGMENT {
+        let topic = shared.catalog.topic(&TopicName::parse(topic)?).await?;
+        let id = half::scheduled_log(topic.id);
+        let exists = shared.metadata_cache.has_scheduled_log(topic.id);
+        return Ok(exists.then(|| (id, half::DUE.to_owned())));
+    }
+    let (topic, subscription) = subscription_of(shared, topic, name).await?;
+    let id = topic.segment(segment)?;
+    Ok(subscription.coverage.covers(segment).then(|| (id, subscription.name.to_string())))
+}
+
 /// A page of the messages that wait for a time.
 pub(crate) async fn list_delayed(
     shared: &SharedContext,
     request: ListDelayedRequest,
 ) -> Result<ListDelayedResponse, Refusal> {
-    let (topic, subscription) =
-        subscription_of(shared, &request.topic, &request.subscription).await?;
-    let id = topic.segment(request.segment)?;
-    if !subscription.coverage.covers(id.segment) {
-        return Ok(ListDelayedResponse::default());
-    }
-    let call = ListDelayed {
-        name: subscription.name.to_string(),
-        page_size: request.page_size,
-        page_token: request.page_token,
-    };
+    let found = holder(shared, &request.topic, &request.subscription, request.segment).await?;
+    let Some((id, name)) = found else { return Ok(ListDelayedResponse::default()) };
+    let call = ListDelayed { name, page_size: request.page_size, page_token: request.page_token };
     relay::ask(shared, id, call).await
 }
 
@@ -204,10 +216,8 @@ pub(crate) async fn cancel_delayed(
     request: CancelDelayedRequest,
 ) -> Result<CancelDelayedResponse, Refusal> {
     checked(request.ranges.clone(), shared.config.limits.settle_ranges_max)?;
-    let (topic, subscription) =
-        subscription_of(shared, &request.topic, &request.subscription).await?;
-    let id = topic.segment(request.segment)?;
-    let name = subscription.name.to_string();
+    let found = holder(shared, &request.topic, &request.subscription, request.segment).await?;
+    let Some((id, name)) = found else { return Ok(CancelDelayedResponse::default()) };
     let call = CancelDelayed { name, ranges: request.ranges };
     let cancelled = relay::ask(shared, id, call).await?;
     Ok(CancelDelayedResponse { cancelled })

@@ -14,6 +14,7 @@ use tokio::{
 use super::{
     answer_memory::{AnswerMemory, Charged, reserve_read},
     reader::{as_stored, compacted_from, cut, offset_of},
+    scheduled,
 };
 use crate::{
     context::Context,
@@ -89,11 +90,18 @@ async fn read(
             if left == 0 {
                 break;
             }
-            if stored.is_stand_in() {
+            let whole = if stored.is_stand_in() {
+                None
+            } else if segment.id().topic.is_scheduled_log() {
+                scheduled::waiting(segment, stored, at)?
+            } else {
+                Some(as_stored(stored))
+            };
+            let Some(whole) = whole else {
                 (at, skipped) = (stored.end().0, skipped + u64::from(stored.header.count));
                 continue;
-            }
-            let delivery = cut(as_stored(stored), at, left);
+            };
+            let delivery = cut(whole, at, left);
             left -= delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
             bytes = bytes.saturating_sub(stored.payload.len() + delivery.schedule_bytes());
             let last = delivery.deliver.last().filter(|_| left == 0);

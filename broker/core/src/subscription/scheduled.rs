@@ -9,21 +9,22 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt, stream};
 use geminga_dispatcher::DeadLetter;
+use geminga_managed_ledger::{ReadError, StoredBatch};
 use geminga_proto::{
     ids::{Offset, SegmentId},
     index::Schedule,
     internal::v1::segment_request::{ReadProducers, Scheduled, scheduled::Step},
     reason::Reason,
-    v1::{Record, RecordBatch},
+    v1::{Delivery, OffsetRange, Record, RecordBatch},
 };
 use geminga_runtime::backoff::Backoff;
 use prost::Message;
 use tokio::time::sleep;
 
-use super::{Forwarder, MessageKind, Verdict, router::batch_of};
+use super::{Forwarder, MessageKind, Verdict, reader::delivery_of, router::batch_of};
 use crate::{
-    context::SharedContext, errors::Refusal, hooks::RoutedLetter, ownership::Segment, publish,
-    relay, storage_errors,
+    catalog::half::CHECK_ID, context::SharedContext, errors::Refusal, hooks::RoutedLetter,
+    ownership::Segment, publish, relay, storage_errors,
 };
 
 /// A round takes no further message once it has this many bytes.
@@ -48,6 +49,33 @@ fn unwrap(kept: &Record) -> Option<(u32, Record)> {
 
 fn damaged() -> Refusal {
     Refusal::new(Reason::ReadDamaged, "a scheduled message cannot be decoded")
+}
+
+/// The messages of a batch from this offset on that still wait, as their producer sent them.
+pub(super) fn waiting(
+    log: &Segment,
+    stored: &StoredBatch,
+    from: u64,
+) -> Result<Option<Delivery>, Refusal> {
+    let ledger = log.ledger();
+    let deliver: Vec<_> = (from.max(stored.base_offset.0)..stored.end().0)
+        .filter(|at| !ledger.is_settled(CHECK_ID, Offset(*at)) && !ledger.recalls().contains(*at))
+        .map(|at| OffsetRange { first: at, last: at })
+        .collect();
+    if deliver.is_empty() {
+        return Ok(None);
+    }
+    let mut batch = RecordBatch::decode(stored.payload.clone()).map_err(|_| damaged())?;
+    for record in &mut batch.records {
+        *record = unwrap(record).ok_or_else(damaged)?.1;
+    }
+    let payload = batch.encode_to_vec();
+    let uncompressed_size = payload.len() as u32;
+    Ok(Some(Delivery {
+        uncompressed_size,
+        payload: payload.into(),
+        ..delivery_of(stored, deliver)
+    }))
 }
 
 /// Publishes the first of these due messages, and returns the number of the last one that is done. It never gives up.
@@ -107,6 +135,7 @@ async fn read(
     let (ledger, first) = (log.ledger(), due[0].offset);
     let run = due.iter().zip(first..).take_while(|(one, offset)| one.offset == *offset).count();
     let batches = match ledger.read_past_open(Offset(first), ROUND_BYTES, run).await {
+        Err(ReadError::Lost { .. }) => Vec::new(),
         Err(_) if first < ledger.first_offset().0 => Vec::new(),
         read => read.map_err(|error| storage_errors::of_read(&error))?,
     };

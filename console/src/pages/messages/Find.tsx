@@ -3,7 +3,7 @@ import { Link } from 'wouter-preact';
 import { findPage, messagePath, searchPath } from '../../api/paths';
 import { decodedInLine } from '../../text/body';
 import { command } from '../../text/command';
-import { bytes, count, plural, SPANS } from '../../text/format';
+import { bytes, count, plural, segmentName, SPANS } from '../../text/format';
 import { CopyAs } from '../../ui/Copy';
 import { Field, type Form, options, submitted } from '../../ui/Field';
 import { Page } from '../../ui/Page';
@@ -123,7 +123,7 @@ function Results({ namespace, conditions }: { namespace: string; conditions: obj
               cell: (m) => (
                 <Link
                   href={messagePath(m.topic, m.segment, m.offset)}
-                >{`${m.topic.split('/')[2]} ${m.segment}:${m.offset}`}</Link>
+                >{`${m.topic.split('/')[2]} ${segmentName(m.segment)}:${m.offset}`}</Link>
               ),
             },
             { title: 'Published', look: 'minor', cell: (m) => <Time ms={m.publish_time_ms} /> },

@@ -8,7 +8,7 @@ import type { Decoded, Receipt, Searched, Whole } from '../../api/types';
 import type { Rights } from '../../session/rights';
 import { asText, decodedInLine, fromBase64, hexDump, indented, inLine, visible } from '../../text/body';
 import { command } from '../../text/command';
-import { bytes, span } from '../../text/format';
+import { bytes, segmentName, span } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
 import { Facts, Time } from '../../ui/stats';
@@ -71,7 +71,7 @@ export function MessagePage({
   return (
     <>
       <Section
-        title={`Message ${segment}:${offset}`}
+        title={`Message ${segmentName(segment)}:${offset}`}
         actions={<Link href={withQuery(`${topicPath(topic)}/messages`, { from: offset, segment })}>Browse from here</Link>}
       >
         <Shown of={message}>

@@ -5,7 +5,7 @@ import { useAsk } from '../../api/poll';
 import type { Delayed, Subscription } from '../../api/types';
 import type { Rights } from '../../session/rights';
 import { command } from '../../text/command';
-import { span } from '../../text/format';
+import { SCHEDULED, segmentName, span } from '../../text/format';
 import { Change } from '../../ui/Change';
 import { CopyAs } from '../../ui/Copy';
 import { Time } from '../../ui/stats';
@@ -42,17 +42,19 @@ async function nextDue(path: string, segments: number[], page_token: string, sig
 export function DelayedPart({ sub, rights, reads }: { sub: Subscription; rights: Rights; reads: boolean }) {
   const path = subscriptionPath(sub.topic, sub.name);
   const query = useQuery();
-  const all = sub.cursors.map((cursor) => cursor.segment);
+  const first = useAsk(path, (signal) => nextDue(path, [SCHEDULED], '', signal), { everyMs: EVERY_MS });
+  const scheduled = first.data?.rows.length || first.data?.next ? [SCHEDULED] : [];
+  const all = [...scheduled, ...sub.cursors.map((cursor) => cursor.segment)];
   const chosen = all.length === 1 ? all[0] : all.find((segment) => String(segment) === query.text('segment'));
-  const waiting =
-    chosen === undefined ? sub.cursors.filter((cursor) => cursor.backlog_messages > 0).map((cursor) => cursor.segment) : [chosen];
+  const withBacklog = sub.cursors.filter((cursor) => cursor.backlog_messages > 0).map((cursor) => cursor.segment);
+  const waiting = chosen === undefined ? [...scheduled, ...withBacklog] : [chosen];
   const segments = waiting.slice(0, SEGMENTS_MAX);
   const after = chosen === undefined ? '' : query.text('after');
   const delayed = useAsk(`${segments} ${after}`, (signal) => nextDue(path, segments, after, signal), {
     everyMs: EVERY_MS,
     keep: true,
   });
-  const id = (row: Row) => `${row.segment}:${row.offset}`;
+  const id = (row: Row) => `${segmentName(row.segment)}:${row.offset}`;
   async function cancel(row: Row) {
     const { cancelled } = await post<{ cancelled: number }>(`${path}/delayed/cancel`, {
       segment: row.segment,
@@ -70,9 +72,13 @@ export function DelayedPart({ sub, rights, reads }: { sub: Subscription; rights:
       danger
       run={() => cancel(row)}
     >
-      <p>
-        The message is treated as acknowledged for <code>{sub.name}</code>. Other subscriptions still get it.
-      </p>
+      {row.segment === SCHEDULED ? (
+        <p>The message never enters the topic, so no subscription gets it.</p>
+      ) : (
+        <p>
+          The message is treated as acknowledged for <code>{sub.name}</code>. Other subscriptions still get it.
+        </p>
+      )}
     </Change>
   );
   return (
@@ -85,7 +91,7 @@ export function DelayedPart({ sub, rights, reads }: { sub: Subscription; rights:
           label="Segment"
           name="segment"
           now={String(chosen ?? '')}
-          choices={[['', 'All segments'], ...all.map((one): [string, string] => [String(one), String(one)])]}
+          choices={[['', 'All segments'], ...all.map((one): [string, string] => [String(one), segmentName(one)])]}
         />
       )}
       <Shown of={delayed}>

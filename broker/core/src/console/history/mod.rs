@@ -7,6 +7,7 @@
 mod copies;
 
 use geminga_proto::{
+    SCHEDULED_SEGMENT,
     admin::v1::{
         DescribeMessageRequest, DescribeMessageResponse, MessagePosition, MessageState,
         MessageStatus,
@@ -48,6 +49,17 @@ pub(crate) async fn describe(
         let name = SubscriptionName::parse(&request.subscription)?;
         vec![shared.catalog.subscription(&topic, &name).await?]
     };
+    if request.segment == SCHEDULED_SEGMENT {
+        let until_ms = response.message.as_ref().and_then(|it| it.deliver_at_ms).unwrap_or(0);
+        response.subscriptions.extend(subscriptions.iter().map(|one| MessageStatus {
+            subscription: one.name.to_string(),
+            state: MessageState::Delayed.into(),
+            summary: "it is scheduled, and enters the topic when it is due".to_owned(),
+            until_ms,
+            ..MessageStatus::default()
+        }));
+        return Ok(response);
+    }
     let names = subscriptions.iter().map(|one| one.name.to_string()).collect();
     let call = InspectMessage { offset: request.offset, names };
     let answers = relay::ask(shared, topic.segment(request.segment)?, call).await?;
@@ -80,6 +92,11 @@ async fn read(
     let peeked = peek_when_loaded(shared, connection, peek).await?;
     let seen = peeked.deliveries.first().and_then(|first| Delivered::of(segment, first).next());
     let Some(seen) = seen.filter(|seen| seen.offset == offset) else {
+        if segment == SCHEDULED_SEGMENT {
+            return Err(Refusal::request(format!(
+                "{topic} has no scheduled message {offset}: it may be cancelled, or have come due; search for it again"
+            )));
+        }
         let why = why_missing(offset, &peeked);
         return Err(Refusal::request(format!("{topic} has no message {segment}:{offset}: {why}")));
     };
