@@ -8,7 +8,7 @@ use std::sync::{
 };
 
 use futures::future::BoxFuture;
-use geminga_managed_ledger::StoredBatch;
+use geminga_managed_ledger::{ReadError, StoredBatch};
 use geminga_metadata::Revision;
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
@@ -370,7 +370,7 @@ pub(super) fn producer(segment: &Segment, subscription: &Subscription) -> String
     format!("{name}~{id}~{}~dlq", segment.id().segment)
 }
 
-/// The batch that has a message; none when the message was trimmed, aborted or compacted away, and there is nothing to copy. The same
+/// The batch that has a message; none when the message was trimmed, lost, aborted or compacted away, and there is nothing to copy. The same
 /// holds for the earlier chunks of a message, which the copy of its last one includes.
 pub(super) async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Refusal> {
     let (ledger, offset) = (segment.ledger(), Offset(offset));
@@ -388,6 +388,7 @@ pub(super) async fn read(segment: &Segment, offset: u64) -> Result<Option<Stored
             )),
             found => Ok(found.filter(has_it)),
         },
+        Err(ReadError::Lost { .. }) => Ok(None),
         Err(_) if offset < ledger.first_offset_with_view() => Ok(None),
         Err(error) => Err(storage_errors::of_read(&error)),
     }
