@@ -169,7 +169,18 @@ impl Peers {
         address: &str,
         request: SegmentRequest,
     ) -> Result<SegmentReply, Refusal> {
-        let mut client = SegmentsClient::new(self.channel(address, &Tenant::default()).await?)
+        self.ask_in(address, Tenant::default(), Request::new(request)).await
+    }
+
+    /// As [`Self::ask`], on this tenant's connection.
+    #[boxed]
+    pub(crate) async fn ask_in(
+        &self,
+        address: &str,
+        tenant: Tenant,
+        request: Request<SegmentRequest>,
+    ) -> Result<SegmentReply, Refusal> {
+        let mut client = SegmentsClient::new(self.channel(address, &tenant).await?)
             .max_decoding_message_size(KAFKA_ANSWER_BYTES_MAX);
         let answer = client.ask(request).await;
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed(address, &status))

@@ -20,6 +20,7 @@ use geminga_proto::{
     names::SubscriptionName,
     reason::Reason,
     storage::v1::segment_summary::Cursor,
+    v1::PullRequest,
 };
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status, Streaming};
@@ -371,7 +372,19 @@ impl Segments for SegmentsService {
         let connection = Connection::of(&request, &shared.config.limits);
         let reply = async {
             let request = request.into_inner();
-            shared.admit(&connection, &request)?;
+            match &request.verb {
+                // The only verb that is relayed for a client (S2).
+                Some(Verb::ReadLog(read))
+                    if connection.is_relayed() && request.batch.is_empty() =>
+                {
+                    let id = SegmentId { topic: TopicId(request.topic), segment: request.segment };
+                    let segment = Box::pin(shared.ownership.segment(id)).await?;
+                    let (topic, subscription) = (segment.topic().to_string(), read.group.clone());
+                    let pull = PullRequest { topic, subscription, ..PullRequest::default() };
+                    shared.admit(&connection, &pull)?;
+                }
+                _ => shared.admit(&connection, &request)?,
+            }
             shared.metrics.owner_calls.inc();
             match request.batch.len() {
                 0 => serve(shared, &request).await,

@@ -189,7 +189,7 @@ impl RuleCheck {
             return Err(named(refusal.with("message_bytes_max", most), place));
         }
         if !self.keyless.is_empty() {
-            let message = "a compacted topic takes only records with a key: set one (with AMQP the header geminga-key, with RocketMQ the message group)";
+            let message = "a compacted topic takes only records with a key: set one (with AMQP the header geminga-key, with RocketMQ the message group or __SHARDINGKEY)";
             let refusal = Refusal::request(message).with(Self::RULE, "key");
             return Err(self.keyless.iter().copied().fold(refusal, named));
         }

@@ -12,11 +12,12 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{OwnerCall, ask_all};
+use super::{OwnerCall, ask_all, relayed};
 use crate::{
     catalog::Topic,
     context::{Context, SharedContext},
     errors::{Refusal, loading},
+    listener::Connection,
     ownership::Found,
     peers,
 };
@@ -37,6 +38,23 @@ pub(crate) fn ask<C: OwnerCall>(
 ) -> impl Future<Output = Result<C::Reply, Refusal>> + Send {
     // With a function pointer, calls that have the same type of reply share one future.
     send(context, id, call.into_verb()).map_ok(C::read_reply as fn(_) -> _)
+}
+
+/// As [`ask`], on behalf of a caller if there is one. The request then uses its tenant's connection to the owner.
+pub(crate) async fn ask_for<C: OwnerCall>(
+    context: &SharedContext,
+    caller: Option<&Connection>,
+    id: SegmentId,
+    call: C,
+) -> Result<C::Reply, Refusal> {
+    let Some(caller) = caller else { return ask(context, id, call).await };
+    let verb = &call.into_verb();
+    let reply = at_owner(context, id, |address| async move {
+        let Some(address) = address else { return (context.owner)(context, id, verb).await };
+        let request = relayed(context, peers::request(id, verb.clone()), caller);
+        context.peers.ask_in(&address, caller.tenant(), request).await
+    });
+    Box::pin(reply).await.map(C::read_reply)
 }
 
 /// The replies of the owners of all segments, or the first refusal.

@@ -19,7 +19,7 @@ mod walk;
 
 use crate::{context::Context, listener::Connection};
 
-pub(crate) use ask::{ask, ask_each, ask_if_claimed, ask_segments};
+pub(crate) use ask::{ask, ask_each, ask_for, ask_if_claimed, ask_segments};
 pub(crate) use batch::{REQUESTS_AT_ONCE, ask_all, write_outcome};
 pub(crate) use calls::OwnerCall;
 pub(crate) use streams::{consume, publish};

@@ -13,7 +13,10 @@ use geminga_proto::{
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
     storage::v1::Commit,
-    v1::{Policies, ReadFrom, SubscriptionSettings, SubscriptionType, read_from::From as Place},
+    v1::{
+        Policies, PullRequest, ReadFrom, SubscriptionSettings, SubscriptionType,
+        read_from::From as Place,
+    },
 };
 use geminga_runtime::boxed;
 use tokio::time::sleep;
@@ -56,6 +59,8 @@ pub struct GroupLog {
     topic: Arc<Topic>,
     id: SegmentId,
     subscription: Option<Subscription>,
+    /// The group whose grant the owner checks too (S2). Empty for a retry topic, which needs none.
+    granted: String,
 }
 
 impl Session {
@@ -63,7 +68,7 @@ impl Session {
     /// the grant for the topic that each of its messages came from.
     ///
     /// # Errors
-    /// PERMISSION_DENIED; as [`Self::lookup`]; SEGMENT_NOT_FOUND.
+    /// PERMISSION_DENIED; TENANT_LIMIT; as [`Self::lookup`]; SEGMENT_NOT_FOUND.
     #[boxed]
     pub async fn group_log(
         &self,
@@ -73,9 +78,12 @@ impl Session {
     ) -> Result<Option<GroupLog>, Refusal> {
         let shared = &self.shared;
         let is_retry = name.topic().strip_suffix(RETRY_ENDING) == Some(group.as_str());
+        let mut pull = PullRequest::default();
         if !(is_retry && self.may_be_member(name.namespace(), group)) {
-            self.counted(self.check_subscription(Action::Consume, name, group))?;
+            (pull.topic, pull.subscription) = (name.to_string(), group.to_string());
+            self.counted(shared.authorizer.check(self.connection.pass(), &pull))?;
         }
+        self.counted(shared.count_connection(&self.connection, name.namespace().tenant()))?;
         shared.feature_level.check(SINCE, NEEDS_UPGRADE, shared.catalog.store()).await?;
         let topic = match shared.metadata_cache.topic_named(name) {
             None if is_retry => return Ok(None),
@@ -90,7 +98,8 @@ impl Session {
         let tenant = name.namespace().tenant().as_str();
         self.connection.unsent().count_for_named(tenant, &shared.shares);
         let id = topic.segment(segment)?;
-        Ok(Some(GroupLog { session: self.clone(), topic, id, subscription }))
+        let granted = pull.subscription;
+        Ok(Some(GroupLog { session: self.clone(), topic, id, subscription, granted }))
     }
 
     /// Whether the caller may consume any topic of the namespace under this name.
@@ -174,21 +183,23 @@ impl GroupLog {
             skips_settled: is_delivery,
             only_forward: reason == ReadFor::Forward,
             client: if is_delivery { address.to_string() } else { String::new() },
+            group: self.granted.clone(),
         };
         if self.subscription.is_none() {
             crate::default_retention::note_use(&session.shared, &self.topic).await;
         }
-        session.counted(relay::ask(&session.shared, self.id, call).await)
+        let caller = (!self.granted.is_empty()).then_some(&session.connection);
+        session.counted(relay::ask_for(&session.shared, caller, self.id, call).await)
     }
 
     /// Counts messages that go to the client.
-    pub fn delivered(&self, messages: u64, bytes: u64) {
+    pub fn delivered(&self, member: &str, messages: u64, bytes: u64) {
         let metrics = &self.session.shared.metrics;
         metrics.dispatch_messages.inc_by(messages);
         metrics.dispatch_bytes.inc_by(bytes);
         let group = self.subscription().map_or("", |found| found.name.as_str());
         self.session.note_activity(
-            Activity::consumer(&self.topic.name, group, ""),
+            Activity::consumer(&self.topic.name, group, member),
             messages,
             bytes,
         );

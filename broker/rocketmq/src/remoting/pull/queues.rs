@@ -164,10 +164,14 @@ impl Queue {
     }
 }
 
-fn presence(client: &Client, valid_ms: u32) -> Presence {
+/// Its name in `sub explain`, by which the list of clients finds it.
+pub(super) fn member_name(client: &Client) -> String {
     let id = members::client_id(client).filter(|id| !id.is_empty());
-    let consumer = id.unwrap_or_else(|| client.peer.to_string());
-    Presence { consumer, valid_ms, group: None, client: None }
+    id.unwrap_or_else(|| client.peer.to_string())
+}
+
+fn presence(client: &Client, valid_ms: u32) -> Presence {
+    Presence { consumer: member_name(client), valid_ms, group: None, client: None }
 }
 
 /// Stores the last offsets of a client that has left this group or all, and ends its presence.

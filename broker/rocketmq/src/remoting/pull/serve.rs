@@ -18,7 +18,7 @@ use super::{
     Target,
     ahead::{Ahead, Found},
     check_type, offsets,
-    queues::ATTEND_EVERY,
+    queues::{ATTEND_EVERY, member_name},
     retries::{self, Position},
 };
 use crate::{
@@ -303,7 +303,7 @@ impl Pulling<'_> {
             log.retry(deferred).await?;
             request.remoting().metrics.put_back.inc_by(for_others);
         }
-        log.delivered(messages.into(), body.len() as u64);
+        log.delivered(&member_name(&request.client), messages.into(), body.len() as u64);
         Ok(Taken { body, stop })
     }
 

@@ -1,8 +1,17 @@
 //! Stores and answers the oldest sends that wait for one queue.
 
-use std::{collections::VecDeque, slice, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    slice,
+    sync::Arc,
+    time::Duration,
+};
 
-use futures::{StreamExt, future::join3, stream};
+use futures::{
+    StreamExt,
+    future::{join, join_all},
+    stream,
+};
 use geminga_core::{
     NewTopic, Refusal, Topic,
     messages::{MESSAGES_MAX, Outgoing, batch_of},
@@ -43,6 +52,16 @@ pub(super) struct Target {
     pub segment: u32,
 }
 
+impl Target {
+    /// A key stays in one segment for all protocols, so it goes before the client's choice, unless the keys of a batch disagree.
+    fn segment_for(&self, messages: &[Outgoing]) -> u32 {
+        let keys = messages.iter().filter_map(|one| one.record.key.as_deref());
+        let mut segments = keys.map(|key| self.topic.segment_of_key(key));
+        let first = segments.next().unwrap_or(self.segment);
+        if segments.all(|other| other == first) { first } else { self.segment }
+    }
+}
+
 pub(super) struct Ready {
     pub request: Request,
     pub converted: Converted,
@@ -59,7 +78,9 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
             return requests.drain(..count).for_each(|one| answer(&one, Err(failure.clone())));
         }
     };
-    let (mut now, mut later, mut halves, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    // By segment, and by whether they are delayed.
+    let mut lots: BTreeMap<(u32, bool), Vec<Ready>> = BTreeMap::new();
+    let (mut halves, mut bytes) = (Vec::new(), 0);
     for _ in 0..count {
         let Some(request) = requests.pop_front() else { break };
         let attempt = match bytes {
@@ -80,8 +101,10 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
                 bytes += converted.bytes;
                 let list = match &converted.messages[0] {
                     message if half::is_half(&request, message) => &mut halves,
-                    message if message.deliver_at_ms > 0 => &mut later,
-                    _ => &mut now,
+                    message => {
+                        let segment = target.segment_for(&converted.messages);
+                        lots.entry((segment, message.deliver_at_ms > 0)).or_default()
+                    }
                 };
                 list.push(Ready { request, converted });
             }
@@ -92,7 +115,12 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
     }
     let prepares = stream::iter(halves)
         .for_each_concurrent(PREPARES_AT_ONCE, |one: Ready| half::prepare(&target, one));
-    join3(store(&target, &now), store(&target, &later), prepares).await;
+    let mut stores = Vec::with_capacity(lots.len());
+    for ((segment, _), all) in lots {
+        let target = Target { topic: Arc::clone(&target.topic), segment };
+        stores.push(async move { store(&target, &all).await });
+    }
+    join(join_all(stores), prepares).await;
 }
 
 fn are_alike(first: &Request, other: &Request) -> bool {
