@@ -21,7 +21,13 @@ pub(super) async fn a_stopping_broker_finishes_a_publish_that_it_relays<A: Adapt
     let request = WatchRequest { topic: TOPIC.into(), ..WatchRequest::default() };
     let watch = pair.cluster.client().await.discovery().watch(request).await;
     let mut watch = watch.expect("opened").into_inner();
+    let remoting = pair.cluster.broker().rocketmq_address();
     let is_draining = async {
+        // This listener closes earlier, and the drain waits for its answers.
+        if let Some(port) = remoting {
+            let is_closed = async || tokio::net::TcpStream::connect(port).await.is_err();
+            return eventually("the listener closes", is_closed).await;
+        }
         let ended = until("the watch ends", async || watch.message().await.err()).await;
         assert_eq!(reason(&ended), Reason::ShuttingDown);
     };

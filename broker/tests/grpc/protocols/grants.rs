@@ -94,6 +94,7 @@ pub(super) async fn changes_and_denials_are_audited<A: Adapter>() {
         // A queue is a subscription and its topic, and the grant for the subscription is checked first.
         let (action, resource) = match verdict {
             "refused" if A::ROUTES_TO_QUEUES => ("subscribe", "public/default/new:amqp"),
+            "refused" if A::CREATES_BY_PUBLISHING => ("publish", "public/default/new"),
             _ => ("create", "public/default/new"),
         };
         let line = json!({

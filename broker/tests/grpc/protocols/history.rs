@@ -30,8 +30,8 @@ async fn a_message_of_each_protocol_is_found_then_held_then_acknowledged() {
             .await;
         };
         let seen = until("the message", async || consumer.receive(&from).await.ok()?.pop()).await;
-        let is_kafka = protocol == Protocol::Kafka;
-        reaches(if is_kafka { MessageState::Uncommitted } else { MessageState::Held }).await;
+        let commits = matches!(protocol, Protocol::Kafka | Protocol::Remoting);
+        reaches(if commits { MessageState::Uncommitted } else { MessageState::Held }).await;
         retried(async || consumer.acknowledge(&from, &seen).await).await;
         reaches(MessageState::Acknowledged).await;
     }

@@ -137,8 +137,7 @@ pub(super) async fn a_tenant_that_is_ahead_of_another_has_one_publish_in_flight<
     quiet.send(QUIET, Message::of("x")).await.expect("sent");
     eventually("the quiet tenant's message waits", async || held() > 0).await;
     let one = held();
-    // Messages that reach a queue together are one publish.
-    let together = if A::ROUTES_TO_QUEUES { 1 } else { 3 };
+    let together = if A::JOINS_SENDS { 1 } else { 3 };
     for _ in 0..together {
         flood.send(FIRST, Message::of("x")).await.expect("sent");
     }
@@ -208,6 +207,7 @@ async fn small_messages_wait_for_the_budget<A: Adapter>() {
 async fn small_messages_beyond_the_allowance_wait_for_the_budget_also_without_authentication() {
     Box::pin(small_messages_wait_for_the_budget::<crate::amqp::adapter::Amqp>()).await;
     Box::pin(small_messages_wait_for_the_budget::<crate::pulsar::adapter::Pulsar>()).await;
+    Box::pin(small_messages_wait_for_the_budget::<crate::remoting::adapter::RocketMq>()).await;
 }
 
 async fn a_large_message_passes_a_held_topic<A: Adapter>() {
@@ -234,6 +234,7 @@ async fn a_large_message_passes_a_held_topic<A: Adapter>() {
 async fn small_messages_for_a_held_topic_do_not_stop_the_large_ones_of_another_connection() {
     Box::pin(a_large_message_passes_a_held_topic::<crate::amqp::adapter::Amqp>()).await;
     Box::pin(a_large_message_passes_a_held_topic::<crate::pulsar::adapter::Pulsar>()).await;
+    Box::pin(a_large_message_passes_a_held_topic::<crate::remoting::adapter::RocketMq>()).await;
 }
 
 pub(super) async fn a_publish_rate_slows_a_producer_down_and_loses_nothing<A: Adapter>() {

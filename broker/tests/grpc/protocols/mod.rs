@@ -156,6 +156,7 @@ protocols! {
     Pulsar(crate::pulsar::adapter::Pulsar) in over_pulsar,
     Amqp(crate::amqp::adapter::Amqp) in over_amqp,
     RocketMq(crate::rocketmq::adapter::RocketMq) in over_rocketmq,
+    Remoting(crate::remoting::adapter::RocketMq) in over_remoting,
 }
 
 impl Protocol {
@@ -225,6 +226,10 @@ pub(crate) trait Adapter: Sized {
     /// A publisher names a queue, and no segment. Its own broker authorizes and batches the messages, and repeats a batch until
     /// the queue's owner has stored it.
     const ROUTES_TO_QUEUES: bool = false;
+    /// Messages that reach the broker together are one publish.
+    const JOINS_SENDS: bool = Self::ROUTES_TO_QUEUES;
+    /// Only a publish creates a topic, so that grant is checked first.
+    const CREATES_BY_PUBLISHING: bool = false;
 
     /// Turns the protocol's listener on, and derives its own settings from the common ones.
     fn configure(_config: &mut BrokerConfig) {}

@@ -281,9 +281,13 @@ impl Run {
         let can_delete = topic.first.max(topic.deleted_below) < topic.end();
         // A shared subscription passes an open transaction, and the oracle's cursors have no holes.
         let stays_in_order = topic.stable() + 1 >= topic.end();
+        // Pulls by offset need the upgrade.
+        let can_subscribe = self.is_upgraded || by != Protocol::Remoting;
         match (below(110), subscriber) {
             (0..4, _) => Step::Create(at, by),
-            (4..15, _) if !topic.cursors.contains_key(&by) => Step::Subscribe(at, by),
+            (4..15, _) if can_subscribe && !topic.cursors.contains_key(&by) => {
+                Step::Subscribe(at, by)
+            }
             (15..28, Some(subscriber)) if stays_in_order || subscriber.has_groups() => {
                 Step::Consume(at, subscriber)
             }

@@ -30,6 +30,7 @@ use crate::{
     kafka::{self, adapter::Kafka},
     newer::kill_and_hold_level,
     pulsar::{self, adapter::Pulsar},
+    remoting,
     rocketmq::adapter::RocketMq,
     splitting, types,
 };
@@ -43,9 +44,10 @@ enum Via {
     Kafka,
     Pulsar,
     Amqp,
+    Remoting,
 }
 
-const ALL: [Via; 5] = [Via::Stream, Via::Send, Via::Kafka, Via::Pulsar, Via::Amqp];
+const ALL: [Via; 6] = [Via::Stream, Via::Send, Via::Kafka, Via::Pulsar, Via::Amqp, Via::Remoting];
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PulsarMetadata {
@@ -62,7 +64,7 @@ struct PulsarMetadata {
 }
 
 fn all_listeners(settings: &mut Settings) {
-    for configure in [Kafka::configure, Pulsar::configure, Amqp::configure, RocketMq::configure] {
+    for configure in [Kafka::configure, Pulsar::configure, Amqp::configure, remoting::listening] {
         configure(&mut settings.broker);
     }
 }
@@ -150,6 +152,14 @@ async fn publish(cluster: &Cluster, via: Via, segment: u32, sent: &Record) -> Re
             let error: pb::SendError = frame.decode().expect("an error");
             Err(error.message)
         }
+        Via::Remoting => {
+            let key = sent.key.as_deref().map(|key| str::from_utf8(key).expect("text"));
+            let send = remoting::adapter::send(TOPIC, segment, &[("__SHARDINGKEY", key)]);
+            let send = send.with("g", sent.event_time_ms.map_or(-1, u64::cast_signed));
+            let mut remote = remoting::Remote::to(cluster.broker()).await;
+            let answer = remote.call(send.with_body(value)).await;
+            if answer.code == 0 { Ok(()) } else { Err(answer.remark) }
+        }
         Via::Amqp => {
             use amqp::client::{Wire, message, table, to};
             let mut wire = Wire::to(cluster.broker()).await;
@@ -216,7 +226,7 @@ async fn a_compacted_topic_refuses_a_message_without_a_key_from_every_publisher(
     let half = PrepareHalfRequest { topic: TOPIC.into(), message, check_after_ms: 0 };
     let prepared = HalfMessagesClient::new(cluster.client().await.channel).prepare(half).await;
     assert_eq!(refused(prepared), Reason::InvalidRequest, "no commit could publish it");
-    assert_eq!(counts(&cluster).await, [5]);
+    assert_eq!(counts(&cluster).await, [6]);
 }
 
 #[tokio::test]
@@ -302,7 +312,7 @@ async fn the_size_limit_and_the_timestamp_bounds_hold_for_every_publisher() {
     let small = vec![record(None, &"x".repeat(500)); 10];
     let stored = on_stream(&mut open_stream(&cluster, 0).await, 0, &small).await;
     assert_eq!(stored, Ok(()), "an SDK does not know the limit when it batches");
-    assert_eq!(counts(&cluster).await, [20]);
+    assert_eq!(counts(&cluster).await, [22]);
 }
 
 #[tokio::test]
@@ -332,7 +342,7 @@ async fn pulsar_producers_keep_their_own_hash_while_alone_and_then_keep_other_ke
         };
         let stored = TopicValue::decode(stored.expect("there").value).expect("a topic");
         assert_eq!(stored.kafka.unwrap_or_default().key_placement(), KeyPlacement::Pulsar);
-        for via in [Via::Send, Via::Amqp] {
+        for via in [Via::Send, Via::Amqp, Via::Remoting] {
             assert_refused(&cluster, via, 0, &sent, "Pulsar producer").await;
             assert_stored(&cluster, via, 0, &record(None, "x")).await;
         }
@@ -367,7 +377,7 @@ async fn pulsars_partitioner_binds_all_producers_once_two_protocols_write_keys()
         assert_stored(&cluster, via, place, &sent).await;
     }
     assert_refused(&cluster, Via::Pulsar, (place + 1) % 4, &sent, "second partition").await;
-    assert_eq!(counts(&cluster).await[place as usize], 6);
+    assert_eq!(counts(&cluster).await[place as usize], 7);
 }
 
 #[tokio::test]
@@ -386,6 +396,18 @@ async fn an_amqp_publishers_key_chooses_the_partition_and_follows_a_split() {
     splitting::split(&client, 0).await;
     assert_stored(&cluster, Via::Amqp, 0, &record(Some(&key), "x")).await;
     assert_eq!(counts(&cluster).await, [1, 1]);
+}
+
+#[tokio::test]
+async fn a_sharding_key_chooses_the_queue_in_place_of_its_remoting_producer() {
+    for partitioner in [Partitioner::Unspecified, Partitioner::Kafka, Partitioner::Pulsar] {
+        let (cluster, sent) = (with_topic(partitioner).await, record(Some("k"), "x"));
+        assert_stored(&cluster, Via::Send, 0, &sent).await;
+        for queue in 0..4 {
+            assert_stored(&cluster, Via::Remoting, queue, &sent).await;
+        }
+        assert!(counts(&cluster).await.contains(&5), "{partitioner:?}");
+    }
 }
 
 #[tokio::test]

@@ -57,3 +57,17 @@ async fn a_full_default_tenant_locks_out_no_pulsar_login_and_no_cluster_admin() 
         .await
         .expect("created");
 }
+
+#[tokio::test]
+async fn a_connection_that_only_pulls_by_offset_counts_in_its_tenants_total() {
+    use crate::remoting::adapter::RocketMq;
+    let cluster = one_broker::<RocketMq>(|_| {}).await;
+    let (broker, user) = (cluster.broker(), cluster.user("public/app", &["manage public"]).await);
+    let first = connect_and_publish::<RocketMq>(broker, Some(&user), FIRST).await;
+    let mut first = first.expect("stored");
+    let policies = Policies { tenant_connections_max: Some(1), ..Policies::default() };
+    set_policies(&cluster, "public", policies, &[]).await;
+    assert!(connected::<RocketMq>(broker, &user).await.read(FIRST, 0).await.is_err());
+    assert_eq!(metric(&cluster, r#"refused_total{reason="TENANT_LIMIT"}"#), 1);
+    assert_eq!(first.read(FIRST, 0).await, Ok("x".to_owned()));
+}

@@ -11,14 +11,11 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Remote, listening, started};
+use super::{NEW_JAVA, Remote, listening, started};
 use crate::{
     access::{ADMIN_TOKEN, on},
     harness::{Cluster, TIMEOUT},
 };
-
-/// RocketMQ's number for 5.3.2.
-const NEW_JAVA: i32 = 477;
 
 fn route(topic: &str) -> Command {
     Command::new(code::GET_ROUTEINFO_BY_TOPIC).with("topic", topic)

@@ -1,5 +1,6 @@
 //! The listener for RocketMQ's remoting protocol, request by request. The real clients are in `tests/rocketmq`.
 
+pub(crate) mod adapter;
 mod client;
 mod connections;
 mod members;
@@ -16,6 +17,8 @@ use crate::harness::Cluster;
 
 /// RocketMQ's clients call it `t`.
 const TOPIC: &str = "public/default/t";
+/// RocketMQ's number for 5.3.2.
+const NEW_JAVA: i32 = 477;
 
 pub(crate) fn listening(config: &mut BrokerConfig) {
     let listener = ListenerConfig::new(ROCKETMQ, ([127, 0, 0, 1], 0).into());

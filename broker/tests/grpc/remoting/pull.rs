@@ -47,16 +47,16 @@ const BROADCAST: Kind = [PUSH[0], "BROADCASTING", PUSH[2]];
 const LITE: Kind = ["CONSUME_ACTIVELY", PUSH[1], PUSH[2]];
 
 #[derive(Debug)]
-struct Got {
-    offset: u64,
+pub(super) struct Got {
+    pub offset: u64,
     position: u64,
     reconsume_times: u32,
-    body: String,
-    properties: BTreeMap<String, String>,
+    pub body: String,
+    pub properties: BTreeMap<String, String>,
 }
 
-fn decode(response: &Response) -> Vec<Got> {
-    let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).expect("text");
+pub(super) fn decode(response: &Response) -> Vec<Got> {
+    let text = |bytes: Bytes| String::from_utf8_lossy(&bytes).into_owned();
     let (mut rest, mut all) = (response.body.clone(), Vec::new());
     while !rest.is_empty() {
         rest.advance(20);

@@ -21,8 +21,8 @@ use crate::{
     messages::{message, receive_all, subscribed},
 };
 
-const COMMIT: i32 = 8;
-const ROLLBACK: i32 = 12;
+pub(super) const COMMIT: i32 = 8;
+pub(super) const ROLLBACK: i32 = 12;
 
 /// `properties` has the form `a=1,b=2`.
 fn request(code: i32, queue: u32, properties: &str, body: impl Into<Bytes>) -> Command {
@@ -92,6 +92,27 @@ async fn the_first_send_creates_four_queues_which_are_not_split_unawares() {
     assert_eq!(field(&remote.ok(to(7)).await, "queueId"), "3");
     let split = SplitSegmentRequest { name: TOPIC.into(), segment: 3, ..Default::default() };
     assert_eq!(refused(client.admin().split_segment(split).await), Reason::OrderAtRisk);
+}
+
+#[tokio::test]
+async fn a_send_that_meets_a_full_broker_gets_the_code_that_clients_repeat() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        config.limits.broker_bytes_max = 100_000;
+        config.limits.busy_after = Duration::from_millis(50);
+    })
+    .await;
+    let broker = cluster.broker();
+    let (mut first, mut second) = (Remote::to(broker).await, Remote::to(broker).await);
+    first.ok(send("", "x")).await;
+    cluster.cut_bookies_off(true);
+    let large = send("", "x".repeat(80_000));
+    let waiting = first.start(large.clone()).await;
+    eventually("it is admitted", async || broker.held().publish_bytes > 80_000).await;
+    assert_eq!(second.call(large.clone()).await.code, Code::ServiceNotAvailable as i32);
+    cluster.cut_bookies_off(false);
+    assert_eq!(first.answer(waiting).await.code, 0);
+    assert_eq!(field(&second.ok(large).await, "queueOffset"), "2");
 }
 
 #[tokio::test]
@@ -186,7 +207,7 @@ fn half(group: &str, body: &'static str) -> Command {
 }
 
 /// Without a topic, like that of client 4.9.
-fn end(of: &Response, decision: i32) -> Command {
+pub(super) fn end(of: &Response, decision: i32) -> Command {
     let end = Command::new(code::END_TRANSACTION).with("commitOrRollback", decision);
     end.with("transactionId", field(of, "transactionId"))
 }
