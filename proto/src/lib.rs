@@ -104,6 +104,9 @@ pub const STRICT_PUBLISH_SINCE: u32 = 17;
 /// The feature level since which messages can wait in a hidden topic until they are due.
 pub const SCHEDULED_SINCE: u32 = 17;
 
+/// The segment number under which a topic's scheduled messages are listed, searched, recalled and cancelled.
+pub const SCHEDULED_SEGMENT: u32 = u32::MAX;
+
 /// The feature level since which a shared subscription can become key-shared on demand.
 pub const ORDER_ON_DEMAND_SINCE: u32 = 17;
 
