@@ -53,6 +53,7 @@ pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
         segments: Vec::new(),
         strict_publish: topic.kafka.strict_publish,
         scheduled_messages: None,
+        standby_mirror: topic.standby.as_ref().map(|of| of.mirror.clone()).unwrap_or_default(),
     }
 }
 
