@@ -27,7 +27,7 @@ resyncMs: 60000
 # Service accounts that a GemingaConnection may name: the operator may ask Kubernetes for tokens of these, and of no others.
 connectionAccounts: []
 
-# The permission to get, create and update Secrets, for Principals and encryption keys (docs/operate/kubernetes-users.md).
+# The permission to get, create and update Secrets, for Principals, Mirrors and encryption keys (docs/operate/kubernetes-users.md).
 secrets:
   # Without it, a Principal has no `secret`, and you create each cluster's encryption key.
   enabled: true
