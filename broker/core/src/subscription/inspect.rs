@@ -145,7 +145,7 @@ impl StoredMessage<'_> {
             precedes_start: subscription.start != Start::Earliest
                 && counts_from_ms < subscription.created_at_ms,
             is_filtered,
-            was_moved: committed.is_some(),
+            was_moved: ledger.was_reset(subscription.id),
             has_rejoined: subscription.coverage.generation(self.segment.id().segment) > 0,
             is_not_due: self.schedule.deliver_at_ms > now_ms,
             may_have_expired: is_over(published_ms, policy.and_then(|policy| policy.ttl_ms))

@@ -11,7 +11,7 @@ pub(super) struct SettledFacts {
     /// The subscription began at the end of the log, after the message was published.
     pub(super) precedes_start: bool,
     pub(super) is_filtered: bool,
-    /// A seek or a commit has positioned the cursor at some time.
+    /// A seek has positioned the cursor at some time. A commit that moves it forward is an acknowledgment.
     pub(super) was_moved: bool,
     /// The subscription left this partition, and got a new cursor when it returned.
     pub(super) has_rejoined: bool,

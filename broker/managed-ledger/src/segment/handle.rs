@@ -203,6 +203,12 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription)?.committed()
     }
 
+    /// Whether a seek, or a commit of an earlier offset, has ever moved the cursor (C2).
+    #[must_use]
+    pub fn was_reset(&self, subscription: SubscriptionId) -> bool {
+        self.shared.cursors.lock().get(&subscription).is_some_and(|it| it.reset_epoch() > 0)
+    }
+
     /// The number of commits that were confirmed without a record. Those do not show that this owner is not fenced (C7).
     #[must_use]
     pub fn unchanged_commits(&self) -> u64 {
