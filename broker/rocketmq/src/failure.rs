@@ -35,7 +35,7 @@ impl pb::Status {
     }
 
     pub(crate) fn left_out() -> Self {
-        let message = "Geminga has no pull consumers, consumer offsets or lite topics for RocketMQ clients: use a simple or a push consumer on an ordinary topic";
+        let message = "Geminga has no pull consumers, consumer offsets or lite topics for RocketMQ's gRPC clients: use a simple or a push consumer on an ordinary topic";
         Self::new(Code::NotImplemented, message)
     }
 }

@@ -60,10 +60,10 @@ const OWN_PREFIX: &[u8] = b"header.";
 const LEFT_OUT: &[u8] = b"geminga-headers-left-out";
 
 const MAGIC: u32 = 0xdaa3_20a7;
-/// Clients read both lengths as signed numbers. The properties leave room for [`LEFT_OUT`].
+/// Clients read both lengths as signed numbers. The properties leave space for [`LEFT_OUT`].
 pub(crate) const TOPIC_BYTES_MAX: usize = 127;
 const PROPERTIES_BYTES_MAX: usize = i16::MAX as usize - 64;
-/// Leaves room for the properties that a delivery or a retry adds.
+/// Leaves space for the properties that a delivery or a retry adds.
 const SENT_PROPERTIES_BYTES_MAX: usize = 32_000;
 /// RocketMQ's default `messageDelayLevel`.
 const LEVELS_S: [u64; 18] =
@@ -294,7 +294,7 @@ impl Content<'_> {
         to[start..start + 4].copy_from_slice(&whole.to_be_bytes());
     }
 
-    /// System properties come first, so that they find room.
+    /// System properties come first, so that they fit.
     pub(crate) fn write_properties(&self, place: &Place<'_>, to: &mut Vec<u8>) {
         let (end, mut left_out) = (to.len() + PROPERTIES_BYTES_MAX, 0_usize);
         let mut put = |name: &[u8], value: &[u8]| {

@@ -75,7 +75,7 @@ impl Protocol for Remoting {
         ROCKETMQ
     }
 
-    /// As RocketMQ does by default. Its clients check no certificate unless they are told to.
+    /// As RocketMQ does by default. Its clients check no certificate unless they are set up to.
     fn always_takes_tls(&self) -> bool {
         true
     }

@@ -439,6 +439,26 @@ async fn a_send_to_the_retry_topic_is_a_retry_and_from_an_orderly_group_a_dead_l
 }
 
 #[tokio::test]
+async fn a_send_to_the_retry_topic_needs_the_grant_to_consume_its_origin_and_no_other() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        on(config);
+    })
+    .await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    for (user, grant, expected) in [
+        ("ann", "consume public/default/t", Code::Success),
+        ("bob", "consume public/default/u", Code::NoPermission),
+    ] {
+        let mut member = Member::of(cluster.broker(), "g").await;
+        member.remote.token = Some(cluster.user(user, &[grant]).await);
+        let send = member.asking(code::SEND_MESSAGE, RETRY).with_body("again");
+        let answer = member.remote.call(send.with("properties", "RETRY_TOPIC\u{1}t")).await;
+        assert_eq!(answer.code, expected as i32, "{user}: {answer:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_group_moves_between_both_protocols_and_can_be_sought_once_its_members_have_left() {
     let (cluster, _) = started().await;
     let (client, grpc) = (cluster.client().await, Mq::of(cluster.broker()).await);

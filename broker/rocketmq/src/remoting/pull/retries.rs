@@ -197,8 +197,7 @@ async fn store(
     record.headers.retain(|name, _| name != DEFERRED_MS && name != RECONSUME_TIMES);
     record.headers.insert(ATTEMPTS.to_owned(), attempts.to_string());
     if level >= 0 && attempts <= retries_max.unwrap_or(i64::from(groups::ATTEMPTS) - 1) {
-        let level = if level == 0 { FIRST_LEVEL + attempts - 1 } else { level };
-        let deliver_at_ms = request.core().now_ms() + level_ms(level);
+        let deliver_at_ms = request.core().now_ms() + delay_ms(attempts, level);
         return Ok(log.retry(vec![Outgoing { deliver_at_ms, ..Outgoing::from(record) }]).await?);
     }
     let group = log.subscription().map(|found| found.name.to_string()).unwrap_or_default();
@@ -208,11 +207,22 @@ async fn store(
     Ok(log.dead_letter(record.into()).await?)
 }
 
+fn delay_ms(attempts: i64, level: i64) -> u64 {
+    level_ms(if level == 0 { FIRST_LEVEL + attempts - 1 } else { level })
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn retries_wait_from_ten_seconds_to_two_hours_unless_the_consumer_names_a_level() {
+        let seconds = [1, 2, 15, 16, 17].map(|attempts| delay_ms(attempts, 0) / 1_000);
+        assert_eq!(seconds, [10, 30, 3_600, 7_200, 7_200]);
+        assert_eq!(delay_ms(16, 1), 1_000);
+    }
 
     proptest! {
         #[test]

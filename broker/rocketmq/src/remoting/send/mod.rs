@@ -38,7 +38,7 @@ use super::{Client, Failure, Request, Response, message::offset_id};
 pub(crate) struct State {
     /// The clients that have named a producer group.
     producers: Mutex<BTreeMap<u64, Weak<Client>>>,
-    /// When the owner of each segment was told that producers choose it.
+    /// When the owner of each segment was notified that producers choose it.
     noted: Mutex<BTreeMap<SegmentId, Instant>>,
 }
 

@@ -40,7 +40,7 @@ const ROUND_BYTES: u64 = 256 << 10;
 const PREPARES_AT_ONCE: usize = 32;
 /// The queues of a topic that a send creates, unless it names their number.
 const NEW_QUEUES: u32 = 4;
-/// How long a one-way send waits for space. Without a limit it could block the consumers that free it, which share its connection.
+/// The longest that a one-way send waits for space. Without a limit it could block the consumers that free it, which share its connection.
 pub(super) const FULL_WAIT: Duration = Duration::from_secs(60);
 /// An owner remembers for a minute that producers choose its segment.
 const NOTE_EVERY: Duration = Duration::from_secs(20);
