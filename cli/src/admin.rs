@@ -401,6 +401,11 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     if let Some(scheduled) = topic.scheduled_messages {
         row["scheduled_messages"] = scheduled.into();
     }
+    let mut name = topic.name.clone();
+    if !topic.standby_mirror.is_empty() {
+        row["standby_mirror"] = topic.standby_mirror.as_str().into();
+        name = format!("{name}, on standby: only the mirror {} writes it", topic.standby_mirror);
+    }
     if format != Format::Table {
         return output::document(format, &row);
     }
@@ -419,7 +424,7 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         ),
     };
     output::fields(&[
-        ("topic", topic.name.clone()),
+        ("topic", name),
         ("messages", messages + &scheduled.unwrap_or_default()),
         ("stored", stored),
         ("created", output::time(topic.created_at_ms)),

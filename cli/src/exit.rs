@@ -174,6 +174,7 @@ pub fn code_of(reason: Reason) -> Code {
         | Reason::SubscriptionNotFound
         | Reason::TxnUnknown
         | Reason::HalfUnknown
+        | Reason::MirrorNotFound
         | Reason::SubjectNotFound
         | Reason::SchemaNotFound
         | Reason::InboxGone
@@ -190,6 +191,7 @@ pub fn code_of(reason: Reason) -> Code {
         | Reason::DeadlineExceeded
         | Reason::NoReply
         | Reason::LayoutChanged => Code::Unavailable,
+        Reason::MirrorNotReady => Code::NotReady,
         Reason::Internal | Reason::ReadDamaged => Code::Failed,
         _ => Code::Refused,
     }
@@ -205,6 +207,8 @@ fn next_of(reason: Reason) -> String {
         Reason::TxnUnknown | Reason::TooManyTransactions => "geminga txn ls".into(),
         Reason::SubjectNotFound | Reason::SchemaNotFound => "geminga schema ls".into(),
         Reason::HalfUnknown => "geminga topic half ls TOPIC".into(),
+        Reason::MirrorNotFound | Reason::Standby => "geminga mirror ls".into(),
+        Reason::MirrorNotReady => "geminga mirror status MIRROR".into(),
         Reason::IncompatibleSchema => "geminga schema check SUBJECT FILE".into(),
         Reason::OrderAtRisk => "geminga topic split TOPIC SEGMENT --dry-run".into(),
         Reason::Unauthenticated => "geminga auth whoami --help".into(),

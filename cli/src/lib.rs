@@ -32,6 +32,7 @@ mod kube;
 mod lines;
 mod listing;
 mod message;
+mod mirror;
 pub mod output;
 mod policy;
 mod produce;
@@ -117,6 +118,9 @@ pub enum Command {
     /// List AMQP exchanges, queues and bindings, and import RabbitMQ's definitions.
     #[command(subcommand)]
     Amqp(amqp::AmqpCommand),
+    /// Copy topics from Kafka at the same offsets, and move its consumers and producers over.
+    #[command(subcommand)]
+    Mirror(mirror::MirrorCommand),
     /// Show your identity, and check permissions.
     #[command(subcommand)]
     Auth(access::AuthCommand),
@@ -179,6 +183,7 @@ async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Txn(command) => Box::pin(txn::run(command, global)).await,
         Command::Schema(args) => Box::pin(schema::run(args, global)).await,
         Command::Amqp(command) => Box::pin(amqp::run(command, global)).await,
+        Command::Mirror(command) => Box::pin(mirror::run(command, global)).await,
         Command::Auth(command) => Box::pin(access::auth(command, global)).await,
         Command::Grant(command) => Box::pin(access::grant(command, global)).await,
         Command::Token(command) => Box::pin(access::token(command, global)).await,

@@ -107,7 +107,7 @@ pub fn secret_of(text: &str) -> Result<Secret, &'static str> {
 }
 
 /// An error does not repeat the path, which may be the secret by mistake.
-fn read_secret(path: &Path) -> Result<Secret, String> {
+pub(crate) fn read_secret(path: &Path) -> Result<Secret, String> {
     let source: Box<dyn Read> = match path.to_str() {
         Some("-") if io::stdin().is_terminal() => {
             return Err("a terminal would show the secret: use a pipe or a file".to_owned());

@@ -122,6 +122,7 @@ mod dead_letters;
 mod doctor;
 mod half_messages;
 mod history;
+mod mirrors;
 mod transactions;
 mod usage;
 

@@ -15,7 +15,7 @@ use futures::{FutureExt, future::BoxFuture, stream};
 use geminga_proto::{
     admin::v1::{
         access_client::AccessClient, admin_client::AdminClient, amqp_client::AmqpClient,
-        console_client::ConsoleClient,
+        console_client::ConsoleClient, mirrors_client::MirrorsClient,
     },
     reason::Retry,
     v1::{
@@ -546,6 +546,10 @@ impl Connections {
 
     pub(crate) fn schemas(&self) -> SchemasClient<Channel> {
         SchemasClient::new(self.channel()).max_decoding_message_size(DECODED_BYTES_MAX)
+    }
+
+    pub(crate) fn mirrors(&self) -> MirrorsClient<Channel> {
+        MirrorsClient::new(self.channel()).max_decoding_message_size(FRAME_BYTES_MAX)
     }
 
     pub(crate) fn amqp(&self) -> AmqpClient<Channel> {

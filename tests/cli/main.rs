@@ -14,6 +14,7 @@ mod harness;
 mod history;
 mod kafka;
 mod loads;
+mod mirrors;
 mod misuse;
 mod policies;
 mod processing;
