@@ -1,7 +1,7 @@
 """Apache Kafka, the reference: one node that is broker and controller, on reserved ports of loopback."""
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +15,7 @@ class Apache:
     kafka: str
     server: Running
     data: Path
+    controller: str
 
     def compacted_below(self, topic: str, partition: int) -> int:
         """The offset that the log cleaner has reached. No request tells it."""
@@ -23,14 +24,16 @@ class Apache:
 
 
 @contextmanager
-def apache_kafka(directory: Path, root_password: str = "") -> Iterator[Apache]:
-    """With a password it requires SCRAM-SHA-512 and ACLs, and has the super user root."""
-    address, controller, data = reserve_address(), reserve_address(), directory / "data"
+def apache_kafka(
+    directory: Path, root_password: str = "", *, joins: Apache | None = None, listeners: str = "", more: Mapping[str, object] | None = None
+) -> Iterator[Apache]:
+    """With a password it requires SCRAM-SHA-512 and ACLs, and has the super user root. One further broker can join a node."""
+    address, controller, data = reserve_address(), joins.controller if joins else reserve_address(), directory / "data"
     settings = {
         "node.id": 0,
         "process.roles": "controller,broker",
         "log.dirs": data,
-        "listeners": f"PLAINTEXT://{address},QUORUM://{controller}",
+        "listeners": f"PLAINTEXT://{address},QUORUM://{controller},{listeners}".rstrip(","),
         "controller.listener.names": "QUORUM",
         "controller.quorum.voters": f"0@{controller}",
         "offsets.topic.num.partitions": 1,
@@ -45,6 +48,8 @@ def apache_kafka(directory: Path, root_password: str = "") -> Iterator[Apache]:
         # A starved node must not fence itself.
         "broker.session.timeout.ms": 600_000,
     }
+    if joins:
+        settings |= {"node.id": 1, "process.roles": "broker", "listeners": f"PLAINTEXT://{address}"}
     first_user = []
     if root_password:
         first_user = ["--add-scram", f"SCRAM-SHA-512=[name=root,password={root_password}]"]
@@ -58,13 +63,13 @@ def apache_kafka(directory: Path, root_password: str = "") -> Iterator[Apache]:
             # Only the controller's listener has anonymous clients.
             "super.users": "User:root;User:ANONYMOUS",
         }
-    file = java.properties(directory / "server.properties", settings)
+    file = java.properties(directory / "server.properties", {**settings, **(more or {})})
     temporary = f"-Djava.io.tmpdir={directory}"
     run([*java.command("storage"), "format", "--config", file, "--cluster-id", "reference", *first_user]).lines()
     log_start = "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info"
     try:
         with running([*java.command("server-start", temporary, log_start), file], directory / "server") as server:
             server.until(lambda: "Kafka Server started" in server.err.read_text(), "Apache Kafka is ready", limit=240)
-            yield Apache(address, server, data)
+            yield Apache(address, server, data, controller)
     finally:
         shutil.rmtree(data, ignore_errors=True)

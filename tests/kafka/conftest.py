@@ -9,6 +9,7 @@ import access
 import java
 from apache import Apache, apache_kafka
 from cluster import Cluster, started_cluster
+from mirrors import Mirror
 from standalone import Standalone, standalone
 
 
@@ -58,6 +59,11 @@ def kafka(server: Standalone, tmp_path_factory: pytest.TempPathFactory) -> java.
 def topic(request: pytest.FixtureRequest) -> str:
     """The test's own name for a topic, and for a group."""
     return re.sub(r"[^A-Za-z0-9]+", "-", request.node.name).strip("-")
+
+
+@pytest.fixture
+def mirror(apache: Apache, server: Standalone, topic: str) -> Mirror:
+    return Mirror(topic, apache, server.kafka, ["--server", server.url])
 
 
 @pytest.fixture

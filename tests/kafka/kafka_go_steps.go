@@ -12,7 +12,7 @@ import (
 )
 
 func main() {
-	map[string]func(string, string, []string){"write": write, "join": join, "fetch": fetch}[os.Args[1]](os.Args[2], os.Args[3], os.Args[4:])
+	map[string]func(string, string, []string){"write": write, "join": join, "fetch": fetch, "follow": follow}[os.Args[1]](os.Args[2], os.Args[3], os.Args[4:])
 }
 
 func check(err error) {
@@ -46,6 +46,15 @@ func join(address, topic string, words []string) {
 		fmt.Println(value)
 	}
 	check(reader.Close())
+}
+
+// follow prints the offsets and values of the first partition until it is killed.
+func follow(address, topic string, _ []string) {
+	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: []string{address}, Topic: topic, MaxWait: time.Second})
+	for {
+		message := must(reader.ReadMessage(context.Background()))
+		fmt.Println(message.Offset, string(message.Value))
+	}
 }
 
 // fetch prints the values of one response from an offset, and then the offset at which the client would go on. A second word makes

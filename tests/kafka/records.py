@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from typing import NamedTuple, TypeVar
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupState, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupState, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType
-from confluent_kafka.cimpl import NewTopic
+from confluent_kafka.cimpl import NewPartitions, NewTopic
 
 from machine import TIMEOUT
 
@@ -19,6 +19,11 @@ class Row(NamedTuple):
     value: str | None
     # Without one, the producer takes the present time.
     timestamp: int = 0
+
+
+def _row(message: Message) -> Row:
+    value = message.value()
+    return Row((message.key() or b"").decode(), None if value is None else value.decode(), message.timestamp()[1])
 
 
 def _retried(request: Callable[[], T]) -> T:
@@ -47,6 +52,20 @@ class Client:
     def create(self, topic: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
         admin = self._admin()
         admin.create_topics([NewTopic(topic, partitions, config=dict(configs or {}))], request_timeout=TIMEOUT)[topic].result()
+
+    def grow(self, topic: str, partitions: int) -> None:
+        admin = self._admin()
+        admin.create_partitions([NewPartitions(topic, partitions)])[topic].result()
+
+    def delete(self, topic: str) -> None:
+        admin = self._admin()
+        admin.delete_topics([topic])[topic].result()
+
+    def delete_below(self, topic: str, offset: int) -> None:
+        """In the first partition."""
+        admin = self._admin()
+        [deleted] = admin.delete_records([TopicPartition(topic, 0, offset)]).values()
+        deleted.result()
 
     def topics(self) -> set[str]:
         return set(self._admin().list_topics(timeout=TIMEOUT).topics)
@@ -93,7 +112,10 @@ class Client:
 
     def read(self, topic: str, offsets: Mapping[int, int] | None = None) -> dict[int, list[Row]]:
         """Each partition up to its end, from its start or from these offsets."""
-        rows: dict[int, list[Row]] = {partition: [] for partition in self.partitions(topic)}
+        return {partition: [_row(message) for message in found] for partition, found in self.messages(topic, offsets).items()}
+
+    def messages(self, topic: str, offsets: Mapping[int, int] | None = None) -> dict[int, list[Message]]:
+        rows: dict[int, list[Message]] = {partition: [] for partition in self.partitions(topic)}
         settings = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 50}
         with closing(Consumer(self._settings | settings)) as consumer:
             consumer.assign([TopicPartition(topic, partition, (offsets or {}).get(partition, OFFSET_BEGINNING)) for partition in rows])
@@ -101,10 +123,9 @@ class Client:
             while unfinished:
                 message = consumer.poll(TIMEOUT)
                 assert message is not None, f"no end of {topic}"
-                partition, error, value = message.partition() or 0, message.error(), message.value()
+                partition, error = message.partition() or 0, message.error()
                 if error is None:
-                    key, (_, timestamp) = (message.key() or b"").decode(), message.timestamp()
-                    rows[partition].append(Row(key, None if value is None else value.decode(), timestamp))
+                    rows[partition].append(message)
                 else:
                     assert error.code() == KafkaError._PARTITION_EOF, error
                     unfinished.discard(partition)

@@ -23,6 +23,10 @@ SUITES: dict[str, Suite] = {
     "librdkafka": librdkafka.suite,
     "differential": ours("java", "test_differential.py"),
     "mirror-maker": ours("java applications etcd", "test_mirror_maker.py"),
+    "mirror-copy": ours("java go-clients kafka-go kafkajs kcat", "test_mirror_copy.py"),
+    "mirror-move": ours("java applications", "test_mirror_move.py"),
+    "mirror-access": ours("java", "test_mirror_access.py"),
+    "mirror-faults": ours("java etcd", "test_mirror_faults.py"),
     "logins": ours("python", "test_logins.py"),
     "moving-logins": ours("java applications", "test_moving_logins.py"),
     "connect": ours("applications etcd", "test_connect.py"),
@@ -47,6 +51,7 @@ SETS = {
     ],
     "applications": ["mirror-maker", "moving-logins", "connect", "streams", "share-groups", "converter"],
     "exactly-once": ["franz-go-transactions", "streams-exactly-once", "connect-exactly-once", "flink"],
+    "mirrors": ["mirror-copy", "mirror-move", "mirror-access", "mirror-faults"],
     "all": list(SUITES),
 }
 

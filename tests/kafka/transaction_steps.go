@@ -1,4 +1,5 @@
 // The steps of test_transactions.py with Go's clients. Arguments: franz-go or sarama, the bootstrap address and the topic.
+// With follow- before its name, a client prints the offsets and values of a partition until it is killed.
 package main
 
 import (
@@ -13,7 +14,9 @@ import (
 )
 
 func main() {
-	map[string]func(string, string){"franz-go": withFranz, "sarama": withSarama}[os.Args[1]](os.Args[2], os.Args[3])
+	map[string]func(string, string){
+		"franz-go": withFranz, "sarama": withSarama, "follow-franz-go": followFranz, "follow-sarama": followSarama,
+	}[os.Args[1]](os.Args[2], os.Args[3])
 }
 
 func check(err error) {
@@ -114,5 +117,20 @@ func withSarama(address, topic string) {
 			values = append(values, string((<-messages).Value))
 		}
 		fmt.Println(name+":", strings.Join(values, " "))
+	}
+}
+
+func followFranz(address, topic string) {
+	reader := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic)))
+	for {
+		fetches := reader.PollFetches(context.Background())
+		check(fetches.Err())
+		fetches.EachRecord(func(record *kgo.Record) { fmt.Println(record.Offset, string(record.Value)) })
+	}
+}
+
+func followSarama(address, topic string) {
+	for message := range must(must(sarama.NewConsumer([]string{address}, nil)).ConsumePartition(topic, 0, sarama.OffsetOldest)).Messages() {
+		fmt.Println(message.Offset, string(message.Value))
 	}
 }
