@@ -147,7 +147,7 @@ def test_partitions_configuration_deleted_records_and_new_topics_follow(mirror: 
     mirror.source.write(topic, rows(0, 30))
     mirror.create(topics=f"{topic}*")
     mirror.compare(topic)
-    assert has({"max.message.bytes": "2097152", "retention.ms": "604800000"}), "the second is the default of Kafka's broker"
+    mirror.until(lambda: has({"max.message.bytes": "2097152", "retention.ms": "604800000"}), "a setting and a default are copied")
 
     mirror.source.delete_below(topic, 7)
     mirror.source.alter(topic, {"retention.ms": "5184000000"})

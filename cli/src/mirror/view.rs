@@ -114,7 +114,7 @@ pub(super) fn warnings(preview: &pb::PromoteMirrorResponse) -> Vec<String> {
         let (name, expiring) = (&topic.name, topic.expiring_offsets);
         if expiring > 0 {
             lines.push(format!(
-                "warning: retention would delete {expiring} offsets of {name}. To keep them, first raise retention.ms at the source"
+                "warning: retention would delete {expiring} offsets of {name}. To keep those that the source still has, first raise its retention.ms"
             ));
         }
         match uncopied(topic) {
