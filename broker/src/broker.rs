@@ -1,4 +1,4 @@
-//! Registers the exchanges and the protocols with the core. This is the only place that knows all of them.
+//! Registers the exchanges, the mirrors and the protocols with the core. This is the only place that knows all of them.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,6 +11,7 @@ use geminga_core::{
 use geminga_exchanges::{ExchangeMetrics, Exchanges};
 use geminga_grpc::{Foreign, Health, HttpPort, PlainHttp};
 use geminga_kafka::{Kafka, KafkaMetrics};
+use geminga_mirror::{MirrorMetrics, Mirrors};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
 use geminga_rocketmq::{Remoting, RocketMqMetrics};
 use geminga_runtime::{boxed, tasks::Failure, telemetry::MetricsGuard, watch};
@@ -38,10 +39,11 @@ const MANAGEMENT_HTTP: PlainHttp = PlainHttp {
 };
 
 geminga_runtime::metrics! {
-    /// The metrics of the exchanges and of every protocol.
+    /// The metrics of the exchanges, the mirrors and every protocol.
     pub struct ProtocolMetrics {}
     groups {
         exchanges: ExchangeMetrics;
+        mirrors: MirrorMetrics;
         kafka: KafkaMetrics;
         pulsar: PulsarMetrics;
         amqp: AmqpMetrics;
@@ -75,6 +77,7 @@ impl Broker {
     pub async fn start(parts: BrokerParts, metrics: ProtocolMetrics) -> Result<Self, StartError> {
         let mut core = Core::start(parts).await?;
         let exchanges = core.extend(|access| Exchanges::start(access, metrics.exchanges));
+        let mirrors = Mirrors::start(core.access(), metrics.mirrors);
         let handle = core.handle().clone();
 
         let kafka = Kafka::new(handle.clone(), metrics.kafka);
@@ -84,12 +87,12 @@ impl Broker {
         core.register(remoting);
         let amqp = Amqp::new(handle.clone(), exchanges.clone(), metrics.amqp);
         core.register(amqp.clone());
-        let management = geminga_gateway::management_router(&handle, &exchanges);
+        let management = geminga_gateway::management_router(&handle, &exchanges, &mirrors);
         core.register(HttpPort::new(AMQP_MANAGEMENT, &handle, management.into(), MANAGEMENT_HTTP));
 
         let for_brokers =
             core.broker_services().add_service(RelayService::server(handle.clone(), kafka.clone()));
-        let (services, health) = geminga_grpc::routes(&handle, &exchanges, for_brokers);
+        let (services, health) = geminga_grpc::routes(&handle, &exchanges, &mirrors, for_brokers);
         let (answer, rocketmq) = geminga_rocketmq::service(&handle, metrics.rocketmq);
         let foreign = Foreign {
             service: geminga_rocketmq::SERVICE_NAME,
@@ -105,8 +108,12 @@ impl Broker {
             }
         };
         handle.spawn("health", Box::pin(report));
-        let paths =
-            geminga_gateway::router(&handle, &exchanges, services.clone().into_axum_router());
+        let paths = geminga_gateway::router(
+            &handle,
+            &exchanges,
+            &mirrors,
+            services.clone().into_axum_router(),
+        );
         core.serve_grpc(|connections, closing| {
             geminga_grpc::serve(&handle, paths.into(), PLAIN_HTTP, foreign, connections, closing)
         });

@@ -1,4 +1,4 @@
-//! Tests of the architecture: the order of the modules in this crate, the exchanges, the managed ledger and the bookie, and the dependencies
+//! Tests of the architecture: the order of the modules in this crate, its extensions, the managed ledger and the bookie, and the dependencies
 //! between the broker's crates.
 
 mod neutral_words;
@@ -186,12 +186,14 @@ fn broker() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The folders of all crates in `broker/` that depend on the core, except the exchanges. A new protocol is found without a change here.
+/// The folders of all crates in `broker/` that depend on the core, except its extensions. A new protocol is found without a change here.
 fn protocols() -> Vec<PathBuf> {
     let entries = fs::read_dir(broker()).expect("the broker's folder");
     let folders = entries.map(|entry| entry.expect("an entry").path());
-    let crates = folders
-        .filter(|folder| folder.join("Cargo.toml").exists() && name_of(folder) != "exchanges");
+    let crates = folders.filter(|folder| {
+        folder.join("Cargo.toml").exists()
+            && !["exchanges", "mirror"].contains(&name_of(folder).as_str())
+    });
     let found: Vec<_> = crates.filter(|folder| dependencies(folder).contains("core")).collect();
     assert!(found.len() >= 3, "gRPC, REST and Kafka are among {found:?}");
     found
@@ -215,8 +217,8 @@ fn a_protocol_depends_on_no_other_protocol_and_on_no_storage() {
     for folder in protocols() {
         let codec = format!("{}-protocol", name_of(&folder));
         for other in dependencies(&folder) {
-            let is_allowed =
-                ["core", "exchanges", "proto", "records", "runtime", &codec].contains(&&*other);
+            let is_allowed = ["core", "exchanges", "mirror", "proto", "records", "runtime", &codec]
+                .contains(&&*other);
             assert!(is_allowed, "{} depends on geminga-{other}", name_of(&folder));
         }
     }
@@ -226,6 +228,13 @@ fn a_protocol_depends_on_no_other_protocol_and_on_no_storage() {
 fn the_exchanges_depend_on_no_protocol_and_not_on_the_log() {
     let found = Vec::from_iter(dependencies(&broker().join("exchanges")));
     assert_eq!(found, ["core", "dispatcher", "metadata", "proto", "runtime"]);
+}
+
+#[test]
+fn the_mirror_has_layers_and_depends_on_no_listener_and_not_on_the_log() {
+    check_declared_layers("mirror");
+    let found = Vec::from_iter(dependencies(&broker().join("mirror")));
+    assert_eq!(found, ["core", "kafka-protocol", "metadata", "proto", "records", "runtime"]);
 }
 
 #[test]

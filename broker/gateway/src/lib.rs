@@ -46,6 +46,7 @@ mod written;
 
 use geminga_core::{CoreHandle, Refusal, config::IssuerConfig};
 use geminga_exchanges::Exchanges;
+use geminga_mirror::Mirrors;
 
 use crate::{console::ConsoleConfig, origin::Hosts};
 pub use crate::{
@@ -58,22 +59,33 @@ pub use crate::{
 struct Gateway {
     core: CoreHandle,
     exchanges: Exchanges,
+    mirrors: Mirrors,
     /// Names under which browsers may reach this server.
     hosts: Hosts,
 }
 
 impl Gateway {
-    fn new(core: &CoreHandle, exchanges: &Exchanges) -> Self {
+    fn new(core: &CoreHandle, exchanges: &Exchanges, mirrors: &Mirrors) -> Self {
         let config = core.config();
         let names = config.grpc().advertise.iter().chain(&config.http_hosts).map(String::as_str);
-        Self { core: core.clone(), exchanges: exchanges.clone(), hosts: Hosts::new(names) }
+        Self {
+            core: core.clone(),
+            exchanges: exchanges.clone(),
+            mirrors: mirrors.clone(),
+            hosts: Hosts::new(names),
+        }
     }
 }
 
 /// Adds the paths of REST and the console to the gRPC services of the same port, and closes those services to pages in a browser.
-pub fn router(core: &CoreHandle, exchanges: &Exchanges, services: axum::Router) -> axum::Router {
+pub fn router(
+    core: &CoreHandle,
+    exchanges: &Exchanges,
+    mirrors: &Mirrors,
+    services: axum::Router,
+) -> axum::Router {
     let config = core.config();
-    let gateway = Gateway::new(core, exchanges);
+    let gateway = Gateway::new(core, exchanges, mirrors);
     let rest = resources::routes(&gateway)
         .merge(messages::routes(&gateway))
         .merge(advertise::routes(&gateway))

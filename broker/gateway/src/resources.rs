@@ -33,6 +33,7 @@ const OF_TOPIC: PathField = ("topic", &["tenant", "namespace", "topic"]);
 const SUBSCRIPTION: PathField = ("name", &["subscription"]);
 const OF_SUBSCRIPTION: PathField = ("subscription", &["subscription"]);
 const ID: PathField = ("id", &["id"]);
+const MIRROR: PathField = ("name", &["mirror"]);
 const TXN: PathField = ("txn", &["txn"]);
 const COORDINATOR: PathField = ("coordinator", &["id"]);
 
@@ -54,7 +55,7 @@ impl Ends for Session {
     }
 }
 
-/// A row calls a method of the session, or with `in exchanges` one of their admin API.
+/// A row calls a method of the session, or with `in exchanges` or `in mirrors` one of their admin API.
 macro_rules! resources {
     ($($method:ident $path:literal $call:ident ( $package:literal $request:ident ) -> $answer:ident [$($field:ident),*] $(in $part:ident)?;)*) => {
         /// Every path of the table.
@@ -157,6 +158,14 @@ resources! {
     GET "/v1/policies" get_policies("geminga.admin.v1" GetPoliciesRequest) -> PoliciesResponse [];
     PATCH "/v1/policies" set_policies("geminga.admin.v1" SetPoliciesRequest) -> PoliciesResponse [];
     POST "/v1/policies/check" check_policies("geminga.admin.v1" CheckPoliciesRequest) -> CheckPoliciesResponse [];
+    GET "/v1/mirrors" list_mirrors("geminga.admin.v1" ListMirrorsRequest) -> ListMirrorsResponse [] in mirrors;
+    POST "/v1/mirrors" create_mirror("geminga.admin.v1" CreateMirrorRequest) -> Mirror [] in mirrors;
+    GET "/v1/mirrors/{mirror}" describe_mirror("geminga.admin.v1" DescribeMirrorRequest) -> Mirror [MIRROR] in mirrors;
+    PUT "/v1/mirrors/{mirror}" update_mirror("geminga.admin.v1" UpdateMirrorRequest) -> Mirror [MIRROR] in mirrors;
+    DELETE "/v1/mirrors/{mirror}" delete_mirror("geminga.admin.v1" DeleteMirrorRequest) -> DeleteMirrorResponse [MIRROR] in mirrors;
+    POST "/v1/mirrors/{mirror}/check" check_mirror("geminga.admin.v1" CheckMirrorRequest) -> CheckMirrorResponse [MIRROR] in mirrors;
+    POST "/v1/mirrors/{mirror}/release" release_group("geminga.admin.v1" ReleaseGroupRequest) -> ReleaseGroupResponse [MIRROR] in mirrors;
+    POST "/v1/mirrors/{mirror}/promote" promote_mirror("geminga.admin.v1" PromoteMirrorRequest) -> PromoteMirrorResponse [MIRROR] in mirrors;
     GET "/v1/cluster" describe_cluster("geminga.admin.v1" DescribeClusterRequest) -> Cluster [];
     GET "/v1/brokers" list_brokers("geminga.admin.v1" ListBrokersRequest) -> ListBrokersResponse [];
     POST "/v1/brokers/{id}/drain" drain_broker("geminga.admin.v1" DrainBrokerRequest) -> DrainBrokerResponse [ID];

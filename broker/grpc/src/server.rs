@@ -8,11 +8,12 @@ use geminga_core::{
     config::{FRAME_OVERHEAD_BYTES, REQUEST_BYTES_MAX, WORK_FRAME_BYTES_MAX},
 };
 use geminga_exchanges::Exchanges;
+use geminga_mirror::Mirrors;
 use geminga_proto::{
     FILE_DESCRIPTOR_SET,
     admin::v1::{
         access_server::AccessServer, admin_server::AdminServer, amqp_server::AmqpServer,
-        console_server::ConsoleServer,
+        console_server::ConsoleServer, mirrors_server::MirrorsServer,
     },
     v1::{
         discovery_server::DiscoveryServer, half_messages_server::HalfMessagesServer,
@@ -29,7 +30,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     calls::{Calls, Foreign, PlainHttp},
     connection,
-    services::{AmqpService, Services},
+    services::{AmqpService, MirrorsService, Services},
 };
 
 /// The names that balancers ask about: the whole server, and each service.
@@ -61,7 +62,12 @@ impl Health {
 
 /// The public services, health and reflection, added to `routes`.
 #[must_use]
-pub fn routes(core: &CoreHandle, exchanges: &Exchanges, routes: Routes) -> (Routes, Health) {
+pub fn routes(
+    core: &CoreHandle,
+    exchanges: &Exchanges,
+    mirrors: &Mirrors,
+    routes: Routes,
+) -> (Routes, Health) {
     let (limits, services) = (&core.config().limits, || Services(core.clone()));
     let frame_bytes_max = limits.frame_bytes_max();
     let (health, health_service) = tonic_health::server::health_reporter();
@@ -98,6 +104,10 @@ pub fn routes(core: &CoreHandle, exchanges: &Exchanges, routes: Routes) -> (Rout
         .add_service(AccessServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(
             AmqpServer::new(AmqpService(services(), exchanges.clone()))
+                .max_decoding_message_size(REQUEST_BYTES_MAX),
+        )
+        .add_service(
+            MirrorsServer::new(MirrorsService(core.clone(), mirrors.clone()))
                 .max_decoding_message_size(REQUEST_BYTES_MAX),
         )
         .add_service(ConsoleServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))

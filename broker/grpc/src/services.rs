@@ -1,4 +1,4 @@
-//! The public gRPC services. Each RPC calls the method of the same name, of `Session` or `ExchangesAdmin`.
+//! The public gRPC services. Each RPC calls the method of the same name, of `Session`, `ExchangesAdmin` or `MirrorsAdmin`.
 
 use futures::{StreamExt, TryStreamExt, stream::MapErr};
 use geminga_core::{
@@ -8,7 +8,7 @@ use geminga_exchanges::{Exchanges, ExchangesAdmin};
 use geminga_proto::{
     admin::v1::{
         self as admin, access_server::Access, admin_server::Admin, amqp_server::Amqp,
-        console_server::Console,
+        console_server::Console, mirrors_server::Mirrors,
     },
     v1::{
         self, discovery_server::Discovery, half_messages_server::HalfMessages,
@@ -335,4 +335,35 @@ service! {
         discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse;
         replay_dead_letters(ReplayDeadLettersRequest) -> ReplayDeadLettersResponse;
     }
+}
+
+/// Implements the service of the mirrors.
+#[derive(Debug)]
+pub(crate) struct MirrorsService(pub(crate) CoreHandle, pub(crate) geminga_mirror::Mirrors);
+
+/// Implements `Mirrors`, with a span for each RPC.
+macro_rules! mirrors {
+    ($($rpc:ident($request:ident) -> $response:ident;)*) => {
+        #[tonic::async_trait]
+        impl Mirrors for MirrorsService {
+            $(async fn $rpc(&self, request: Request<admin::$request>) -> Answer<admin::$response> {
+                let (headers, extensions, request) = request.into_parts();
+                let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
+                let (calls, name) = (self.1.admin(self.0.session_of(&extensions)), concat!("mirrors.", stringify!($rpc)));
+                let answer = trace_call(name, traceparent.unwrap_or_default(), calls.$rpc(request)).await;
+                Ok(Response::new(answer?))
+            })*
+        }
+    };
+}
+
+mirrors! {
+    list_mirrors(ListMirrorsRequest) -> ListMirrorsResponse;
+    create_mirror(CreateMirrorRequest) -> Mirror;
+    describe_mirror(DescribeMirrorRequest) -> Mirror;
+    update_mirror(UpdateMirrorRequest) -> Mirror;
+    delete_mirror(DeleteMirrorRequest) -> DeleteMirrorResponse;
+    check_mirror(CheckMirrorRequest) -> CheckMirrorResponse;
+    release_group(ReleaseGroupRequest) -> ReleaseGroupResponse;
+    promote_mirror(PromoteMirrorRequest) -> PromoteMirrorResponse;
 }

@@ -105,6 +105,9 @@ fn force(wanted: Reason) -> BoxFuture<'static, Status> {
         Reason::HalfRolledBack | Reason::HalfCommitted | Reason::HalfUnknown => {
             crate::half::force(wanted).boxed()
         }
+        Reason::MirrorNotFound | Reason::MirrorNotReady | Reason::SourceUnavailable => {
+            crate::kafka::mirrors::force(wanted).boxed()
+        }
         Reason::SubjectNotFound
         | Reason::SchemaNotFound
         | Reason::InvalidSchema

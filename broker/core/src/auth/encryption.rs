@@ -57,7 +57,7 @@ impl EncryptionKeys {
     }
 
     /// The same secret under the first key, if it was under one of the others.
-    pub(super) fn reencrypt(&self, owner: &Principal, encrypted: &[u8]) -> Option<Bytes> {
+    pub(crate) fn reencrypt(&self, owner: &Principal, encrypted: &[u8]) -> Option<Bytes> {
         self.encrypt(owner, &decrypt(self.0.get(1..)?, owner, encrypted)?)
     }
 }

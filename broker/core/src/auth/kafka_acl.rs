@@ -72,7 +72,9 @@ pub(super) fn is_wildcard(acl: &KafkaAcl) -> bool {
     acl.pattern_type != i32::from(PREFIXED) && acl.resource_name == "*"
 }
 
-pub(super) fn covers(acl: &KafkaAcl, name: &str) -> bool {
+/// Whether an entry applies to this name.
+#[must_use]
+pub fn covers(acl: &KafkaAcl, name: &str) -> bool {
     if acl.pattern_type == i32::from(PREFIXED) {
         name.starts_with(&acl.resource_name)
     } else {

@@ -12,6 +12,17 @@ impl CoreAccess {
         self.0.shared.authorizer.encryption_keys().encrypt(&Principal::anonymous(), secret)
     }
 
+    /// Whether it is under a key that no longer encrypts.
+    #[must_use]
+    pub fn has_newer_key(&self, encrypted: &[u8]) -> bool {
+        self.0
+            .shared
+            .authorizer
+            .encryption_keys()
+            .reencrypt(&Principal::anonymous(), encrypted)
+            .is_some()
+    }
+
     /// None without the key that encrypted it.
     #[must_use]
     pub fn decrypt(&self, encrypted: &[u8]) -> Option<Vec<u8>> {

@@ -24,6 +24,7 @@ use axum::{
 };
 use geminga_core::{CoreHandle, Refusal, trace_call};
 use geminga_exchanges::Exchanges;
+use geminga_mirror::Mirrors;
 use geminga_proto::{access::Action, reason::Reason};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -37,8 +38,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 type Answer = Result<Response, Failure>;
 
 /// The paths of RabbitMQ's management API.
-pub fn management_router(core: &CoreHandle, exchanges: &Exchanges) -> Router {
-    let gateway = Gateway::new(core, exchanges);
+pub fn management_router(core: &CoreHandle, exchanges: &Exchanges, mirrors: &Mirrors) -> Router {
+    let gateway = Gateway::new(core, exchanges, mirrors);
     Router::new().fallback(async move |request: Request| {
         let parent = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
         let parent = parent.unwrap_or_default().to_owned();

@@ -17,6 +17,7 @@ mod keys;
 mod late_requests;
 mod limits;
 mod listener;
+pub(crate) mod mirrors;
 mod outage;
 mod replay;
 mod retention;

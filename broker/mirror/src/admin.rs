@@ -1,0 +1,401 @@
+//! The admin API. Each method is the RPC of its name in `mirrors.proto`, which documents it.
+
+use std::{fmt, sync::Arc};
+
+use geminga_core::{
+    Call, Refusal, Session,
+    extension::{Authorized, CoreAccess, administer, read_all},
+};
+use geminga_metadata::{Compare, Op, Revision, TXN_OPS_MAX, Txn, keys};
+use geminga_proto::{
+    MIRRORS_SINCE,
+    access::{Action, Scope},
+    admin::v1::{self as pb, MirrorCredentials, MirrorSpec},
+    names::NamespaceName,
+    reason::Reason,
+    storage::v1::{MirrorDefinition, mirror_value::Part},
+};
+use geminga_runtime::{boxed, watch};
+use prost::Message;
+
+use crate::{
+    check, groups,
+    metrics::MirrorMetrics,
+    mirror::{Context, Mirror, credentials_of, is_copy, topic_name},
+    promote,
+    run::Runner,
+    spec, status,
+    store::{self, StoredMirror},
+};
+
+const MIRRORS_MAX: usize = 64;
+
+/// The mirrors at one broker. Cheap to clone.
+#[derive(Clone)]
+pub struct Mirrors(Runner);
+
+impl fmt::Debug for Mirrors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mirrors").finish_non_exhaustive()
+    }
+}
+
+impl Mirrors {
+    /// They run until the broker drains.
+    #[must_use]
+    pub fn start(access: CoreAccess, metrics: MirrorMetrics) -> Self {
+        Self(Runner::start(Context {
+            access: Arc::new(access),
+            metrics,
+            cache: watch::Sender::default(),
+        }))
+    }
+
+    #[must_use]
+    pub fn admin(&self, session: Session) -> MirrorsAdmin {
+        MirrorsAdmin { runner: self.0.clone(), session }
+    }
+}
+
+/// A mirror connects to other hosts and adds grants, so every call needs the role `admin` on the cluster.
+struct AdminCall {
+    /// The request for the audit log, if it changes anything.
+    change: Option<String>,
+    /// An invalid spec may hold a secret, so it is refused before the audit sees it.
+    flaw: Option<Refusal>,
+}
+
+impl AdminCall {
+    fn reading() -> Self {
+        Self { change: None, flaw: None }
+    }
+
+    fn changing(request: &dyn fmt::Debug, spec: Option<&MirrorSpec>) -> Self {
+        Self {
+            change: Some(format!("{request:?}")),
+            flaw: spec::source_of(spec).err().filter(|_| spec.is_some()),
+        }
+    }
+}
+
+impl fmt::Debug for AdminCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.change.as_deref().unwrap_or("ReadMirrors"))
+    }
+}
+
+impl Authorized for AdminCall {
+    fn is_change(&self) -> bool {
+        self.change.is_some()
+    }
+
+    fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
+        self.flaw.clone().map_or_else(|| Ok(vec![(Action::Operate, Scope::Cluster)]), Err)
+    }
+}
+
+/// The admin API for one caller.
+pub struct MirrorsAdmin {
+    runner: Runner,
+    session: Session,
+}
+
+impl MirrorsAdmin {
+    pub fn create_mirror(&self, request: pb::CreateMirrorRequest) -> Call<'_, pb::Mirror> {
+        let call = AdminCall::changing(&request, request.spec.as_ref());
+        administer(&self.session, &call, async move {
+            let pb::CreateMirrorRequest { name, spec, credentials } = request;
+            spec::check_name(&name)?;
+            let (access, too_new) =
+                (self.access(), "mirrors are not available until every node is upgraded");
+            access.handle().require_feature_level(MIRRORS_SINCE, too_new).await?;
+            let all = store::read_below(access, keys::mirrors()).await?;
+            if let Some(stored) = all.get(&name) {
+                if stored.definition.spec != spec || stored.definition.deleting {
+                    let message =
+                        format!("the mirror {name} exists with another spec: update or delete it");
+                    return Err(Refusal::new(Reason::AlreadyExists, message));
+                }
+                return self.update(&name, spec, credentials).await;
+            }
+            if all.len() >= MIRRORS_MAX {
+                return Err(Refusal::request(format!(
+                    "a cluster has at most {MIRRORS_MAX} mirrors: delete one"
+                )));
+            }
+            let mut definition = MirrorDefinition {
+                spec,
+                credentials,
+                created_at_ms: access.handle().now_ms(),
+                ..Default::default()
+            };
+            let mirror = self.trial(&name, &definition)?;
+            access.check_namespace(&mirror.namespace).await?;
+            definition.source_cluster_id = mirror.source.layout(Some(Vec::new())).await?.cluster_id;
+            let stored = self.define(&name, definition, None).await?;
+            tracing::info!(
+                mirror = name,
+                source = stored.definition.source_cluster_id,
+                "mirror created"
+            );
+            Ok(self.summary(&name, &stored))
+        })
+    }
+
+    pub fn update_mirror(&self, request: pb::UpdateMirrorRequest) -> Call<'_, pb::Mirror> {
+        let call = AdminCall::changing(&request, request.spec.as_ref());
+        administer(&self.session, &call, async move {
+            self.update(&request.name, request.spec, request.credentials).await
+        })
+    }
+
+    pub fn check_mirror(
+        &self,
+        request: pb::CheckMirrorRequest,
+    ) -> Call<'_, pb::CheckMirrorResponse> {
+        administer(&self.session, &AdminCall::reading(), async move {
+            let pb::CheckMirrorRequest { name, spec, credentials } = request;
+            let (mirror, stored) = match spec {
+                Some(_) => (
+                    self.trial(
+                        &name,
+                        &MirrorDefinition { spec, credentials, ..Default::default() },
+                    )?,
+                    StoredMirror::default(),
+                ),
+                None => self.open(&name).await?,
+            };
+            check::run(&mirror, &stored).await
+        })
+    }
+
+    pub fn describe_mirror(&self, request: pb::DescribeMirrorRequest) -> Call<'_, pb::Mirror> {
+        administer(&self.session, &AdminCall::reading(), async move {
+            let stored = self.read(&request.name).await?;
+            match self.runner.mirror(&request.name, &stored) {
+                Ok(mirror) => status::describe(&mirror, &stored).await,
+                Err(error) => Ok(pb::Mirror {
+                    state: pb::MirrorState::Failing.into(),
+                    error: error.message,
+                    ..self.summary(&request.name, &stored)
+                }),
+            }
+        })
+    }
+
+    pub fn list_mirrors(&self, _: pb::ListMirrorsRequest) -> Call<'_, pb::ListMirrorsResponse> {
+        administer(&self.session, &AdminCall::reading(), async move {
+            let all = store::read_below(self.access(), keys::mirrors()).await?;
+            Ok(pb::ListMirrorsResponse {
+                mirrors: all.iter().map(|(name, stored)| self.summary(name, stored)).collect(),
+            })
+        })
+    }
+
+    pub fn release_group(
+        &self,
+        request: pb::ReleaseGroupRequest,
+    ) -> Call<'_, pb::ReleaseGroupResponse> {
+        let call = AdminCall::changing(&request, None);
+        administer(&self.session, &call, async move {
+            let (mirror, stored) = self.open(&request.name).await?;
+            groups::release(&mirror, &stored, &request.group).await
+        })
+    }
+
+    pub fn promote_mirror(
+        &self,
+        request: pb::PromoteMirrorRequest,
+    ) -> Call<'_, pb::PromoteMirrorResponse> {
+        let call = if request.validate_only {
+            AdminCall::reading()
+        } else {
+            AdminCall::changing(&request, None)
+        };
+        administer(&self.session, &call, async move {
+            let (mirror, stored) = self.open(&request.name).await?;
+            promote::run(&mirror, &stored, &request).await
+        })
+    }
+
+    pub fn delete_mirror(
+        &self,
+        request: pb::DeleteMirrorRequest,
+    ) -> Call<'_, pb::DeleteMirrorResponse> {
+        let call = AdminCall::changing(&request, None);
+        administer(&self.session, &call, async move {
+            self.delete(&request.name, request.delete_standby_topics).await?;
+            Ok(pb::DeleteMirrorResponse {})
+        })
+    }
+
+    fn access(&self) -> &CoreAccess {
+        &self.runner.context.access
+    }
+
+    fn summary(&self, name: &str, stored: &StoredMirror) -> pb::Mirror {
+        status::summary(name, stored, self.access().handle().now_ms())
+    }
+
+    /// A mirror that is not stored, and so can write nothing.
+    fn trial(&self, name: &str, definition: &MirrorDefinition) -> Result<Arc<Mirror>, Refusal> {
+        Mirror::new(&self.runner.context, name, definition, Revision(-1))
+    }
+
+    #[boxed]
+    async fn read(&self, name: &str) -> Result<StoredMirror, Refusal> {
+        spec::check_name(name)?;
+        store::read(self.access(), name).await
+    }
+
+    #[boxed]
+    async fn open(&self, name: &str) -> Result<(Arc<Mirror>, StoredMirror), Refusal> {
+        let stored = self.read(name).await?;
+        if stored.definition.deleting {
+            return Err(Refusal::new(
+                Reason::MirrorNotFound,
+                format!("the mirror {name} is being deleted"),
+            ));
+        }
+        Ok((self.runner.mirror(name, &stored)?, stored))
+    }
+
+    /// Writes a definition in place of the revision `known`. The credentials are encrypted if there is a key.
+    #[boxed]
+    async fn define(
+        &self,
+        name: &str,
+        given: MirrorDefinition,
+        known: Option<Revision>,
+    ) -> Result<StoredMirror, Refusal> {
+        let definition = match given
+            .credentials
+            .as_ref()
+            .and_then(|plain| self.access().encrypt(&plain.encode_to_vec()))
+        {
+            Some(encrypted_credentials) => {
+                MirrorDefinition { credentials: None, encrypted_credentials, ..given }
+            }
+            None => given,
+        };
+        let key = keys::mirror_part(name, store::DEFINITION);
+        let unchanged = known.map_or_else(
+            || Compare::Absent(key.clone()),
+            |known| Compare::ModRevision(key.clone(), known),
+        );
+        let txn = Txn::new()
+            .when(unchanged)
+            .then(store::change(key, Some(Part::Definition(definition.clone()))));
+        // An earlier attempt of this write may cause a conflict (MD3).
+        self.access().commit(&txn).await?;
+        let stored = self.read(name).await?;
+        if stored.definition == definition { Ok(stored) } else { Err(store::conflict()) }
+    }
+
+    #[boxed]
+    async fn update(
+        &self,
+        name: &str,
+        spec: Option<MirrorSpec>,
+        given: Option<MirrorCredentials>,
+    ) -> Result<pb::Mirror, Refusal> {
+        let stored = self.read(name).await?;
+        let (old, new) =
+            (spec::source_of(stored.definition.spec.as_ref())?, spec::source_of(spec.as_ref())?);
+        if old.namespace != new.namespace {
+            return Err(Refusal::request(
+                "a mirror's namespace cannot change: create another mirror",
+            ));
+        }
+        let (is_alike, kept) =
+            (spec::connects_alike(old, new), credentials_of(self.access(), &stored.definition));
+        let credentials = match given {
+            Some(given) => given,
+            None if is_alike || kept == Ok(MirrorCredentials::default()) => kept.clone()?,
+            // Otherwise an admin could have them sent to a server that shows them.
+            None => {
+                return Err(Refusal::request(
+                    "the connection to the source changes: give the credentials again",
+                ));
+            }
+        };
+        let is_same_connection = is_alike && kept.as_ref() == Ok(&credentials);
+        if is_same_connection
+            && spec == stored.definition.spec
+            && !self.needs_encryption(&stored.definition)
+        {
+            return Ok(self.summary(name, &stored));
+        }
+        let definition = MirrorDefinition {
+            spec,
+            credentials: Some(credentials),
+            encrypted_credentials: Default::default(),
+            ..stored.definition
+        };
+        let mirror = self.trial(name, &definition)?;
+        // Lost credentials can be replaced while the source is down, so that a forced promotion stays possible.
+        if !is_same_connection && kept.is_ok() {
+            mirror.source.layout(Some(Vec::new())).await?;
+        }
+        let stored = self.define(name, definition, Some(stored.revision)).await?;
+        tracing::info!(mirror = name, "mirror updated");
+        Ok(self.summary(name, &stored))
+    }
+
+    /// Whether there is a key, and the credentials are not under the first one.
+    fn needs_encryption(&self, definition: &MirrorDefinition) -> bool {
+        match &definition.encrypted_credentials[..] {
+            [] => self.access().encrypt(&[]).is_some(),
+            encrypted => self.access().has_newer_key(encrypted),
+        }
+    }
+
+    #[boxed]
+    async fn delete(&self, name: &str, with_topics: bool) -> Result<(), Refusal> {
+        let (access, stored) = (self.access(), self.read(name).await?);
+        let namespace =
+            NamespaceName::parse(&spec::source_of(stored.definition.spec.as_ref())?.namespace)?;
+        for record in stored.topics.values() {
+            if with_topics || stored.definition.deleting || record.promoted_at_ms != 0 {
+                continue;
+            }
+            let topic = topic_name(&namespace, &record.name)?;
+            if access.find_topic(&topic).await?.is_some_and(|topic| is_copy(&topic, name)) {
+                let message = format!(
+                    "{topic} is on standby: promote the mirror's topics, or delete them with it"
+                );
+                return Err(Refusal::new(Reason::NotEmpty, message));
+            }
+        }
+        // From here on no round writes a key.
+        let deleting = MirrorDefinition { deleting: true, ..stored.definition };
+        let stored = self.define(name, deleting, Some(stored.revision)).await?;
+        let session = access.mirror_session();
+        for record in stored.topics.values() {
+            let found = access.find_topic(&topic_name(&namespace, &record.name)?).await?;
+            let Some(topic) = found.filter(|topic| is_copy(topic, name)) else { continue };
+            if record.promoted_at_ms == 0 {
+                session
+                    .delete_topic(pb::DeleteTopicRequest { name: topic.name.to_string() })
+                    .await?;
+            } else {
+                access.promote(&topic).await?;
+            }
+        }
+        let definition = keys::mirror_part(name, store::DEFINITION);
+        let (_, mut items) = read_all(access.store(), &keys::mirror(name)).await?;
+        items.sort_by_key(|item| item.key == definition);
+        for some in items.chunks(TXN_OPS_MAX / 2) {
+            let changes = some.iter().map(|item| Op::Delete(item.key.clone())).collect();
+            let txn = Txn {
+                compares: vec![Compare::ModRevision(definition.clone(), stored.revision)],
+                changes,
+            };
+            if !access.commit(&txn).await? && access.store().get(&definition).await?.1.is_some() {
+                return Err(store::conflict());
+            }
+        }
+        tracing::info!(mirror = name, "mirror deleted");
+        Ok(())
+    }
+}

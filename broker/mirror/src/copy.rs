@@ -1,0 +1,563 @@
+//! Copies the partitions whose segments this broker owns, with one task and one Fetch for each leader at the source.
+//!
+//! A task fetches the next response while the last one is being stored. After any error a partition starts again from its copy's end.
+
+use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
+
+use futures::future::join;
+use geminga_core::{Call, Refusal, Share, extension::Copier};
+use geminga_kafka_protocol::{
+    Code,
+    messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchedPartition},
+};
+use geminga_proto::{ids::SegmentId, storage::v1::MirroredTopic};
+use geminga_records::kafka::{Batch, Fingerprint};
+use geminga_runtime::{boxed, watch};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::{
+    in_turns,
+    mirror::{Mirror, is_copied},
+    plan::{Planner, Stop},
+    schemas,
+    source::{
+        At, Connection, DIVERGED, Offsets, READ_COMMITTED, UNFIT, check, code_of, unavailable,
+    },
+};
+
+const ASSIGN_EVERY: Duration = Duration::from_millis(500);
+const LAYOUT_EVERY: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// For an error that needs an operator.
+const LASTING_RETRY_AFTER: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const WAIT_MS: i32 = 500;
+const FETCH_BYTES_MAX: u64 = 8 << 20;
+
+/// A partition, and the epoch of its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Assigned {
+    topic: String,
+    id: SegmentId,
+    epoch: i32,
+}
+
+/// The state that a mirror's tasks at this broker share.
+struct Link {
+    /// This broker's part of the limit, by its number of partitions. 0: none.
+    bytes_per_second: u64,
+    /// The bytes so far are within the limit at this time.
+    free_at: Instant,
+    layout_due_at: Instant,
+}
+
+impl Link {
+    fn charge(&mut self, bytes: u64, since: Instant) {
+        let micros = (bytes * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
+        self.free_at = self.free_at.max(since) + Duration::from_micros(micros);
+    }
+}
+
+/// The segments to copy here by topic, and the number of those at all brokers.
+fn placed_here(mirror: &Mirror) -> (BTreeMap<String, Vec<SegmentId>>, u64) {
+    let names: Vec<String> = {
+        let cache = mirror.cache.borrow();
+        let records = cache.get(&mirror.name).into_iter().flat_map(|stored| stored.topics.values());
+        records.filter(|record| is_copied(record)).map(|record| record.name.clone()).collect()
+    };
+    let (mut here, mut all) = (BTreeMap::new(), 0);
+    for name in names {
+        let Some(topic) = mirror.cached_copy(&name) else { continue };
+        all += topic.segments.len() as u64;
+        let ids =
+            (0..topic.segments.len() as u32).map(|segment| SegmentId { topic: topic.id, segment });
+        let ids: Vec<_> = ids.filter(|id| mirror.access.is_placed_here(*id)).collect();
+        if !ids.is_empty() {
+            here.insert(name, ids);
+        }
+    }
+    (here, all)
+}
+
+#[boxed]
+async fn by_leader(
+    mirror: &Mirror,
+    here: &BTreeMap<String, Vec<SegmentId>>,
+) -> Result<BTreeMap<String, Vec<Assigned>>, Refusal> {
+    let mut assigned = BTreeMap::<String, Vec<Assigned>>::new();
+    if here.is_empty() {
+        return Ok(assigned);
+    }
+    let names = here.keys().cloned().collect();
+    let layout = mirror.source.layout(Some(names)).await?;
+    for (name, ids) in here {
+        let Some((source, copy)) = layout.topics.get(name).zip(mirror.cached_copy(name)) else {
+            continue;
+        };
+        if copy.standby.as_ref().is_none_or(|standby| source.replaces(&standby.source_id)) {
+            continue;
+        }
+        for id in ids {
+            let Some((address, epoch)) = source.leaders.get(&id.segment) else { continue };
+            assigned.entry(address.clone()).or_default().push(Assigned {
+                topic: name.clone(),
+                id: *id,
+                epoch: *epoch,
+            });
+        }
+    }
+    Ok(assigned)
+}
+
+/// Runs until it is dropped, which ends its tasks.
+#[boxed]
+pub(crate) async fn run(mirror: Arc<Mirror>) {
+    let now = Instant::now();
+    let link = Arc::new(Mutex::new(Link { bytes_per_second: 0, free_at: now, layout_due_at: now }));
+    let (mut fetchers, mut before) =
+        (BTreeMap::<String, watch::Sender<Vec<Assigned>>>::new(), BTreeMap::new());
+    loop {
+        let (here, all) = placed_here(&mirror);
+        let count: u64 = here.values().map(|ids| ids.len() as u64).sum();
+        link.lock().bytes_per_second =
+            mirror.bytes_per_second.saturating_mul(count).div_ceil(all.max(1));
+        let is_due = link.lock().layout_due_at <= Instant::now();
+        if is_due || here != before {
+            link.lock().layout_due_at = Instant::now() + LAYOUT_EVERY;
+            let assigned = by_leader(&mirror, &here).await.unwrap_or_else(|error| {
+                tracing::debug!(mirror = mirror.name, %error, "failed to find the source's leaders; will retry");
+                BTreeMap::new()
+            });
+            fetchers.retain(|leader, fetcher| {
+                assigned.contains_key(leader) && fetcher.receiver_count() > 0
+            });
+            for (leader, partitions) in assigned {
+                let fetcher = fetchers
+                    .entry(leader.clone())
+                    .or_insert_with(|| Fetcher::start(&mirror, &link, leader));
+                fetcher.send_replace(partitions);
+            }
+            before = here;
+        }
+        sleep(ASSIGN_EVERY).await;
+    }
+}
+
+struct Partition {
+    assigned: Assigned,
+    open: Option<Open>,
+    retry_at: Instant,
+    /// Kafka fills a response in the order of the request, so the partitions that were served last go last.
+    served_at: Instant,
+}
+
+struct Open {
+    copier: Copier,
+    planner: Planner,
+    /// The source's end was below the copy's. A new leader may only lag, so a fetch at the copy's end decides.
+    is_ahead: bool,
+    /// The schemas of the messages below this offset are imported.
+    has_schemas_below: i64,
+    /// The topic's record has an error of this partition.
+    has_error: bool,
+}
+
+/// The end of the writes of one partition's part of a response.
+struct Receipt {
+    id: SegmentId,
+    stored: Call<'static, u64>,
+    messages: u64,
+    bytes: u64,
+}
+
+impl Partition {
+    fn key(&self) -> (String, u32) {
+        (self.assigned.topic.clone(), self.assigned.id.segment)
+    }
+
+    #[boxed]
+    async fn open(
+        &mut self,
+        mirror: &Mirror,
+        starts: &Offsets,
+        ends: &Offsets,
+    ) -> Result<(), Refusal> {
+        let (topic, partition) = self.key();
+        let Some((start, source_end)) =
+            starts.get(&topic, partition).zip(ends.get(&topic, partition))
+        else {
+            let why = starts.error.as_ref().or(ends.error.as_ref());
+            return Err(unavailable(why.map_or_else(
+                || "the source gave no offsets".to_owned(),
+                |why| why.message.clone(),
+            )));
+        };
+        let copier = mirror.access.copier(self.assigned.id).await?;
+        let (end, reading) = (copier.next_offset(), copier.last_batch());
+        let last = reading.await?.and_then(|bytes| Batch::of(&bytes).ok().map(Fingerprint::of));
+        if end > 0 && start > end {
+            let edit = |old: Option<MirroredTopic>| {
+                old.map(|old| MirroredTopic {
+                    missed_offsets: old.missed_offsets.max(start - end),
+                    ..old
+                })
+            };
+            mirror.edit_topic(&topic, &edit).await?;
+            tracing::warn!(
+                mirror = mirror.name,
+                topic,
+                partition,
+                from = end,
+                until = start,
+                "the source has deleted offsets before they were copied"
+            );
+        }
+        let is_ahead = source_end < end;
+        let planner =
+            Planner::new(end.cast_signed(), last.filter(|_| !is_ahead), start.cast_signed());
+        let has_error = mirror
+            .cache
+            .borrow()
+            .get(&mirror.name)
+            .and_then(|stored| stored.topics.get(&topic))
+            .is_some_and(|record| !record.error.is_empty() && record.error_partition == partition);
+        self.open = Some(Open { copier, planner, is_ahead, has_schemas_below: 0, has_error });
+        Ok(())
+    }
+
+    /// Queues its part of a response. `polled`: the registry was polled after the response came.
+    #[boxed]
+    async fn append(
+        &mut self,
+        mirror: &Mirror,
+        fetched: &FetchedPartition,
+        polled: &mut Option<Result<(), Refusal>>,
+    ) -> Result<Option<Receipt>, Refusal> {
+        let Some(open) = &mut self.open else { return Ok(None) };
+        let (id, position, end) = (self.assigned.id, open.planner.position, open.planner.end);
+        let truncated = |how: String| {
+            unavailable(format!("the source's partition {} was truncated: {how}", id.segment))
+                .with(DIVERGED, true)
+        };
+        if open.is_ahead {
+            return Err(match fetched.error_code {
+                Code::OFFSET_OUT_OF_RANGE => truncated(format!("it ends before offset {end}")),
+                _ => unavailable(format!("the source has not reached offset {end} yet")),
+            });
+        }
+        check(fetched.error_code, "Fetch")?;
+        let batches = open.planner.plan(fetched).map_err(|stop| match stop {
+            Stop::Diverged(offset) => {
+                truncated(format!("it has other contents at offset {offset}"))
+            }
+            Stop::Unfit(why) => {
+                unavailable(format!("offset {position} cannot be copied: {why}")).with(UNFIT, true)
+            }
+        })?;
+        if !batches.is_empty() && open.planner.end > open.has_schemas_below && polled.is_none() {
+            *polled = Some(schemas::catch_up(mirror, Duration::MAX).await.map(drop));
+        }
+        if let Some(outcome) = polled.clone() {
+            outcome?;
+            open.has_schemas_below = fetched.high_watermark;
+        }
+        let (mut messages, mut bytes) = (0, 0);
+        for batch in batches {
+            messages += u64::from(batch.messages());
+            let batch = batch.into_bytes();
+            bytes += batch.len() as u64;
+            open.copier.append(batch).await?;
+        }
+        if open.planner.end.cast_unsigned() > open.copier.next_offset() {
+            open.copier.skip_to(open.planner.end.cast_unsigned()).await?;
+        }
+        let has_grown = open.planner.end > end;
+        let receipt =
+            has_grown.then(|| Receipt { id, stored: open.copier.stored(), messages, bytes });
+        if (has_grown || position >= fetched.last_stable_offset) && take(&mut open.has_error) {
+            open.has_error = set_error(mirror, &self.assigned, "").await.is_err();
+        }
+        Ok(receipt)
+    }
+
+    #[boxed]
+    async fn fail(&mut self, mirror: &Mirror, error: &Refusal) {
+        let lasts =
+            error.fact(UNFIT).is_some() || code_of(error) == Some(Code::TOPIC_AUTHORIZATION_FAILED);
+        (self.open, self.retry_at) =
+            (None, Instant::now() + if lasts { LASTING_RETRY_AFTER } else { RETRY_AFTER });
+        let (topic, partition) = self.key();
+        tracing::debug!(mirror = mirror.name, topic, partition, %error, "failed to copy a partition; will retry");
+        // The topic may have been deleted and copied anew. If a write fails, the next attempt finds the same.
+        if mirror.cached_copy(&topic).is_some_and(|copy| copy.id == self.assigned.id.topic) {
+            if error.fact(DIVERGED).is_some() {
+                drop(mirror.diverge(&topic, &error.message).await);
+            } else if lasts {
+                drop(set_error(mirror, &self.assigned, &error.message).await);
+            }
+        }
+    }
+}
+
+/// A topic's record has the error of one partition, until that partition clears it.
+#[boxed]
+async fn set_error(mirror: &Mirror, assigned: &Assigned, error: &str) -> Result<(), Refusal> {
+    let partition = assigned.id.segment;
+    let edit = |old: Option<MirroredTopic>| match old? {
+        old if is_copied(&old) && (old.error.is_empty() || old.error_partition == partition) => {
+            Some(MirroredTopic { error: error.to_owned(), error_partition: partition, ..old })
+        }
+        old => Some(old),
+    };
+    if mirror.edit_topic(&assigned.topic, &edit).await? && !error.is_empty() {
+        tracing::warn!(
+            mirror = mirror.name,
+            topic = assigned.topic,
+            partition,
+            error,
+            "a partition cannot be copied"
+        );
+    }
+    Ok(())
+}
+
+/// The task for one leader.
+struct Fetcher {
+    mirror: Arc<Mirror>,
+    link: Arc<Mutex<Link>>,
+    leader: String,
+    connection: Option<Connection>,
+    partitions: BTreeMap<(String, u32), Partition>,
+    receipts: Vec<Receipt>,
+    /// That of the response which the receipts are for.
+    memory: Option<Share>,
+    /// The last error in the log.
+    logged: String,
+}
+
+impl Fetcher {
+    /// It ends when the sender is dropped.
+    fn start(
+        mirror: &Arc<Mirror>,
+        link: &Arc<Mutex<Link>>,
+        leader: String,
+    ) -> watch::Sender<Vec<Assigned>> {
+        let (sender, assignments) = watch::channel(Vec::new());
+        let mut fetcher = Self {
+            mirror: Arc::clone(mirror),
+            link: Arc::clone(link),
+            leader,
+            connection: None,
+            partitions: BTreeMap::new(),
+            receipts: Vec::new(),
+            memory: None,
+            logged: String::new(),
+        };
+        let mut until_closed = assignments.clone();
+        mirror.access.spawn("mirror fetcher", async move {
+            tokio::select! {
+                biased;
+                () = async { while until_closed.changed().await.is_ok() {} } => {}
+                () = fetcher.run(assignments) => {}
+            }
+        });
+        sender
+    }
+
+    #[boxed]
+    async fn run(&mut self, assignments: watch::Receiver<Vec<Assigned>>) {
+        let mut assignments = assignments;
+        while let Ok(has_changed) = assignments.has_changed() {
+            if has_changed {
+                self.assign(&assignments.borrow_and_update());
+            }
+            let mut failures = self.open().await;
+            failures.extend(self.step().await);
+            let Some((_, error)) = failures.first_key_value() else { continue };
+            let mirror = &self.mirror;
+            mirror.metrics.count_error(&mirror.name);
+            self.link.lock().layout_due_at = Instant::now();
+            if self.logged != error.message {
+                tracing::warn!(mirror = mirror.name, leader = self.leader, %error, "copying was interrupted");
+                self.logged.clone_from(&error.message);
+            }
+            for partition in self.partitions.values_mut() {
+                if let Some(error) = failures.get(&partition.assigned.id) {
+                    partition.fail(mirror, error).await;
+                }
+            }
+        }
+    }
+
+    fn assign(&mut self, all: &[Assigned]) {
+        let (mut before, now) = (take(&mut self.partitions), Instant::now());
+        for assigned in all {
+            let new =
+                Partition { assigned: assigned.clone(), open: None, retry_at: now, served_at: now };
+            let kept = before.remove(&new.key()).filter(|old| old.assigned == *assigned);
+            self.partitions.insert(new.key(), kept.unwrap_or(new));
+        }
+    }
+
+    #[boxed]
+    async fn open(&mut self) -> BTreeMap<SegmentId, Refusal> {
+        let (mirror, now, mut closed) = (&*self.mirror, Instant::now(), Vec::new());
+        for partition in self.partitions.values_mut() {
+            partition.open.take_if(|open| !open.copier.is_current());
+            if partition.open.is_none() && partition.retry_at <= now {
+                closed.push(partition);
+            }
+        }
+        if closed.is_empty() {
+            return BTreeMap::new();
+        }
+        let (keys, ids): (Vec<_>, Vec<_>) =
+            closed.iter().map(|partition| (partition.key(), partition.assigned.id)).unzip();
+        let starts = mirror.source.offsets_of(&self.leader, &keys, At::Start).await;
+        let ends = mirror.source.offsets_of(&self.leader, &keys, At::End).await;
+        let mut calls = Vec::new();
+        // All have one deadline, so that a segment which does not load delays the others only so long.
+        for partition in closed {
+            calls.push(timeout(OPEN_TIMEOUT, partition.open(mirror, &starts, &ends)));
+        }
+        let outcomes = in_turns(calls).await;
+        let late = |_| Err(unavailable("the segment is still loading".to_owned()));
+        ids.into_iter()
+            .zip(outcomes)
+            .filter_map(|(id, outcome)| Some((id, outcome.unwrap_or_else(late).err()?)))
+            .collect()
+    }
+
+    fn request(&self) -> FetchRequest {
+        let rate = self.link.lock().bytes_per_second;
+        let max_bytes =
+            if rate == 0 { FETCH_BYTES_MAX } else { rate.div_ceil(4).min(FETCH_BYTES_MAX) } as i32;
+        let (mut partitions, mut topics) =
+            (Vec::from_iter(self.partitions.values()), Vec::<FetchTopic>::new());
+        partitions.sort_by_key(|partition| partition.served_at);
+        for Partition { assigned, open, .. } in partitions {
+            let Some(open) = open else { continue };
+            let wanted = FetchPartition {
+                partition: assigned.id.segment.cast_signed(),
+                current_leader_epoch: assigned.epoch,
+                fetch_offset: open.planner.position,
+                partition_max_bytes: max_bytes / 2 + 1,
+                ..Default::default()
+            };
+            match topics.last_mut().filter(|last| last.topic == assigned.topic) {
+                Some(last) => last.partitions.push(wanted),
+                None => topics
+                    .push(FetchTopic { topic: assigned.topic.clone(), partitions: vec![wanted] }),
+            }
+        }
+        FetchRequest {
+            max_wait_ms: WAIT_MS,
+            min_bytes: 1,
+            max_bytes,
+            isolation_level: READ_COMMITTED,
+            topics,
+            ..Default::default()
+        }
+    }
+
+    #[boxed]
+    async fn fetch(&mut self) -> Result<(FetchResponse, Option<Share>), Refusal> {
+        let request = self.request();
+        if request.topics.is_empty() {
+            sleep(RETRY_AFTER).await;
+            return Ok((FetchResponse::default(), None));
+        }
+        let free_at = self.link.lock().free_at;
+        if free_at > Instant::now() {
+            sleep_until(free_at).await;
+        }
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.mirror.source.connect(&self.leader).await?,
+        };
+        let began = Instant::now();
+        let (response, memory) = connection.call_holding(&request).await?;
+        self.connection = Some(connection);
+        check(response.error_code, "Fetch")?;
+        let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
+        self.link.lock().charge(parts.map(|part| part.records.bytes() as u64).sum(), began);
+        Ok((response, memory))
+    }
+
+    /// Fetches one response and queues it. Returns the partitions that have failed.
+    #[boxed]
+    async fn step(&mut self) -> BTreeMap<SegmentId, Refusal> {
+        let mirror = Arc::clone(&self.mirror);
+        let storing = stored(&mirror, take(&mut self.receipts), self.memory.take());
+        let (mut failures, fetched) = join(storing, self.fetch()).await;
+        let (response, memory) = match fetched {
+            Ok(fetched) => fetched,
+            Err(error) => {
+                failures.extend(
+                    self.partitions
+                        .values()
+                        .filter(|one| one.open.is_some())
+                        .map(|one| (one.assigned.id, error.clone())),
+                );
+                return failures;
+            }
+        };
+        self.memory = memory;
+        let (mut polled, now) = (None, Instant::now());
+        for topic in response.responses {
+            let mut key = (topic.topic, 0);
+            for fetched in topic.partitions {
+                key.1 = fetched.partition_index.cast_unsigned();
+                let Some(partition) = self.partitions.get_mut(&key) else { continue };
+                let id = partition.assigned.id;
+                if failures.contains_key(&id) {
+                    continue;
+                }
+                let asked = partition.open.as_ref().map(|open| open.planner.position);
+                match partition.append(&mirror, &fetched, &mut polled).await {
+                    Ok(receipt) => self.receipts.extend(receipt),
+                    Err(error) => failures.extend([(id, error)]),
+                }
+                if partition.open.as_ref().map(|open| open.planner.position) != asked {
+                    partition.served_at = now;
+                }
+            }
+        }
+        failures
+    }
+}
+
+/// Waits for the receipts, and then frees their memory.
+#[boxed]
+async fn stored(
+    mirror: &Mirror,
+    receipts: Vec<Receipt>,
+    memory: Option<Share>,
+) -> BTreeMap<SegmentId, Refusal> {
+    let mut failures = BTreeMap::new();
+    for receipt in receipts {
+        match receipt.stored.await {
+            Ok(_) => mirror.metrics.count_copied(&mirror.name, receipt.messages, receipt.bytes),
+            Err(error) => failures.extend([(receipt.id, error)]),
+        }
+    }
+    drop(memory);
+    failures
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_leaders_share_one_limit_and_idle_time_is_not_saved_up() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut link = Link { bytes_per_second: 1_000, free_at: start, layout_due_at: start };
+        link.charge(1_000, start);
+        link.charge(2_000, start);
+        assert_eq!(link.free_at, start + second * 3);
+        link.charge(1_000, start + second * 60);
+        assert_eq!(link.free_at, start + second * 61);
+    }
+}

@@ -1,0 +1,84 @@
+//! Turns the answers to a partition's `read_committed` fetches into batches to append and gaps. Pure.
+//!
+//! It also detects truncation, without stored state (MR7): after every restart, error or change of leader, fetching begins at the last
+//! copied batch. From there to the copy's end, the source must have that batch or a hole in its place, and no other messages.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use geminga_kafka_protocol::messages::FetchedPartition;
+use geminga_records::kafka::{FetchedBatch, Fingerprint, Unfit};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// The source has other contents than the copy at this offset.
+    Diverged(i64),
+    Unfit(Unfit),
+}
+
+#[derive(Debug)]
+pub(crate) struct Planner {
+    /// The offset of the next fetch.
+    pub position: i64,
+    /// The copy's end once the plans are carried out. Offsets below it without a batch are gaps.
+    pub end: i64,
+    last: Option<Fingerprint>,
+}
+
+impl Planner {
+    pub(crate) fn new(end: i64, last: Option<Fingerprint>, source_start: i64) -> Self {
+        let position = last.as_ref().map_or(end, |last| last.offsets.start).max(source_start);
+        Self { position, end, last }
+    }
+
+    /// The batches to append.
+    pub(crate) fn plan(&mut self, fetched: &FetchedPartition) -> Result<Vec<FetchedBatch>, Stop> {
+        let mut later: Vec<_> = fetched.aborted_transactions.iter().flatten().collect();
+        later.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
+        let (mut aborting, mut batches, asked) = (BTreeSet::new(), Vec::new(), self.position);
+        let mut rest = fetched.records.0.first().cloned().unwrap_or_default();
+        loop {
+            let batch = match FetchedBatch::take(&mut rest) {
+                Ok(Some(batch)) => batch,
+                Err(why) if self.position == asked => return Err(Stop::Unfit(why)),
+                Ok(None) | Err(_) => break,
+            };
+            let offsets = batch.offsets();
+            if (0..=offsets.start).contains(&fetched.last_stable_offset) {
+                break;
+            }
+            while let Some(begun) = later.pop_if(|aborted| aborted.first_offset < offsets.end) {
+                aborting.insert(begun.producer_id);
+            }
+            let aborted_by = batch.transaction_of().filter(|producer| aborting.contains(producer));
+            if let Some(producer) = aborted_by.filter(|_| batch.is_abort_marker()) {
+                aborting.remove(&producer);
+            }
+            if !batch.lies_below(self.position) {
+                let has_messages = batch.messages() > 0 && aborted_by.is_none();
+                if offsets.start >= self.end {
+                    batches.extend(has_messages.then_some(batch));
+                } else if !self.agrees(&batch, has_messages) {
+                    return Err(Stop::Diverged(offsets.start));
+                }
+            }
+            self.position = self.position.max(offsets.end);
+            self.end = self.end.max(offsets.end);
+        }
+        // The source's log may be empty, and begin here.
+        if self.position == fetched.high_watermark {
+            self.end = self.end.max(self.position);
+        }
+        Ok(batches)
+    }
+
+    /// Whether the copy has the same as a batch that begins below its end.
+    fn agrees(&self, batch: &FetchedBatch, has_messages: bool) -> bool {
+        match self.last.as_ref().filter(|last| batch.offsets().start < last.offsets.end) {
+            Some(last) => last.matches(batch) && (has_messages || batch.messages() == 0),
+            None => !has_messages,
+        }
+    }
+}
