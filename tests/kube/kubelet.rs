@@ -66,9 +66,9 @@ impl Container {
         let mut env: Vec<_> = items(&container["env"])
             .map(|one| match text(&one["name"]) {
                 // Only advertised to clients: nothing listens there, and the broker does not connect to it.
-                name @ ("GEMINGA_KAFKA_ADVERTISE" | "GEMINGA_PULSAR_ADVERTISE") => {
-                    (name.into(), text(&one["value"]).into())
-                }
+                name @ ("GEMINGA_KAFKA_ADVERTISE"
+                | "GEMINGA_PULSAR_ADVERTISE"
+                | "GEMINGA_ROCKETMQ_ADVERTISE") => (name.into(), text(&one["value"]).into()),
                 name => (name.to_owned(), here(&one["value"])),
             })
             .collect();

@@ -47,6 +47,17 @@ async fn starts(release: &Release, host: &str) -> io::Result<bool> {
     Ok(head.ends_with(&[0, 10, 0, 10]))
 }
 
+/// The answer to a RocketMQ client's request for a route.
+async fn route(release: &Release, host: &str) -> io::Result<String> {
+    let header = br#"{"code":105,"language":"JAVA","version":475,"opaque":1,"flag":0,"extFields":{"topic":"TBW102"}}"#;
+    let length = header.len() as u32;
+    let frame = [&(length + 4).to_be_bytes()[..], &length.to_be_bytes()[..], &header[..]].concat();
+    let mut stream = send(release, (host, release.rocketmq), &frame).await?;
+    let mut answer = vec![0; stream.read_u32().await? as usize];
+    stream.read_exact(&mut answer).await?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
 /// The first broker that is advertised to a Kafka client.
 async fn reported(release: &Release, host: &str) -> io::Result<(String, u32)> {
     let mut stream = send(release, (host, release.kafka), &METADATA).await?;
@@ -102,4 +113,10 @@ async fn clients_verify_every_advertised_name_and_the_services_follow_the_values
     assert!(connects(&release, "other.messaging.svc").await.is_err(), "names are verified");
     assert!(starts(&release, "demo-amqp.messaging.svc").await.expect("the name is certified"));
     has_services(&release, &["demo-amqp", "demo-broker", "demo-broker-pods", "demo-pulsar"]).await;
+
+    release.set(&format!("{TLS},listeners.rocketmq.enabled=true")).await;
+    release.roll().await;
+    let answer = route(&release, "demo-rocketmq.messaging.svc").await.expect("a certified name");
+    assert!(answer.contains("demo-rocketmq.messaging.svc:9876"), "{answer}");
+    has_services(&release, &["demo-broker", "demo-broker-pods", "demo-rocketmq"]).await;
 }

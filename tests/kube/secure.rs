@@ -32,6 +32,8 @@ pub(crate) struct Release {
     pub(crate) pulsar: u16,
     /// The broker's for AMQP clients.
     pub(crate) amqp: u16,
+    /// The broker's for RocketMQ's remoting clients.
+    pub(crate) rocketmq: u16,
     /// The broker's for RabbitMQ's management API.
     pub(crate) management: u16,
     /// Plain, and with TLS.
@@ -56,6 +58,7 @@ impl Release {
             kafka: free_port(),
             pulsar: free_port(),
             amqp: free_port(),
+            rocketmq: free_port(),
             management: free_port(),
             etcd: [free_port(), free_port()],
         }
@@ -89,6 +92,7 @@ impl Release {
             ("0.0.0.0:9092", self.kafka),
             ("0.0.0.0:6650", self.pulsar),
             ("0.0.0.0:5672", self.amqp),
+            ("0.0.0.0:9876", self.rocketmq),
             ("0.0.0.0:15672", self.management),
             ("0.0.0.0:8660", free_port()),
             ("0.0.0.0:2379", self.etcd[0]),

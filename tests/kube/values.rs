@@ -127,6 +127,18 @@ fn every_way_from_outside_needs_authentication_or_an_explicit_value() {
 }
 
 #[test]
+fn rocketmq_gets_a_tcp_route_also_with_tls_because_its_clients_send_no_server_name() {
+    let values = format!(
+        "{ROUTES},secure=true,routes.rocketmq.parentRefs[0].name=public,\
+        listeners.rocketmq.enabled=true,listeners.rocketmq.advertise=192.0.2.1:9876"
+    );
+    let route = spec(&values, "TCPRoute", "demo-rocketmq");
+    assert_eq!(route["rules"][0]["backendRefs"][0]["port"], 9876);
+    assert!(route["hostnames"].is_null(), "{route}");
+    assert_eq!(spec(&values, "TLSRoute", "demo-amqp")["hostnames"], json!(["amqp.example"]));
+}
+
+#[test]
 fn each_protocol_gets_a_route_and_its_name_in_the_certificate() {
     let secure = format!("{ROUTES},secure=true,tls.issuerRef.name=ca,clusterDomain=corp.test");
     let plain = format!("{ROUTES},exposeWithoutAuthentication=true");
@@ -191,6 +203,7 @@ fn values_that_would_not_do_what_they_seem_to_are_refused() {
         (format!("zones={{a,b,c}},zonePool.{sidecar}").as_str(), "name it bookie"),
         ("listeners.kafka.port=9093", "listeners.kafka.enabled=true"),
         ("listeners.pulsar.enabled=true,listeners.pulsar.namespace=a/b", "remove listeners.pulsar"),
+        ("listeners.rocketmq.enabled=true,listeners.rocketmq.addressing=owners", "one address"),
         ("listeners.amqp.enabled=true,listeners.amqp.advertise=a:5672", "tls.hosts"),
         (
             "kafka.enabled=true,listeners.pulsar.enabled=true,listeners.pulsar.port=9092",

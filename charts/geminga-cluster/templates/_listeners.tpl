@@ -3,6 +3,7 @@
 kafka: {title: Kafka, port: 9092, hasNamespace: true}
 pulsar: {title: Pulsar, port: 6650, prefersFront: true}
 amqp: {title: AMQP, port: 5672, hasNamespace: true, advertisesNothing: true, hasManagement: true}
+rocketmq: {title: RocketMQ, port: 9876, prefersFront: true, isAlwaysFront: true, sendsNoServerName: true}
 {{- end }}
 
 {{/* Merges two spellings of the same values, as YAML, and fails if a field differs. Takes: old name, old values, new name, new values. */}}
@@ -39,6 +40,9 @@ for the GemingaCluster.
 {{- else if or $values.addressing $values.advertise }}
 {{- fail (printf "%s clients stay at the address that they dial: remove addressing and advertise from %s, and add that name to tls.hosts" $row.title $path) }}
 {{- end }}
+{{- if and $row.isAlwaysFront (ne ($values.addressing | default "front") "front") }}
+{{- fail (printf "%s clients use one address for all brokers: remove %s.addressing" $row.title $path) }}
+{{- end }}
 {{- if $row.hasNamespace }}
 {{- $_ := set $spec "namespace" "public/default" }}
 {{- else if $values.namespace }}
@@ -54,7 +58,7 @@ for the GemingaCluster.
 {{- else if and $row.hasManagement (eq (($spec.service).type | default "ClusterIP") "ClusterIP") (not (include "cluster.hasOlderImage" $)) }}
 {{- $_ := set $spec "management" true }}
 {{- end }}
-{{- $_ := set $on $protocol (dict "title" $row.title "port" ($spec.port | default $row.port) "usualPort" $row.port "path" (ternary $protocol $path (empty $listed)) "spec" $spec) }}
+{{- $_ := set $on $protocol (dict "title" $row.title "port" ($spec.port | default $row.port) "usualPort" $row.port "sendsNoServerName" $row.sendsNoServerName "path" (ternary $protocol $path (empty $listed)) "spec" $spec) }}
 {{- end }}
 {{- end }}
 {{- toYaml $on }}

@@ -31,10 +31,10 @@
 {{- fail (printf "%s clients must be sent to the Gateway's address: --set %s.addressing=front,%s.advertise=HOST:PORT" $listener.title $listener.path $listener.path) }}
 {{- else }}
 {{- $hostnames := append ($route.hostnames | default list) (include "cluster.host" $listener.spec.advertise) | uniq }}
-{{- if and (include "cluster.tls" $) (regexMatch "^[0-9.]+$|:" (last $hostnames)) }}
+{{- if and (include "cluster.tls" $) (not $listener.sendsNoServerName) (regexMatch "^[0-9.]+$|:" (last $hostnames)) }}
 {{- fail (printf "a Gateway routes TLS by name, not by address: --set %s.advertise=NAME:PORT" $listener.path) }}
 {{- end }}
-{{- $_ := mergeOverwrite $route (dict "service" (printf "%s-%s" $name $protocol) "port" $listener.port "hostnames" $hostnames) }}
+{{- $_ := mergeOverwrite $route (dict "service" (printf "%s-%s" $name $protocol) "port" $listener.port "hostnames" $hostnames "sendsNoServerName" $listener.sendsNoServerName) }}
 {{- end }}
 {{- end }}
 {{- toYaml $routes }}

@@ -1,12 +1,12 @@
 {{- /* The Gateway passes connections on as they are, so one kind of route serves gRPC, REST and every other protocol. */}}
-{{- $hasTls := include "cluster.tls" . }}
-{{- $kind := $hasTls | empty | ternary "TCPRoute" "TLSRoute" }}
+{{- range $protocol, $route := include "cluster.routes" . | fromYaml }}
+{{- $byName := and (include "cluster.tls" $) (not $route.sendsNoServerName) }}
+{{- $kind := $byName | empty | ternary "TCPRoute" "TLSRoute" }}
 {{- /* The newest version that Kubernetes serves. The default is for `helm template`. */}}
 {{- $version := "v1" }}
 {{- range list "v1alpha2" "v1alpha3" "v1" }}
 {{- if $.Capabilities.APIVersions.Has (printf "gateway.networking.k8s.io/%s/%s" . $kind) }}{{ $version = . }}{{ end }}
 {{- end }}
-{{- range $protocol, $route := include "cluster.routes" . | fromYaml }}
 ---
 apiVersion: gateway.networking.k8s.io/{{ $version }}
 kind: {{ $kind }}
@@ -19,7 +19,7 @@ metadata:
   {{- end }}
 spec:
   parentRefs: {{- include "cluster.parentRefs" $route.parentRefs | nindent 4 }}
-  {{- if $hasTls }}
+  {{- if $byName }}
   hostnames: {{- toYaml $route.hostnames | nindent 4 }}
   {{- end }}
   rules:

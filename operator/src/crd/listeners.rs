@@ -24,6 +24,9 @@ pub struct ListenersSpec {
     /// The listener for AMQP 0-9-1 (RabbitMQ) clients; absent: none. It takes neither addressing nor advertise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amqp: Option<ListenerSpec>,
+    /// The name server and broker for RocketMQ's remoting clients; absent: none. Its addressing is always front.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rocketmq: Option<ListenerSpec>,
 }
 
 impl ListenersSpec {
@@ -51,7 +54,7 @@ pub struct GrpcListenerSpec {
         .message("brokers use 8650 for gRPC and 8651 for metrics: choose another port")
 )]
 pub struct ListenerSpec {
-    /// The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar and 5672 for AMQP.
+    /// The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar, 5672 for AMQP and 9876 for RocketMQ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_024, max = 65_535))]
     pub port: Option<i32>,
@@ -124,6 +127,11 @@ impl Protocol<'_> {
         self.listener?.management?.then_some(15_672)
     }
 
+    /// Whether its clients know a single broker, so that brokers have no setting for the addressing.
+    pub(crate) fn is_always_front(&self) -> bool {
+        self.name == "rocketmq"
+    }
+
     pub(crate) fn addressing(&self) -> Option<Addressing> {
         let usual = self.usual_addressing?;
         Some(self.listener.and_then(|listener| listener.addressing).unwrap_or(usual))
@@ -132,7 +140,7 @@ impl Protocol<'_> {
 
 impl GemingaClusterSpec {
     /// Every protocol beside gRPC, whether it is on or not. Another order would replace the brokers' pods.
-    pub(crate) fn protocols(&self) -> [Protocol<'_>; 3] {
+    pub(crate) fn protocols(&self) -> [Protocol<'_>; 4] {
         let kafka = self.listeners.kafka.as_ref().or(self.kafka.as_ref());
         // With TLS, owners needs names of pods that only CoreDNS has. The released field keeps its default.
         let is_front = self.tls.is_some() && self.kafka.is_none();
@@ -151,6 +159,13 @@ impl GemingaClusterSpec {
                 usual_addressing: Some(Addressing::Front),
                 has_namespace: false,
                 listener: self.listeners.pulsar.as_ref(),
+            },
+            Protocol {
+                name: "rocketmq",
+                usual_port: 9876,
+                usual_addressing: Some(Addressing::Front),
+                has_namespace: false,
+                listener: self.listeners.rocketmq.as_ref(),
             },
             Protocol {
                 name: "amqp",
@@ -198,6 +213,11 @@ impl GemingaClusterSpec {
             if protocol.addressing().is_none() && listener.addressing.is_some() {
                 return Err(format!(
                     "these clients stay at the address that they dial: remove addressing and advertise from spec.listeners.{name}"
+                ));
+            }
+            if protocol.is_always_front() && listener.addressing == Some(Addressing::Owners) {
+                return Err(format!(
+                    "these clients use one address for all brokers: remove spec.listeners.{name}.addressing"
                 ));
             }
             if !protocol.has_namespace && listener.namespace != public_default() {

@@ -80,6 +80,7 @@ fn owned(key: &str) -> Option<&'static str> {
             "takes it from spec.brokers"
         }
         ("kafka" | "pulsar" | "amqp", "addressing" | "namespace" | "listen" | "advertise")
+        | ("rocketmq", "listen" | "advertise")
         | ("amqp", "management_listen") => "takes it from spec.listeners",
         (_, "id" | "listen" | "advertise" | "health_listen" | "data_dir") => {
             "derives it from the pod"
@@ -110,7 +111,7 @@ mod tests {
         let cluster = serde_json::from_value(json!({
             "image": "i", "etcd": {"endpoints": ["http://e"], "credentialsSecret": "s", "tlsSecret": "s"},
             "brokers": {"httpHosts": ["h"]}, "kafka": {"addressing": "front"}, "featureLevelMax": 9,
-            "listeners": {"pulsar": {}, "amqp": {"management": true}}, "tiering": store, "backup": store, "auth": {"weights": {"a": 2}},
+            "listeners": {"pulsar": {}, "rocketmq": {}, "amqp": {"management": true}}, "tiering": store, "backup": store, "auth": {"weights": {"a": 2}},
             "tls": {"brokerSecret": "a", "bookieSecret": "b", "caConfigMap": "c", "publicSecret": "p"},
         }))
         .expect("a spec");

@@ -55,6 +55,7 @@ pub(super) fn add_to_container(
         env.extend(
             protocol
                 .addressing()
+                .filter(|_| !protocol.is_always_front())
                 .map(|mode| json!({"name": variable("ADDRESSING"), "value": mode})),
         );
         if protocol.has_namespace {
