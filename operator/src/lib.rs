@@ -8,7 +8,7 @@
 //! - `spec` is never written. Finalizers exist only where a deletion deletes something on the server, and are removed at the latest
 //!   when their cluster is deleted.
 //! - The operator lends out none of its privileges: it authenticates to a server as a service account of the object's own namespace,
-//!   and uses a Secret only for the Principal that the Secret names.
+//!   and uses a Secret only for the Principal or Mirror that the Secret names.
 //! - Level-triggered: every reconciliation re-reads the object, observes the current state, plans and acts. A restart between any
 //!   two steps loses nothing, because anything that must be remembered is written to the status before it is acted on.
 //!

@@ -169,6 +169,14 @@ pub trait Server: Send + Sync {
     async fn has_rule(&self, rule: &Rule) -> Result<bool, ServerError>;
     /// Adds a rule of access, or takes it back. Idempotent.
     async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError>;
+    /// Every mirror, without its topics and groups.
+    async fn mirrors(&self) -> Result<Vec<pb::Mirror>, ServerError>;
+    /// Creates a mirror, or updates one that exists. Idempotent.
+    async fn set_mirror(
+        &self,
+        request: pb::UpdateMirrorRequest,
+        exists: bool,
+    ) -> Result<(), ServerError>;
     /// Whether the subject has this schema, or would accept it.
     async fn schema(&self, wish: &SchemaWish) -> Result<SchemaSeen, ServerError>;
     /// Adds the schema to its subject. Idempotent.
@@ -458,6 +466,25 @@ impl Server for AdminServer {
 
     async fn set_rule(&self, rule: &Rule, present: bool) -> Result<(), ServerError> {
         Ok(self.call(rules::set(&self.admin, rule, present)).await?)
+    }
+
+    async fn mirrors(&self) -> Result<Vec<pb::Mirror>, ServerError> {
+        Ok(self.call(self.admin.mirrors()).await?)
+    }
+
+    // Not through `call`: the broker waits for the source, whose silence is not the cluster's.
+    async fn set_mirror(
+        &self,
+        request: pb::UpdateMirrorRequest,
+        exists: bool,
+    ) -> Result<(), ServerError> {
+        if exists {
+            self.admin.update_mirror(request).await?;
+        } else {
+            let pb::UpdateMirrorRequest { name, spec, credentials } = request;
+            self.admin.create_mirror(pb::CreateMirrorRequest { name, spec, credentials }).await?;
+        }
+        Ok(())
     }
 
     async fn schema(&self, wish: &SchemaWish) -> Result<SchemaSeen, ServerError> {

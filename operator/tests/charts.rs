@@ -70,7 +70,7 @@ fn the_operator_has_these_rights_and_no_others() {
         "geminga.io/gemingaclusters/finalizers: update".to_owned(),
     ];
     // Of the kinds without a finalizer it changes the status alone.
-    for kind in ["bookiepools", "gemingaclusters", "gemingaconnections", "schemas"] {
+    for kind in ["bookiepools", "gemingaclusters", "gemingaconnections", "mirrors", "schemas"] {
         expected.extend([ours(kind, ""), status(kind)]);
     }
     for kind in [

@@ -208,7 +208,7 @@ impl Kubernetes {
     }
 
     /// Defines Geminga's kinds.
-    async fn define(&self) {
+    pub(crate) async fn define(&self) {
         let crds: Api<CustomResourceDefinition> = Api::all(self.client.clone());
         let definitions = definitions();
         let names: Vec<&str> =

@@ -55,6 +55,7 @@ fn spec_of(kind: &str, server: &str) -> Value {
         "Subscription" => json!({"topic": "public/default/out"}),
         "Schema" => json!({"text": "\"string\""}),
         "Grant" => json!({"principal": "user:a", "role": "view", "scope": "/"}),
+        "Mirror" => json!({"kafka": {"bootstrapServers": ["127.0.0.1:1"]}}),
         "Principal" => json!({"name": "user:a"}),
         "AmqpExchange" => json!({"type": "topic"}),
         "AmqpBinding" => json!({"source": "out", "destination": "out"}),

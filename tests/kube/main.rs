@@ -25,6 +25,7 @@ mod kubelet;
 mod leaders;
 mod listeners;
 mod maintenance;
+mod mirrors;
 mod network;
 mod pools;
 mod resources;

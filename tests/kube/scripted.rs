@@ -155,6 +155,14 @@ impl Server for Scripted {
         Ok(())
     }
 
+    async fn mirrors(&self) -> Result<Vec<pb::Mirror>, ServerError> {
+        Err(ServerError::Unreachable("not scripted".into()))
+    }
+
+    async fn set_mirror(&self, _: pb::UpdateMirrorRequest, _: bool) -> Result<(), ServerError> {
+        Err(ServerError::Unreachable("not scripted".into()))
+    }
+
     async fn configure_kafka(
         &self,
         _: &str,

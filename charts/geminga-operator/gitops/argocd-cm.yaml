@@ -37,3 +37,4 @@ data:
   resource.customizations.health.geminga.io_AmqpExchange: *health
   resource.customizations.health.geminga.io_AmqpQueue: *health
   resource.customizations.health.geminga.io_AmqpBinding: *health
+  resource.customizations.health.geminga.io_Mirror: *health

@@ -114,6 +114,8 @@ impl Error {
                 | ServerReason::TopicNotFound => {
                     StatusReport::working(false, Reason::ParentNotFound, words)
                 }
+                // A reason of its own would be refused by older definitions.
+                ServerReason::Standby => StatusReport::working(false, Reason::Applying, words),
                 ServerReason::NotEmpty => StatusReport::stalled(false, Reason::NotEmpty, words),
                 ServerReason::AlreadyExists => {
                     StatusReport::stalled(false, Reason::Conflict, words)
@@ -257,6 +259,12 @@ mod tests {
         let conflict = refused(ServerReason::AlreadyExists);
         assert!(conflict.stalled && !conflict.reconciling);
         assert_eq!(conflict.reason, Reason::Conflict);
+    }
+
+    #[test]
+    fn a_change_of_a_standby_waits_for_the_promotion() {
+        let report = refused(ServerReason::Standby);
+        assert!(report.reconciling && !report.stalled);
     }
 
     #[test]

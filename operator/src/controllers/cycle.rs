@@ -259,6 +259,7 @@ macro_rules! status {
 
 status!(
     crate::crd::AccessStatus,
+    crate::crd::MirrorStatus,
     crate::crd::ResourceStatus,
     crate::crd::SchemaStatus,
     crate::crd::GemingaClusterStatus,

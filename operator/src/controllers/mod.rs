@@ -6,6 +6,7 @@ mod connection;
 pub mod context;
 mod cycle;
 pub mod marks;
+mod mirror;
 pub mod pods;
 mod policies;
 pub mod pool;
@@ -48,7 +49,8 @@ use self::{
 use crate::{
     crd::{
         AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, GemingaCluster,
-        GemingaConnection, Grant, Principal, Schema, Subscription, Tenant, Topic, TopicNamespace,
+        GemingaConnection, Grant, Mirror, Principal, Schema, Subscription, Tenant, Topic,
+        TopicNamespace,
     },
     metrics::Metrics,
     workloads::{CLUSTER_LABEL, COMPONENT_LABEL, POOL_LABEL},
@@ -76,6 +78,7 @@ pub fn start(context: Context, namespace: Option<&str>, tasks: &Tasks) {
     run.resources::<AmqpExchange>("exchanges");
     run.resources::<AmqpQueue>("queues");
     run.resources::<AmqpBinding>("bindings");
+    run.resources::<Mirror>("mirrors");
 }
 
 type Turn<K> = fn(Arc<K>, Arc<Context>) -> BoxFuture<'static, Result<Action, Error>>;

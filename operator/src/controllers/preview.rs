@@ -16,8 +16,8 @@ use super::{
 use crate::{
     crd::{
         AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, ClusterKind, ClusterRef,
-        Condition, GemingaCluster, GemingaClusterSpec, GemingaConnection, Grant, Principal, Schema,
-        StatusReport, Subscription, Tenant, Topic, TopicNamespace,
+        Condition, GemingaCluster, GemingaClusterSpec, GemingaConnection, Grant, Mirror, Principal,
+        Schema, StatusReport, Subscription, Tenant, Topic, TopicNamespace,
     },
     metrics::Metrics,
     server::SharedServers,
@@ -125,7 +125,8 @@ objects!(
     AmqpPolicy,
     AmqpExchange,
     AmqpQueue,
-    AmqpBinding
+    AmqpBinding,
+    Mirror
 );
 
 impl<A: std::fmt::Display, S> From<Planned<A, S>> for Preview {

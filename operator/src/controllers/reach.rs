@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use geminga_runtime::boxed;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::ResourceExt;
 
 use super::context::{Context, Error};
 use crate::{
-    crd::{AUDIENCE, CA_KEY, CLUSTER_ACCOUNT, GemingaCluster, GemingaConnection, TlsMode},
+    crd::{
+        AUDIENCE, CA_KEY, CLUSTER_ACCOUNT, GemingaCluster, GemingaConnection, Reason, StatusReport,
+        TlsMode,
+    },
     kubernetes::Namespace,
     server::{Account, Server, ServerError, Way},
     workloads::broker_host,
@@ -61,7 +65,25 @@ impl Context {
         self.servers.connect(&way).await
     }
 
-    async fn ca(&self, namespace: &str, name: &str) -> Result<String, ServerError> {
+    #[boxed]
+    pub(super) async fn secret(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Secret>, Error> {
+        match Namespace::new(&self.client, namespace).get::<Secret>(name).await {
+            Err(kube::Error::Api(status)) if status.is_forbidden() => {
+                let why = format!(
+                    "{}. The value secrets of the operator's chart gives it that permission",
+                    status.message
+                );
+                Err(Error::Secret(StatusReport::stalled(false, Reason::ApiRefused, why)))
+            }
+            found => Ok(found?),
+        }
+    }
+
+    pub(super) async fn ca(&self, namespace: &str, name: &str) -> Result<String, ServerError> {
         let map = Namespace::new(&self.client, namespace).get::<ConfigMap>(name).await;
         let map = map.map_err(|error| ServerError::Unreachable(Error::from(error).to_string()))?;
         let missing =

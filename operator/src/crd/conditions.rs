@@ -59,7 +59,7 @@ pub enum Reason {
     Incompatible,
     /// It cannot be deleted because it is not empty.
     NotEmpty,
-    /// Objects are being created or corrected.
+    /// Objects are being created or corrected, or that waits for a mirror.
     Applying,
     /// Pods are starting.
     Starting,
@@ -83,6 +83,8 @@ pub enum Reason {
     SegmentsNeverShrink,
     /// The topic was not split, because the clients that the message names could lose the order of keys.
     OrderAtRisk,
+    /// A mirror cannot copy everything; the message names the cause.
+    MirrorFailing,
     /// The object is being deleted.
     Deleting,
 }
@@ -91,7 +93,7 @@ impl Reason {
     /// Whether this reason is reported as a warning although the object is not stalled. It may resolve by itself, but often does
     /// not.
     pub(crate) fn warns(self) -> bool {
-        matches!(self, Self::PodFailing | Self::DrainBlocked)
+        matches!(self, Self::PodFailing | Self::DrainBlocked | Self::MirrorFailing)
     }
 }
 

@@ -14,6 +14,7 @@ mod connection;
 mod fields;
 mod listeners;
 mod maintenance;
+mod mirror;
 mod namespace;
 mod network;
 mod policies;
@@ -50,6 +51,7 @@ pub use maintenance::{
     DeletedPool, ImageLevel, MaintenanceSpec, REPLACE, RESTART, ReplaceRequest, Replacement,
     ReplacementState, UpgradeStatus,
 };
+pub use mirror::{KafkaSourceSpec, Mirror, MirrorSpec, MirrorStatus};
 pub use namespace::{TopicNamespace, TopicNamespaceSpec};
 pub use network::{IpFamily, TrafficPolicy};
 pub use policies::{BacklogActionSpec, PolicySpec, PolicyValues, SchemaValidationSpec};
@@ -101,6 +103,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         AmqpExchange::crd(),
         AmqpQueue::crd(),
         AmqpBinding::crd(),
+        Mirror::crd(),
     ];
     for version in all.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         version.additional_printer_columns.get_or_insert_default().extend(common_columns());

@@ -8,7 +8,7 @@ use geminga_operator::{
     crd::{
         AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, ClusterKind, ClusterRef,
         Condition, ConditionStatus, ConditionType, DrainNote, GemingaCluster, GemingaConnection,
-        Grant, Principal, Reason, Schema, Subscription, Tenant, Topic, TopicNamespace,
+        Grant, Mirror, Principal, Reason, Schema, Subscription, Tenant, Topic, TopicNamespace,
         UpgradeStatus,
     },
     server_resource::Described,
@@ -220,7 +220,7 @@ impl State {
         state.others(if_offered(all(&access.api::<AmqpExchange>(), "").await)?, name);
         state.others(if_offered(all(&access.api::<AmqpQueue>(), "").await)?, name);
         state.others(if_offered(all(&access.api::<AmqpBinding>(), "").await)?, name);
-        state.schemas(access, name).await?;
+        state.schemas_and_mirrors(access, name).await?;
         state.rulings::<Grant>(access, name).await?;
         state.rulings::<Principal>(access, name).await?;
         state.warnings = warnings(access, &state, name).await;
@@ -235,7 +235,15 @@ impl State {
         }
     }
 
-    async fn schemas(&mut self, access: &Access, name: Option<&str>) -> Result<(), Failure> {
+    async fn schemas_and_mirrors(
+        &mut self,
+        access: &Access,
+        name: Option<&str>,
+    ) -> Result<(), Failure> {
+        for object in if_offered(all(&access.api::<Mirror>(), "").await)? {
+            let conditions = object.status.as_ref().map(|status| status.conditions.as_slice());
+            self.count(ObjectState::new(&object, conditions), &object.spec.cluster_ref, name);
+        }
         for object in if_offered(all(&access.api::<Schema>(), "").await)? {
             let conditions = object.status.as_ref().map(|status| status.conditions.as_slice());
             self.count(ObjectState::new(&object, conditions), &object.spec.cluster_ref, name);

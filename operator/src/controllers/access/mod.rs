@@ -1,7 +1,7 @@
 //! Grants and principals: one controller for the two kinds.
 
 pub mod plan;
-mod secret;
+pub(super) mod secret;
 mod user;
 
 use kube::ResourceExt;

@@ -30,7 +30,7 @@ pub(super) const PASSWORD: &str = "password";
 pub(super) const SECRET_KEY: &str = "secret-key";
 pub(super) const TOKEN: &str = "token";
 
-pub(super) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
+pub(crate) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
     str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok().filter(|text| !text.is_empty())
 }
 

@@ -112,30 +112,17 @@ impl User {
     }
 
     #[boxed]
-    async fn read(&self, name: &str, context: &Context) -> Result<Option<Secret>, Error> {
-        match Namespace::new(&context.client, &self.namespace).get::<Secret>(name).await {
-            Err(kube::Error::Api(status)) if status.is_forbidden() => {
-                let why = format!(
-                    "{}. The value secrets of the operator's chart gives it that permission",
-                    status.message
-                );
-                Err(Error::Secret(StatusReport::stalled(false, Reason::ApiRefused, why)))
-            }
-            found => Ok(found?),
-        }
-    }
-
-    #[boxed]
     async fn observe(&self, spec: &SecretSpec, context: &Context) -> Result<Seen, Error> {
         let (server, name) = self.reach(context).await?;
-        let (live, user) = (self.read(&spec.name, context).await?, server.user(&name).await?);
+        let (live, user) =
+            (context.secret(&self.namespace, &spec.name).await?, server.user(&name).await?);
         let mut seen = Seen::new(&self.owner, spec, live, user).map_err(Error::Secret)?;
         let mut entries = vec![(PASSWORD, &spec.password_from)];
         entries.extend(spec.rocketmq.then_some((SECRET_KEY, &spec.secret_key_from)));
         for (key, from) in entries {
             let value = match from {
                 Some(from) => {
-                    let source = self.read(&from.name, context).await?;
+                    let source = context.secret(&self.namespace, &from.name).await?;
                     offered(source, from, &self.owner.name).map_err(Error::Secret)?
                 }
                 None => text(&seen.wanted, key).map_or_else(random_text, str::to_owned),

@@ -11,6 +11,7 @@ use super::{
     context::{Context, Error, Reached},
     cycle::{Controlled, Planned},
     marks::Marks,
+    mirror::awaited,
 };
 use crate::{
     crd::{ClusterRef, DeletionPolicy, ResourceStatus},
@@ -143,6 +144,13 @@ async fn planned(
         nothing_found(Target::Answers)
     };
     let decided = plan(&wish, marks, &before, &observed, context.clock.now());
+    for action in &decided.actions {
+        if let Action::Create(resource) = action
+            && let Some(report) = awaited(resource, namespace, cluster, context).await?
+        {
+            return Ok(Planned { actions: Vec::new(), status: before, report });
+        }
+    }
     let status = ResourceStatus {
         server_name: wish.map_or_else(|_| before.server_name.clone(), |w| w.resource.full_name()),
         managed_policies: decided.managed_policies,

@@ -1,0 +1,106 @@
+//! The controller of mirrors. It creates and updates them, and never promotes or deletes one, so it needs no finalizer.
+
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use geminga_runtime::boxed;
+use kube::ResourceExt;
+
+use self::plan::{Action, Observed, Plan, plan, reserves};
+use super::{
+    context::{Context, Error, Reached},
+    cycle::Controlled,
+    marks::Marks,
+};
+use crate::{
+    crd::{ClusterRef, Mirror, MirrorStatus, Reason, StatusReport},
+    kubernetes::Namespace,
+    server_resource::ServerResource,
+};
+
+impl Controlled for Mirror {
+    type Action = Action;
+    const WAITS: bool = true;
+
+    async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
+        let report = if marks.deleting_since_ms.is_some() {
+            StatusReport::working(false, Reason::Deleting, "the mirror stays on the server")
+        } else if marks.paused {
+            StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
+        } else {
+            match observe(self, context).await {
+                Ok(Some(observed)) => return Ok(plan(self, observed)),
+                Ok(None) => {
+                    let why = "the cluster that spec.clusterRef names does not exist";
+                    StatusReport::working(false, Reason::ClusterNotFound, why)
+                }
+                Err(error) => error.report(),
+            }
+        };
+        let status = MirrorStatus { lag_seconds: None, ..self.before() };
+        Ok(Plan { actions: Vec::new(), status, report })
+    }
+
+    async fn apply(
+        &self,
+        action: &Action,
+        so_far: &mut MirrorStatus,
+        context: &Context,
+    ) -> Result<(), Error> {
+        // While the step keeps failing, an old lag must not pass for the present one.
+        so_far.lag_seconds = None;
+        let namespace = self.namespace().unwrap_or_default();
+        let server = context.reach(&namespace, &self.spec.cluster_ref).await?.server()?;
+        Ok(server.set_mirror(action.request.clone(), action.exists).await?)
+    }
+}
+
+/// None if the cluster is gone.
+#[boxed]
+async fn observe(object: &Mirror, context: &Context) -> Result<Option<Observed>, Error> {
+    let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+    let server = match context.reach(&namespace, &object.spec.cluster_ref).await? {
+        Reached::Gone => return Ok(None),
+        reached => reached.server()?,
+    };
+    let found = server.mirrors().await?.into_iter().find(|mirror| mirror.name == name);
+    let mut observed = Observed { found, ..Observed::default() };
+    if let Some(map) = &object.spec.kafka.ca_config_map {
+        observed.ca_pem = context.ca(&namespace, map).await?;
+    }
+    if let Some(secret) = &object.spec.kafka.credentials_secret {
+        observed.secret = context.secret(&namespace, secret).await?;
+    }
+    Ok(Some(observed))
+}
+
+/// The report for a resource whose creation must wait for a Mirror. An empty topic would block its copy, and a new subscription
+/// would keep out its group's offsets.
+#[boxed]
+pub(super) async fn awaited(
+    resource: &ServerResource,
+    namespace: &str,
+    cluster: &ClusterRef,
+    context: &Context,
+) -> Result<Option<StatusReport>, Error> {
+    let topic = match resource {
+        ServerResource::Topic { name: topic, .. } | ServerResource::Subscription { topic, .. } => {
+            topic.to_string()
+        }
+        _ => return Ok(None),
+    };
+    let mirrors = match Namespace::new(&context.client, namespace).list::<Mirror>("").await {
+        // The definitions or the Role are older than the operator.
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return Ok(None),
+        listed => listed?,
+    };
+    let found = mirrors.iter().find(|it| it.spec.cluster_ref == *cluster && reserves(it, &topic));
+    Ok(found.map(|mirror| {
+        let why = format!(
+            "waiting until the Mirror {} has copied it or is promoted. If the source does not have it, add the topic to spec.kafka.excludeTopics there",
+            mirror.name_any()
+        );
+        StatusReport::working(false, Reason::Applying, why)
+    }))
+}
