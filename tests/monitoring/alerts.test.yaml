@@ -1109,3 +1109,111 @@ tests:
             exp_annotations:
               summary: "a: the disk of etcd-0 syncs slowly"
               runbook: docs/operate/alerts.md#gemingaetcddiskslow
+
+  - name: a mirror is in trouble while another broker takes it over
+    interval: 1m
+    input_series:
+      - series: geminga_broker_mirror_failing{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 1x7 stale
+      - series: geminga_broker_mirror_failing{geminga_cluster="a", instance="broker-1", mirror="old"}
+        values: _x9 1x10
+      - series: geminga_broker_mirror_lag_seconds{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 600x7 stale
+      - series: geminga_broker_mirror_lag_seconds{geminga_cluster="a", instance="broker-1", mirror="old"}
+        values: _x9 600x10
+      - series: geminga_broker_mirror_diverged_topics{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x10 2x10
+      - series: geminga_broker_mirror_incomplete_topics{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x10 2x10
+      - series: geminga_broker_mirror_written_after_promotion{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x10 2x10
+    alert_rule_test:
+      - alertname: GemingaMirrorFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, mirror: old}
+            exp_annotations:
+              summary: "a: mirror old cannot copy everything"
+              runbook: docs/operate/alerts.md#gemingamirrorfailing
+      - alertname: GemingaMirrorLagging
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, mirror: old}
+            exp_annotations:
+              summary: "a: mirror old is 10m 0s behind its source"
+              runbook: docs/operate/alerts.md#gemingamirrorlagging
+      - alertname: GemingaMirrorDiverged
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a, mirror: old}
+            exp_annotations:
+              summary: "a: mirror old has stopped copying 2 topics whose source was replaced or truncated"
+              runbook: docs/operate/alerts.md#gemingamirrordiverged
+      - alertname: GemingaMirrorIncomplete
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, mirror: old}
+            exp_annotations:
+              summary: "a: mirror old lacks offsets of 2 topics, which the source deleted first"
+              runbook: docs/operate/alerts.md#gemingamirrorincomplete
+      - alertname: GemingaMirrorSourceWritten
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a, mirror: old}
+            exp_annotations:
+              summary: "a: mirror old has 2 promoted topics that were still written at the source"
+              runbook: docs/operate/alerts.md#gemingamirrorsourcewritten
+
+  - name: a mirror's source restarts, and the mirror catches up
+    interval: 1m
+    input_series:
+      - series: geminga_broker_mirror_failing{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x5 1x3 0x50
+      - series: geminga_broker_mirror_lag_seconds{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 5x5 60+60x10 5x45
+      - series: geminga_broker_mirror_diverged_topics{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x60
+      - series: geminga_broker_mirror_incomplete_topics{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x60
+      - series: geminga_broker_mirror_written_after_promotion{geminga_cluster="a", instance="broker-0", mirror="old"}
+        values: 0x60
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorFailing", alertstate="firing"}[1d])
+        eval_time: 50m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorLagging", alertstate="firing"}[1d])
+        eval_time: 50m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorDiverged", alertstate="firing"}[1d])
+        eval_time: 50m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorIncomplete", alertstate="firing"}[1d])
+        eval_time: 50m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorSourceWritten", alertstate="firing"}[1d])
+        eval_time: 50m
+        exp_samples: []
+
+  - name: a one-way send is refused
+    interval: 1m
+    input_series:
+      - series: geminga_broker_rocketmq_one_way_refused_total{geminga_cluster="a", instance="broker-0"}
+        values: 0x10 1x10
+    alert_rule_test:
+      - alertname: GemingaOneWaySendsRefused
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a, instance: broker-0}
+            exp_annotations:
+              summary: "a: broker-0 has refused one-way sends of RocketMQ clients"
+              runbook: docs/operate/alerts.md#gemingaonewaysendsrefused
+
+  - name: a broker that refused one-way sends long ago restarts
+    interval: 1m
+    input_series:
+      - series: geminga_broker_rocketmq_one_way_refused_total{geminga_cluster="a", instance="broker-0"}
+        values: 3x20 0x40
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaOneWaySendsRefused", alertstate="firing"}[1d])
+        eval_time: 50m
+        exp_samples: []

@@ -239,7 +239,8 @@ def rule_faults(prometheus: Prometheus) -> Iterator[str]:
         for series in test["input_series"]:
             metric, labels = series["series"].split("{")
             real = {label for one in prometheus.series(metric) for label in one}
-            if unknown := set(re.findall(r'(\w+)="', labels)) - {"bookie", "disk"} - real:
+            # Without a mirror that label is empty, and Prometheus drops it.
+            if unknown := set(re.findall(r'(\w+)="', labels)) - {"bookie", "disk", "mirror"} - real:
                 yield f"the test '{test['name']}': {metric} has no {unknown}"
 
 

@@ -198,6 +198,14 @@ groups:
             of a tenant that has its share of the memory
           runbook: docs/operate/alerts.md#gemingaclientsrefusedformemory
 
+      - alert: GemingaOneWaySendsRefused
+        expr: increase(geminga_broker_rocketmq_one_way_refused_total{geminga_cluster=~".*"}[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} has refused one-way sends of RocketMQ clients
+          runbook: docs/operate/alerts.md#gemingaonewaysendsrefused
+
       - alert: GemingaMemberDown
         expr: up{geminga_cluster=~".*", geminga_role!=""} == 0
         for: 5m
@@ -418,3 +426,48 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: backups keep failing
           runbook: docs/operate/alerts.md#gemingabackupfailing
+
+  # One broker reports a mirror's gauges. The windows cover the time in which another takes over.
+  - name: geminga-mirrors
+    rules:
+      - alert: GemingaMirrorFailing
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_failing{geminga_cluster=~".*"}[2m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} cannot copy everything
+          runbook: docs/operate/alerts.md#gemingamirrorfailing
+
+      - alert: GemingaMirrorLagging
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_lag_seconds{geminga_cluster=~".*"}[2m])) > 300
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source
+          runbook: docs/operate/alerts.md#gemingamirrorlagging
+
+      - alert: GemingaMirrorDiverged
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_diverged_topics{geminga_cluster=~".*"}[2m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} has stopped copying {{ $value }} topics whose source was replaced or truncated
+          runbook: docs/operate/alerts.md#gemingamirrordiverged
+
+      - alert: GemingaMirrorIncomplete
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_incomplete_topics{geminga_cluster=~".*"}[2m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} lacks offsets of {{ $value }} topics, which the source deleted first
+          runbook: docs/operate/alerts.md#gemingamirrorincomplete
+
+      - alert: GemingaMirrorSourceWritten
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_written_after_promotion{geminga_cluster=~".*"}[2m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} has {{ $value }} promoted topics that were still written at the source
+          runbook: docs/operate/alerts.md#gemingamirrorsourcewritten
