@@ -47,7 +47,7 @@ metadata:
 rules:
   # Custom resources. The operator never writes a spec: it changes only status and, on most kinds, finalizers.
   - apiGroups: [geminga.io]
-    resources: [gemingaclusters, bookiepools, gemingaconnections, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
+    resources: [gemingaclusters, bookiepools, gemingaconnections, mirrors, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
     resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
@@ -60,6 +60,7 @@ rules:
       - gemingaclusters/status
       - bookiepools/status
       - gemingaconnections/status
+      - mirrors/status
       - schemas/status
       - tenants/status
       - topicnamespaces/status
@@ -84,7 +85,7 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [delete]
-  # Those for Kafka, Pulsar and AMQP clients go when they leave the spec.
+  # Those of listeners go when they leave the spec.
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch, create, patch, delete]
@@ -147,7 +148,7 @@ rules:
     verbs: [get, update]
 ---
 # Source: geminga-operator/templates/rbac.yaml
-# The Secrets of Principals. This is never a ClusterRole.
+# The Secrets of Principals and Mirrors. This is never a ClusterRole.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
