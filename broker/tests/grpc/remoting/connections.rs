@@ -104,6 +104,20 @@ async fn the_signature_of_every_request_is_checked_and_a_token_needs_none() {
 }
 
 #[tokio::test]
+async fn a_broker_that_requires_tls_refuses_a_token_in_plain_text_and_names_the_clients_setting() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        on(config);
+        config.links.clients_need_tls = true;
+    })
+    .await;
+    let mut remote = Remote::to(cluster.broker()).await;
+    let answer = remote.call(route("TBW102").with("AccessKey", ADMIN_TOKEN)).await;
+    assert_eq!(answer.code, Code::NoPermission as i32);
+    assert!(answer.remark.contains("setUseTLS"), "{answer:?}");
+}
+
+#[tokio::test]
 async fn a_client_that_takes_an_error_for_a_missing_offset_is_disconnected_instead() {
     let (_cluster, mut remote) = started().await;
     let old = Command::new(code::QUERY_CONSUMER_OFFSET);

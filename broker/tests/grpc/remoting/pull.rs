@@ -321,6 +321,30 @@ async fn a_pull_waits_at_one_broker_for_the_queue_of_another_which_then_stops() 
 }
 
 #[tokio::test]
+async fn pulls_that_read_at_the_same_time_are_answered_only_as_their_client_reads() {
+    let pair = Pair::start(listening).await;
+    let cluster = &pair.cluster;
+    cluster.client().await.topic(TOPIC, 16).await;
+    let mut slow = Member::of(cluster.broker(), "g").await;
+    slow.queue = pair.segment_of_other(TOPIC).await;
+    slow.remote.ok(slow.asking(code::SEND_MESSAGE, "t").with_body("x".repeat(1 << 20))).await;
+    let (pull, mut waiting) = (slow.pulling("t", 0, 4), Vec::new());
+    for _ in 0..40 {
+        waiting.push(slow.remote.start(pull.clone()).await);
+    }
+    // These reads share the connection to the owner with the earlier ones.
+    let mut other = Remote::to(cluster.broker()).await;
+    for _ in 0..3 {
+        other.ok(pull.clone()).await;
+    }
+    let answered = cluster.metric("geminga_broker_dispatch_messages_total");
+    assert!((3..35).contains(&answered), "{answered}");
+    for opaque in waiting {
+        assert_eq!(slow.remote.answer(opaque).await.code, 0);
+    }
+}
+
+#[tokio::test]
 async fn a_pull_without_a_known_filter_gets_nothing_and_a_bad_filter_is_refused() {
     let (cluster, _) = started().await;
     send(&cluster, "abc").await;

@@ -1,4 +1,5 @@
-//! Loads by many misbehaving clients, over AMQP and gRPC at once, or over REST. The server may slow them down or refuse them.
+//! Loads by many misbehaving clients, over AMQP and gRPC at once, or over REST or RocketMQ's remoting protocol.
+//! The server may slow them down or refuse them.
 
 use std::{
     future::pending,
@@ -17,6 +18,7 @@ use geminga_broker::amqp::{
 };
 use geminga_client::{Record, topic_name};
 use geminga_proto::names::TopicName;
+use geminga_rocketmq::remoting::code;
 use tokio::{
     io::AsyncWriteExt,
     net::TcpStream,
@@ -83,6 +85,43 @@ pub(super) async fn unread_answers(load: &mut Load) {
                 pending().await
             });
         }
+    }
+    sleep(DURATION).await;
+}
+
+/// Consumers pull all large messages at once and read no answer, beside throttled producers with 64 sends in flight.
+pub(super) async fn remoting_clients(load: &mut Load) {
+    let count = load.scaled(8);
+    load.tenant.declare(QUEUE, &[]).await;
+    fill(load, count, |number| Record::new(body(number, LARGE_BYTES))).await;
+    for _ in 0..count {
+        let (mut remote, pull) = load.tenant.remoting(code::PULL_MESSAGE, QUEUE).await;
+        let pull = pull.with("consumerGroup", "g").with("sysFlag", 4).with("maxMsgNums", 32);
+        spawn(load, async move {
+            for offset in 0..count {
+                remote.start(pull.clone().with("queueOffset", offset)).await;
+            }
+            pending().await
+        });
+    }
+    let (topic, next) = (load.tenant.topic(QUEUE), Arc::new(AtomicUsize::new(count)));
+    load.tenant.server.cli(&format!("policy set {topic} --publish-bytes-per-s 1MiB"));
+    for _ in 0..load.scaled(30) {
+        let (mut remote, send) = load.tenant.remoting(code::SEND_MESSAGE, QUEUE).await;
+        let (next, acknowledged) = (Arc::clone(&next), load.acknowledged.clone());
+        spawn(load, async move {
+            loop {
+                let (first, mut sent) = (next.fetch_add(64, Relaxed), Vec::new());
+                for number in first..first + 64 {
+                    sent.push(remote.start(send.clone().with_body(body(number, 16_000))).await);
+                }
+                for (number, opaque) in (first..).zip(sent) {
+                    if timeout(DURATION, remote.try_answer(opaque)).await.ok()??.code == 0 {
+                        acknowledged.insert(number);
+                    }
+                }
+            }
+        });
     }
     sleep(DURATION).await;
 }

@@ -12,6 +12,9 @@ mod amqp;
 mod cluster;
 mod floods;
 mod neighbour;
+#[allow(dead_code, reason = "the broker's tests use the rest")]
+#[path = "../../../../broker/tests/grpc/remoting/client.rs"]
+mod remoting;
 mod retries;
 mod server;
 mod stored;
@@ -73,6 +76,7 @@ loads! {
     floods::throttled_publishers leaves Flood;
     floods::stalled_consumers leaves Flood;
     floods::unread_answers leaves Flood;
+    floods::remoting_clients leaves Flood;
     floods::leaked_objects leaves Flood;
     floods::large_messages leaves Flood;
     floods::all_at_once leaves Flood;

@@ -30,17 +30,19 @@ fn limit_bytes() -> u64 {
 
 impl CappedServer {
     pub(super) async fn start() -> Self {
-        let amqp = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let [amqp, remoting] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
         let listen = format!("--amqp-listen={amqp}");
+        let rocketmq = format!("--rocketmq-listen={remoting}");
         let limit = format!("--memory-limit-bytes={}", limit_bytes());
         let cap; // so that a panic drops it last
-        let standalone = Standalone::spawn(&["--bookies=1", "--auth=on", &listen, &limit]);
+        let standalone =
+            Standalone::spawn(&["--bookies=1", "--auth=on", &listen, &rocketmq, &limit]);
         cap = MemoryCap::on(&standalone.process, limit_bytes());
         println!("{} MiB, enforced by {cap}", limit_bytes() >> 20);
         until_ready(&standalone, &cap).await;
         let token = fs::read_to_string(standalone.data().join("admin-token")).expect("written");
         let url = format!("http://{}", standalone.address);
-        let endpoints = Endpoints { url, amqp, admin_token: token.trim().to_owned() };
+        let endpoints = Endpoints { url, amqp, remoting, admin_token: token.trim().to_owned() };
         let [noisy, quiet] = ["noisy/p", "quiet/p"].map(|name| Tenant::create(&endpoints, name));
         let neighbour = Neighbour::new(&quiet).await;
         Self { standalone, cap, noisy, quiet, neighbour }

@@ -7,12 +7,16 @@ use geminga_broker::amqp::{
     codec::{ConfirmSelect, QueueDeclare},
 };
 use geminga_client::{Client, ClientBuilder};
+use geminga_rocketmq::remoting::Command;
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpSocket, TcpStream},
 };
 
-use super::amqp::{Answer, DISCONNECTED, Login, Wire, queue, table};
+use super::{
+    amqp::{Answer, DISCONNECTED, Login, Wire, queue, table},
+    remoting::Remote,
+};
 use crate::harness::geminga;
 
 pub(super) const CHANNELS_MAX: u16 = 2_000;
@@ -23,6 +27,7 @@ const SOCKET_BYTES: u32 = 256 << 10;
 pub(super) struct Endpoints {
     pub(super) url: String,
     pub(super) amqp: SocketAddr,
+    pub(super) remoting: SocketAddr,
     pub(super) admin_token: String,
 }
 
@@ -64,6 +69,14 @@ impl Tenant {
 
     pub(super) async fn client(&self) -> Client {
         self.builder().build().await.expect("it answers")
+    }
+
+    /// A RocketMQ remoting connection, and a request of it about a queue.
+    pub(super) async fn remoting(&self, code: i32, queue: &str) -> (Remote, Command) {
+        let mut remote = Remote::at(self.server.remoting).await;
+        remote.token = Some(self.token.clone());
+        let request = Command::new(code).with("ns", self.namespace).with("topic", queue);
+        (remote, request.with("queueId", 0))
     }
 
     /// An AMQP connection with confirms on channel 1.

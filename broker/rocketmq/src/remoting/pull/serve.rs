@@ -159,6 +159,11 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
             if let Some(commit) = commit.take().filter(|_| log.subscription().is_some()) {
                 queue.commit_soon(request, log, commit);
             }
+            // Other pulls may have filled the connection during the read.
+            if !ahead.is_empty() && !request.client.takes_answers() {
+                queue.keep_ahead(request, log, ahead);
+                continue;
+            }
             let mut pulling =
                 Pulling { request, target: &target, log, own, is_pushed, is_first, others: None };
             let Taken { body, stop } = pulling.take(&mut ahead, messages_max).await?;
