@@ -106,7 +106,11 @@ impl Client {
             }
             Response::of(failure.code).with_remark(failure.message)
         });
-        if !request.is_one_way() {
+        // Go's client takes any answer to a send-back for success, and commits the message. After a timeout it tries it again.
+        let misleads = request.code == code::CONSUMER_SEND_MSG_BACK
+            && response.code != 0
+            && request.language != "JAVA";
+        if !request.is_one_way() && !misleads {
             self.out.lock().put(&response.answering(request));
         }
     }

@@ -239,6 +239,9 @@ impl<'a> From<&'a v1::Message> for Content<'a> {
     }
 }
 
+/// An empty body. Java's client 4.9 takes one of no bytes for null, throws, and drops the whole pull.
+const EMPTY_ZLIB: &[u8] = b"\x78\x9c\x03\0\0\0\0\x01";
+
 /// The fields of one delivery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Place<'a> {
@@ -265,7 +268,8 @@ impl Content<'_> {
     /// Appends the message in a form that every client can decode: one that it cannot makes it drop the rest of its pull.
     pub(crate) fn write(&self, place: &Place<'_>, to: &mut Vec<u8>) {
         let (start, mut crc) = (to.len(), Crc::new());
-        crc.update(self.body);
+        let body = if self.body.is_empty() { EMPTY_ZLIB } else { self.body };
+        crc.update(body);
         to.put_u32(0);
         to.put_u32(MAGIC);
         to.put_u32(crc.sum() & 0x7fff_ffff);
@@ -273,7 +277,7 @@ impl Content<'_> {
         to.put_i32(self.parsed(FLAG).unwrap_or(0));
         to.put_u64(place.offset);
         to.put_u64(place.position);
-        to.put_u32(0); // not compressed, and both hosts are IPv4
+        to.put_u32(self.body.is_empty().into()); // whether it is compressed; both hosts are IPv4
         to.put_u64(self.born_ms.unwrap_or(place.stored_ms));
         to.put_u32(self.parsed(BORN_HOST).map_or(0, Ipv4Addr::to_bits));
         to.put_u32(0); // its port
@@ -281,8 +285,8 @@ impl Content<'_> {
         to.put_u64(0); // the storing host, as in `offset_id`
         to.put_i32(self.parsed(RECONSUME_TIMES).unwrap_or(0));
         to.put_u64(0); // the position of its half message
-        to.put_u32(self.body.len() as u32);
-        to.put_slice(self.body);
+        to.put_u32(body.len() as u32);
+        to.put_slice(body);
         let topic = &place.topic.as_bytes()[..place.topic.len().min(TOPIC_BYTES_MAX)];
         to.put_u8(topic.len() as u8);
         to.put_slice(topic);
@@ -376,9 +380,15 @@ mod tests {
         content.write(&Place { topic, offset: 7, ..Place::default() }, &mut bytes);
         let mut rest = &bytes[..];
         assert_eq!((rest.get_u32() as usize, rest.get_u32()), (bytes.len(), MAGIC));
-        rest.advance(76);
+        rest.advance(28);
+        let flag = rest.get_i32();
+        rest.advance(44);
         let length = rest.get_u32() as usize;
-        assert_eq!(&rest.copy_to_bytes(length)[..], content.body);
+        let mut body = rest.copy_to_bytes(length);
+        if is_compressed(flag) {
+            body = inflated(body, flag, 1).unwrap().unwrap();
+        }
+        assert_eq!((length > 0, &body[..]), (true, content.body));
         let length = usize::try_from(rest.get_i8()).unwrap();
         rest.advance(length);
         let length = usize::try_from(rest.get_i16()).unwrap();

@@ -128,7 +128,7 @@ fn handle(request: &Request) -> BoxFuture<'_, Result<Response, Failure>> {
         code::GET_EARLIEST_MSG_STORETIME => pull::earliest_time(request).boxed(),
         code::CONSUMER_SEND_MSG_BACK => pull::send_back(request).boxed(),
         code::SEND_MESSAGE | code::SEND_MESSAGE_V2 => pull::send_to_retry(request).boxed(),
-        code::CHECK_CLIENT_CONFIG => pull::check_config(request).boxed(),
+        code::CHECK_CLIENT_CONFIG => members::check_config(request).boxed(),
         code::HEART_BEAT => members::heartbeat(request).boxed(),
         code::UNREGISTER_CLIENT => members::unregister(request).boxed(),
         code::GET_CONSUMER_LIST_BY_GROUP => members::list(request).boxed(),

@@ -35,9 +35,14 @@ fn named(topic: &str) -> String {
     topic.replacen('/', "|", 1).replace('/', "%")
 }
 
+/// A group is in the namespace of its topic.
+fn beside(topic: &str, group: &str) -> String {
+    named(&format!("{}{group}", topic.trim_end_matches(|letter| letter != '/')))
+}
+
 fn about(code: i32, Segment { topic, number }: Segment, group: &str) -> Command {
     let request = Command::new(code).with("topic", named(topic)).with("queueId", number);
-    request.with("consumerGroup", group)
+    request.with("consumerGroup", beside(topic, group))
 }
 
 fn pull(from: Segment, group: &str, offset: u64, flags: i32) -> Command {
@@ -174,9 +179,9 @@ impl Application for RocketMq {
     }
 
     async fn subscribe(&mut self, _: &Cluster, to: &Subscription) -> Result<(), Refused> {
-        self.group.clone_from(&to.name);
+        self.group = beside(to.topic, &to.name);
         let consumer = json!({
-            "groupName": to.name, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
+            "groupName": self.group, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
             "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET",
             "subscriptionDataSet": [{ "topic": named(to.topic), "subString": "*" }],
         });

@@ -7,7 +7,8 @@ use geminga_broker::Broker;
 use geminga_proto::{
     SUBJECT_HEADER,
     admin::v1::{
-        GetPoliciesRequest, ListDeadLettersRequest, ReplayDeadLettersRequest, UpdateTopicRequest,
+        DeleteSubscriptionRequest, GetPoliciesRequest, ListDeadLettersRequest,
+        ReplayDeadLettersRequest, UpdateTopicRequest,
     },
     reason::Reason,
     v1::{
@@ -61,9 +62,13 @@ pub(super) fn decode(response: &Response) -> Vec<Got> {
     while !rest.is_empty() {
         rest.advance(20);
         let (offset, position) = (rest.get_u64(), rest.get_u64());
-        rest.advance(36);
+        let is_compressed = rest.get_u32() == 1;
+        rest.advance(32);
         let (reconsume_times, _, bytes) = (rest.get_u32(), rest.get_u64(), rest.get_u32());
-        let (body, bytes) = (text(rest.split_to(bytes as usize)), rest.get_u8());
+        let (body, bytes) = (rest.split_to(bytes as usize), rest.get_u8());
+        assert!(!body.is_empty(), "Java's client 4.9 drops this pull");
+        assert_eq!(is_compressed, body[..] == [0x78, 0x9c, 3, 0, 0, 0, 0, 1], "zlib of no bytes");
+        let body = if is_compressed { String::new() } else { text(body) };
         rest.advance(bytes.into());
         let bytes = rest.get_u16();
         let properties = text(rest.split_to(bytes.into()));
@@ -96,7 +101,10 @@ async fn send(cluster: &Cluster, letters: &str) {
         headers: [(SUBJECT_HEADER.to_owned(), letter.to_string())].into(),
         ..Message::default()
     };
-    let messages = letters.chars().map(message).collect();
+    send_all(cluster, letters.chars().map(message).collect()).await;
+}
+
+async fn send_all(cluster: &Cluster, messages: Vec<Message>) {
     let request = SendRequest { topic: TOPIC.into(), messages, ..SendRequest::default() };
     MessagesClient::new(cluster.client().await.channel).send(request).await.expect("sent");
 }
@@ -118,7 +126,7 @@ impl Member {
         Self { remote: Remote::to(broker).await, group, queue: 0 }
     }
 
-    /// The filter is also the client's id.
+    /// The filter is also the client's id, and its length is its version.
     async fn join(cluster: &Cluster, group: &'static str, kind: Kind, tags: &str) -> Self {
         let mut member = Self::of(cluster.broker(), group).await;
         member.beat(kind, tags).await;
@@ -128,7 +136,7 @@ impl Member {
     async fn beat(&mut self, [kind, model, from]: Kind, tags: &str) {
         let consumer = json!({
             "groupName": self.group, "consumeType": kind, "messageModel": model, "consumeFromWhere": from,
-            "subscriptionDataSet": [{ "topic": "t", "subString": tags }],
+            "subscriptionDataSet": [{ "topic": "t", "subString": tags, "subVersion": tags.len() }],
         });
         let body = json!({ "clientID": tags, "consumerDataSet": [consumer] });
         self.remote.ok(Command::new(code::HEART_BEAT).with_json(&body)).await;
@@ -156,7 +164,11 @@ impl Member {
     }
 
     async fn commit(&mut self, offset: u64) -> i32 {
-        let request = self.asking(code::UPDATE_CONSUMER_OFFSET, "t").with("commitOffset", offset);
+        self.commit_on("t", offset).await
+    }
+
+    async fn commit_on(&mut self, topic: &str, offset: u64) -> i32 {
+        let request = self.asking(code::UPDATE_CONSUMER_OFFSET, topic).with("commitOffset", offset);
         self.remote.call(request).await.code
     }
 
@@ -426,12 +438,17 @@ async fn the_grant_to_consume_is_enough_for_a_retry_a_dead_letter_and_its_replay
 
     let mut other = Member::of(cluster.broker(), "g").await;
     other.remote.token = Some(cluster.user("bob", &["consume public/default/u"]).await);
-    assert!(other.remote.call(other.pulling(RETRY, 0, 0)).await.body.is_empty());
+    for pull in [other.pulling(RETRY, 0, 0), other.pulling(RETRY, 1, 1).with("commitOffset", 1)] {
+        assert_eq!(other.remote.call(pull).await.code, Code::NoPermission as i32);
+    }
+    assert_eq!(other.commit_on(RETRY, 1).await, Code::NoPermission as i32);
+    assert_eq!(member.offset(RETRY).await, Some(0));
     for got in [&first, &second] {
         assert_eq!(other.send_back(got).await, Code::NoPermission as i32);
     }
 
     assert_eq!(member.send_back(&second).await, 0);
+    assert_eq!((member.commit_on(RETRY, 1).await, member.offset(RETRY).await), (0, Some(1)));
     assert_eq!(cluster.subscription(TOPIC, "g").await.cursors[0].dead_letters, 1);
     let (topic, subscription) = (TOPIC.into(), "g".into());
     let request = ListDeadLettersRequest { topic, subscription, ..Default::default() };
@@ -514,4 +531,114 @@ async fn a_group_moves_between_both_protocols_and_can_be_sought_once_its_members
     assert_eq!(bodies(&grpc.receive(simple("t", "g")).await), ["e"]);
     client.subscriber().seek(seek).await.expect("sought");
     assert_eq!(member.offset("t").await, Some(1));
+}
+
+#[tokio::test]
+async fn a_message_without_a_value_has_a_body_that_every_client_can_take() {
+    let (cluster, _) = started().await;
+    send_all(&cluster, vec![Message { key: Some("k".into()), ..Message::default() }]).await;
+    assert_eq!(all_bodies(cluster.broker()).await, [""]);
+}
+
+#[tokio::test]
+async fn a_failed_send_back_of_a_go_client_gets_no_answer() {
+    let (_cluster, mut remote) = started().await;
+    let java = Command::new(code::CONSUMER_SEND_MSG_BACK);
+    let mut go = java.clone();
+    go.language = "GO";
+    let unanswered = remote.start(go).await;
+    assert_ne!(remote.call(java).await.code, 0);
+    // An invalid query for an offset ends the connection.
+    remote.start(Command::new(code::QUERY_CONSUMER_OFFSET)).await;
+    assert_eq!(remote.try_answer(unanswered).await, None);
+}
+
+#[tokio::test]
+async fn a_pull_passes_nothing_until_a_heartbeat_brings_its_changed_filter() {
+    let (cluster, _) = started().await;
+    send(&cluster, "abc").await;
+    let mut member = Member::join(&cluster, "g", PUSH, "a").await;
+    let pull = member.pulling("t", 0, 0).with("subVersion", "a||b".len());
+    assert_eq!(outcome(&member.remote.ok(pull.clone()).await), found("a", 1));
+    member.beat(PUSH, "a||b").await;
+    assert_eq!(outcome(&member.remote.ok(pull).await), found("ab", 3));
+}
+
+/// The heartbeats of `DefaultMQPullConsumer` say `*`, whatever its pulls ask for.
+#[tokio::test]
+async fn a_pull_with_a_filter_does_not_wait_for_its_own_member() {
+    let (cluster, _) = started().await;
+    send(&cluster, "aba").await;
+    let mut member = Member::join(&cluster, "g", LITE, "*").await;
+    assert_eq!(member.offset("t").await, Some(0));
+    let pull = member.pulling("t", 0, 4).with("subscription", "a");
+    assert_eq!(outcome(&member.remote.ok(pull).await), found("aa", 3));
+}
+
+#[tokio::test]
+async fn a_message_that_has_waited_too_long_for_another_member_is_a_dead_letter() {
+    let (cluster, _) = started().await;
+    let mut old = Member::join(&cluster, "g", LITE, "a").await;
+    let _new = Member::join(&cluster, "g", LITE, "*").await;
+    assert_eq!(old.offset("t").await, Some(0));
+    let headers = [("rocketmq-deferred-ms".to_owned(), "1".to_owned())].into();
+    send_all(&cluster, vec![Message { value: Some("b".into()), headers, ..Message::default() }])
+        .await;
+    send(&cluster, "a").await;
+    assert_eq!(old.next("t", 0).await.body, "a");
+    assert_eq!(outcome(&old.remote.ok(old.pulling("%DLQ%g", 0, 4)).await), found("b", 1));
+}
+
+#[tokio::test]
+async fn a_group_of_another_namespace_gets_no_lock() {
+    let (_cluster, mut remote) = started().await;
+    let queue = json!({ "brokerName": "geminga", "queueId": 0, "topic": "t" });
+    let body = json!({ "clientId": "a", "consumerGroup": "other%g", "mqSet": [queue] });
+    let answer = remote.call(Command::new(code::LOCK_BATCH_MQ).with_json(&body)).await;
+    assert_eq!(answer.code, Code::NoPermission as i32);
+}
+
+#[tokio::test]
+async fn the_retry_topic_keeps_only_unsettled_retries_and_ends_with_its_group() {
+    let cluster = Cluster::start_as(|settings| {
+        listening(&mut settings.broker);
+        (settings.managed.roll_bytes, settings.managed.dedup_snapshot_bytes) = (1_000, 500);
+    })
+    .await;
+    let client = cluster.client().await;
+    let mut member = Member::join(&cluster, "g", PUSH, "*").await;
+    for topic in ["t", "u"] {
+        client.topic(&format!("public/default/{topic}"), 1).await;
+        assert_eq!(member.offset(topic).await, Some(0));
+    }
+    let body = "x".repeat(1_000);
+    send_all(&cluster, vec![Message { value: Some(body.clone().into()), ..Message::default() }])
+        .await;
+    let got = member.next("t", 0).await;
+    for offset in 0..4 {
+        assert_eq!(member.send_back(&got).await, 0);
+        member.next(RETRY, offset).await;
+    }
+    assert_eq!(member.commit_on(RETRY, 3).await, 0);
+    let first = async || {
+        let mut asker = Member::of(cluster.broker(), "g").await;
+        asker.remote.call(asker.asking(code::GET_MIN_OFFSET, RETRY)).await
+    };
+    let is_trimmed = async || first().await.parse::<u64>("offset").expect("set") > 0;
+    eventually("settled retries are trimmed", is_trimmed).await;
+    let mut reader = Member::of(cluster.broker(), "reader").await;
+    let below_the_log = reader.remote.ok(reader.pulling(RETRY, 0, 4)).await;
+    assert!((1..=3).contains(&decode(&below_the_log)[0].offset));
+    assert_eq!(member.next(RETRY, 0).await.offset, 3);
+    member.leave("*").await;
+
+    let delete = async |topic: &str| {
+        let request = DeleteSubscriptionRequest { topic: topic.into(), name: "g".into() };
+        client.admin().delete_subscription(request).await.expect("deleted");
+    };
+    delete("public/default/u").await;
+    let grpc = Mq::of(cluster.broker()).await;
+    assert_eq!(bodies(&grpc.receive(simple("g~retry", "g")).await), [body.as_str()]);
+    delete(TOPIC).await;
+    eventually("it is deleted", async || first().await.code == Code::TopicNotExist as i32).await;
 }

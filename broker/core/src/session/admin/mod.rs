@@ -391,6 +391,7 @@ impl Session {
             let name = SubscriptionName::parse(&r.name)?;
             refuse_with_kafka_members(&s, &topic, &name).await?;
             lifecycle::delete_subscription(&s, &topic, &name).await?;
+            super::offsets::delete_retries(&s, &topic, &name).await?;
             Ok(pb::DeleteSubscriptionResponse {})
         })
     }

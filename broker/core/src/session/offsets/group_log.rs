@@ -19,11 +19,12 @@ use geminga_proto::{
     },
 };
 use geminga_runtime::boxed;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{CursorOf, offset_in, read_call};
 use crate::{
     catalog::{NewTopic, Start, State, Subscription, Topic, with_defaults},
+    context::SharedContext,
     dispatchers::deleted,
     errors::Refusal,
     lifecycle,
@@ -40,6 +41,7 @@ const NEEDS_UPGRADE: &str = "groups cannot pull by offset until every node is up
 const RETRY_ENDING: &str = "~retry";
 /// The pause of a wait at a segment that is moving.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const CACHE_WAIT: Duration = Duration::from_secs(1);
 
 /// The reason for a read, which decides what it does with the messages that the group has settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +65,39 @@ pub struct GroupLog {
     granted: String,
 }
 
+fn retry_name(beside: &TopicName, group: &SubscriptionName) -> Result<TopicName, Refusal> {
+    Ok(TopicName::parse(&format!("{}/{group}{RETRY_ENDING}", beside.namespace()))?)
+}
+
+/// Deletes a group's retry topic after its subscription to `left`, if that was its last one. A topic stays if it has another
+/// subscription or a retention, and in doubt: a cache that has seen the deletion has seen all earlier subscriptions.
+#[boxed]
+pub(crate) async fn delete_retries(
+    shared: &SharedContext,
+    left: &Topic,
+    group: &SubscriptionName,
+) -> Result<(), Refusal> {
+    let cache = &shared.metadata_cache;
+    let found = retry_name(&left.name, group).ok().and_then(|name| cache.topic_named(&name));
+    let Some(retries) = found else { return Ok(()) };
+    let has_group = |topic: &Topic| cache.subscription(topic.id, group).is_some();
+    let is_seen = |_: &u64| !has_group(left);
+    let _or_it_stays =
+        timeout(CACHE_WAIT, cache.subscriptions_version().wait_for(is_seen)).await.map(drop);
+    let topics = cache.topics_of(left.name.namespace(), None, usize::MAX);
+    if topics.into_iter().any(|topic| topic.id != retries.id && has_group(&topic))
+        || cache.subscription_names(retries.id) != std::slice::from_ref(group)
+        || retries.own_policies().retention_ms != Some(0)
+    {
+        return Ok(());
+    }
+    tracing::info!(topic = %retries.name, "deleting a group's retry topic with its last subscription");
+    lifecycle::delete_topic(shared, &retries.name).await
+}
+
 impl Session {
     /// None for the group's retry topic before its first message. That topic needs no grant of its own, so the protocol must check
-    /// the grant for the topic that each of its messages came from.
+    /// the grant for the topic that each of its messages came from, at a read and at a commit.
     ///
     /// # Errors
     /// PERMISSION_DENIED; TENANT_LIMIT; as [`Self::lookup`]; SEGMENT_NOT_FOUND.
@@ -84,7 +116,6 @@ impl Session {
             self.counted(shared.authorizer.check(self.connection.pass(), &pull))?;
         }
         self.counted(shared.count_connection(&self.connection, name.namespace().tenant()))?;
-        shared.feature_level.check(SINCE, NEEDS_UPGRADE, shared.catalog.store()).await?;
         let topic = match shared.metadata_cache.topic_named(name) {
             None if is_retry => return Ok(None),
             Some(topic) if (segment as usize) < topic.segments.len() => topic,
@@ -95,6 +126,7 @@ impl Session {
         if is_retry && subscription.is_none() {
             return Ok(None);
         }
+        shared.feature_level.check(SINCE, NEEDS_UPGRADE, shared.catalog.store()).await?;
         let tenant = name.namespace().tenant().as_str();
         self.connection.unsent().count_for_named(tenant, &shared.shares);
         let id = topic.segment(segment)?;
@@ -185,9 +217,7 @@ impl GroupLog {
             client: if is_delivery { address.to_string() } else { String::new() },
             group: self.granted.clone(),
         };
-        if self.subscription.is_none() {
-            crate::default_retention::note_use(&session.shared, &self.topic).await;
-        }
+        crate::default_retention::note_use(&session.shared, &self.topic).await;
         let caller = (!self.granted.is_empty()).then_some(&session.connection);
         session.counted(relay::ask_for(&session.shared, caller, self.id, call).await)
     }
@@ -264,8 +294,7 @@ impl GroupLog {
     /// Finds or creates the topic. It keeps only the messages that the group has not settled.
     async fn retry_topic(&self) -> Result<Arc<Topic>, Refusal> {
         let (shared, group) = (&self.session.shared, &self.existing()?.name);
-        let name = format!("{}/{group}{RETRY_ENDING}", self.topic.name.namespace());
-        let (name, cache) = (TopicName::parse(&name)?, &shared.metadata_cache);
+        let (name, cache) = (retry_name(&self.topic.name, group)?, &shared.metadata_cache);
         if let Some(topic) = cache.topic_named(&name)
             && cache.subscription(topic.id, group).is_some_and(|it| it.state == State::Ready)
         {

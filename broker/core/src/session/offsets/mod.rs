@@ -23,6 +23,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use self::external::SEGMENTS_AT_ONCE;
+pub(super) use self::group_log::delete_retries;
 pub use self::group_log::{GroupLog, ReadFor};
 use super::{CoreHandle, Session};
 use crate::{

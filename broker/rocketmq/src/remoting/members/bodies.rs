@@ -9,6 +9,7 @@ use super::stored::{Consumer, Filter};
 use crate::{
     expression::Wanted,
     pb::{Expression, Syntax},
+    remoting::{Code, Failure},
 };
 
 const FIRST: u32 = 4;
@@ -44,10 +45,17 @@ pub(super) struct ConsumerData {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
+pub(super) struct Checked {
+    pub(super) subscription_data: SubscriptionData,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub(super) struct SubscriptionData {
     pub(super) topic: String,
     sub_string: Option<String>,
     expression_type: Option<String>,
+    sub_version: Value,
 }
 
 #[derive(Deserialize)]
@@ -89,6 +97,10 @@ impl SubscriptionData {
         let is_sql = self.expression_type.as_deref() == Some("SQL92");
         Filter { text: self.sub_string.clone().unwrap_or_default(), is_sql }
     }
+
+    pub(super) fn version(&self) -> Option<u64> {
+        self.sub_version.as_u64().or_else(|| self.sub_version.as_str()?.parse().ok())
+    }
 }
 
 /// The start that a client chooses on a queue without a committed offset.
@@ -103,18 +115,30 @@ pub(crate) enum StartAt {
 #[derive(Debug)]
 pub(crate) struct Subscribed {
     /// The filter, or why it is invalid.
-    pub(crate) wanted: Result<Wanted, String>,
+    pub(crate) wanted: Result<Wanted, Failure>,
     pub(crate) is_broadcast: bool,
     pub(crate) is_push: bool,
     pub(crate) from: StartAt,
+    /// Its number at the client, which pulls name too. A roster has none.
+    pub(crate) version: Option<u64>,
+}
+
+pub(crate) fn parse_filter(is_sql: bool, text: &str) -> Result<Wanted, Failure> {
+    let language = if is_sql { Syntax::Sql } else { Syntax::Tag };
+    let asked = Expression { language: language.into(), text: text.into() };
+    Wanted::of(Some(&asked)).map_err(|bad| Failure::new(Code::SubscriptionParseFailed, bad.message))
 }
 
 impl Subscribed {
+    /// None if the filter is invalid.
+    pub(super) fn condition(&self) -> Option<&str> {
+        self.wanted.as_ref().ok().map(Wanted::condition)
+    }
+
     pub(super) fn of(consumer: &Consumer, filter: &Filter) -> Self {
-        let language = if filter.is_sql { Syntax::Sql } else { Syntax::Tag };
-        let expression = Expression { language: language.into(), text: filter.text.clone() };
         Self {
-            wanted: Wanted::of(Some(&expression)).map_err(|failure| failure.message),
+            wanted: parse_filter(filter.is_sql, &filter.text),
+            version: None,
             is_broadcast: consumer.is_broadcast,
             is_push: consumer.is_push,
             from: match consumer.from {

@@ -32,13 +32,13 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use self::{
-    bodies::{ConsumerData, Heartbeat, Locks, MessageQueue},
+    bodies::{Checked, ConsumerData, Heartbeat, Locks, MessageQueue},
     roster::{Asker, Roster},
     stored::{Queue, Slot},
     table::{Storing, out_of_memory},
 };
 pub(crate) use self::{
-    bodies::{StartAt, Subscribed},
+    bodies::{StartAt, Subscribed, parse_filter},
     table::{State, start},
 };
 use super::{Client, Code, Failure, Request, Response, names::GroupName, pull, send};
@@ -87,14 +87,16 @@ pub(crate) fn subscribed(
     all.pop().filter(|_| all.is_empty())
 }
 
-/// The distinct subscriptions of the members that divide this topic's queues.
+/// The distinct subscriptions of the members that divide this topic's queues, without those with this connection's filter.
 pub(crate) fn other_filters(
     client: &Client,
     group: &GroupName,
     topic: &TopicName,
 ) -> Vec<Arc<Subscribed>> {
     let mut all = client.remoting.members.subscriptions(&key_of(group), topic);
-    all.retain(|subscribed| !subscribed.is_broadcast);
+    let own = subscribed(client, group, topic);
+    let own = own.as_ref().and_then(|own| own.condition());
+    all.retain(|other| !other.is_broadcast && other.condition() != own);
     all
 }
 
@@ -103,13 +105,8 @@ pub(crate) fn holds_locks(client: &Client, group: &GroupName) -> bool {
     client.remoting.members.look(&key_of(group), Roster::has_locks).unwrap_or_default()
 }
 
-/// The members that divide the queues, in order.
-pub(crate) fn member_ids(client: &Client, group: &GroupName) -> Vec<String> {
-    client.remoting.members.look(&key_of(group), Roster::member_ids).unwrap_or_default()
-}
-
 /// The topics of all members, without the retry topic.
-pub(crate) fn topics(client: &Client, group: &GroupName) -> Vec<TopicName> {
+fn topics(client: &Client, group: &GroupName) -> Vec<TopicName> {
     let stored = client.remoting.members.look(&key_of(group), |roster| {
         let names: BTreeSet<_> = roster.consumers().flat_map(|(_, it)| it.filters.keys()).collect();
         names.into_iter().filter_map(|name| TopicName::parse(name).ok()).collect::<BTreeSet<_>>()
@@ -140,17 +137,20 @@ fn asker<'a>(request: &Request, client: &'a str) -> Result<Asker<'a>, Failure> {
     Ok(Asker { client, connection: request.client.id })
 }
 
-/// Checks that the caller may consume as this group from all `named` topics, and from some topic of the group in the group's namespace.
+/// Checks that the caller may consume as this group from all `named` topics, or without any from some topic of the group.
 fn authorize(request: &Request, group: &GroupName, named: &[TopicName]) -> Result<(), Failure> {
     let session = &request.session;
     for topic in named {
         session.check_subscription(Action::Consume, topic, &group.name)?;
+        // Groups of two namespaces would share the subscription, but neither its locks nor its retries.
+        if *topic.namespace() != group.namespace {
+            let message =
+                format!("group {group} cannot consume {topic}: use a group of that namespace");
+            return Err(Failure::new(Code::NoPermission, message));
+        }
     }
-    let is_beside = |topic: &TopicName| *topic.namespace() == group.namespace;
     let may = |topic| session.may(Action::Consume, &Scope::Subscription(topic, group.name.clone()));
-    if named.iter().any(is_beside)
-        || topics(&request.client, group).into_iter().filter(is_beside).any(may)
-    {
+    if !named.is_empty() || topics(&request.client, group).into_iter().any(may) {
         return Ok(());
     }
     Ok(session.check_subscription(Action::Consume, &group.retry_topic()?, &group.name)?)
@@ -192,6 +192,11 @@ fn unfollow(client: &Client, group: &GroupName, has_left: bool) -> Storing {
     Storing::begin(&client.remoting, &key, false)
 }
 
+pub(crate) async fn check_config(request: &Request) -> Result<Response, Failure> {
+    let filter = body::<Checked>(request)?.subscription_data.filter();
+    parse_filter(filter.is_sql, &filter.text).map(|_| Response::ok())
+}
+
 /// A refused group keeps no other from joining. While the metadata store is unavailable, a member joins later, and is notified.
 pub(crate) async fn heartbeat(request: &Request) -> Result<Response, Failure> {
     let heartbeat: Heartbeat = body(request)?;
@@ -228,7 +233,9 @@ fn join(request: &Request, by: Asker<'_>, data: &ConsumerData) -> Result<Option<
         let topic = request.topic(&subscription.topic)?;
         if Some(&topic) != retry_topic.as_ref() {
             consumer.filters.insert(topic.to_string(), subscription.filter());
-            filters.insert(topic, subscription.filter());
+            let parsed = Subscribed::of(&consumer, &subscription.filter());
+            filters
+                .insert(topic, Arc::new(Subscribed { version: subscription.version(), ..parsed }));
         }
     }
     let named: Vec<_> = filters.keys().cloned().collect();
@@ -248,10 +255,7 @@ fn join(request: &Request, by: Asker<'_>, data: &ConsumerData) -> Result<Option<
         tracing::info!(%group, client = by.client, "a RocketMQ consumer joins its group, or changes its subscriptions");
     }
     if let Some(used) = client.members.groups.lock().get_mut(&group) {
-        let parsed = filters
-            .into_iter()
-            .map(|(topic, filter)| (topic, Arc::new(Subscribed::of(&consumer, &filter))));
-        used.topics = parsed.collect();
+        used.topics = filters;
         used.memory.resize(USED_BYTES + 16 * consumer.encoded_len() as u64);
     }
     Ok(Some(Storing::begin(&client.remoting, &key, false)))
@@ -292,8 +296,8 @@ pub(crate) async fn list(request: &Request) -> Result<Response, Failure> {
     if !topics(&request.client, &group).is_empty() {
         authorize(request, &group, &[])?;
         follow(request, &group, name)?;
-        let ids = member_ids(&request.client, &group);
-        if !ids.is_empty() {
+        let ids = request.remoting().members.look(&key_of(&group), Roster::member_ids);
+        if let Some(ids) = ids.filter(|ids| !ids.is_empty()) {
             return Ok(Response::ok().with_json(&json!({ "consumerIdList": ids })));
         }
     }

@@ -22,7 +22,7 @@ pub(crate) use self::{
     offsets::{earliest_time, max_offset, min_offset, query_offset, search_offset, update_offset},
     queues::{OfClient, left},
     retries::{send_back, send_to_retry},
-    serve::{check_config, pull},
+    serve::pull,
 };
 use super::{
     Code, Failure, Request,

@@ -7,7 +7,7 @@ use geminga_proto::{
     v1::{SubscriptionStart, read_from::From as Place},
 };
 
-use super::{Target, check_type};
+use super::{Target, check_type, retries};
 use crate::{
     groups,
     remoting::{Code, Failure, Request, Response, members::StartAt},
@@ -61,6 +61,7 @@ pub(crate) async fn update_offset(request: &Request) -> Result<Response, Failure
     }
     let log = target.subscribe(request, false).await?;
     check_type(&log)?;
+    retries::check_commit(request, &target, &log, offset).await?;
     let only_forward = target.is_pushed(target.subscribed(request).as_deref());
     log.commit(offset, only_forward).await?;
     // A member with many unfinished messages commits, and does not pull.

@@ -18,8 +18,8 @@ const TELL_MAX: Duration = Duration::from_secs(1);
 /// Of the offsets that come with pulls, the last one in this time is stored.
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
 const FORGET_AFTER: Duration = Duration::from_secs(30);
-/// The state of further queues lasts for one request.
-const QUEUES_MAX: usize = 16_384;
+/// The memory for a queue's state. If its tenant has none left, the state lasts for one request.
+const QUEUE_BYTES: u64 = 1_024;
 
 #[derive(Default)]
 pub(crate) struct OfClient {
@@ -31,7 +31,7 @@ pub(crate) struct OfClient {
 #[derive(Default)]
 struct Queues {
     /// Each with whether it was used since the last sweep.
-    all: BTreeMap<Target, (Arc<Queue>, bool)>,
+    all: BTreeMap<Target, (Arc<Queue>, bool, ByteCharge)>,
     swept_at: Option<Instant>,
 }
 
@@ -48,6 +48,7 @@ struct State {
     uncommitted: Option<GroupLog>,
     is_committing: bool,
     has_left: bool,
+    disagrees_since_ms: Option<u64>,
 }
 
 /// Tells a topic and a subscription from earlier ones with their names.
@@ -62,18 +63,18 @@ impl OfClient {
         let (mut queues, now) = (self.queues.lock(), Instant::now());
         if queues.swept_at.is_none_or(|at| at + FORGET_AFTER <= now) {
             queues.swept_at = Some(now);
-            queues.all.retain(|_, (_, is_used)| std::mem::take(is_used));
+            queues.all.retain(|_, (_, is_used, _)| std::mem::take(is_used));
         }
-        let (queue, is_used) = queues.all.get_mut(target)?;
+        let (queue, is_used, _) = queues.all.get_mut(target)?;
         *is_used = true;
         Some(Arc::clone(queue))
     }
 
-    pub(super) fn queue(&self, target: &Target) -> Arc<Queue> {
+    pub(super) fn queue(&self, request: &Request, target: &Target) -> Arc<Queue> {
         self.known(target).unwrap_or_else(|| {
-            let (queue, mut queues) = (Arc::<Queue>::default(), self.queues.lock());
-            if queues.all.len() < QUEUES_MAX {
-                queues.all.insert(target.clone(), (Arc::clone(&queue), true));
+            let (queue, mut charge) = (Arc::<Queue>::default(), ByteCharge::default());
+            if request.session.charge_optional(&mut charge, QUEUE_BYTES) {
+                self.queues.lock().all.insert(target.clone(), (Arc::clone(&queue), true, charge));
             }
             queue
         })
@@ -83,6 +84,14 @@ impl OfClient {
 impl Queue {
     pub(super) fn has_left(&self) -> bool {
         self.0.lock().has_left
+    }
+
+    /// The time since which every pull has found members with other filters.
+    pub(super) fn disagrees_since_ms(&self, disagrees: bool, now_ms: u64) -> u64 {
+        let mut state = self.0.lock();
+        let since_ms = state.disagrees_since_ms.unwrap_or(now_ms);
+        state.disagrees_since_ms = disagrees.then_some(since_ms);
+        since_ms
     }
 
     /// The rest of the last read, if it continues at this offset.
@@ -177,7 +186,7 @@ fn presence(client: &Client, valid_ms: u32) -> Presence {
 /// Stores the last offsets of a client that has left this group or all, and ends its presence.
 pub(crate) async fn left(client: &Arc<Client>, group: Option<&GroupName>) {
     let mut queues: Vec<Arc<Queue>> = Vec::new();
-    client.pull.queues.lock().all.retain(|target, (queue, _)| {
+    client.pull.queues.lock().all.retain(|target, (queue, ..)| {
         let is_left = group.is_none_or(|group| *group == target.group);
         queues.extend(is_left.then(|| Arc::clone(queue)));
         !is_left

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use geminga_core::{GroupLog, ReadFor, messages::Outgoing};
 use geminga_proto::{
+    access::{Action, Scope},
     dead_letter::{
         self, ATTEMPTS, ORIGIN_OFFSET, ORIGIN_PUBLISH_TIME_MS, ORIGIN_SEGMENT, ORIGIN_TOPIC,
         REASON, SUBSCRIPTION, UNDECODABLE,
@@ -28,7 +29,7 @@ use crate::{
     },
 };
 
-/// Of a message in the retry topic that no member has got yet: the time at which it was first deferred.
+/// Of a message in the retry topic that no member has got yet: the time since which it waits for one.
 pub(super) const DEFERRED_MS: &str = "rocketmq-deferred-ms";
 /// The delay level of the first retry. Each further one has the next.
 const FIRST_LEVEL: i64 = 3;
@@ -85,6 +86,76 @@ pub(super) fn origin(group: &GroupName, content: &Content<'_>) -> Option<(Target
     Some((Target { queue, group: group.clone(), topic }, content.parsed(ORIGIN_OFFSET)))
 }
 
+/// A message in the retry topic needs the grant for the topic that it came from.
+pub(super) fn check_grant(
+    request: &Request,
+    retries: &Target,
+    content: &Content<'_>,
+) -> Result<(), Failure> {
+    let origin = origin(&retries.group, content);
+    let topic = origin.as_ref().map_or(&retries.topic, |(origin, _)| &origin.topic);
+    Ok(request.session.check_subscription(Action::Consume, topic, &retries.group.name)?)
+}
+
+/// Without a grant for the retry topic itself, a commit there may settle only messages that its caller may pull.
+pub(super) async fn check_commit(
+    request: &Request,
+    target: &Target,
+    log: &GroupLog,
+    offset: u64,
+) -> Result<(), Failure> {
+    let whole = || Scope::Subscription(target.topic.clone(), target.group.name.clone());
+    if !target.is_retry() || request.session.may(Action::Consume, &whole()) {
+        return Ok(());
+    }
+    let mut next = log.position().await?.unwrap_or(0);
+    while next < offset {
+        let mut ahead =
+            Ahead::new(log.read(next, (offset - next).min(256) as u32, ReadFor::Copy).await?);
+        if ahead.read.next <= next {
+            return Err(Failure::new(
+                Code::SystemError,
+                format!("offset {offset} is beyond the last retry"),
+            ));
+        }
+        next = ahead.read.next;
+        while let Some(found) = ahead.take().filter(|found| found.offset < offset) {
+            check_grant(request, target, &found.content)?;
+        }
+    }
+    Ok(())
+}
+
+/// A client may name a message's topic without its namespace.
+fn topic_of(request: &Request, group: &GroupName, named: &str) -> Result<TopicName, Failure> {
+    Ok(TopicName::parse(&format!("{}/{}", group.namespace, request.topic(named)?.topic()))?)
+}
+
+/// The log of the queue that the message first came from.
+async fn origin_log(
+    request: &Request,
+    target: &Target,
+    found: &Found<'_>,
+) -> Result<GroupLog, Failure> {
+    let origin = origin(&target.group, &found.content).filter(|_| target.is_retry());
+    let origin = origin.map_or_else(|| target.clone(), |(origin, _)| origin);
+    Ok(origin.subscribe(request, false).await?)
+}
+
+/// Makes a dead letter of a message that a pull cannot deliver.
+pub(super) async fn give_up(
+    request: &Request,
+    target: &Target,
+    found: &Found<'_>,
+    reason: &str,
+) -> Result<(), Failure> {
+    let mut record = copy((target, request.text("topic")?), found);
+    record.headers.remove(DEFERRED_MS);
+    record.headers.entry(ATTEMPTS.to_owned()).or_insert_with(|| "0".to_owned());
+    let log = origin_log(request, target, found).await?;
+    dead_letter(&log, record, reason).await
+}
+
 /// `named` is the target's topic as the client names it.
 fn copy((target, named): (&Target, &str), found: &Found<'_>) -> Record {
     let Found { offset, stored_ms, content, .. } = found;
@@ -127,7 +198,10 @@ pub(super) fn deferred(
     due_ms: u64,
 ) -> Outgoing {
     let mut record = copy(of, found);
-    record.headers.entry(DEFERRED_MS.to_owned()).or_insert_with(|| now_ms.to_string());
+    record
+        .headers
+        .entry(DEFERRED_MS.to_owned())
+        .or_insert_with(|| found.due_ms.unwrap_or(now_ms).to_string());
     Outgoing { deliver_at_ms: due_ms, ..Outgoing::from(record) }
 }
 
@@ -135,7 +209,7 @@ pub(super) fn deferred(
 pub(crate) async fn send_back(request: &Request) -> Result<Response, Failure> {
     let (group, named) = (request.group(request.text("group")?)?, request.text("originTopic")?);
     let Position { is_retry, queue, offset } = Position::of(request.parse("offset")?);
-    let topic = if is_retry { group.retry_topic()? } else { request.topic(named)? };
+    let topic = if is_retry { group.retry_topic()? } else { topic_of(request, &group, named)? };
     let target = Target { queue, group, topic };
     let gone = || Failure::new(Code::SystemError, format!("queue {queue} has no message {offset}"));
     let log = target.log(request).await?.ok_or_else(gone)?;
@@ -148,11 +222,9 @@ pub(crate) async fn send_back(request: &Request) -> Result<Response, Failure> {
         return Err(gone());
     }
     let (record, failed) = (copy((&target, named), &found), found.content.parsed::<u32>(ATTEMPTS));
-    let origin = origin(&target.group, &found.content).filter(|_| is_retry);
+    let log = origin_log(request, &target, &found).await?;
     drop(found);
     drop(ahead);
-    let origin = origin.map_or(target, |(origin, _)| origin);
-    let log = origin.subscribe(request, false).await?;
     let level = request.parse("delayLevel")?;
     store(request, &log, record, i64::from(failed.unwrap_or(0)) + 1, level).await?;
     Ok(Response::ok())
@@ -167,14 +239,12 @@ pub(crate) async fn send_to_retry(request: &Request) -> Result<Response, Failure
         let message = "a message for a retry topic needs the property RETRY_TOPIC: send new messages to an ordinary topic";
         return Err(Failure::new(Code::MessageIllegal, message));
     };
-    // An orderly consumer names the topic without its namespace.
-    let topic = format!("{}/{}", group.namespace, request.topic(named)?.topic());
-    let origin = Target { queue: 0, group, topic: TopicName::parse(&topic)? };
+    let origin = Target { queue: 0, topic: topic_of(request, &group, named)?, group };
     let log = origin.subscribe(request, false).await?;
     let (message, _memory) = send::message_of(request).await?;
     let mut record = Outgoing::from(message).record;
     record.headers.retain(|name, _| !is_note(name) && name != DELIVERY_MS);
-    record.headers.insert(ORIGIN_TOPIC.to_owned(), topic);
+    record.headers.insert(ORIGIN_TOPIC.to_owned(), origin.topic.to_string());
     let attempts = request.optional::<i32>("reconsumeTimes")?.unwrap_or(0).max(1);
     let level = match members::holds_locks(&request.client, &origin.group) {
         true => -1,
@@ -200,8 +270,12 @@ async fn store(
         let deliver_at_ms = request.core().now_ms() + delay_ms(attempts, level);
         return Ok(log.retry(vec![Outgoing { deliver_at_ms, ..Outgoing::from(record) }]).await?);
     }
-    let group = log.subscription().map(|found| found.name.to_string()).unwrap_or_default();
     let reason = if level < 0 { "its consumer gave it up" } else { "its last attempt failed" };
+    dead_letter(log, record, reason).await
+}
+
+async fn dead_letter(log: &GroupLog, mut record: Record, reason: &str) -> Result<(), Failure> {
+    let group = log.subscription().map(|found| found.name.to_string()).unwrap_or_default();
     record.headers.insert(SUBSCRIPTION.to_owned(), group);
     record.headers.insert(REASON.to_owned(), reason.to_owned());
     Ok(log.dead_letter(record.into()).await?)

@@ -1,29 +1,24 @@
 //! Answers pulls. A commit settles all earlier messages, so a pull may pass only a message that no member of the group wants.
 //!
 //! A message that is not due, or is for a member with another filter, is *deferred*: a copy of it goes to the retry topic. A consumer
-//! that keeps order, or has no retry topic, waits at it instead.
+//! that keeps order, or has no retry topic, waits at it instead. One that cannot reach a member becomes a dead letter.
 
 use std::{sync::Arc, time::Duration};
 
 use geminga_core::{GroupLog, LogEnds, ReadFor, Subscription, config::ROCKETMQ};
-use geminga_proto::{
-    access::{Action, Scope},
-    internal::v1::LogRead,
-};
+use geminga_proto::internal::v1::LogRead;
 use geminga_records::filter::{self, Filter};
-use serde::Deserialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     Target,
     ahead::{Ahead, Found},
     check_type, offsets,
-    queues::{ATTEND_EVERY, member_name},
+    queues::{ATTEND_EVERY, Queue, member_name},
     retries::{self, Position},
 };
 use crate::{
     expression::Wanted,
-    pb::{Expression, Syntax},
     remoting::{
         Code, Failure, Request, Response,
         members::{self, Subscribed},
@@ -46,30 +41,8 @@ const BODY_BYTES_MAX: usize = (16 << 20) - 2 * ANSWER_BYTES_MAX;
 const LOOK_AGAIN_MS: u64 = 500;
 /// A message for another member is deferred for as long again as it has been, within these limits.
 const DEFER_MS: (u64, u64) = (5_000, 600_000);
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Checked {
-    subscription_data: CheckedFilter,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct CheckedFilter {
-    expression_type: Option<String>,
-    sub_string: Option<String>,
-}
-
-pub(crate) async fn check_config(request: &Request) -> Result<Response, Failure> {
-    let asked = request.json::<Checked>()?.subscription_data;
-    parse(asked.expression_type.as_deref(), asked.sub_string.as_deref()).map(|_| Response::ok())
-}
-
-fn parse(kind: Option<&str>, text: Option<&str>) -> Result<Wanted, Failure> {
-    let language = if kind == Some("SQL92") { Syntax::Sql } else { Syntax::Tag };
-    let asked = Expression { language: language.into(), text: text.unwrap_or_default().into() };
-    Wanted::of(Some(&asked)).map_err(|bad| Failure::new(Code::SubscriptionParseFailed, bad.message))
-}
+/// It waits for that member for this long, which covers a rolling update.
+const PATIENCE_MS: u64 = 30 * 60_000;
 
 fn passes(filter: Option<&Filter>, content: &Content<'_>) -> bool {
     let header = |name: &str| if name == filter::KEY { content.key } else { content.header(name) };
@@ -110,7 +83,10 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
     };
     let sent = match flags & HAS_FILTER {
         0 => None,
-        _ => Some(parse(request.get("expressionType"), request.get("subscription"))?),
+        _ => {
+            let is_sql = request.get("expressionType") == Some("SQL92");
+            Some(members::parse_filter(is_sql, request.get("subscription").unwrap_or_default())?)
+        }
     };
     let wait_ms: u64 =
         if flags & SUSPENDS == 0 { 0 } else { request.parse("suspendTimeoutMillis")? };
@@ -128,7 +104,7 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
             _ => log,
         });
         let (is_first, mut pause_ms) = (queue.is_none(), LOOK_AGAIN_MS);
-        let queue = queue.get_or_insert_with(|| request.client.pull.queue(&target));
+        let queue = queue.get_or_insert_with(|| request.client.pull.queue(request, &target));
         if queue.has_left() {
             break;
         }
@@ -157,6 +133,7 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
                 }
             };
             if let Some(commit) = commit.take().filter(|_| log.subscription().is_some()) {
+                Box::pin(retries::check_commit(request, &target, log, commit)).await?;
                 queue.commit_soon(request, log, commit);
             }
             // Other pulls may have filled the connection during the read.
@@ -164,9 +141,12 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
                 queue.keep_ahead(request, log, ahead);
                 continue;
             }
-            let mut pulling =
-                Pulling { request, target: &target, log, own, is_pushed, is_first, others: None };
-            let Taken { body, stop } = pulling.take(&mut ahead, messages_max).await?;
+            let heard =
+                subscribed.as_ref().and_then(|found| found.version).filter(|_| sent.is_none());
+            let is_outdated = heard.is_some() && heard < request.optional::<u64>("subVersion")?;
+            let pulling =
+                Pulling { request, target: &target, log, own, is_pushed, is_first, is_outdated };
+            let Taken { body, stop } = pulling.take(queue, &mut ahead, messages_max).await?;
             last = ahead.read.clone();
             let next = stop.map_or(ahead.next_offset(), |(at, _)| at);
             pause_ms = stop.map_or(last.pause_ms, |(_, pause_ms)| pause_ms);
@@ -213,7 +193,7 @@ fn own_filter<'a>(
     match (sent, subscribed.map(|found| &found.wanted)) {
         _ if target.is_retry() => Ok(None),
         (Some(wanted), _) | (None, Some(Ok(wanted))) => Ok(wanted.filter()),
-        (None, Some(Err(cause))) => Err(Failure::new(Code::SubscriptionParseFailed, cause.clone())),
+        (None, Some(Err(cause))) => Err(cause.clone()),
         (None, None) => {
             let message = "the consumer's filter is unknown until its next heartbeat";
             Err(Failure::new(Code::SubscriptionNotExist, message))
@@ -226,6 +206,8 @@ enum Verdict {
     Pass,
     NotBefore(u64),
     ForOthers,
+    /// Until the next heartbeat.
+    Unknown,
 }
 
 struct Taken {
@@ -242,16 +224,26 @@ struct Pulling<'a> {
     is_pushed: bool,
     /// The pull has not waited yet.
     is_first: bool,
-    /// The filters of the group's members, once they were needed.
-    others: Option<Vec<Arc<Subscribed>>>,
+    /// The client has a later subscription than its last heartbeat had.
+    is_outdated: bool,
 }
 
 impl Pulling<'_> {
-    async fn take(&mut self, ahead: &mut Ahead, messages_max: u32) -> Result<Taken, Failure> {
+    async fn take(
+        &self,
+        state: &Queue,
+        ahead: &mut Ahead,
+        messages_max: u32,
+    ) -> Result<Taken, Failure> {
         let (request, target, log) = (self.request, self.target, self.log);
         let (topic, queue, is_retry) = (request.text("topic")?, target.queue, target.is_retry());
         let (of_admin, now_ms) =
             (log.subscription().and_then(stored_filter), request.core().now_ms());
+        let others = match self.own.is_some() && log.subscription().is_some() {
+            true => members::other_filters(&request.client, &target.group, &target.topic),
+            false => Vec::new(),
+        };
+        let disagrees_since_ms = state.disagrees_since_ms(!others.is_empty(), now_ms);
         let (mut body, mut messages, mut stop) = (Vec::new(), 0, None);
         let (mut deferred, mut deferred_bytes, mut for_others) = (Vec::new(), 0, 0);
         while messages < messages_max
@@ -265,14 +257,16 @@ impl Pulling<'_> {
             } else if is_retry {
                 Box::pin(self.judge_retry(&found.content)).await?
             } else {
-                self.judge(&found)
+                self.judge(&found, &others)
             };
             let due_ms = match verdict {
                 Verdict::Pass => continue,
                 Verdict::Deliver if found.content.body.len() > BODY_BYTES_MAX => {
-                    if body.is_empty() && deferred.is_empty() {
-                        return Err(too_large(target, offset));
-                    }
+                    let reason = "it is too large for RocketMQ's remoting clients";
+                    stop = Box::pin(self.give_up(&found, reason)).await;
+                    break;
+                }
+                Verdict::Unknown => {
                     stop = Some((offset, LOOK_AGAIN_MS));
                     break;
                 }
@@ -287,9 +281,15 @@ impl Pulling<'_> {
                 }
                 Verdict::NotBefore(due_ms) => due_ms,
                 Verdict::ForOthers => {
-                    let since_ms = found.content.parsed(retries::DEFERRED_MS).unwrap_or(now_ms);
-                    let pause_ms = now_ms.saturating_sub(since_ms).clamp(DEFER_MS.0, DEFER_MS.1);
-                    found.due_ms.unwrap_or(0).max(now_ms + pause_ms)
+                    let since_ms = if self.may_defer() { now_ms } else { disagrees_since_ms };
+                    let since_ms = found.content.parsed(retries::DEFERRED_MS).unwrap_or(since_ms);
+                    let waited_ms = now_ms.saturating_sub(since_ms);
+                    if waited_ms >= PATIENCE_MS && found.due_ms.is_none() {
+                        let reason = "only a member with another filter wants it";
+                        stop = Box::pin(self.give_up(&found, reason)).await;
+                        break;
+                    }
+                    found.due_ms.unwrap_or(0).max(now_ms + waited_ms.clamp(DEFER_MS.0, DEFER_MS.1))
                 }
             };
             if !self.may_defer() {
@@ -312,6 +312,19 @@ impl Pulling<'_> {
         Ok(Taken { body, stop })
     }
 
+    /// Stores a dead letter, or else returns the stop at this message.
+    async fn give_up(&self, found: &Found<'_>, reason: &str) -> Option<(u64, u64)> {
+        let cause = match self.log.subscription() {
+            Some(_) => {
+                retries::give_up(self.request, self.target, found, reason).await.err()?.message
+            }
+            None => "its consumer has no subscription".to_owned(),
+        };
+        let Target { queue, group, topic } = self.target;
+        tracing::warn!(%topic, queue, %group, offset = found.offset, reason, cause, "a RocketMQ queue waits at a message that can be neither delivered nor made a dead letter");
+        Some((found.offset, WAIT_MS_MAX))
+    }
+
     fn may_defer(&self) -> bool {
         self.is_pushed
             && self.log.subscription().is_some()
@@ -319,36 +332,24 @@ impl Pulling<'_> {
                 || !members::holds_locks(&self.request.client, &self.target.group))
     }
 
-    fn judge(&mut self, found: &Found<'_>) -> Verdict {
+    fn judge(&self, found: &Found<'_>, others: &[Arc<Subscribed>]) -> Verdict {
         if passes(self.own, &found.content) {
             return found.due_ms.map_or(Verdict::Deliver, Verdict::NotBefore);
         }
-        if self.log.subscription().is_none() {
-            return Verdict::Pass;
-        }
-        let (client, Target { group, topic, .. }) = (&self.request.client, self.target);
-        let others =
-            self.others.get_or_insert_with(|| members::other_filters(client, group, topic));
         match others.iter().any(|member| wants(member, &found.content)) {
+            _ if self.is_outdated => Verdict::Unknown,
             true => Verdict::ForOthers,
             false => Verdict::Pass,
         }
     }
 
-    /// A message in the retry topic follows the grants of the topic that it came from. A deferred one also follows its filters and recalls.
+    /// A deferred message follows the filters and recalls of the topic that it came from.
     async fn judge_retry(&self, content: &Content<'_>) -> Result<Verdict, Failure> {
         let (request, group) = (self.request, &self.target.group);
-        let Some((origin, offset)) = retries::origin(group, content) else {
-            request.session.check_subscription(Action::Consume, &self.target.topic, &group.name)?;
-            return Ok(Verdict::Deliver);
-        };
-        let scope = Scope::Subscription(origin.topic.clone(), group.name.clone());
-        if !request.session.may(Action::Consume, &scope) {
-            return Ok(Verdict::ForOthers);
-        }
-        let Some(offset) = offset.filter(|_| content.header(retries::DEFERRED_MS).is_some()) else {
-            return Ok(Verdict::Deliver);
-        };
+        retries::check_grant(request, self.target, content)?;
+        let origin =
+            content.header(retries::DEFERRED_MS).and_then(|_| retries::origin(group, content));
+        let Some((origin, Some(offset))) = origin else { return Ok(Verdict::Deliver) };
         let own = origin.subscribed(request).map(|own| wants(&own, content));
         if own != Some(true) {
             let others = members::other_filters(&request.client, group, &origin.topic);
@@ -368,12 +369,4 @@ impl Pulling<'_> {
         let is_recalled = is_stored && Ahead::new(read).next_offset() != offset;
         Ok(if is_recalled { Verdict::Pass } else { Verdict::Deliver })
     }
-}
-
-fn too_large(Target { queue, group, topic }: &Target, offset: u64) -> Failure {
-    tracing::warn!(%topic, queue, %group, offset, "a message is too large for RocketMQ's remoting clients: seek past it");
-    let message = format!(
-        "message {offset} of queue {queue} has more than {BODY_BYTES_MAX} bytes: read it with another client, and pass it with geminga sub seek"
-    );
-    Failure::new(Code::MessageIllegal, message)
 }
