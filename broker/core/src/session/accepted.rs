@@ -37,7 +37,8 @@ pub enum Credentials<'a> {
     Token(Secret),
     /// A login name and its password, or any name and a token.
     Password { user: String, password: Secret },
-    /// A login name with the HMAC-SHA1 of `signed` under its secret key, or a token with any signature.
+    /// A login name with the HMAC-SHA1 of `signed` under its secret key, or a token with any signature. A token needs TLS
+    /// if the broker offers it, since each request repeats it.
     Signature { key: Secret, signed: Vec<u8>, signature: Vec<u8> },
     /// Those that [`Accepted::authenticate`] has accepted on this connection.
     Of(&'a Session),
@@ -214,8 +215,22 @@ impl Accepted {
             }
             Credentials::Signature { key, signed, signature } => {
                 let evidence = Evidence::Signature { signed: &signed, signature: &signature };
-                Box::pin(authorizer.identify_signer(key.reveal(), evidence, peer, self.peer()))
-                    .await
+                let identified =
+                    authorizer.identify_signer(key.reveal(), evidence, peer, self.peer());
+                let (pass, config) = (Box::pin(identified).await?, &self.shared.config);
+                if *peer == Peer::Plain
+                    && (config.links.tls.is_some() || config.optional_tls.is_some())
+                    && authorizer.mode() == crate::config::Mode::On
+                    && authorizer.signing_key(&pass).is_none()
+                {
+                    let why = "a token as access key needs TLS: turn it on in the client, or use a key pair";
+                    return Err(authorizer.authentication_failed(
+                        self.peer(),
+                        unauthenticated(why),
+                        true,
+                    ));
+                }
+                Ok(pass)
             }
             Credentials::Of(session) => {
                 let pass = session.connection.pass();

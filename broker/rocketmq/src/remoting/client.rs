@@ -5,7 +5,7 @@ use std::{
     io,
     net::SocketAddr,
     ops::Deref,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Once, atomic::Ordering},
     task::{Context, Poll, Waker},
 };
 
@@ -37,8 +37,9 @@ pub(crate) struct Client {
     pub pull: pull::OfClient,
     pub members: members::OfClient,
     out: Mutex<Outgoing>,
-    /// Notified when the connection has space for messages again, stops or closes.
+    /// Notified when the connection has space for messages again, stops, closes or is given up.
     changed: Notify,
+    warned: Once,
 }
 
 #[derive(Default)]
@@ -49,6 +50,7 @@ struct Outgoing {
     closed_because: Option<String>,
     hung_up: bool,
     is_stopping: bool,
+    is_given_up: bool,
 }
 
 impl Outgoing {
@@ -79,6 +81,7 @@ impl Client {
             members: Default::default(),
             out: Mutex::default(),
             changed: Notify::new(),
+            warned: Once::new(),
         })
     }
 
@@ -94,11 +97,16 @@ impl Client {
 
     pub(super) fn answer(&self, request: &Command, result: Result<Response, Failure>) {
         let response = result.unwrap_or_else(|failure| {
-            self.remoting.metrics.error(
-                code::name(request.code),
-                failure.code.name(),
-                &failure.message,
-            );
+            let (metrics, call) = (&self.remoting.metrics, code::name(request.code));
+            metrics.error(call, failure.code.name(), &failure.message);
+            let is_lost = request.is_one_way() && code::is_send(request.code);
+            metrics.one_way_refused.inc_by(u64::from(is_lost));
+            if is_lost || request.code == code::END_TRANSACTION {
+                self.warned.call_once(|| {
+                    let (topic, cause) = (request.get("topic"), &failure.message);
+                    tracing::warn!(client = %self.peer, call, topic, %cause, "refused a one-way request, which its RocketMQ client does not notice; further ones of this connection are only counted");
+                });
+            }
             // Java's client 4.9 takes any error for "no offset", and jumps to the end of the queue.
             let reads_errors = request.language == "JAVA" && !request.is_of_old_java();
             if request.code == code::QUERY_CONSUMER_OFFSET && !reads_errors {
@@ -133,6 +141,17 @@ impl Client {
     pub(super) fn stop(&self) {
         self.out.lock().is_stopping = true;
         self.changed.notify_waiters();
+    }
+
+    /// Resolves when the client may have repeated its requests elsewhere (O9). Cancel-safe.
+    pub(super) async fn given_up(&self) {
+        self.until(|out| out.is_given_up).await;
+    }
+
+    pub(super) fn give_up(&self) {
+        if !std::mem::replace(&mut self.out.lock().is_given_up, true) {
+            self.changed.notify_waiters();
+        }
     }
 
     async fn until(&self, holds: fn(&Outgoing) -> bool) {

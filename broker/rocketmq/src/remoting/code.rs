@@ -14,6 +14,10 @@ macro_rules! codes {
     };
 }
 
+pub(super) fn is_send(code: i32) -> bool {
+    matches!(code, SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE)
+}
+
 codes! {
     SEND_MESSAGE = 10,
     PULL_MESSAGE = 11,

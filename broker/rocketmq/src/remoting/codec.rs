@@ -26,6 +26,8 @@ pub(super) const LENGTHS_BYTES: usize = 8;
 /// Enough for the longest properties, with every byte escaped.
 const HEADER_BYTES_MAX: usize = 256 << 10;
 const FIELDS_MAX: usize = 64;
+/// A request may wait for long. A smaller body is copied, or it would keep the far larger buffer alive that it was read into.
+const SHARED_BYTES_MIN: usize = 16 << 10;
 const RESPONSE: i32 = 1;
 const ONE_WAY: i32 = 2;
 /// RocketMQ's number for 4.9.4. Clients refuse SQL filters with a broker before 4.1.
@@ -183,14 +185,14 @@ impl Command {
         let lengths = lengths.ok_or_else(|| malformed("its length is wrong"))?;
         let header = &frame[LENGTHS_BYTES..LENGTHS_BYTES + lengths.header];
         let command = match lengths.format {
-            Format::Json => from_json(header).map_err(|_| malformed("its header is invalid"))?,
-            Format::Binary => {
-                from_binary(header).ok_or_else(|| malformed("its header is invalid"))?
-            }
+            Format::Json => from_json(header).ok(),
+            Format::Binary => from_binary(header),
         };
         frame.advance(LENGTHS_BYTES + lengths.header);
-        // A pull waits for long, and must not keep the buffer alive that it was read into.
-        Ok(if frame.is_empty() { command } else { command.with_body(frame) })
+        if frame.len() < SHARED_BYTES_MIN {
+            frame = Bytes::copy_from_slice(&frame);
+        }
+        Ok(command.ok_or_else(|| malformed("its header is invalid"))?.with_body(frame))
     }
 
     /// The whole frame.
@@ -252,7 +254,6 @@ fn letter_of(name: &str) -> Option<&'static str> {
     Some(match name {
         "producerGroup" => "a",
         "topic" => "b",
-        "defaultTopic" => "c",
         "defaultTopicQueueNums" => "d",
         "queueId" => "e",
         "sysFlag" => "f",
@@ -260,7 +261,6 @@ fn letter_of(name: &str) -> Option<&'static str> {
         "flag" => "h",
         "properties" => "i",
         "reconsumeTimes" => "j",
-        "unitMode" => "k",
         "maxReconsumeTimes" => "l",
         "batch" => "m",
         _ => return None,
@@ -538,6 +538,13 @@ mod tests {
             let long = empty.with("a", "x".repeat(HEADER_BYTES_MAX)).encode();
             assert!(Lengths::of(&long[..LENGTHS_BYTES], usize::MAX).is_err());
         }
+    }
+
+    #[test]
+    fn a_small_request_lets_go_of_the_buffer_that_it_was_read_into() {
+        let buffer = Command::new(1).with_body("x").encode();
+        let request = Command::decode(buffer.clone()).unwrap();
+        assert!(buffer.is_unique() && request.body == "x");
     }
 
     proptest! {

@@ -11,7 +11,7 @@ use std::{
 
 use futures::{
     FutureExt,
-    future::{BoxFuture, MaybeDone, maybe_done},
+    future::{BoxFuture, MaybeDone, join, maybe_done},
 };
 use geminga_core::{Accepted, Refusal, Session, Socket, WriteBuffer, config::ROCKETMQ};
 use geminga_runtime::{
@@ -21,12 +21,12 @@ use geminga_runtime::{
 use tokio::{
     io::AsyncWriteExt,
     task::coop,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tracing::Instrument;
 
 use super::{
-    Client, Command, Remoting, Request,
+    Client, Command, Remoting, Request, code,
     incoming::{Held, Incoming},
     login::{Logins, log_in},
     members,
@@ -37,7 +37,8 @@ use super::{
 const PASS_BYTES: u64 = 512 << 10;
 /// A connection ends after this many keep-alive intervals without a frame: by default RocketMQ's 120 s. Heartbeats come every 30 s.
 const SILENT_INTERVALS_MAX: u32 = 6;
-/// The time to finish a client's last requests after its connection has ended, unless it has given them up.
+/// The time to finish a client's last requests after its connection has ended, unless it has given them up. One-way sends
+/// have no limit, since nobody repeats them.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// The time for a client to read its last answers and disconnect.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -65,6 +66,8 @@ enum Phase {
     Stopping,
     /// The last answer is written. Only one-way requests are carried out: the client repeats the others on a new connection.
     Closing,
+    /// Nothing more is read.
+    Closed,
 }
 
 struct Connection {
@@ -79,7 +82,7 @@ struct Connection {
     alarm: Alarm,
     check_at: Instant,
     silent_intervals: u32,
-    /// Once it is done, the client may have repeated its requests elsewhere, and none is carried out (O9).
+    /// Once it is done, the client may have repeated its requests elsewhere, and only one-way sends are carried out (O9).
     given_up: MaybeDone<PollOnWake<'static, ()>>,
     stops: PollOnWake<'static, ()>,
     phase: Phase,
@@ -100,7 +103,7 @@ impl Connection {
             alarm: Alarm::default(),
             check_at: Instant::now() + core.config().limits.keepalive_interval,
             silent_intervals: 0,
-            given_up: maybe_done(PollOnWake::new(client.accepted.clone().all_given_up())),
+            given_up: maybe_done(PollOnWake::new(given_up(Arc::clone(&client)))),
             stops: PollOnWake::new(stops),
             phase: Phase::Serving,
             client,
@@ -120,19 +123,46 @@ impl Connection {
         // While the broker stops, a load balancer may close connections whose clients go on.
         let hung_up = self.phase == Phase::Serving && ended.as_ref().is_err_and(is_hang_up);
         let unwritten = self.client.end(hung_up);
-        let _closed_anyway = timeout(CLOSE_MAX, self.close(unwritten, ended.is_ok())).await;
-        let Self { client, socket, incoming, router, given_up, .. } = self;
-        drop((socket, incoming));
-        tokio::select! {
-            biased;
-            () = given_up => {}
-            _or_dropped = timeout(LINGER_MAX, Box::pin(router.finish())) => {}
-        }
-        Box::pin(members::closed(&client)).await;
+        let is_unreadable = ended.is_err_and(|error| {
+            matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied)
+        });
+        self.phase = if is_unreadable { Phase::Closed } else { Phase::Closing };
+        self.router.drop_pulls();
+        let _closed_anyway = timeout(CLOSE_MAX, self.close(unwritten)).await;
+        self.socket.charge_unsent(0);
+        self.check_at = Instant::now() + CLOSE_MAX;
+        // Its queues move after its last commits, and do not wait for its sends.
+        let has_committed = |this: &Self| {
+            matches!(this.given_up, MaybeDone::Done(()))
+                || (this.phase == Phase::Closed && this.router.has_only_sends())
+        };
+        poll_fn(|context| self.linger(context, has_committed)).await;
+        let client = Arc::clone(&self.client);
+        let is_done = |this: &Self| this.phase == Phase::Closed && this.router.is_idle();
+        let sends = poll_fn(|context| self.linger(context, is_done));
+        join(Box::pin(members::closed(&client)), sends).await;
     }
 
-    /// Reads on until the client closes its end. Unread data would reset the socket, and the client would lose its last answers.
-    async fn close(&mut self, mut unwritten: WriteBuffer, takes_one_way: bool) -> io::Result<()> {
+    /// A pass after the end. The socket stays, so that the connection still counts for its limits.
+    fn linger(&mut self, context: &mut Context<'_>, is_done: fn(&Self) -> bool) -> Poll<()> {
+        if self.phase == Phase::Closing {
+            let (has_waited, read) = (self.incoming.is_reserving(), self.read(context));
+            if has_waited || self.incoming.is_reserving() {
+                self.check_at = Instant::now() + CLOSE_MAX;
+            }
+            if read.is_err() || self.alarm.poll_until(context, Some(self.check_at)).is_ready() {
+                self.phase = Phase::Closed;
+            }
+        }
+        if self.given_up.poll_unpin(context).is_ready() {
+            self.client.give_up();
+            self.router.keep_only_sends();
+        }
+        self.router.poll(context);
+        if is_done(self) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    async fn close(&mut self, mut unwritten: WriteBuffer) -> io::Result<()> {
         if self.is_old_java {
             // It notices no end of the stream, and its requests would wait for their timeouts: 30 s for a pull. At an empty frame it
             // closes the connection itself, and repeats them.
@@ -140,16 +170,11 @@ impl Connection {
         }
         poll_fn(|context| unwritten.poll_write(context, &mut self.socket)).await?;
         self.socket.shutdown().await?;
-        if !takes_one_way {
-            return tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await.map(drop);
+        if self.phase == Phase::Closed {
+            // Unread data would reset the socket, and the client would lose its last answers.
+            tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await?;
         }
-        self.phase = Phase::Closing;
-        poll_fn(|context| -> Poll<io::Result<()>> {
-            self.read(context)?;
-            self.router.poll(context);
-            Poll::Pending
-        })
-        .await
+        Ok(())
     }
 
     /// One pass. Ready without an error when the broker stops and everything is answered.
@@ -220,7 +245,10 @@ impl Connection {
     }
 
     fn route(&mut self, command: Command, session: Arc<Session>, arrived: Instant, held: Held) {
-        if self.phase != Phase::Closing || command.is_one_way() {
+        // Go's client marks no request as one-way. These two may be repeated.
+        let is_commit =
+            matches!(command.code, code::UPDATE_CONSUMER_OFFSET | code::END_TRANSACTION);
+        if self.phase != Phase::Closing || command.is_one_way() || is_commit {
             let client = Arc::clone(&self.client);
             self.router.route(Request { command, session, client, arrived, held });
         }
@@ -247,6 +275,14 @@ impl Connection {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the client sends no heartbeats"));
         }
         Ok(())
+    }
+}
+
+async fn given_up(client: Arc<Client>) {
+    tokio::select! {
+        biased;
+        () = client.accepted.clone().all_given_up() => {}
+        () = client.closed().then(|()| sleep(LINGER_MAX)) => {}
     }
 }
 

@@ -36,7 +36,7 @@ const RENAMED: [(&str, &str); 9] = [
     ("KEYS", KEYS),
 ];
 /// System properties that describe one send or one delivery, and become no header.
-const TRANSIENT: [&str; 15] = [
+const TRANSIENT: [&str; 16] = [
     "WAIT",
     "DELAY",
     "TIMER_DELAY_SEC",
@@ -51,8 +51,11 @@ const TRANSIENT: [&str; 15] = [
     "RECONSUME_TIME",
     "MAX_RECONSUME_TIMES",
     "TRANSACTION_CHECK_TIMES",
+    TRANSACTION_ID,
     KEY,
 ];
+/// Go's client answers a check with this id, and ignores the one in the check's header.
+pub(super) const TRANSACTION_ID: &str = "__transactionId__";
 const KEY: &str = "__SHARDINGKEY";
 /// Goes before the name of another protocol's header that a client would take for a system property.
 const OWN_PREFIX: &[u8] = b"header.";

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    future::poll_fn,
     task::{Context, Poll},
 };
 
@@ -41,9 +40,7 @@ impl Router {
             {
                 self.others.push(work(number, request));
             }
-            code::SEND_MESSAGE | code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE => {
-                self.sends.accept(request);
-            }
+            sent if code::is_send(sent) => self.sends.accept(request),
             code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => match self.admit_pull(&mut request) {
                 Ok(()) => self.pulls.push(work(number, request)),
                 Err(failure) => request.answer(Err(failure)),
@@ -91,17 +88,19 @@ impl Router {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.sends.is_idle() && self.pulls.is_empty() && self.others.is_empty()
+        self.sends.is_idle() && self.has_only_sends()
     }
 
-    /// Carries out the requests of a connection that has ended, since some were one-way.
-    pub(super) async fn finish(mut self) {
+    pub(super) fn has_only_sends(&self) -> bool {
+        self.pulls.is_empty() && self.others.is_empty()
+    }
+
+    pub(super) fn drop_pulls(&mut self) {
         self.pulls.clear();
-        poll_fn(|context| {
-            self.poll(context);
-            if self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+    }
+
+    pub(super) fn keep_only_sends(&mut self) {
+        *self = Self { sends: std::mem::take(&mut self.sends), ..Self::default() };
     }
 }
 

@@ -3,8 +3,15 @@
 use std::{fs, time::Duration};
 
 use geminga_broker::config::{ListenerConfig, ROCKETMQ};
-use geminga_proto::admin::v1::{CredentialKind, NewCredential, SetUserRequest};
+use geminga_proto::{
+    access::{Principal, TokenHash},
+    admin::v1::{CredentialKind, NewCredential, SetUserRequest},
+};
 use geminga_rocketmq::remoting::{Code, Command, Format, code};
+use geminga_runtime::{
+    clock::{Clock, SystemClock},
+    tls::{Authority, ClientFiles, ClientTls, ServerFiles, ServerTls, Trust},
+};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -14,7 +21,7 @@ use tokio::{
 use super::{NEW_JAVA, Remote, listening, started};
 use crate::{
     access::{ADMIN_TOKEN, on},
-    harness::{Cluster, TIMEOUT},
+    harness::{Cluster, TIMEOUT, eventually},
 };
 
 fn route(topic: &str) -> Command {
@@ -75,12 +82,20 @@ async fn pops_and_mqadmin_get_an_answer_that_names_the_native_way() {
 }
 
 #[tokio::test]
-async fn the_signature_of_every_request_is_checked_and_a_token_needs_none() {
+async fn the_signature_of_every_request_is_checked_and_a_token_needs_tls_instead() {
+    let (authority, now) = (Authority::generate().expect("made"), SystemClock.now());
+    let issued = authority.issue(&["127.0.0.1".to_owned()], now, Duration::from_secs(3_600));
+    let directory = tempfile::tempdir().expect("made");
+    let (cert_file, key_file) =
+        issued.expect("issued").save(directory.path(), "own").expect("saved");
+    let files =
+        ServerFiles { cert_file, key_file, member: None, client_ca_file: None, public: None };
     let file = tempfile::NamedTempFile::new().expect("made");
     fs::write(&file, "k".repeat(32)).expect("written");
     let cluster = Cluster::start_with(|config| {
         listening(config);
         on(config);
+        config.optional_tls = Some(ServerTls::new(files).expect("loaded"));
         config.auth.encryption_key_file = Some(file.path().to_owned());
     })
     .await;
@@ -100,7 +115,38 @@ async fn the_signature_of_every_request_is_checked_and_a_token_needs_none() {
     for _ in 0..20 {
         remote.ok(signed.clone().with("topic", "TBW102")).await;
     }
-    remote.ok(route("TBW102").with("AccessKey", ADMIN_TOKEN)).await;
+
+    let with_token = route("TBW102").with("AccessKey", ADMIN_TOKEN);
+    let refusal = remote.call(with_token.clone()).await;
+    assert!(refusal.code == Code::NoPermission as i32 && refusal.remark.contains("needs TLS"));
+    let trust = Trust::Pem(authority.root(now).expect("made").certificate);
+    let tls = ClientTls::new(ClientFiles { trust, identity: None }).expect("loaded");
+    let socket = Remote::to(cluster.broker()).await.socket;
+    let mut secure = tls.connect(socket, "127.0.0.1", None).await.expect("TLS");
+    secure.write_all(&with_token.encode()).await.expect("written");
+    secure.flush().await.expect("written");
+    let length = timeout(TIMEOUT, secure.read_u32()).await.expect("an answer").expect("read");
+    let mut frame = length.to_be_bytes().to_vec();
+    frame.resize(4 + length as usize, 0);
+    secure.read_exact(&mut frame[4..]).await.expect("read");
+    assert_eq!(Command::decode(frame.into()).expect("a frame").code, 0);
+}
+
+#[tokio::test]
+async fn an_idle_connection_ends_when_any_of_its_access_keys_is_revoked() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        on(config);
+    })
+    .await;
+    let token = cluster.user("app", &["publish public"]).await;
+    let mut remote = Remote::to(cluster.broker()).await;
+    for key in [token.as_str(), ADMIN_TOKEN] {
+        remote.ok(route("TBW102").with("AccessKey", key)).await;
+    }
+    let (user, hash) = (Principal::parse("user:app").expect("a name"), TokenHash::of(&token));
+    assert!(cluster.admin().await.revoke_token(&user, &hash).await.expect("revoked"));
+    assert_eq!(remote.try_answer(0).await, None);
 }
 
 #[tokio::test]
@@ -119,13 +165,20 @@ async fn a_broker_that_requires_tls_refuses_a_token_in_plain_text_and_names_the_
 
 #[tokio::test]
 async fn a_client_that_takes_an_error_for_a_missing_offset_is_disconnected_instead() {
-    let (_cluster, mut remote) = started().await;
+    let (cluster, mut remote) = started().await;
     let old = Command::new(code::QUERY_CONSUMER_OFFSET);
     let mut new = old.clone();
     new.version = NEW_JAVA;
     assert_eq!(remote.call(new).await.code, Code::SystemError as i32);
     let opaque = remote.start(old).await;
     assert_eq!(remote.try_answer(opaque).await, None);
+    // Its producers share the connection.
+    let send = Command::new(code::SEND_MESSAGE_V2).with("b", "t").with("e", 0).with_body("x");
+    remote.one_way(send.clone()).await;
+    drop(remote);
+    let connections = || cluster.metric("geminga_broker_rocketmq_connections");
+    eventually("the connection is done", async || connections() == 0).await;
+    assert_eq!(Remote::to(cluster.broker()).await.ok(send).await.get("queueOffset"), Some("1"));
 }
 
 #[tokio::test]

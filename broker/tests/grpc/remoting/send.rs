@@ -13,10 +13,14 @@ use geminga_proto::{
 };
 use geminga_rocketmq::remoting::{Code, Command, Response, code};
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    io::AsyncWriteExt,
+    time::{sleep, timeout},
+};
 
 use super::{Remote, TOPIC, listening, started};
 use crate::{
+    access::on,
     harness::{Client, Cluster, Pair, TIMEOUT, eventually, refused},
     messages::{message, receive_all, subscribed},
 };
@@ -134,6 +138,21 @@ async fn a_batch_is_stored_whole_or_not_at_all() {
 }
 
 #[tokio::test]
+async fn a_batch_cannot_put_a_key_into_a_second_queue() {
+    let cluster = Cluster::start_with(listening).await;
+    let mut remote = Remote::to(cluster.broker()).await;
+    let batch = |keys: &str| {
+        let one = |key: u8| {
+            [&[0_u8; 16][..], &b"\0\0\0\x01x\0\x0f__SHARDINGKEY\x01"[..], &[key][..]].concat()
+        };
+        request(code::SEND_BATCH_MESSAGE, 0, "", keys.bytes().flat_map(one).collect::<Vec<u8>>())
+    };
+    let single = remote.ok(send("__SHARDINGKEY=a", "x")).await;
+    assert_eq!(remote.ok(batch("aa")).await.get("queueId"), single.get("queueId"));
+    assert_eq!(remote.call(batch("abcdefghijklmnop")).await.code, Code::MessageIllegal as i32);
+}
+
+#[tokio::test]
 async fn a_compressed_body_is_stored_plain_and_a_bad_send_fails_alone() {
     let (_cluster, client, mut remote) = with_subscription().await;
     // A zstd frame whose blocks each repeat one letter 131,072 times.
@@ -155,7 +174,7 @@ async fn a_compressed_body_is_stored_plain_and_a_bad_send_fails_alone() {
 }
 
 #[tokio::test]
-async fn a_one_way_send_waits_for_the_publish_rate_and_a_refused_one_is_counted() {
+async fn a_one_way_send_waits_for_the_rate_beyond_its_connection_and_a_refused_one_is_counted() {
     let (cluster, mut remote) = started().await;
     let client = cluster.client().await;
     let set_rate = async |bytes: u64| {
@@ -172,11 +191,18 @@ async fn a_one_way_send_waits_for_the_publish_rate_and_a_refused_one_is_counted(
     };
     timeout(TIMEOUT, until_refused).await.expect("the rate applies");
     let refusals = || cluster.metric("geminga_broker_refused_total{reason=\"RATE_LIMITED\"}");
+    let mut leaving = Remote::to(cluster.broker()).await;
+    leaving.one_way(send("", "waits")).await;
+    let given_up = leaving.start(send("", "given up")).await;
+    leaving.one_way(send("DELAY=soon", "invalid")).await;
+    leaving.socket.shutdown().await.expect("closed");
+    assert_eq!(leaving.try_answer(given_up).await, None);
+    // The pause between two attempts is longer than `stale_after`.
     let before = refusals();
-    remote.one_way(send("", "waits")).await;
-    remote.one_way(send("DELAY=soon", "invalid")).await;
-    eventually("it meets the limit", async || refusals() > before).await;
+    eventually("it is repeated", async || refusals() > before + 1).await;
     set_rate(1 << 30).await;
+    let connections = || cluster.metric("geminga_broker_rocketmq_connections");
+    eventually("its connection is done", async || connections() == 1).await;
     assert_eq!(remote.ok(send("", "x")).await.parse::<u64>("queueOffset"), Ok(stored + 1));
     assert_eq!(cluster.metric("geminga_broker_rocketmq_one_way_refused_total"), 1);
 }
@@ -227,6 +253,47 @@ async fn only_a_committed_message_is_published_and_only_once() {
     }
     remote.ok(send("", "last")).await;
     assert_eq!(bodies(&client, 2).await, ["committed", "last"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_publishes_to_the_queue_of_its_receipt() {
+    let cluster = Cluster::start_with(listening).await;
+    let client = subscribed(&cluster, 4, SubscriptionType::Shared).await;
+    let mut remote = Remote::to(cluster.broker()).await;
+    for (queue, key) in [(2, ""), (2, ""), (0, "k"), (1, "k")] {
+        let properties = format!("TRAN_MSG=true,PGROUP=a,__SHARDINGKEY={key}");
+        let receipt = remote.ok(request(code::SEND_MESSAGE_V2, queue, &properties, "x")).await;
+        remote.ok(end(&receipt, COMMIT)).await;
+        let got = receive_all(&client, 1).await.remove(0);
+        assert_eq!(receipt.parse::<u32>("queueId"), Ok(got.segment));
+    }
+}
+
+/// Go's client reads the id from the message, which may still have that of an earlier send.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_needs_the_grant_to_publish_and_has_its_id_in_the_message() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        on(config);
+    })
+    .await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    let broker = cluster.broker();
+    let (mut producer, mut stranger) = (Remote::to(broker).await, Remote::to(broker).await);
+    producer.token = Some(cluster.user("producer", &["publish public"]).await);
+    stranger.token = Some(cluster.user("stranger", &["consume public"]).await);
+    stranger.ok(heartbeat("a")).await;
+    // Checks go round, so the stranger would get some of them.
+    for _ in 0..16 {
+        let receipt = producer.ok(half("a,__transactionId__=stale", "x").with("a", "a")).await;
+        assert_eq!(stranger.call(end(&receipt, ROLLBACK)).await.code, Code::NoPermission as i32);
+    }
+    for _ in 0..16 {
+        let check = producer.pushed().await;
+        let (text, id) = (String::from_utf8_lossy(&check.body), field(&check, "transactionId"));
+        assert!(text.contains(&format!("\u{2}__transactionId__\u{1}{id}\u{2}")), "{text:?}");
+        assert_eq!(text.matches("__transactionId__").count(), 1, "{text:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

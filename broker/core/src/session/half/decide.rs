@@ -256,6 +256,7 @@ impl Session {
             self.ask_half(logs.outcomes, Ask::Store(join)).await?;
             let request = SendRequest {
                 topic: topic.to_string(),
+                segment: record.segment,
                 txn: txn.to_owned(),
                 ..SendRequest::default()
             };

@@ -104,18 +104,20 @@ impl Session {
     /// # Errors
     /// As [`Self::send`]; BACKLOG_QUOTA while the topic has too many undecided messages, or too many bytes of them.
     pub fn prepare_half(&self, request: PrepareHalfRequest) -> Call<'_, PrepareHalfResponse> {
-        self.prepare_half_for(String::new(), request)
+        self.prepare_half_for(String::new(), None, request)
     }
 
-    /// As [`Self::prepare_half`], for a message that only [`Self::check_half_for`] this group returns.
+    /// As [`Self::prepare_half`], for a message that only [`Self::check_half_for`] this group returns. Its commit publishes
+    /// it to `segment`, if there is one.
     pub fn prepare_half_for(
         &self,
         group: String,
+        segment: Option<u32>,
         request: PrepareHalfRequest,
     ) -> Call<'_, PrepareHalfResponse> {
-        self.in_time(
-            async move { Box::pin(self.admitted(&request)?.prepare(group, request)).await },
-        )
+        self.in_time(async move {
+            Box::pin(self.admitted(&request)?.prepare(group, segment, request)).await
+        })
     }
 
     /// Lists a topic's undecided messages, and then its dead letters.
@@ -151,6 +153,7 @@ impl Session {
     async fn prepare(
         &self,
         checker_group: String,
+        segment: Option<u32>,
         request: PrepareHalfRequest,
     ) -> Result<PrepareHalfResponse, Refusal> {
         let shared = &self.shared;
@@ -189,6 +192,7 @@ impl Session {
             message: Some(message),
             check_after_ms,
             checker_group,
+            segment,
             ..HalfRecord::default()
         };
         let batch = Batch { traceparent, ..batch_of(&record, first_check_ms(&record)) };

@@ -3,7 +3,8 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Once, Weak},
+    slice,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -23,7 +24,6 @@ use tokio::{
 };
 
 use super::{
-    answer,
     convert::{illegal, is_batch, property},
     receipt,
     round::{Ready, Target, repeated},
@@ -31,7 +31,7 @@ use super::{
 use crate::{
     remoting::{
         BROKER_NAME, Client, Command, Failure, Remoting, Request, Response, code,
-        message::{Content, PRODUCER_GROUP, Place, offset_id},
+        message::{Content, PRODUCER_GROUP, Place, TRANSACTION_ID, offset_id},
     },
     send::REPEAT_EVERY,
 };
@@ -49,6 +49,9 @@ const GROUPS_MAX: usize = 1_000;
 /// A producer without a heartbeat for this long gets no checks, as in RocketMQ.
 const SILENT_AFTER: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// RocketMQ 5's default `transactionCheckInterval`.
+const SWEEP_EVERY: Duration = Duration::from_secs(30);
+const ACTIVE_FOR: Duration = Duration::from_secs(60);
 const TOPICS_AT_ONCE: usize = 16;
 const CHECKS_AT_ONCE: u32 = 256;
 
@@ -56,15 +59,35 @@ pub(crate) struct OfClient {
     /// By its full name: each producer group's credentials, and when it was last heard of.
     groups: Mutex<BTreeMap<String, (Arc<Session>, Instant)>>,
     decisions: Semaphore,
-    /// Of a refused one-way send.
-    pub(super) warned: Once,
 }
 
 impl Default for OfClient {
     fn default() -> Self {
-        let decisions = Semaphore::new(DECISIONS_AT_ONCE);
-        Self { groups: Mutex::default(), decisions, warned: Once::new() }
+        Self { groups: Mutex::default(), decisions: Semaphore::new(DECISIONS_AT_ONCE) }
     }
+}
+
+/// A broker asks the topics of its own recent transactions and checks at each look, and the others only in a sweep.
+#[derive(Default)]
+pub(super) struct Looks {
+    active_at: BTreeMap<TopicName, Instant>,
+    /// None if a producer has connected since.
+    swept_at: Option<Instant>,
+}
+
+impl Looks {
+    fn topics(&mut self, now: Instant, all: impl FnOnce() -> Vec<TopicName>) -> Vec<TopicName> {
+        self.active_at.retain(|_, at| now < *at + ACTIVE_FOR);
+        if self.swept_at.is_some_and(|at| now < at + SWEEP_EVERY) {
+            return self.active_at.keys().cloned().collect();
+        }
+        self.swept_at = Some(now);
+        all()
+    }
+}
+
+fn note_active(remoting: &Remoting, topic: &TopicName) {
+    remoting.send.looks.lock().active_at.insert(topic.clone(), Instant::now());
 }
 
 /// Notes that the request's client has producers of these groups.
@@ -74,8 +97,10 @@ pub(crate) fn heard_of<'a>(request: &Request, groups: impl Iterator<Item = &'a s
         let Ok(name) = request.group(group).map(|group| group.to_string()) else { continue };
         request.remoting().send.producers.lock().insert(client.id, Arc::downgrade(client));
         let mut own = client.send.groups.lock();
-        if own.len() < GROUPS_MAX || own.contains_key(&name) {
-            own.insert(name, (Arc::clone(&request.session), Instant::now()));
+        if (own.len() < GROUPS_MAX || own.contains_key(&name))
+            && own.insert(name, (Arc::clone(&request.session), Instant::now())).is_none()
+        {
+            request.remoting().send.looks.lock().swept_at = None;
         }
     }
 }
@@ -94,7 +119,7 @@ pub(super) fn is_half(request: &Request, message: &Outgoing) -> bool {
 
 pub(super) async fn prepare(target: &Target, Ready { request, mut converted }: Ready) {
     let message = converted.messages.swap_remove(0);
-    answer(&request, store(target, &request, message).await);
+    request.answer(store(target, &request, message).await);
 }
 
 async fn store(target: &Target, request: &Request, message: Outgoing) -> Result<Response, Failure> {
@@ -109,14 +134,18 @@ async fn store(target: &Target, request: &Request, message: Outgoing) -> Result<
     heard_of(request, request.get("producerGroup").into_iter());
     let immune_s = property(request, "CHECK_IMMUNITY_TIME_IN_SECONDS");
     let immune_s = immune_s.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+    let segment = target.segment_for(slice::from_ref(&message))?;
+    // A key follows a split that comes before the commit.
+    let chosen = message.record.key.is_none().then_some(segment);
     let prepare = PrepareHalfRequest {
         topic: target.topic.name.to_string(),
         message: Some(message.into()),
         check_after_ms: immune_s.saturating_mul(1_000),
     };
-    let call = || request.session.prepare_half_for(group.clone(), prepare.clone());
+    let call = || request.session.prepare_half_for(group.clone(), chosen, prepare.clone());
     let id = repeated(request, call).await?.id;
-    Ok(receipt(target.segment, 0).with("transactionId", transaction_id(&target.topic.name, &id)))
+    note_active(request.remoting(), &target.topic.name);
+    Ok(receipt(segment, 0).with("transactionId", transaction_id(&target.topic.name, &id)))
 }
 
 /// It names the topic, because the decisions of client 4.9 do not.
@@ -126,7 +155,7 @@ fn transaction_id(topic: &TopicName, id: &str) -> String {
 
 pub(crate) async fn end_transaction(request: &Request) -> Result<Response, Failure> {
     let Some((id, topic)) = request.text("transactionId")?.split_once('@') else {
-        return Err(illegal("the transaction id is invalid: use the one from the send's result"));
+        return Err(illegal("the decision lacks its send's transaction id: upgrade the client"));
     };
     let (session, decision) = (&request.session, request.parse::<i32>("commitOrRollback")?);
     let decide = || async move {
@@ -161,7 +190,8 @@ pub(crate) async fn check_transactions(remoting: Arc<Remoting>) {
     while !remoting.core.is_draining() {
         sleep(LOOK_EVERY).await;
         remoting.send.producers.lock().retain(|_, client| client.strong_count() > 0);
-        let topics = remoting.core.topics_with_half_messages();
+        let all = || remoting.core.topics_with_half_messages();
+        let topics = remoting.send.looks.lock().topics(Instant::now(), all);
         if !topics.is_empty() {
             let checkers = connected(&remoting);
             let check = |topic: TopicName| check_topic(&checkers, topic);
@@ -200,7 +230,9 @@ async fn check_topic(checkers: &[Checker], topic: TopicName) {
     for groups in names.chunks(GROUPS_MAX) {
         let Checker { session, client, .. } = by_group[&groups[0]][0];
         let due = session.check_half_for(groups.to_vec(), topic.clone(), CHECKS_AT_ONCE).await;
-        // A refusal is counted, and the next look asks again.
+        if due.as_ref().map_or_else(Refusal::is_transient, |due| !due.is_empty()) {
+            note_active(&client.remoting, &topic);
+        }
         for (group, half) in due.unwrap_or_default() {
             let Some(members) = by_group.get(&group) else { continue };
             // The checks of a message go round, since one member may not know its outcome.
@@ -219,7 +251,7 @@ fn check(topic: &TopicName, half: HalfMessage) -> Command {
     let (message, mut body) = (half.message.unwrap_or_default(), Vec::new());
     let (name, number) = (unescape(topic.topic()), half.checks.to_string());
     let id = transaction_id(topic, &half.id);
-    let properties = [("TRANSACTION_CHECK_TIMES", number.as_str())];
+    let properties = [("TRANSACTION_CHECK_TIMES", number.as_str()), (TRANSACTION_ID, id.as_str())];
     let stored_ms = half.prepared_at_ms;
     let place = Place { topic: &name, stored_ms, properties: &properties, ..Place::default() };
     Content::from(&message).write(&place, &mut body);
@@ -232,4 +264,18 @@ fn check(topic: &TopicName, half: HalfMessage) -> Command {
         .with("offsetMsgId", offset_id(0))
         .with("transactionId", id)
         .with_body(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_without_recent_transactions_is_asked_only_in_a_sweep() {
+        let all = ["a/b/active", "a/b/idle"].map(|name| TopicName::parse(name).unwrap());
+        let (mut looks, start) = (Looks::default(), Instant::now());
+        looks.active_at.insert(all[0].clone(), start);
+        let asked = |s: u64| looks.topics(start + Duration::from_secs(s), || all.to_vec()).len();
+        assert_eq!([0, 1, 29, 30, 59, 60, 61].map(asked), [2, 1, 1, 2, 1, 2, 0]);
+    }
 }

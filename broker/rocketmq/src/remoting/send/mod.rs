@@ -38,6 +38,7 @@ use super::{Client, Failure, Request, Response, message::offset_id};
 pub(crate) struct State {
     /// The clients that have named a producer group.
     producers: Mutex<BTreeMap<u64, Weak<Client>>>,
+    looks: Mutex<half::Looks>,
     /// When the owner of each segment was notified that producers choose it.
     noted: Mutex<BTreeMap<SegmentId, Instant>>,
 }
@@ -58,7 +59,7 @@ pub(crate) struct Sends {
 impl Sends {
     pub(crate) fn accept(&mut self, request: Request) {
         match queue_of(&request).map(|queue| self.waiting.entry(queue)) {
-            Err(failure) => answer(&request, Err(failure)),
+            Err(failure) => request.answer(Err(failure)),
             Ok(Entry::Occupied(known)) => known.into_mut().push_back(request),
             Ok(Entry::Vacant(new)) => {
                 self.startable.push(new.key().clone());
@@ -84,12 +85,17 @@ impl Sends {
         if let Some(later) = self.waiting.get_mut(&queue) {
             requests.append(later);
         }
-        if requests.is_empty() {
+        let Some(first) = requests.front() else {
             self.waiting.remove(&queue);
             return;
-        }
+        };
+        let (client, is_one_way) = (Arc::clone(&first.client), first.is_one_way());
         self.rounds.push(Box::pin(async move {
-            round::run(&queue, &mut requests).await;
+            tokio::select! {
+                biased;
+                () = client.given_up(), if !is_one_way => requests.retain(|one| one.is_one_way()),
+                () = round::run(&queue, &mut requests) => {}
+            }
             (queue, requests)
         }));
     }
@@ -99,20 +105,6 @@ impl Sends {
 fn queue_of(request: &Request) -> Result<Queue, Failure> {
     let queue = request.parse::<i32>("queueId")?.max(0).cast_unsigned();
     Ok((request.text("topic")?.to_owned(), queue))
-}
-
-/// Only the broker can report the refusal of a one-way send.
-fn answer(request: &Request, result: Result<Response, Failure>) {
-    if let Err(failure) = &result
-        && request.is_one_way()
-    {
-        request.remoting().metrics.one_way_refused.inc();
-        request.client.send.warned.call_once(|| {
-            let (client, topic) = (request.client.peer, request.get("topic"));
-            tracing::warn!(%client, topic, cause = %failure.message, "refused a one-way send, which its RocketMQ client does not notice; further ones of this connection are only counted");
-        });
-    }
-    request.answer(result);
 }
 
 pub(crate) fn receipt(queue: u32, offset: u64) -> Response {

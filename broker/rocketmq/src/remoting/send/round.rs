@@ -26,7 +26,7 @@ use geminga_proto::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    Queue, answer,
+    Queue,
     convert::{self, Attempt, Converted},
     delayed, half, receipt_of_batch, replies,
 };
@@ -53,12 +53,13 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// A key stays in one segment for all protocols, so it goes before the client's choice, unless the keys of a batch disagree.
-    fn segment_for(&self, messages: &[Outgoing]) -> u32 {
+    /// A key stays in one segment for all protocols, so it goes before the client's choice.
+    pub(super) fn segment_for(&self, messages: &[Outgoing]) -> Result<u32, Failure> {
         let keys = messages.iter().filter_map(|one| one.record.key.as_deref());
         let mut segments = keys.map(|key| self.topic.segment_of_key(key));
         let first = segments.next().unwrap_or(self.segment);
-        if segments.all(|other| other == first) { first } else { self.segment }
+        let why = "the batch has sharding keys of different queues: send one batch for each key";
+        if segments.all(|other| other == first) { Ok(first) } else { Err(convert::illegal(why)) }
     }
 }
 
@@ -75,7 +76,7 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
     let target = match target_of(first, topic, *queue).await {
         Ok(target) => target,
         Err(failure) => {
-            return requests.drain(..count).for_each(|one| answer(&one, Err(failure.clone())));
+            return requests.drain(..count).for_each(|one| one.answer(Err(failure.clone())));
         }
     };
     // By segment, and by whether they are delayed.
@@ -95,16 +96,13 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
             }
             Err(failure) => Err(failure),
         };
-        match converted {
-            Err(failure) => answer(&request, Err(failure)),
-            Ok(converted) => {
+        match converted.and_then(|it| target.segment_for(&it.messages).map(|to| (to, it))) {
+            Err(failure) => request.answer(Err(failure)),
+            Ok((segment, converted)) => {
                 bytes += converted.bytes;
                 let list = match &converted.messages[0] {
                     message if half::is_half(&request, message) => &mut halves,
-                    message => {
-                        let segment = target.segment_for(&converted.messages);
-                        lots.entry((segment, message.deliver_at_ms > 0)).or_default()
-                    }
+                    message => lots.entry((segment, message.deliver_at_ms > 0)).or_default(),
                 };
                 list.push(Ready { request, converted });
             }
@@ -179,7 +177,7 @@ async fn store(target: &Target, all: &[Ready]) {
             false => Err(refusal.clone()),
         };
         if let Err(refusal) = stored {
-            answer(&one.request, Err(refusal.into()));
+            one.request.answer(Err(refusal.into()));
         }
     }
 }
