@@ -642,3 +642,22 @@ async fn the_retry_topic_keeps_only_unsettled_retries_and_ends_with_its_group() 
     delete(TOPIC).await;
     eventually("it is deleted", async || first().await.code == Code::TopicNotExist as i32).await;
 }
+
+#[tokio::test]
+async fn a_message_that_is_too_large_for_a_pull_or_for_a_retry_is_a_dead_letter() {
+    let mut cluster = Cluster::start_with(|config| {
+        (config.limits.message_bytes_max, config.limits.batch_bytes_max) = (17 << 20, 17 << 20);
+    })
+    .await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    for bytes in [16 << 20, 6 << 20] {
+        let value = Some(vec![b'x'; bytes].into());
+        send_all(&cluster, vec![Message { value, ..Message::default() }]).await;
+    }
+    restart(&mut cluster).await;
+    let mut member = Member::join(&cluster, "g", PUSH, "*").await;
+    assert_eq!(member.offset("t").await, Some(0));
+    let got = member.next("t", 0).await;
+    assert_eq!((got.offset, member.send_back(&got).await), (1, 0));
+    assert_eq!(cluster.subscription(TOPIC, "g").await.cursors[0].dead_letters, 2);
+}

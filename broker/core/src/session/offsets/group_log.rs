@@ -21,7 +21,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{sleep, timeout};
 
-use super::{CursorOf, offset_in, read_call};
+use super::{CursorOf, external::CACHE_TIMEOUT, offset_in, read_call};
 use crate::{
     catalog::{NewTopic, Start, State, Subscription, Topic, with_defaults},
     context::SharedContext,
@@ -41,7 +41,6 @@ const NEEDS_UPGRADE: &str = "groups cannot pull by offset until every node is up
 const RETRY_ENDING: &str = "~retry";
 /// The pause of a wait at a segment that is moving.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-const CACHE_WAIT: Duration = Duration::from_secs(1);
 
 /// The reason for a read, which decides what it does with the messages that the group has settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +82,7 @@ pub(crate) async fn delete_retries(
     let has_group = |topic: &Topic| cache.subscription(topic.id, group).is_some();
     let is_seen = |_: &u64| !has_group(left);
     let _or_it_stays =
-        timeout(CACHE_WAIT, cache.subscriptions_version().wait_for(is_seen)).await.map(drop);
+        timeout(CACHE_TIMEOUT, cache.subscriptions_version().wait_for(is_seen)).await.map(drop);
     let topics = cache.topics_of(left.name.namespace(), None, usize::MAX);
     if topics.into_iter().any(|topic| topic.id != retries.id && has_group(&topic))
         || cache.subscription_names(retries.id) != std::slice::from_ref(group)

@@ -10,6 +10,7 @@ use geminga_proto::{
         REASON, SUBSCRIPTION, UNDECODABLE,
     },
     names::TopicName,
+    reason::Reason,
     v1::{Header, Record},
 };
 
@@ -268,7 +269,13 @@ async fn store(
     record.headers.insert(ATTEMPTS.to_owned(), attempts.to_string());
     if level >= 0 && attempts <= retries_max.unwrap_or(i64::from(groups::ATTEMPTS) - 1) {
         let deliver_at_ms = request.core().now_ms() + delay_ms(attempts, level);
-        return Ok(log.retry(vec![Outgoing { deliver_at_ms, ..Outgoing::from(record) }]).await?);
+        let retry = Outgoing { deliver_at_ms, ..Outgoing::from(record.clone()) };
+        return match log.retry(vec![retry]).await {
+            Err(refusal) if refusal.reason == Reason::MessageTooLarge => {
+                dead_letter(log, record, "it is too large for a retry").await
+            }
+            stored => Ok(stored?),
+        };
     }
     let reason = if level < 0 { "its consumer gave it up" } else { "its last attempt failed" };
     dead_letter(log, record, reason).await
