@@ -94,6 +94,10 @@ pub(super) async fn remoting_clients(load: &mut Load) {
     let count = load.scaled(8);
     load.tenant.declare(QUEUE, &[]).await;
     fill(load, count, |number| Record::new(body(number, LARGE_BYTES))).await;
+    let (topic, next) = (load.tenant.topic(QUEUE), Arc::new(AtomicUsize::new(count)));
+    for role in ["publish", "consume"] {
+        load.tenant.server.cli(&format!("grant add anonymous {role} {topic}"));
+    }
     for _ in 0..count {
         let (mut remote, pull) = load.tenant.remoting(code::PULL_MESSAGE, QUEUE).await;
         let pull = pull.with("consumerGroup", "g").with("sysFlag", 4).with("maxMsgNums", 32);
@@ -104,7 +108,6 @@ pub(super) async fn remoting_clients(load: &mut Load) {
             pending().await
         });
     }
-    let (topic, next) = (load.tenant.topic(QUEUE), Arc::new(AtomicUsize::new(count)));
     load.tenant.server.cli(&format!("policy set {topic} --publish-bytes-per-s 1MiB"));
     for _ in 0..load.scaled(30) {
         let (mut remote, send) = load.tenant.remoting(code::SEND_MESSAGE, QUEUE).await;
@@ -124,6 +127,7 @@ pub(super) async fn remoting_clients(load: &mut Load) {
         });
     }
     sleep(DURATION).await;
+    assert!(load.acknowledged.missing() > count, "no send was stored");
 }
 
 pub(super) async fn leaked_objects(load: &mut Load) {

@@ -71,10 +71,9 @@ impl Tenant {
         self.builder().build().await.expect("it answers")
     }
 
-    /// A RocketMQ remoting connection, and a request of it about a queue.
+    /// A RocketMQ remoting connection, and a request about a queue. It is anonymous, since a token would need TLS.
     pub(super) async fn remoting(&self, code: i32, queue: &str) -> (Remote, Command) {
-        let mut remote = Remote::at(self.server.remoting).await;
-        remote.token = Some(self.token.clone());
+        let remote = Remote::at(self.server.remoting).await;
         let request = Command::new(code).with("ns", self.namespace).with("topic", queue);
         (remote, request.with("queueId", 0))
     }
