@@ -1,0 +1,333 @@
+---
+# Source: geminga-cluster/templates/networkpolicy.yaml
+# Brokers: clients, other brokers (who pass streams on), the operator and `helm test` on 8650.
+# Health and metrics (8651) are open, to probes and metrics scrapers.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: demo-broker
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+spec:
+  podSelector:
+    matchLabels:
+      geminga.io/cluster: demo
+      app.kubernetes.io/component: broker
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - {port: 8650, protocol: TCP}
+        - {port: 9876, protocol: TCP} # RocketMQ clients
+    - ports:
+        - {port: 8651, protocol: TCP}
+---
+# Source: geminga-cluster/templates/networkpolicy.yaml
+# Bookies: brokers, and bookies that copy, on 8660.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: demo-bookie
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+spec:
+  podSelector:
+    matchLabels:
+      geminga.io/cluster: demo
+      app.kubernetes.io/component: bookie
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - {port: 8660, protocol: TCP}
+      from:
+        - podSelector:
+            matchLabels: {geminga.io/cluster: demo}
+    - ports:
+        - {port: 8651, protocol: TCP}
+
+---
+# Source: geminga-cluster/templates/certificates.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: demo-certificates
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+---
+# Source: geminga-cluster/templates/certificates.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: demo-certificates
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [demo-ca]
+    verbs: [get, create, patch]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [demo-ca, demo-bookie-tls, demo-broker-tls]
+    verbs: [get, create, patch]
+---
+# Source: geminga-cluster/templates/certificates.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: demo-certificates
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: demo-certificates
+subjects:
+  - kind: ServiceAccount
+    name: demo-certificates
+    namespace: messaging
+---
+# Source: geminga-cluster/templates/certificates.yaml
+# No hook: one before the release would wait for the release's Certificates, and one after it, under --wait, for a cluster that
+# waits for it. A Job cannot be changed, so another spec has another name.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: demo-certificates-0a6f5ef2
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+spec:
+  backoffLimit: 20
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: geminga-cluster
+        app.kubernetes.io/instance: demo
+        app.kubernetes.io/managed-by: Helm
+        helm.sh/chart: geminga-cluster-0.4.0
+        app.kubernetes.io/component: certificates
+    spec:
+      restartPolicy: Never
+      serviceAccountName: demo-certificates
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: certificates
+          image: "geminga:0.4.0"
+          imagePullPolicy: IfNotPresent
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - kube
+            - certificates
+            - demo-ca
+            - --namespace=messaging
+            - "--issue=demo-bookie-tls=geminga://demo.messaging/bookie,demo-bookie.messaging.svc"
+            - "--issue=demo-broker-tls=geminga://demo.messaging/broker,demo-broker.messaging.svc,demo-broker.messaging.svc.cluster.local,demo-broker.messaging,demo-broker,demo-rocketmq.messaging.svc,demo-rocketmq.messaging.svc.cluster.local,demo-rocketmq.messaging,demo-rocketmq,*.demo-broker-pods.messaging.svc,rocketmq.example"
+---
+# Source: geminga-cluster/templates/certificates.yaml
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: demo-certificates
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+spec:
+  schedule: "@daily"
+  concurrencyPolicy: Forbid
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 3600
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: geminga-cluster
+            app.kubernetes.io/instance: demo
+            app.kubernetes.io/managed-by: Helm
+            helm.sh/chart: geminga-cluster-0.4.0
+            app.kubernetes.io/component: certificates
+        spec:
+          restartPolicy: Never
+          serviceAccountName: demo-certificates
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            fsGroup: 65532
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: certificates
+              image: "geminga:0.4.0"
+              imagePullPolicy: IfNotPresent
+              resources:
+                requests: {cpu: 10m, memory: 32Mi}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              args:
+                - kube
+                - certificates
+                - demo-ca
+                - --namespace=messaging
+                - "--issue=demo-bookie-tls=geminga://demo.messaging/bookie,demo-bookie.messaging.svc"
+                - "--issue=demo-broker-tls=geminga://demo.messaging/broker,demo-broker.messaging.svc,demo-broker.messaging.svc.cluster.local,demo-broker.messaging,demo-broker,demo-rocketmq.messaging.svc,demo-rocketmq.messaging.svc.cluster.local,demo-rocketmq.messaging,demo-rocketmq,*.demo-broker-pods.messaging.svc,rocketmq.example"
+
+---
+# Source: geminga-cluster/templates/cluster.yaml
+apiVersion: geminga.io/v1alpha1
+kind: BookiePool
+metadata:
+  name: demo-main
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+spec:
+  cluster: demo
+  resources:
+    requests:
+      cpu: 50m
+      memory: 128Mi
+  storage:
+    size: 2Gi
+
+---
+# Source: geminga-cluster/templates/cluster.yaml
+apiVersion: geminga.io/v1alpha1
+kind: GemingaCluster
+metadata:
+  name: demo
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+spec:
+  image: "geminga:0.4.0"
+  imagePullPolicy: IfNotPresent
+  etcd:
+    endpoints:
+      - https://etcd.example:2379
+    prefix: ""
+    tlsSecret: etcd-tls
+  tls:
+    internal: require
+    clients: require
+    brokerSecret: "demo-broker-tls"
+    bookieSecret: "demo-bookie-tls"
+    caConfigMap: demo-ca
+  auth:
+    encryptionKeySecret: demo-encryption
+    mode: "on"
+  brokers:
+    autoCreateTopics: true
+    resources:
+      requests:
+        cpu: 50m
+        memory: 64Mi
+  listeners:
+    rocketmq:
+      addressing: front
+      advertise: rocketmq.example:9876
+      service:
+        type: LoadBalancer
+---
+# Source: geminga-cluster/templates/tests/check.yaml
+# `helm test`: publishes, consumes and accepts through the Service, and waits for a cluster that still starts.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: demo-check
+  namespace: messaging
+  labels:
+    app.kubernetes.io/name: geminga-cluster
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: geminga-cluster-0.4.0
+    app.kubernetes.io/component: check
+  annotations:
+    helm.sh/hook: test
+    # One that failed stays, for its log.
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  restartPolicy: Never
+  # The operator makes it, and it needs no grant.
+  serviceAccountName: geminga-cluster-admin
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile: {type: RuntimeDefault}
+  containers:
+    - name: check
+      image: "geminga:0.4.0"
+      imagePullPolicy: IfNotPresent
+      args: [cluster, check, --timeout, 2m]
+      env:
+        - name: GEMINGA_SERVER
+          value: https://demo-broker.messaging.svc:8650
+        - {name: GEMINGA_CA_FILE, value: /etc/geminga/client/ca.crt}
+        - {name: GEMINGA_TOKEN_FILE, value: /etc/geminga/client/token}
+      resources:
+        requests: {cpu: 10m, memory: 32Mi}
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities: {drop: [ALL]}
+      volumeMounts:
+        - {name: client, mountPath: /etc/geminga/client, readOnly: true}
+  volumes:
+    - name: client
+      projected:
+        sources:
+          - configMap: {name: demo-ca}
+          - serviceAccountToken: {path: token, audience: "geminga", expirationSeconds: 600}
+
