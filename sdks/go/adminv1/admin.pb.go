@@ -793,6 +793,10 @@ type Topic struct {
 	// The topic's rules for keys, sizes, timestamps and tombstones bind the publishers of every protocol, not only Kafka's. True for
 	// topics created since feature level 17.
 	StrictPublish bool `protobuf:"varint,6,opt,name=strict_publish,json=strictPublish,proto3" json:"strict_publish,omitempty"`
+	// Only from DescribeTopic: the messages that enter the topic when they are due. Absent if it never had any, or their broker does not answer.
+	ScheduledMessages *uint64 `protobuf:"varint,20,opt,name=scheduled_messages,json=scheduledMessages,proto3,oneof" json:"scheduled_messages,omitempty"`
+	// The mirror that writes the topic, while it is on standby. Since feature level 17.
+	StandbyMirror string `protobuf:"bytes,21,opt,name=standby_mirror,json=standbyMirror,proto3" json:"standby_mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -867,6 +871,20 @@ func (x *Topic) GetStrictPublish() bool {
 		return x.StrictPublish
 	}
 	return false
+}
+
+func (x *Topic) GetScheduledMessages() uint64 {
+	if x != nil && x.ScheduledMessages != nil {
+		return *x.ScheduledMessages
+	}
+	return 0
+}
+
+func (x *Topic) GetStandbyMirror() string {
+	if x != nil {
+		return x.StandbyMirror
+	}
+	return ""
 }
 
 type SegmentState struct {
@@ -5825,14 +5843,17 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\",\n" +
 	"\x16DeleteNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17DeleteNamespaceResponse\"\xde\x01\n" +
+	"\x17DeleteNamespaceResponse\"\xd0\x02\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12*\n" +
 	"\x06layout\x18\x03 \x01(\v2\x12.geminga.v1.LayoutR\x06layout\x12\"\n" +
 	"\rcreated_at_ms\x18\x04 \x01(\x04R\vcreatedAtMs\x12:\n" +
 	"\bsegments\x18\x05 \x03(\v2\x1e.geminga.admin.v1.SegmentStateR\bsegments\x12%\n" +
-	"\x0estrict_publish\x18\x06 \x01(\bR\rstrictPublish\"\xae\x03\n" +
+	"\x0estrict_publish\x18\x06 \x01(\bR\rstrictPublish\x122\n" +
+	"\x12scheduled_messages\x18\x14 \x01(\x04H\x00R\x11scheduledMessages\x88\x01\x01\x12%\n" +
+	"\x0estandby_mirror\x18\x15 \x01(\tR\rstandbyMirrorB\x15\n" +
+	"\x13_scheduled_messages\"\xae\x03\n" +
 	"\fSegmentState\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +
 	"\x06loaded\x18\x02 \x01(\bR\x06loaded\x12\x14\n" +
@@ -6531,6 +6552,7 @@ func file_geminga_admin_v1_admin_proto_init() {
 	file_geminga_admin_v1_admin_proto_msgTypes[0].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
+	file_geminga_admin_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[16].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
 	file_geminga_admin_v1_admin_proto_msgTypes[21].OneofWrappers = []any{}

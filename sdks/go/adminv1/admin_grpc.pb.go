@@ -99,6 +99,7 @@ type AdminClient interface {
 	// Later messages of a key can then overtake those. Since feature level 16.
 	SkipBarrier(ctx context.Context, in *SkipBarrierRequest, opts ...grpc.CallOption) (*SkipBarrierResponse, error)
 	// Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
+	// Segment 4294967295 has the topic's scheduled messages, also in searches. They are cancelled for all subscriptions.
 	ListDelayed(ctx context.Context, in *ListDelayedRequest, opts ...grpc.CallOption) (*ListDelayedResponse, error)
 	CancelDelayed(ctx context.Context, in *CancelDelayedRequest, opts ...grpc.CallOption) (*CancelDelayedResponse, error)
 	// The messages that consumers can work on now, for autoscalers. The call fails unless the owner of every segment answers.
@@ -598,6 +599,7 @@ type AdminServer interface {
 	// Later messages of a key can then overtake those. Since feature level 16.
 	SkipBarrier(context.Context, *SkipBarrierRequest) (*SkipBarrierResponse, error)
 	// Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
+	// Segment 4294967295 has the topic's scheduled messages, also in searches. They are cancelled for all subscriptions.
 	ListDelayed(context.Context, *ListDelayedRequest) (*ListDelayedResponse, error)
 	CancelDelayed(context.Context, *CancelDelayedRequest) (*CancelDelayedResponse, error)
 	// The messages that consumers can work on now, for autoscalers. The call fails unless the owner of every segment answers.

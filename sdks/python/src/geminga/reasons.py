@@ -22,6 +22,7 @@ __all__ = [
     "SegmentFenced",
     "NotEnoughBookies",
     "MetadataUnavailable",
+    "Standby",
     "OutOfSequence",
     "SequenceConflict",
     "ProducerFenced",
@@ -69,6 +70,9 @@ __all__ = [
     "HalfRolledBack",
     "HalfCommitted",
     "HalfUnknown",
+    "MirrorNotFound",
+    "MirrorNotReady",
+    "SourceUnavailable",
     "SubjectNotFound",
     "SchemaNotFound",
     "InvalidSchema",
@@ -249,6 +253,15 @@ class MetadataUnavailable(Refused):
     retry = Retry.SAFE
     meaning = "The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues."
     advice = "Retry after the given delay."
+
+
+class Standby(Refused):
+    """A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them."""
+
+    reason = "STANDBY"
+    retry = Retry.SAFE
+    meaning = "A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them."
+    advice = "Use the mirror's source, or finish the move: geminga mirror release, geminga mirror promote."
 
 
 class OutOfSequence(Refused):
@@ -672,6 +685,33 @@ class HalfUnknown(Refused):
     retry = Retry.NEVER
     meaning = "The topic has no undecided half message with this id, and no outcome of one; an outcome is kept for an hour."
     advice = "Check the id and the topic: geminga topic half ls. Before sending the message again, check whether it was published."
+
+
+class MirrorNotFound(Refused):
+    """The mirror does not exist."""
+
+    reason = "MIRROR_NOT_FOUND"
+    retry = Retry.NEVER
+    meaning = "The mirror does not exist."
+    advice = "List the mirrors: geminga mirror list."
+
+
+class MirrorNotReady(Refused):
+    """The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind."""
+
+    reason = "MIRROR_NOT_READY"
+    retry = Retry.NEVER
+    meaning = "The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind."
+    advice = "Stop the clients that the message names, wait for the copy, and repeat the command."
+
+
+class SourceUnavailable(Refused):
+    """The mirror's source cannot be reached, or has refused a request."""
+
+    reason = "SOURCE_UNAVAILABLE"
+    retry = Retry.NEVER
+    meaning = "The mirror's source cannot be reached, or has refused a request."
+    advice = "Check the source's address, TLS settings, credentials and ACLs: geminga mirror check."
 
 
 class SubjectNotFound(Refused):

@@ -122,20 +122,24 @@ class DeleteNamespaceResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Topic(_message.Message):
-    __slots__ = ("name", "id", "layout", "created_at_ms", "segments", "strict_publish")
+    __slots__ = ("name", "id", "layout", "created_at_ms", "segments", "strict_publish", "scheduled_messages", "standby_mirror")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_FIELD_NUMBER: _ClassVar[int]
     CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     SEGMENTS_FIELD_NUMBER: _ClassVar[int]
     STRICT_PUBLISH_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_MIRROR_FIELD_NUMBER: _ClassVar[int]
     name: str
     id: int
     layout: _common_pb2.Layout
     created_at_ms: int
     segments: _containers.RepeatedCompositeFieldContainer[SegmentState]
     strict_publish: bool
-    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ...) -> None: ...
+    scheduled_messages: int
+    standby_mirror: str
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ..., scheduled_messages: _Optional[int] = ..., standby_mirror: _Optional[str] = ...) -> None: ...
 
 class SegmentState(_message.Message):
     __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized")

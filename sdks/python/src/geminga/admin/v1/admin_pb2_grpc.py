@@ -384,6 +384,7 @@ class AdminServicer(object):
 
     def ListDelayed(self, request, context):
         """Messages that wait for a time (deliver-at, delay, backoff), the next due first; `CancelDelayed` settles them.
+        Segment 4294967295 has the topic's scheduled messages, also in searches. They are cancelled for all subscriptions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
