@@ -1,4 +1,4 @@
-// Below /v1 the API, and below /console the pages, have the same paths for topics, subscriptions and transactions.
+// Below /v1 the API, and below /console the pages, have the same paths for topics, subscriptions, mirrors and transactions.
 
 export type Query = Record<string, string | number | boolean | undefined>;
 
@@ -16,6 +16,7 @@ export const topicPath = (topic: string) => `/topics/${encoded(topic)}`;
 export const subscriptionPath = (topic: string, name: string) => `${topicPath(topic)}/subscriptions/${encodeURIComponent(name)}`;
 export const messagePath = (topic: string, segment: number | string, offset: number | string) =>
   `${topicPath(topic)}/messages/${encodeURIComponent(segment)}/${encodeURIComponent(offset)}`;
+export const mirrorPath = (name: string) => `/mirrors/${encodeURIComponent(name)}`;
 export const transactionPath = (txn: string) => `/transactions/${encodeURIComponent(txn)}`;
 /** The API of a namespace's search, and its page. */
 export const searchPath = (namespace: string) => `/namespaces/${encoded(namespace)}/search`;

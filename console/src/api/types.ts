@@ -76,6 +76,8 @@ export type Topic = {
   segments: SegmentState[];
   layout?: { partitioner: string };
   strict_publish?: boolean;
+  scheduled_messages?: number;
+  standby_mirror?: string;
 };
 export type SegmentPlace = { segment: number; bundle: number; broker: string; address: string; placed: string };
 export type SegmentTier = {

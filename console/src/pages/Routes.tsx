@@ -11,6 +11,8 @@ import { LedgerPage, LedgersPage } from './cluster/Ledgers';
 import { Disk } from './Disk';
 import { Memory } from './Memory';
 import { Find, FindInNamespace } from './messages/Find';
+import { MirrorPage } from './mirrors/Mirror';
+import { Mirrors } from './mirrors/Mirrors';
 import { Overview } from './Overview';
 import { NamespaceSchemas, Schemas } from './schemas/Schemas';
 import { SubscriptionPage } from './subscription/Subscription';
@@ -54,6 +56,8 @@ export const Routes = () => (
     <Route path="/cluster/doctor" component={DoctorPage} />
     <Route path="/ledgers" component={LedgersPage} />
     <Route path="/ledgers/:id">{(at) => <LedgerPage id={at.id} />}</Route>
+    <Route path="/mirrors" component={Mirrors} />
+    <Route path="/mirrors/:name">{(at) => <MirrorPage key={at.name} name={at.name} />}</Route>
     <Route path="/access" component={Access} />
     <Route>
       <Page title="No such page">

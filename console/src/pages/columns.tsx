@@ -93,7 +93,7 @@ export const chartColumn = (lags: Lags, measure: Measure = 'messages', title = '
   cell: (s) => <Spark of={s} lags={lags} measure={measure} />,
 });
 
-export const ActivityStats = ({ of: t }: { of: TopicActivity }) => (
+export const ActivityStats = ({ of: t, scheduled }: { of: TopicActivity; scheduled?: number }) => (
   <Stats
     of={[
       {
@@ -107,6 +107,7 @@ export const ActivityStats = ({ of: t }: { of: TopicActivity }) => (
         note: `by ${plural(t.subscriptions, 'subscription')}`,
       },
       { label: 'Backlog', value: known(t, t.backlog_messages), note: 'unacknowledged messages' },
+      scheduled !== undefined && { label: 'Scheduled', value: count(scheduled), note: 'enter the topic when due' },
       { label: 'Stored', value: known(t, t.stored_bytes, bytes), note: <>{known(t, t.stored_messages)} messages</> },
       {
         label: 'Segments',

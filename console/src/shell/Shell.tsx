@@ -59,7 +59,7 @@ function Frame() {
             {part('Schemas', '/schemas')}
             {part('Transactions', '/transactions')}
             {part('Tenants', '/tenants', /^\/(tenants|memory|disk)/.test(path))}
-            {cluster.may('list') && part('Cluster', '/cluster', /^\/(cluster|ledgers)/.test(path))}
+            {cluster.may('list') && part('Cluster', '/cluster', /^\/(cluster|ledgers|mirrors)/.test(path))}
             {part('Access', '/access')}
           </nav>
           <div class="tools">

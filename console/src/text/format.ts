@@ -50,7 +50,7 @@ export const heldBy = (name: string) => name.replace('HELD_BY_', '').toLowerCase
 export const word = (name: string) =>
   name
     .replace(
-      /^(SUBSCRIPTION_(TYPE|START)|BACKLOG_ACTION|TRANSACTION_STATE|SCHEMA_(VALIDATION|MODE)|COMPATIBILITY|PARTITIONER)_/,
+      /^(SUBSCRIPTION_(TYPE|START)|BACKLOG_ACTION|(TRANSACTION|MIRROR)_STATE|SCHEMA_(VALIDATION|MODE)|COMPATIBILITY|PARTITIONER)_/,
       '',
     )
     .toLowerCase()

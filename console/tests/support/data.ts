@@ -81,6 +81,7 @@ export const PAGES: Record<string, string> = {
   '/cluster': 'No under-replicated ledgers',
   '/ledgers': 'bookie-0',
   '/ledgers/1': 'Fragments',
+  '/mirrors': 'There are no mirrors',
   '/access': 'never expires',
   '/nowhere': 'No such page',
 };

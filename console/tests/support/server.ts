@@ -139,7 +139,7 @@ export async function standalone(sandbox: Sandbox, flags: string[] = [], port?: 
     ...(flags.includes('--kafka-listen') ? [] : ['--kafka-listen=off']),
     '--pulsar-listen=off',
     '--amqp-listen=off',
-    '--rocketmq-listen=off',
+    ...(flags.includes('--rocketmq-listen') ? [] : ['--rocketmq-listen=off']),
     '--data-dir',
     data,
     '--listen',

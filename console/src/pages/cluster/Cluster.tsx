@@ -15,6 +15,7 @@ import { Bookies, Brokers, Countdown } from './nodes';
 export const TABS = [
   { label: 'Brokers and bookies', href: '/cluster' },
   { label: 'Ledgers', href: '/ledgers' },
+  { label: 'Mirrors', href: '/mirrors' },
   { label: 'Doctor', href: '/cluster/doctor' },
 ];
 

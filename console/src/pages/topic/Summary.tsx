@@ -24,7 +24,7 @@ export function Summary({ topic, found, rights }: { topic: string; found?: Topic
   const own = useActivity(found?.name);
   return (
     <>
-      {own && <ActivityStats of={own} />}
+      {own && <ActivityStats of={own} scheduled={found?.scheduled_messages} />}
       <Section title="Subscriptions" actions={rights.mayChange('subscribe') && <CreateSubscription topic={topic} />}>
         <Shown of={lags}>
           {(lags) => (

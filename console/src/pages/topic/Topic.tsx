@@ -16,6 +16,7 @@ import { ClientTable } from '../clients/Clients';
 import { MessagePage } from '../messages/Message';
 import { Messages } from '../messages/Messages';
 import { Publish } from '../messages/Publish';
+import { Standby } from '../mirrors/Mirrors';
 import { TopicSchemas } from '../schemas/Schemas';
 import { HalfMessages } from './HalfMessages';
 import { PoliciesPart } from './Policies';
@@ -36,6 +37,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
   const namespace = namespaceOf(topic);
   const name = topic.slice(namespace.length + 1);
   const partitioner = partitionerOf(described.data);
+  const mirror = described.data?.standby_mirror;
   const tab = (label: string, offered: boolean) =>
     offered && !described.failure && { label, href: `${path}/${label.toLowerCase().replace(' ', '-')}` };
 
@@ -76,7 +78,12 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
   return (
     <Page
       title={name}
-      beside={partitioner && <Badge>{sentence(partitioner)} partitioner</Badge>}
+      beside={
+        <>
+          {partitioner && <Badge>{sentence(partitioner)} partitioner</Badge>}
+          {mirror && <Badge tone="warn">standby</Badge>}
+        </>
+      }
       crumbs={[
         { label: 'Topics', href: '/topics' },
         { label: namespace, href: withQuery('/topics', { q: `${namespace}/` }) },
@@ -94,6 +101,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
         tab('Clients', describes),
       ]}
     >
+      {mirror && <Standby mirror={mirror} />}
       <Shown of={rights}>{() => (describes ? <Shown of={described}>{body}</Shown> : body())}</Shown>
     </Page>
   );

@@ -1,0 +1,44 @@
+// The step of docs/operate/mirrors.md that a mirror has reached.
+import { command } from '../../text/command';
+import type { Mirror } from './api';
+
+type Progress = Pick<Mirror, 'name' | 'state' | 'standby_topics' | 'problems' | 'topics' | 'groups'>;
+type Step = { title: string; advice: string; command: string };
+
+/** A promotion cannot be undone, so only its preview is offered. */
+export function nextStep({ name, state, standby_topics, problems, topics, groups }: Progress, server?: string): Step {
+  const diverged = topics.find((topic) => topic.state === 'MIRROR_STATE_DIVERGED');
+  if (diverged)
+    return {
+      title: `Decide about the copy of ${diverged.name}`,
+      advice: 'Delete the topic here to copy it anew. To keep the copy, run this with --force in place of --dry-run.',
+      command: command('mirror promote', [name], { topics: diverged.name, 'dry-run': true }, server),
+    };
+  if (state === 'MIRROR_STATE_PROMOTED')
+    return {
+      title: 'Delete the mirror',
+      advice:
+        'Keep it for a day first: it reports messages that still arrive at the source. Its topics, grants and schemas stay.',
+      command: command('mirror delete', [name], {}, server),
+    };
+  if (state !== 'MIRROR_STATE_COPYING' || standby_topics === 0 || problems.some((problem) => problem.blocking))
+    return {
+      title: 'Check the source',
+      advice: 'This lists what cannot be copied. The mirror continues by itself once the cause is removed.',
+      command: command('mirror check', [name], {}, server),
+    };
+  const waiting = groups.filter((group) => !group.released_at_ms);
+  const group = waiting.find((group) => !group.active) ?? waiting[0];
+  if (group)
+    return {
+      title: `Move the group ${group.name}`,
+      advice:
+        'Stop its consumers, run this, and start them with Geminga’s address. An application that also produces, such as Kafka Streams, moves with the promotion instead.',
+      command: command('mirror release', [name, group.name], {}, server),
+    };
+  return {
+    title: 'Move the producers',
+    advice: 'Stop them, and preview the promotion. Then run it without --dry-run, and start them with Geminga’s address.',
+    command: command('mirror promote', [name], { 'dry-run': true }, server),
+  };
+}
