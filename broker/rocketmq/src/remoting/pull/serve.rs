@@ -42,7 +42,7 @@ const LOOK_AGAIN_MS: u64 = 500;
 /// A message for another member is deferred for as long again as it has been, within these limits.
 const DEFER_MS: (u64, u64) = (5_000, 600_000);
 /// It waits for that member for this long, which covers a rolling update.
-const PATIENCE_MS: u64 = 30 * 60_000;
+const GIVE_UP_MS: u64 = 30 * 60_000;
 
 fn passes(filter: Option<&Filter>, content: &Content<'_>) -> bool {
     let header = |name: &str| if name == filter::KEY { content.key } else { content.header(name) };
@@ -284,7 +284,7 @@ impl Pulling<'_> {
                     let since_ms = if self.may_defer() { now_ms } else { disagrees_since_ms };
                     let since_ms = found.content.parsed(retries::DEFERRED_MS).unwrap_or(since_ms);
                     let waited_ms = now_ms.saturating_sub(since_ms);
-                    if waited_ms >= PATIENCE_MS && found.due_ms.is_none() {
+                    if waited_ms >= GIVE_UP_MS && found.due_ms.is_none() {
                         let reason = "only a member with another filter wants it";
                         stop = Box::pin(self.give_up(&found, reason)).await;
                         break;
