@@ -162,6 +162,37 @@ def test_partitions_configuration_deleted_records_and_new_topics_follow(mirror: 
     assert [offset > 0 for offset in mirror.target.ends(topic).values()] == [True] * 3
 
 
+def test_a_huge_batch_stops_only_its_partition(mirror: Mirror, topic: str) -> None:
+    other = f"{topic}-other"
+    mirror.add_topic(topic, 1, {"max.message.bytes": str(40 << 20)})
+    mirror.add_topic(other)
+    send(producer(mirror, {"message.max.bytes": 40 << 20}), topic, [Row("key", "v" * (33 << 20))])
+    mirror.create(topics=f"{topic}*")
+    mirror.until(lambda: [one["state"] for one in mirror.status()["topics"]] == ["failing", "copying"], "one topic fails")
+    mirror.source.write(other, rows(0, 5))
+    mirror.compare(other)
+
+
+def test_a_tombstone_that_was_removed_before_it_was_copied_holds_up_the_promotion(mirror: Mirror, topic: str) -> None:
+    def has_lost_the_key() -> bool:
+        mirror.source.write(topic, rows(0, 1))
+        return all(message.key() != b"gone" for message in mirror.source.messages(topic)[0])
+
+    eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "1"}
+    mirror.add_topic(topic, 1, eager)
+    # It uses up the bandwidth of ten minutes.
+    send(producer(mirror, {}), topic, [Row("gone", "v" * (600 << 10))])
+    mirror.create("--bandwidth", "1KiB")
+    mirror.compare(topic)
+    mirror.until(lambda: mirror.target.configs(topic)["cleanup.policy"] == "compact", "the configuration is copied")
+    send(producer(mirror, {}), topic, [Row("gone", None)])
+    mirror.until(has_lost_the_key, "Kafka has removed the tombstone")
+    mirror("update", "--bandwidth", "10MiB")
+    mirror.until(lambda: mirror.target.ends(topic) == mirror.source.ends(topic), "the rest is copied")
+    refused = mirror.run("promote", "--quiet-for", 1)
+    assert refused.status == NOT_READY and "missed tombstones" in refused.text, refused.text
+
+
 def test_an_emptied_topic_goes_on_at_its_offset(mirror: Mirror, topic: str) -> None:
     mirror.add_topic(topic)
     mirror.source.write(topic, rows(0, 9))

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
 
 use futures::future::join;
-use geminga_core::{Call, Refusal, Share, extension::Copier};
+use geminga_core::{Call, Refusal, Share, Topic, extension::Copier};
 use geminga_kafka_protocol::{
     Code,
     messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchedPartition},
@@ -24,6 +24,7 @@ use crate::{
     source::{
         At, Connection, DIVERGED, Offsets, READ_COMMITTED, UNFIT, check, code_of, unavailable,
     },
+    topics,
 };
 
 const ASSIGN_EVERY: Duration = Duration::from_millis(500);
@@ -33,6 +34,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 const LASTING_RETRY_AFTER: Duration = Duration::from_secs(10);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const WAIT_MS: i32 = 500;
+const THROTTLE_MS_MAX: i32 = 60_000;
 const FETCH_BYTES_MAX: u64 = 8 << 20;
 
 /// A partition, and the epoch of its leader.
@@ -150,6 +152,8 @@ struct Partition {
     retry_at: Instant,
     /// Kafka fills a response in the order of the request, so the partitions that were served last go last.
     served_at: Instant,
+    /// It may have made a response too large, so it is fetched alone until an answer reaches its copy's end.
+    is_suspect: bool,
 }
 
 struct Open {
@@ -197,21 +201,7 @@ impl Partition {
         let (end, reading) = (copier.next_offset(), copier.last_batch());
         let last = reading.await?.and_then(|bytes| Batch::of(&bytes).ok().map(Fingerprint::of));
         if end > 0 && start > end {
-            let edit = |old: Option<MirroredTopic>| {
-                old.map(|old| MirroredTopic {
-                    missed_offsets: old.missed_offsets.max(start - end),
-                    ..old
-                })
-            };
-            mirror.edit_topic(&topic, &edit).await?;
-            tracing::warn!(
-                mirror = mirror.name,
-                topic,
-                partition,
-                from = end,
-                until = start,
-                "the source has deleted offsets before they were copied"
-            );
+            note_missed(mirror, &self.assigned, start - end).await?;
         }
         let is_ahead = source_end < end;
         let planner =
@@ -247,6 +237,10 @@ impl Partition {
             });
         }
         check(fetched.error_code, "Fetch")?;
+        let compacted =
+            |copy: &Topic| Some((topics::tombstones_kept_ms(copy)?, copy.created_at_ms));
+        let compacted = mirror.access.with_cached_topic(id.topic, compacted).flatten();
+        open.planner.is_compacted = compacted.is_some();
         let batches = open.planner.plan(fetched).map_err(|stop| match stop {
             Stop::Diverged(offset) => {
                 truncated(format!("it has other contents at offset {offset}"))
@@ -255,6 +249,17 @@ impl Partition {
                 unavailable(format!("offset {position} cannot be copied: {why}")).with(UNFIT, true)
             }
         })?;
+        self.is_suspect &= open.planner.position > position && open.planner.end == end;
+        // A copy that lags longer than the source keeps tombstones may miss the deletion of a key that it has (MR7).
+        if let (removed @ 1.., Some((kept_ms, began_ms))) =
+            (take(&mut open.planner.removed), compacted)
+        {
+            let complete_ms =
+                mirror.cache.borrow().get(&mirror.name).map_or(0, |it| it.round.complete_at_ms);
+            if mirror.now_ms().saturating_sub(complete_ms.max(began_ms)) > kept_ms {
+                note_missed(mirror, &self.assigned, removed).await?;
+            }
+        }
         if !batches.is_empty() && open.planner.end > open.has_schemas_below && polled.is_none() {
             *polled = Some(schemas::catch_up(mirror, Duration::MAX).await.map(drop));
         }
@@ -298,6 +303,23 @@ impl Partition {
             }
         }
     }
+}
+
+#[boxed]
+async fn note_missed(mirror: &Mirror, assigned: &Assigned, offsets: u64) -> Result<(), Refusal> {
+    let edit = |old: Option<MirroredTopic>| {
+        old.map(|old| MirroredTopic { missed_offsets: old.missed_offsets.max(offsets), ..old })
+    };
+    if mirror.edit_topic(&assigned.topic, &edit).await? {
+        tracing::warn!(
+            mirror = mirror.name,
+            topic = assigned.topic,
+            partition = assigned.id.segment,
+            offsets,
+            "the source has deleted offsets before they were copied"
+        );
+    }
+    Ok(())
 }
 
 /// A topic's record has the error of one partition, until that partition clears it.
@@ -393,8 +415,13 @@ impl Fetcher {
     fn assign(&mut self, all: &[Assigned]) {
         let (mut before, now) = (take(&mut self.partitions), Instant::now());
         for assigned in all {
-            let new =
-                Partition { assigned: assigned.clone(), open: None, retry_at: now, served_at: now };
+            let new = Partition {
+                assigned: assigned.clone(),
+                open: None,
+                retry_at: now,
+                served_at: now,
+                is_suspect: false,
+            };
             let kept = before.remove(&new.key()).filter(|old| old.assigned == *assigned);
             self.partitions.insert(new.key(), kept.unwrap_or(new));
         }
@@ -429,12 +456,19 @@ impl Fetcher {
             .collect()
     }
 
+    fn suspect(&self) -> Option<SegmentId> {
+        let found = self.partitions.values().find(|one| one.is_suspect && one.open.is_some());
+        found.map(|one| one.assigned.id)
+    }
+
     fn request(&self) -> FetchRequest {
         let rate = self.link.lock().bytes_per_second;
         let max_bytes =
             if rate == 0 { FETCH_BYTES_MAX } else { rate.div_ceil(4).min(FETCH_BYTES_MAX) } as i32;
         let (mut partitions, mut topics) =
             (Vec::from_iter(self.partitions.values()), Vec::<FetchTopic>::new());
+        let suspect = self.suspect();
+        partitions.retain(|one| suspect.is_none_or(|id| id == one.assigned.id));
         partitions.sort_by_key(|partition| partition.served_at);
         for Partition { assigned, open, .. } in partitions {
             let Some(open) = open else { continue };
@@ -452,7 +486,7 @@ impl Fetcher {
             }
         }
         FetchRequest {
-            max_wait_ms: WAIT_MS,
+            max_wait_ms: if suspect.is_some() { 0 } else { WAIT_MS },
             min_bytes: 1,
             max_bytes,
             isolation_level: READ_COMMITTED,
@@ -480,6 +514,10 @@ impl Fetcher {
         let (response, memory) = connection.call_holding(&request).await?;
         self.connection = Some(connection);
         check(response.error_code, "Fetch")?;
+        // Above its quota a client gets an empty answer, and its connection is not read for so long.
+        if let ms @ 1.. = response.throttle_time_ms.min(THROTTLE_MS_MAX) {
+            sleep(Duration::from_millis(ms.unsigned_abs().into())).await;
+        }
         let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
         self.link.lock().charge(parts.map(|part| part.records.bytes() as u64).sum(), began);
         Ok((response, memory))
@@ -494,12 +532,14 @@ impl Fetcher {
         let (response, memory) = match fetched {
             Ok(fetched) => fetched,
             Err(error) => {
-                failures.extend(
-                    self.partitions
-                        .values()
-                        .filter(|one| one.open.is_some())
-                        .map(|one| (one.assigned.id, error.clone())),
-                );
+                let (is_too_large, suspect) = (error.fact(UNFIT).is_some(), self.suspect());
+                for one in self.partitions.values_mut().filter(|one| one.open.is_some()) {
+                    if !is_too_large || suspect == Some(one.assigned.id) {
+                        failures.insert(one.assigned.id, error.clone());
+                    } else if suspect.is_none() {
+                        one.is_suspect = true;
+                    }
+                }
                 return failures;
             }
         };

@@ -1,6 +1,9 @@
 //! Copies the offsets of groups, and releases a group for use here.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use geminga_core::{
     Refusal, Topic, escape,
@@ -68,6 +71,7 @@ async fn copy_one(
 }
 
 /// Stores the commits that differ from `last`; the core cuts each to its copy's end. Without `last` it stores all for the last time.
+/// A topic whose groups are all held then admits others.
 #[boxed]
 pub(crate) async fn copy(
     mirror: &Mirror,
@@ -90,6 +94,7 @@ pub(crate) async fn copy(
         }
     }
     let (outcomes, mut problems) = (in_turns(calls).await, Vec::new());
+    let mut incomplete = BTreeSet::new();
     for ((key, group, topic, commits), outcome) in changed.into_iter().zip(outcomes) {
         match outcome {
             Ok(GroupCopy::Stored) => now.extend([(key, commits.clone())]),
@@ -106,7 +111,19 @@ pub(crate) async fn copy(
                 problems.push(warning("group", &group.name, &message));
             }
             Ok(GroupCopy::Local | GroupCopy::Behind) => {}
-            Err(refusal) => problems.push(blocking("group", &group.name, &refusal.message)),
+            Err(refusal) => {
+                // No group of an invalid name can start here.
+                incomplete.extend(subscription_of(&group.name).is_ok().then_some(topic));
+                problems.push(blocking("group", &group.name, &refusal.message));
+            }
+        }
+    }
+    for (name, topic) in copies {
+        if topic.check_admits_groups().is_err()
+            && !incomplete.contains(name)
+            && let Err(refusal) = mirror.access.admit_groups(topic).await
+        {
+            problems.push(blocking("topic", name, &refusal.message));
         }
     }
     if let Some(last) = last {

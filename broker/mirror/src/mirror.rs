@@ -45,6 +45,7 @@ pub(crate) struct Imported {
     pub listed_at: Option<Instant>,
     /// The source had no other schemas at this time.
     pub polled_at: Option<Instant>,
+    pub rests_until: Option<Instant>,
     pub problems: Vec<MirrorProblem>,
 }
 

@@ -192,6 +192,13 @@ pub(crate) async fn run(
     let mut topics = in_turns(calls).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     for PromotedTopic { name, partitions, .. } in &topics {
         let diverged = &stored.topics[name].diverged;
+        if stored.topics[name].missed_offsets > 0
+            && topics::tombstones_kept_ms(&copies[name]).is_some()
+        {
+            survey.obstacles.push(format!(
+                "topic {name}: it may have missed tombstones, and so keep deleted keys: delete it here to copy it anew"
+            ));
+        }
         if !diverged.is_empty() {
             survey.obstacles.push(format!("topic {name}: {diverged}"));
         } else if failure.is_none() && partitions.iter().any(|one| one.end != one.source_end) {

@@ -12,7 +12,10 @@ use geminga_proto::{
     ids::TopicId,
     storage::v1::{MirrorRound, MirroredTopic, mirror_value::Part},
 };
-use geminga_runtime::boxed;
+use geminga_runtime::{
+    boxed,
+    telemetry::{MessageSpan, SpanKind, TraceContext},
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -70,6 +73,8 @@ impl Leader {
             }
         }
         let mut round = MirrorRound { error: String::new(), problems: Vec::new(), ..stored.round };
+        let trace = TraceContext::root(mirror.access.handle().random(), true);
+        let span = MessageSpan::below(&trace, "mirror round", SpanKind::Client, "process");
         let outcome = self.copy(mirror, &stored, &mut round).await;
         round.problems.sort_by_key(|problem| !problem.blocking);
         round.problems.dedup();
@@ -84,6 +89,12 @@ impl Leader {
             round.error = error.message;
         } else if let Some(problem) = round.problems.first().filter(|problem| problem.blocking) {
             round.error = in_words(problem);
+        }
+        if let Some(mut span) = span {
+            span.set("geminga.mirror.name", mirror.name.clone());
+            if !round.error.is_empty() {
+                span.failed(round.error.clone());
+            }
         }
         match round.error.as_str() {
             error if error == stored.round.error => {}

@@ -23,8 +23,9 @@ use crate::{
     warning,
 };
 
-/// The least time between two polls of one broker.
-const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// After a poll a broker rests four times as long as it took, within these bounds.
+const REST_MIN: Duration = Duration::from_millis(100);
+const REST_MAX: Duration = Duration::from_secs(2);
 
 /// The id of each version here, and whether it is deleted.
 #[boxed]
@@ -54,7 +55,7 @@ fn shown((subject, version): &VersionKey) -> String {
     format!("{subject} version {version}")
 }
 
-/// Imports the schemas that the source has now. A poll asks only for the next id, unless the last listing is older than `listed_within`.
+/// Imports the schemas that the source has now. It lists them if there may be new ones, or the last listing is older than `listed_within`.
 #[boxed]
 pub(crate) async fn catch_up(
     mirror: &Mirror,
@@ -65,13 +66,14 @@ pub(crate) async fn catch_up(
     let mut imported = mirror.imported.lock().await;
     let is_due = imported.listed_at.is_none_or(|at| at.elapsed() >= listed_within);
     if is_due || imported.polled_at <= Some(asked_at) {
-        sleep_until(imported.polled_at.map_or(asked_at, |at| at + POLL_PAUSE)).await;
+        sleep_until(imported.rests_until.unwrap_or(asked_at)).await;
         let now = Instant::now();
-        if is_due || !registry.lacks(imported.highest_id + 1).await {
+        if is_due || !registry.ends_at(imported.highest_id.into()).await {
             import(mirror, registry, &mut imported).await?;
             imported.listed_at = Some(now);
         }
         imported.polled_at = Some(now);
+        imported.rests_until = Some(Instant::now() + (now.elapsed() * 4).clamp(REST_MIN, REST_MAX));
     }
     Ok(imported.problems.clone())
 }

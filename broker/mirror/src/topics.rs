@@ -110,6 +110,7 @@ async fn follow_one(
         mirror: mirror.name.clone(),
         source_id,
         holds_schemas: mirror.source.registry.is_some(),
+        awaits_groups: here.as_ref().is_none_or(|topic| topic.check_admits_groups().is_err()),
     };
     let partitions = source.partitions;
     if here.as_ref().is_some_and(|topic| {
@@ -196,6 +197,13 @@ pub(crate) async fn follow_starts(
         mirror.access.follow_log_starts(topic, &starts).await?;
     }
     Ok(())
+}
+
+/// The time for which the source keeps a tombstone. None unless it compacts the topic.
+pub(crate) fn tombstones_kept_ms(topic: &Topic) -> Option<u64> {
+    let configs = &topic.kafka.configs;
+    let set = configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok());
+    configs.get("cleanup.policy")?.contains("compact").then_some(set.unwrap_or(86_400_000))
 }
 
 /// The ends of a topic on both sides.

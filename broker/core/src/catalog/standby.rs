@@ -31,6 +31,21 @@ impl Topic {
     pub(crate) fn check_writable(&self) -> Result<(), Refusal> {
         check_writable(&self.name, self.standby.as_deref())
     }
+
+    /// A group that started before the source's offsets are here would choose its own, and might skip messages (MR4).
+    ///
+    /// # Errors
+    /// STANDBY.
+    pub fn check_admits_groups(&self) -> Result<(), Refusal> {
+        if !self.standby.as_ref().is_some_and(|standby| standby.awaits_groups) {
+            return Ok(());
+        }
+        let message = format!(
+            "the offsets of the groups of {} are not copied yet: wait, or see geminga mirror status",
+            self.name
+        );
+        Err(Refusal::new(Reason::Standby, message).after(RETRY_AFTER))
+    }
 }
 
 impl Subscription {

@@ -415,7 +415,9 @@ impl Catalog {
             else {
                 return Err(topic_not_found(&topic.name));
             };
-            if flags.is_held && topic.standby.is_none() {
+            if !flags.is_held {
+                topic.check_admits_groups()?;
+            } else if topic.standby.is_none() {
                 return Err(super::promoted(&topic.name));
             }
             let (id, txn) = self.next_id(SUBSCRIPTIONS).await?;

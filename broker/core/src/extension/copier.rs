@@ -81,7 +81,8 @@ impl Copier {
         !self.segment.is_moving() && self.segment.serves() && self.segment.ledger().is_standby()
     }
 
-    /// The last durable batch, with the offset and the leader epoch that it had at the source.
+    /// The last durable batch, with the offset and the leader epoch that it had at the source. None if only the compacted view has
+    /// one, since compaction may have dropped later ones.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -89,7 +90,8 @@ impl Copier {
     pub async fn last_batch(&self) -> Result<Option<Bytes>, Refusal> {
         let found = self.segment.ledger().last_message(false).await;
         let found = found.map_err(|error| storage_errors::of_read(&error.into()))?;
-        Ok(found.map(|(_, batch)| batch.payload))
+        let first = self.segment.ledger().first_offset();
+        Ok(found.filter(|(offset, _)| *offset >= first).map(|(_, batch)| batch.payload))
     }
 
     /// Queues one committed Kafka batch, after a gap up to its offset. A batch below [`Self::next_offset`] is ignored.

@@ -24,7 +24,7 @@ use crate::{
     limits::Tenant,
     listener::{Connection, NOWHERE},
     relay::{self, REQUESTS_AT_ONCE},
-    session::Session,
+    session::{CursorOf, Session, StableOffset},
 };
 
 /// The fences of copied commits. Those of a group's own coordinator are higher.
@@ -120,6 +120,21 @@ impl CoreAccess {
         Ok(topic)
     }
 
+    /// Lets new groups start, once the source's groups are held.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST with the fact `promoted`; an error of the metadata store.
+    #[boxed]
+    pub async fn admit_groups(&self, topic: &Topic) -> Result<(), Refusal> {
+        let edit = |stored: &mut Topic| {
+            if let Some(standby) = &mut stored.standby {
+                Arc::make_mut(standby).awaits_groups = false;
+            }
+            Ok(())
+        };
+        self.0.shared.catalog.change_topic_as(true, topic, edit).await.map(drop)
+    }
+
     /// The durable end of each segment.
     ///
     /// # Errors
@@ -129,7 +144,8 @@ impl CoreAccess {
         relay::ask_each(&self.0.shared, topic, ReadEnd { is_promoted: false }).await
     }
 
-    /// Deletes the messages below these offsets, by segment. No log start passes the end of its copy.
+    /// Deletes the messages below these offsets, by segment. No log start passes the end of its copy, or the offset of a subscription
+    /// that consumes here: the source does not know of those.
     ///
     /// # Errors
     /// SEGMENT_NOT_FOUND; INVALID_REQUEST with the fact `promoted`; an error of a segment's owner or of the metadata store.
@@ -142,11 +158,24 @@ impl CoreAccess {
         if starts.iter().all(|(segment, start)| *start <= topic.deleted_below(*segment).0) {
             return Ok(());
         }
-        let ends = self.log_ends(topic).await?;
+        let (mut limits, session) = (self.log_ends(topic).await?, self.mirror_session());
+        let mut local = self.0.shared.catalog.all_subscriptions_of(topic.id).await?;
+        local.retain(|it| !it.flags.is_held && it.state == State::Ready);
+        for subscription in &local {
+            let cursors: Vec<_> = (0..limits.len() as u32)
+                .map(|segment| CursorOf { topic, subscription, segment })
+                .collect();
+            let offsets = Box::pin(session.committed_offsets(&cursors, None)).await;
+            for (limit, offset) in limits.iter_mut().zip(offsets) {
+                if let StableOffset::Stable(Some(commit)) = offset? {
+                    *limit = commit.offset.max(0).cast_unsigned().min(*limit);
+                }
+            }
+        }
         let edit = |stored: &mut Topic| {
             for &(segment, start) in starts {
                 topic.segment(segment)?;
-                let start = start.min(ends[segment as usize]);
+                let start = start.min(limits[segment as usize]);
                 if start > stored.deleted_below(segment).0 {
                     Arc::make_mut(&mut stored.kafka).deleted_below.insert(segment, start);
                 }
@@ -154,7 +183,7 @@ impl CoreAccess {
             Ok(())
         };
         let changed = self.0.shared.catalog.change_topic_as(true, topic, edit).await?;
-        self.mirror_session().until_cached(&changed).await;
+        session.until_cached(&changed).await;
         Ok(())
     }
 

@@ -194,6 +194,9 @@ async fn find(
         topic => topic?,
     };
     let subscription = session.stored_subscription(&topic, name).await?;
+    if subscription.as_ref().is_none_or(|found| found.flags.is_held) {
+        topic.check_admits_groups()?;
+    }
     Ok(subscription.map(|subscription| (topic, subscription)))
 }
 

@@ -24,13 +24,17 @@ pub(crate) struct Planner {
     pub position: i64,
     /// The copy's end once the plans are carried out. Offsets below it without a batch are gaps.
     pub end: i64,
+    /// The source compacts the topic.
+    pub is_compacted: bool,
+    /// Counts the offsets whose records the source had removed, except in the first answer for an empty copy.
+    pub removed: u64,
     last: Option<Fingerprint>,
 }
 
 impl Planner {
     pub(crate) fn new(end: i64, last: Option<Fingerprint>, source_start: i64) -> Self {
         let position = last.as_ref().map_or(end, |last| last.offsets.start).max(source_start);
-        Self { position, end, last }
+        Self { position, end, is_compacted: false, removed: 0, last }
     }
 
     /// The batches to append.
@@ -39,6 +43,7 @@ impl Planner {
         later.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
         let (mut aborting, mut batches, asked) = (BTreeSet::new(), Vec::new(), self.position);
         let mut rest = fetched.records.0.first().cloned().unwrap_or_default();
+        let has_begun = self.end > 0;
         loop {
             let batch = match FetchedBatch::take(&mut rest) {
                 Ok(Some(batch)) => batch,
@@ -55,6 +60,11 @@ impl Planner {
             let aborted_by = batch.transaction_of().filter(|producer| aborting.contains(producer));
             if let Some(producer) = aborted_by.filter(|_| batch.is_abort_marker()) {
                 aborting.remove(&producer);
+            }
+            if has_begun {
+                let records = i64::from(batch.messages()) + i64::from(batch.is_marker());
+                self.removed +=
+                    offsets.end.saturating_sub(self.end + records).max(0).cast_unsigned();
             }
             if !batch.lies_below(self.position) {
                 let has_messages = batch.messages() > 0 && aborted_by.is_none();
@@ -76,9 +86,13 @@ impl Planner {
 
     /// Whether the copy has the same as a batch that begins below its end.
     fn agrees(&self, batch: &FetchedBatch, has_messages: bool) -> bool {
-        match self.last.as_ref().filter(|last| batch.offsets().start < last.offsets.end) {
-            Some(last) => last.matches(batch) && (has_messages || batch.messages() == 0),
-            None => !has_messages,
+        match &self.last {
+            Some(last) if batch.offsets().start < last.offsets.end => {
+                last.matches(batch) && (has_messages || batch.messages() == 0)
+            }
+            // Each replica compacts by itself, so a new leader may have messages where the last one had none left.
+            Some(last) if self.is_compacted && last.has_leader_of(batch) => true,
+            _ => !has_messages,
         }
     }
 }

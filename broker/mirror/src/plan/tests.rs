@@ -177,3 +177,23 @@ fn a_damaged_batch_is_never_skipped() {
     assert_eq!(planner.plan(&answer(&source[1..])), Err(Stop::Unfit(Unfit::Corrupt)));
     assert_eq!(planner.end, 1);
 }
+
+#[test]
+fn a_replica_that_has_compacted_less_has_not_diverged() {
+    for (leader_epoch, outcome) in [(0, Ok(Vec::new())), (1, Err(Stop::Diverged(6)))] {
+        let (last, mut in_gap) = (batch(3..6, 0, b"k"), batch([6], 0, b"k").to_vec());
+        in_gap[15] = leader_epoch;
+        let mut planner =
+            Planner { is_compacted: true, ..Planner::new(7, Some(fingerprint(&last)), 0) };
+        assert_eq!(planner.plan(&answer(&[last, in_gap.into()])), outcome);
+    }
+}
+
+#[test]
+fn holes_after_the_first_answer_count_as_removed_and_markers_do_not() {
+    let mut planner = Planner::new(0, None, 0);
+    planner.plan(&answer(&[batch([5], 1, b"k")])).expect("planned");
+    assert_eq!(planner.removed, 0);
+    planner.plan(&answer(&[batch([6], 1, COMMIT), batch([9, 11], 0, b"k")])).expect("planned");
+    assert_eq!(planner.removed, 3);
+}

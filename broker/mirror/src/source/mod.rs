@@ -249,7 +249,14 @@ impl Source {
                 "{sender} belongs to the cluster {cluster_id}, and the mirror copies {}: another cluster needs a new mirror",
                 self.cluster_id
             );
-            return Err(unavailable(message).with(DIVERGED, true));
+            // The address of a former broker may have gone to another cluster, so only a bootstrap server decides.
+            self.known.lock().clear();
+            let error = unavailable(message);
+            return Err(if self.bootstrap.contains(&sender) {
+                error.with(DIVERGED, true)
+            } else {
+                error
+            });
         }
         let nodes: BTreeMap<_, _> = answer
             .brokers

@@ -16,6 +16,8 @@ use super::unavailable;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_VERSIONS: usize = 500;
+/// With more ids to ask for, a listing is cheaper.
+const PROBES_MAX: u64 = 16;
 
 /// A subject and a version.
 pub(crate) type VersionKey = (String, u32);
@@ -121,10 +123,20 @@ impl Registry {
         unavailable(format!("{} does not answer like a schema registry: check the URL", self.url))
     }
 
-    /// Whether the registry says that it has no schema with this id.
-    pub(crate) async fn lacks(&self, id: u32) -> bool {
-        let url = self.url(&["schemas", "ids", &id.to_string()], "");
-        self.body(url).await == Ok(None)
+    /// Whether the registry says that it has no schema above this one. Ids may be skipped, so that needs its `maxId`, which also counts
+    /// ids without a schema.
+    #[boxed]
+    pub(crate) async fn ends_at(&self, highest_id: u64) -> bool {
+        let url = |id: u64| self.url(&["schemas", "ids", &id.to_string()], "fetchMaxId=true");
+        let answer = self.get::<Value>(url(highest_id)).await.ok().flatten().unwrap_or_default();
+        let max_id = answer["maxId"].as_u64().filter(|id| *id <= highest_id + PROBES_MAX);
+        let Some(max_id) = max_id else { return false };
+        for id in highest_id + 1..=max_id {
+            if self.body(url(id)).await != Ok(None) {
+                return false;
+            }
+        }
+        true
     }
 
     /// False also for a deleted one.

@@ -12,6 +12,7 @@ use super::{
 
 /// The attribute of a batch whose records compaction has rewritten, with other timestamp deltas.
 const HAS_DELETE_HORIZON: u16 = 0x40;
+const LEADER_EPOCH_AT: usize = 12;
 
 /// A whole batch with its offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,7 @@ pub struct FetchedBatch(Bytes);
 #[derive(Clone, Debug)]
 pub struct Fingerprint {
     pub offsets: Range<i64>,
+    leader_epoch: [u8; 4],
     count: u32,
     max_time_ms: i64,
     /// None if they were rewritten.
@@ -66,7 +68,8 @@ impl FetchedBatch {
         if self.is_marker() { 0 } else { Batch(&self.0).count() }
     }
 
-    fn is_marker(&self) -> bool {
+    #[must_use]
+    pub fn is_marker(&self) -> bool {
         Batch(&self.0).attributes() & CONTROL != 0
     }
 
@@ -108,10 +111,17 @@ impl Fingerprint {
         let crc = || crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &batch.0[RECORDS_AT..]);
         Self {
             offsets: offsets(batch),
+            leader_epoch: batch.field(LEADER_EPOCH_AT),
             count: batch.count(),
             max_time_ms: batch.max_time_ms(),
             records_crc: (batch.attributes() & HAS_DELETE_HORIZON == 0).then(crc),
         }
+    }
+
+    /// Whether one leader wrote both batches. No truncation then lies between them.
+    #[must_use]
+    pub fn has_leader_of(&self, batch: &FetchedBatch) -> bool {
+        self.leader_epoch == Batch(&batch.0).field::<4>(LEADER_EPOCH_AT)
     }
 
     #[must_use]

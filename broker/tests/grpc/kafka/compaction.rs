@@ -8,7 +8,7 @@ use super::{keys::upgrade, share::only_in_view, *};
 use crate::harness::{Cluster, eventually};
 
 /// A batch that sets one key twice.
-fn overwriting(compression: Compression) -> Bytes {
+pub(super) fn overwriting(compression: Compression) -> Bytes {
     let unkeyed = RecordBatchDecoder::decode(&mut plain(&["old", "new"])).expect("a batch");
     let key = Some(Bytes::from(format!("{compression:?}")));
     let keyed = |record| Record { key: key.clone(), ..record };

@@ -11,6 +11,7 @@ use geminga_proto::{
     names::TopicName,
     reason::Reason,
     storage::v1::{MirrorValue, Standby, mirror_value::Part},
+    v1::RegisterSchemaRequest,
 };
 use geminga_runtime::{
     clock::{Clock, SystemClock},
@@ -247,6 +248,37 @@ async fn each_broker_copies_its_share_of_new_topics_and_partitions() {
     calls.reach(&[1; 16]).await;
 }
 
+#[tokio::test]
+async fn the_first_round_lets_new_groups_start() {
+    let (source, _, target) = two_clusters().await;
+    Calls::mirroring(&source, &target).await.reach(&[2]).await;
+    let commits =
+        async || Wire::to(target.broker()).await.commit("new", "t", 0, 1).await == Code::NONE;
+    eventually("it commits", commits).await;
+}
+
+#[tokio::test]
+async fn a_copy_that_has_used_up_its_bandwidth_lags_until_the_limit_is_lifted() {
+    let (source, mut there, target) = two_clusters().await;
+    let (calls, free) = (Calls::to(&target).await, spec(source_of(&source)));
+    let limited = MirrorSpec { bytes_per_second: 1_024, ..free.clone() };
+    let request =
+        pb::CreateMirrorRequest { name: "m".into(), spec: Some(limited), credentials: None };
+    calls.client().create_mirror(request).await.expect("created");
+    let ten_minutes = "v".repeat(600 << 10);
+    assert_eq!(there.produce("t", 0, plain(&[ten_minutes.as_str()])).await, (Code::NONE, 2));
+    calls.reach(&[3]).await;
+    assert_eq!(there.produce("t", 0, plain(&["v"; 9])).await, (Code::NONE, 3));
+    eventually("a round finds the lag", async || {
+        let listed = calls.client().list_mirrors(pb::ListMirrorsRequest {}).await;
+        listed.expect("listed").into_inner().mirrors[0].lag_offsets == 9
+    })
+    .await;
+    let request = pb::UpdateMirrorRequest { name: "m".into(), spec: Some(free), credentials: None };
+    calls.client().update_mirror(request).await.expect("updated");
+    calls.reach(&[12]).await;
+}
+
 /// MR7. The copy is as an earlier run of the mirror would have left it.
 #[tokio::test]
 async fn a_source_that_was_truncated_while_the_mirror_was_down_stops_it_until_the_copy_is_deleted()
@@ -322,12 +354,18 @@ async fn a_schema_arrives_with_its_id_before_the_message_that_follows_it() {
         .create(KafkaSource { schema_registry_url, ..source_of(&source) }, None)
         .await
         .expect("created");
-    let (old, new) = (source.client().await, target.client().await);
-    for (end, subject, text) in [(3, "z", r#""long""#), (4, "t-value", r#""string""#)] {
-        let numbers = old.register(NAMESPACE, subject, avro(text)).await.expect("registered");
+    let (old, new) = (source.broker().access().mirror_session(), target.client().await);
+    // The source skips ids.
+    for (end, id, subject, text) in
+        [(3, 7, "z", r#""long""#), (4, 100_001, "t-value", r#""string""#)]
+    {
+        let (namespace, schema) = (NAMESPACE.into(), Some(avro(text)));
+        let import =
+            RegisterSchemaRequest { namespace, subject: subject.into(), schema, id, version: 1 };
+        old.register_schema(import).await.expect("registered");
         assert_eq!(there.produce("t", 0, plain(&["v"])).await.0, Code::NONE);
         calls.reach(&[end]).await;
-        assert_eq!(new.register(NAMESPACE, subject, avro(text)).await.expect("known"), numbers);
+        assert_eq!(new.register(NAMESPACE, subject, avro(text)).await.expect("known"), (id, 1));
     }
 }
 

@@ -15,7 +15,11 @@ use geminga_proto::{
 };
 use tonic::Status;
 
-use super::{groups::joining, *};
+use super::{
+    compaction::{compact, overwriting},
+    groups::joining,
+    *,
+};
 use crate::{
     harness::{Cluster, Pair, eventually, open_consume, refused},
     schemas::{NAMESPACE, avro},
@@ -30,7 +34,12 @@ fn name() -> TopicName {
 }
 
 fn source() -> Standby {
-    Standby { mirror: "m".into(), source_id: Bytes::from_static(b"id"), holds_schemas: true }
+    Standby {
+        mirror: "m".into(),
+        source_id: Bytes::from_static(b"id"),
+        holds_schemas: true,
+        awaits_groups: false,
+    }
 }
 
 async fn start() -> (Cluster, CoreAccess, Topic) {
@@ -103,11 +112,40 @@ async fn readers_get_a_copy_at_its_offsets_and_pass_its_gaps() {
 
     let mut consumer = cluster.client().await.consumer(TOPIC, "new").await;
     assert_eq!(consumer.deliveries(expected.len()).await, expected);
+}
 
-    access.follow_log_starts(&topic, &[(0, 3 * FAR)]).await.expect("stored");
-    assert_eq!(wire.fetch("t", 0, 0).await.error_code, Code::OFFSET_OUT_OF_RANGE);
-    let stored = access.cached_topic(topic.id).expect("cached");
-    assert_eq!(stored.deleted_below(0).0, end, "never beyond the copy");
+#[tokio::test]
+async fn the_log_start_passes_neither_a_released_group_nor_the_end_of_the_copy() {
+    let (cluster, access, topic) = start().await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    let [held, moved] =
+        ["held", "moved"].map(|name| SubscriptionName::parse(name).expect("a name"));
+    copy(&access, &topic, &[&[0, 1], &[2, 3]], 4).await;
+    assert_eq!(access.copy_commits(&topic, &held, &commit(0, 1)).await, Ok(GroupCopy::Stored));
+    assert_eq!(access.release_group(&topic, &moved, &commit(0, 2)).await, Ok(GroupCopy::Stored));
+    for log_start in [2, 4] {
+        access.follow_log_starts(&topic, &[(0, FAR)]).await.expect("stored");
+        assert_eq!(access.cached_topic(topic.id).expect("cached").deleted_below(0).0, log_start);
+        assert_eq!(wire.fetch("t", 0, 0).await.error_code, Code::OFFSET_OUT_OF_RANGE);
+        assert_eq!(wire.commit("moved", "t", 0, 9).await, Code::NONE);
+    }
+}
+
+#[tokio::test]
+async fn no_group_starts_before_those_of_the_source_are_held() {
+    let cluster = Cluster::start_with(listens).await;
+    let (access, mut wire) = (cluster.broker().access(), Wire::to(cluster.broker()).await);
+    let new = Standby { awaits_groups: true, ..source() };
+    let topic = access.create_standby(&name(), 1, new).await.expect("created");
+    copy(&access, &topic, &[&[0, 1]], 2).await;
+    assert_eq!(wire.committed("g", "t", 0).await.0, Code::COORDINATOR_LOAD_IN_PROGRESS);
+    assert_eq!(wire.commit("g", "t", 0, 2).await, Code::COORDINATOR_LOAD_IN_PROGRESS);
+
+    let group = SubscriptionName::parse("g").expect("a name");
+    assert_eq!(access.copy_commits(&topic, &group, &commit(0, 1)).await, Ok(GroupCopy::Stored));
+    access.admit_groups(&topic).await.expect("stored");
+    assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, 1));
+    assert_eq!(wire.commit("other", "t", 0, 2).await, Code::NONE);
 }
 
 #[tokio::test]
@@ -201,14 +239,37 @@ async fn schemas_keep_their_ids_and_are_read_only_until_the_promotion() {
     assert_eq!(add().await.expect("added"), (41, 1));
 }
 
-#[tokio::test]
-async fn retention_begins_with_the_promotion() {
-    let cluster = Cluster::start_as(|settings| {
+async fn trimming_at_once() -> Cluster {
+    Cluster::start_as(|settings| {
         listens(&mut settings.broker);
         settings.managed.tick = Duration::from_millis(20);
         settings.managed.clock_proven = Duration::ZERO;
     })
-    .await;
+    .await
+}
+
+/// MR7: the source may still have a tombstone that followed it.
+#[tokio::test]
+async fn a_batch_of_the_compacted_view_does_not_pass_for_the_last_copy() {
+    let cluster = trimming_at_once().await;
+    let access = cluster.broker().access();
+    let topic = access.create_standby(&name(), 1, source()).await.expect("created");
+    let set = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1")];
+    let set = set.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let request = ConfigureKafkaTopicRequest { name: TOPIC.into(), set, ..Default::default() };
+    access.mirror_session().configure_kafka_topic(request).await.expect("configured");
+    let mut copier = access.copier(topic.segment(0).expect("it exists")).await.expect("opened");
+    copier.append(overwriting(Compression::None)).await.expect("queued");
+    assert_eq!(copier.stored().await, Ok(2));
+    compact(&cluster).await;
+    eventually("the log is trimmed", async || copier.last_batch().await == Ok(None)).await;
+    let kept = Wire::to(cluster.broker()).await.fetch("t", 0, 0).await;
+    assert_eq!(values(&kept), [(1, "new".to_owned())]);
+}
+
+#[tokio::test]
+async fn retention_begins_with_the_promotion() {
+    let cluster = trimming_at_once().await;
     let (access, mut topics) = (cluster.broker().access(), Vec::new());
     for name in ["public/default/kept", "public/default/early"] {
         let parsed = TopicName::parse(name).expect("a name");
