@@ -101,12 +101,13 @@ class Client:
         assert producer.flush(TIMEOUT) == 0
         producer.abort_transaction(TIMEOUT)
 
-    def ends(self, topic: str) -> dict[int, int]:
-        """Empty while the topic is missing or a partition moves."""
+    def ends(self, topic: str, limit: int = 60) -> dict[int, int]:
+        """Empty while the topic is missing or a partition moves. A dead leader takes `limit` seconds."""
         latest = OffsetSpec.latest()  # type: ignore[no-untyped-call]
         admin, wanted = self._admin(), {TopicPartition(topic, partition): latest for partition in self.partitions(topic)}
         try:
-            return {place.partition: end.result().offset for place, end in admin.list_offsets(wanted).items()} if wanted else {}
+            answers = admin.list_offsets(wanted, request_timeout=limit) if wanted else {}
+            return {place.partition: end.result().offset for place, end in answers.items()}
         except KafkaException:
             return {}
 

@@ -41,8 +41,8 @@ def test_the_copy_is_exact_after_faults_on_both_sides(failing_cluster: Cluster, 
 
             def has_passed() -> bool:
                 assert not writer.done(), writer.exception()
-                ends.update(ends or mirror.source.ends(TOPIC))
-                copied = mirror.target.ends(TOPIC)
+                ends.update(ends or mirror.source.ends(TOPIC, limit=3))
+                copied = mirror.target.ends(TOPIC, limit=3)
                 return bool(ends) and all(copied.get(partition, 0) > end + 10 for partition, end in ends.items())
 
             mirror.until(has_passed, "every partition has new copies")
