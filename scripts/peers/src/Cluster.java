@@ -50,7 +50,7 @@ final class Cluster implements AutoCloseable {
         return all - servers(Role.PEER).stream().mapToDouble(Cluster::compilerMicros).sum();
     }
 
-    private static double compilerMicros(Server jvm) {
+    static double compilerMicros(Server jvm) {
         double micros = 0;
         try (DirectoryStream<Path> threads = Files.newDirectoryStream(Path.of("/proc/" + jvm.pid(), "task"))) {
             for (Path thread : threads) {

@@ -93,6 +93,7 @@ final class Compare {
             case "transactions" -> new TransactionsRow(options, geminga, rounds).run();
             default -> {
                 if (row.equals("kafka")) new KafkaRow(options, geminga, rounds).run();
+                else if (row.equals("mirror")) new MirrorRow(options, geminga, rounds).run();
                 else if (row.equals("pulsar")) new PulsarRow(options, geminga, rounds, Machine.install("pulsar")).run();
                 else if (row.equals("rabbitmq")) new RabbitMqRow(options, geminga, rounds, Machine.install("perf-test")).run();
                 else if (row.equals("rocketmq")) new RocketMqRow(options, geminga, rounds).run();

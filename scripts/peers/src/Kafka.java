@@ -101,7 +101,7 @@ final class Kafka {
         }
     }
 
-    private static ProcessBuilder java(Server server, Path home, String... words) {
+    static ProcessBuilder java(Server server, Path home, String... words) {
         ProcessBuilder command = Machine.command(Path.of(System.getProperty("java.home"), "bin", "java"), "-Xms1g", "-Xmx1g", "-XX:+UseG1GC",
             "-XX:MaxGCPauseMillis=20", "-XX:-UsePerfData", "-Djava.io.tmpdir=" + server.directory, "-cp", home.resolve("lib/*"));
         command.command().addAll(List.of(words));

@@ -16,7 +16,7 @@ record Options(Path executable, List<String> rows, Path output, int rounds, int 
     /** The rows of the table of ratios, in its order. */
     static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(),
         Stream.of("catch-up", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "cpu", "transactions")).toList();
-    private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "pulsar", "rabbitmq", "rocketmq");
+    private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "mirror", "pulsar", "rabbitmq", "rocketmq");
     static final String USAGE = """
         usage: scripts/peers/compare EXECUTABLE [ROW]... [OPTION VALUE]...
           EXECUTABLE          a release build of geminga
