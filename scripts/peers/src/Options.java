@@ -22,7 +22,7 @@ record Options(Path executable, List<String> rows, Path output, int rounds, int 
           EXECUTABLE          a release build of geminga
           ROW                 catch-up, publish, publish-tmpfs, latency, latency-tmpfs, topics, cpu, transactions: the default;
                               keyed, fanout, commits, backlog, sparse, cluster-pulsar, large-batches, small-syncs, instructions, or cluster
-                              for these nine; rust, python, go, java, typescript, kafka, pulsar, rabbitmq, rocketmq, which are not in the table of ratios
+                              for these nine; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, which are not in the table of ratios
           --output target/peers  the directory for ratios.md and ratios.svg
           --rounds 5          runs of each system
           --seconds 4         the counted time of a run; half of it in the row transactions
@@ -34,7 +34,7 @@ record Options(Path executable, List<String> rows, Path output, int rounds, int 
           --backlog-mib 2048  the backlog in the row catch-up
           --tmpfs-mib 1024    the size of a run in the row publish-tmpfs
           --messages 200000   messages of a run in the rows of the SDKs and rabbitmq
-          --kafka-mib 1024    the size of a run in the row kafka
+          --kafka-mib 1024    the size of a run in the rows kafka and mirror
           --pulsar-mib 2048   the size of a run in the row pulsar
           --keyed-rate 5000   messages a second in the rows keyed and cluster-pulsar
           --sparse-partitions 999  partitions in the row sparse
