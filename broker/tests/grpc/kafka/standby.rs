@@ -21,7 +21,7 @@ use super::{
     *,
 };
 use crate::{
-    harness::{Cluster, Pair, eventually, open_consume, refused},
+    harness::{Cluster, Pair, Settings, eventually, open_consume, refused},
     schemas::{NAMESPACE, avro},
 };
 
@@ -239,19 +239,16 @@ async fn schemas_keep_their_ids_and_are_read_only_until_the_promotion() {
     assert_eq!(add().await.expect("added"), (41, 1));
 }
 
-async fn trimming_at_once() -> Cluster {
-    Cluster::start_as(|settings| {
-        listens(&mut settings.broker);
-        settings.managed.tick = Duration::from_millis(20);
-        settings.managed.clock_proven = Duration::ZERO;
-    })
-    .await
+fn trims_at_once(settings: &mut Settings) {
+    listens(&mut settings.broker);
+    settings.managed.tick = Duration::from_millis(20);
+    settings.managed.clock_proven = Duration::ZERO;
 }
 
 /// MR7: the source may still have a tombstone that followed it.
 #[tokio::test]
 async fn a_batch_of_the_compacted_view_does_not_pass_for_the_last_copy() {
-    let cluster = trimming_at_once().await;
+    let mut cluster = Cluster::start_as(trims_at_once).await;
     let access = cluster.broker().access();
     let topic = access.create_standby(&name(), 1, source()).await.expect("created");
     let set = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1")];
@@ -261,7 +258,13 @@ async fn a_batch_of_the_compacted_view_does_not_pass_for_the_last_copy() {
     let mut copier = access.copier(topic.segment(0).expect("it exists")).await.expect("opened");
     copier.append(overwriting(Compression::None)).await.expect("queued");
     assert_eq!(copier.stored().await, Ok(2));
+    drop((copier, access));
+    // Only a closed ledger is trimmed.
+    cluster.kill().await;
+    cluster.start_broker(trims_at_once).await;
     compact(&cluster).await;
+    let access = cluster.broker().access();
+    let copier = access.copier(topic.segment(0).expect("it exists")).await.expect("opened");
     eventually("the log is trimmed", async || copier.last_batch().await == Ok(None)).await;
     let kept = Wire::to(cluster.broker()).await.fetch("t", 0, 0).await;
     assert_eq!(values(&kept), [(1, "new".to_owned())]);
@@ -269,7 +272,7 @@ async fn a_batch_of_the_compacted_view_does_not_pass_for_the_last_copy() {
 
 #[tokio::test]
 async fn retention_begins_with_the_promotion() {
-    let cluster = trimming_at_once().await;
+    let cluster = Cluster::start_as(trims_at_once).await;
     let (access, mut topics) = (cluster.broker().access(), Vec::new());
     for name in ["public/default/kept", "public/default/early"] {
         let parsed = TopicName::parse(name).expect("a name");
