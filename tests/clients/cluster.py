@@ -36,7 +36,7 @@ class Cluster:
         self._broker_flags = broker_flags
         self._directory, self._processes = directory, processes
         self._addresses = {name: {flag: reserve_address() for flag in ("broker", "broker-health", protocol)} for name in BROKERS}
-        self.kafka, self.pulsar, self.amqp = (self._listeners(name) for name in ("kafka", "pulsar", "amqp"))
+        self.kafka, self.pulsar, self.amqp, self.rocketmq = (self._listeners(name) for name in ("kafka", "pulsar", "amqp", "rocketmq"))
         self.url = ",".join(f"http://{addresses['broker']}" for addresses in self._addresses.values())
         self._starts = 0
         etcd, peer = f"http://{reserve_address()}", f"http://{reserve_address()}"

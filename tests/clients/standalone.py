@@ -24,8 +24,9 @@ class Standalone:
     pulsar: str
     amqp: str
     url: str
-    # RabbitMQ's management API; empty for an earlier release.
+    # RabbitMQ's management API and RocketMQ's name server; empty for an earlier release.
     management: str
+    rocketmq: str
 
     def read(self, topic: str, count: int) -> list[str]:
         """Values as a native reader gets them."""
@@ -37,13 +38,14 @@ def _serving(data: Path, logs: Path, flags: Words) -> Iterator[tuple[Standalone,
     logs.parent.mkdir(parents=True, exist_ok=True)
     listeners = ["--listen", FREE, "--health-listen", FREE, *(f"--{protocol}-listen={FREE}" for protocol in PROTOCOLS)]
     command: Words = [os.environ["GEMINGA_EXECUTABLE"], "standalone", "-o", "json", "--data-dir", data, *listeners, *flags]
-    with running(command, logs) as server:
+    with running(command, logs, {"GEMINGA_ROCKETMQ_LISTEN": FREE}) as server:  # an earlier release would refuse the flag
         server.until(server.lines, "the server is ready")
         ready = json.loads(server.lines()[0])
         # With an empty address clients would take their default.
         assert all(ready[protocol].startswith("127.0.0.1:") for protocol in PROTOCOLS), ready
         url = ready["console"].removesuffix("/console/")
-        yield Standalone(ready["kafka"], ready["pulsar"], ready["amqp"], url, ready.get("amqp_management", "")), server
+        management, rocketmq = ready.get("amqp_management", ""), ready.get("rocketmq", "")
+        yield Standalone(ready["kafka"], ready["pulsar"], ready["amqp"], url, management, rocketmq), server
 
 
 def _check(server: Running, status: int | None) -> None:

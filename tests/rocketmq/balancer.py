@@ -45,8 +45,8 @@ class Balancer:
 
 
 @contextmanager
-def balanced(backends: Sequence[str]) -> Iterator[Balancer]:
-    with socket.create_server(("127.0.0.1", 0), backlog=512) as listener:
+def balanced(backends: Sequence[str], address: str = "127.0.0.1:0") -> Iterator[Balancer]:
+    with socket.create_server(("127.0.0.1", int(address.rpartition(":")[2])), backlog=512) as listener:
         try:
             yield Balancer(listener, backends)
         finally:

@@ -1,6 +1,6 @@
 """Both of RocketMQ's clients behind one interface, so that each scenario is written once.
 
-A client library runs in a process of its own, Driver.java or driver.py, which reads and writes lines of JSON:
+A client library runs in a process of its own, Driver.java, Application.java or driver.py, which reads and writes lines of JSON:
 
     request   {"id": 1, "op": "send", "ref": 0, ...}     runs in a thread of its own; `ref` names an object that the driver keeps
     reply     {"id": 1, "result": ...} or {"id": 1, "error": "..."}
@@ -30,6 +30,8 @@ from machine import HERE, install, run
 # Seconds that anything may take which should happen at once.
 SOON = 60
 Json = dict[str, Any]
+# The main class for each set of jars.
+JAVA = {"java": "Driver", "spring4": "Application", "spring5": "Application"}
 
 
 class ClientError(Exception):
@@ -49,18 +51,18 @@ class Library:
         self.directory.mkdir()
         install("loopback")
         (self.directory / "hosts").write_text(f"127.0.0.1 localhost {socket.gethostname()}\n")  # Java's client looks its host up
-        if self.language == "java":
-            flags = ["-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-cp", f"{install('java')}/lib/*"]
-            run([jdk.program("javac"), *flags, "-d", self.directory, HERE / "Driver.java"]).lines()
+        if self.language in JAVA:
+            flags = ["-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-cp", f"{install(self.language)}/lib/*"]
+            run([jdk.program("javac"), *flags, "-d", self.directory, HERE / f"{JAVA[self.language]}.java"]).lines()
 
     def start(self, program: Path | None = None, ca: Path | None = None) -> subprocess.Popen[str]:
         """Without a program, the driver."""
         home = Path(tempfile.mkdtemp(prefix="process.", dir=self.directory))
         words = [sys.executable, str(HERE / "offline.py"), str(program or HERE / "driver.py")]
-        if self.language == "java":
+        if self.language in JAVA:
             files = [f"-Duser.home={home}", f"-Djava.io.tmpdir={home}", f"-Djdk.net.hosts.file={self.directory}/hosts"]
-            *jvm, jars = jdk.jvm("java", "-Xmx512m", "-Dfile.encoding=UTF-8", *files)
-            words = [*jvm, f"{self.directory}:{jars}", str(program or "Driver")]
+            *jvm, jars = jdk.jvm(self.language, "-Xmx512m", "-Dfile.encoding=UTF-8", *files)
+            words = [*jvm, f"{self.directory}:{jars}", str(program or JAVA[self.language])]
         # None of the user's other settings: they may name proxies.
         env = {name: os.environ[name] for name in ("PATH", "PYTHONPYCACHEPREFIX")} | {"HOME": str(home)}
         env |= {"LD_PRELOAD": f"{install('loopback')}/loopback.so", "LOOPBACK_LOG": f"{self.directory}/dialed"}
@@ -83,6 +85,10 @@ class Message:
     properties: dict[str, str]
     group: str | None
     attempt: int
+    # Only the remoting protocol reports these three.
+    topic: str = ""
+    queue: int = -1
+    offset: int = -1
     arrived: float = field(default_factory=time.time)
 
 

@@ -13,13 +13,18 @@ import connecting  # noqa: F401
 import consuming  # noqa: F401
 import faults
 import producing  # noqa: F401
+import runner
 import servers
+import spring
+import spring_faults
+import spring_scenarios  # noqa: F401
 from clients import Driver, Library, started_driver
 from machine import install
 from outcomes import Outcome, State
 from runner import Suite, main
-from scenario import GEMINGA, GUARDED, SCENARIOS, Scenario, Test
+from scenario import GEMINGA, GUARDED, SCENARIOS, Scenario, Test, retried
 from servers import Group, Server
+from spring import SpringTest
 
 LANGUAGES = ("java", "python")
 # Most of their time is spent waiting.
@@ -56,8 +61,8 @@ def _cases(names: Sequence[str], part: str) -> list[Case]:
     return [case for case in cases if part in case.title]
 
 
-def _clients(work: Path, processes: ExitStack, ca: Path | None = None) -> Clients:
-    libraries = [Library(language, work / language) for language in LANGUAGES]
+def _clients(work: Path, processes: ExitStack, ca: Path | None = None, languages: Sequence[str] = LANGUAGES) -> Clients:
+    libraries = [Library(language, work / language) for language in languages]
     for library in libraries:
         library.prepare()
     return {library.language: (library, processes.enter_context(started_driver(library, ca))) for library in libraries}
@@ -83,20 +88,29 @@ def _run(jobs: Sequence[Job], clients: Clients) -> list[Outcome]:
     return outcomes + [_outcome((f"{one.language}/dials_only_its_endpoints", partial(_dials_only_its_endpoints, one))) for one in used]
 
 
+def _twice(fault: Callable[[], None], work: Callable[[], None]) -> None:
+    for _ in range(2):
+        fault()
+        work()
+
+
+def _start_geminga(name: str, work: Path, processes: ExitStack, protocol: str) -> Server:
+    if name == "cluster":
+        return processes.enter_context(servers.balanced_cluster(work / name, protocol=protocol))[0]
+    if name == "standalone":
+        return processes.enter_context(servers.open_standalone(work / name))
+    guarded = servers.guarded_standalone if name == "guarded" else servers.guarded_cluster
+    return processes.enter_context(guarded(work / name, work / "certs"))
+
+
 def _through_faults(shape: str, directory: Path, clients: Clients) -> None:
     with ExitStack() as cleanup:
         if shape == "cluster":
             server, cluster = cleanup.enter_context(servers.balanced_cluster(directory, lease_ms=5_000))
-            disturb = cluster.disturb
+            disturb: spring_faults.Disturb = cluster.disturb
         else:
             standalone = servers.Restartable(directory, cleanup)
-            server = standalone.server
-
-            def disturb(work: Callable[[], None]) -> None:
-                for _ in range(2):
-                    standalone.kill_and_start()
-                    work()
-
+            server, disturb = standalone.server, partial(_twice, standalone.kill_and_start)
         tests = [Test(language, server, *client, cleanup) for language, client in clients.items()]
         faults.nothing_is_lost_or_reordered_and_a_commit_publishes_once(tests, disturb)
 
@@ -106,13 +120,7 @@ def in_geminga(work: Path, part: str) -> list[Outcome]:
     install("etcd")
     servers.issue_certificates(certs)
     with ExitStack() as processes:
-        starts: dict[str, Callable[[], Server]] = {
-            "standalone": lambda: processes.enter_context(servers.open_standalone(work / "standalone")),
-            "cluster": lambda: processes.enter_context(servers.balanced_cluster(work / "cluster"))[0],
-            "guarded": lambda: processes.enter_context(servers.guarded_standalone(work / "guarded", certs)),
-            "guarded-cluster": lambda: processes.enter_context(servers.guarded_cluster(work / "guarded-cluster", certs)),
-        }
-        started = {name: starts[name]() for name in {case.server for case in cases}}
+        started = {name: _start_geminga(name, work, processes, "kafka") for name in {case.server for case in cases}}
         clients = _clients(work, processes, certs / "ca.crt")
         titles = {f"{shape}/faults": shape for shape in ("cluster", "standalone")}
         jobs: list[Job] = [
@@ -125,13 +133,84 @@ def in_apache_rocketmq(work: Path, part: str) -> list[Outcome]:
     cases = _cases(["reference"], part)
     with ExitStack() as processes:
         groups = {case.name: case.scenario.group or Group() for case in cases}
-        server = processes.enter_context(servers.apache_rocketmq(work / "rocketmq", groups))
+        server, _ = processes.enter_context(servers.apache_rocketmq(work / "rocketmq", groups))
         clients = _clients(work, processes)
         return _run([(case.title, partial(case.run, server, clients)) for case in cases], clients)
 
 
-SUITES: dict[str, Suite] = {"geminga": in_geminga, "reference": in_apache_rocketmq}
-SETS = {"quick": ["geminga"], "all": list(SUITES)}
+def _spring_test(name: str, server: Server, client: str, clients: Clients, cleanup: ExitStack) -> SpringTest:
+    test = SpringTest(name, server, *clients["python"], cleanup, *clients[client])
+    if server.admin:
+        test.create(None)
+    return test
+
+
+def _run_spring(name: str, server: Server, client: str, clients: Clients, body: spring.Body) -> None:
+    with ExitStack() as cleanup:
+        body(_spring_test(name, server, client, clients, cleanup))
+
+
+def _spring_through_faults(title: str, directory: Path, clients: Clients) -> None:
+    with ExitStack() as cleanup:
+        if title.startswith("cluster/"):
+            server, cluster = cleanup.enter_context(servers.balanced_cluster(directory, 5_000, "rocketmq"))
+            disturb: spring_faults.Disturb = cluster.roll if title.endswith("restarts") else cluster.disturb
+        elif title.startswith("standalone/"):
+            standalone = servers.Restartable(directory, cleanup)
+            server, disturb = standalone.server, partial(_twice, standalone.kill_and_start)
+        else:
+            groups = {client + ending: Group() for client in spring.CLIENTS for ending in ("", "-failing")}
+            server, kill_and_start = cleanup.enter_context(servers.apache_rocketmq(directory, groups, has_proxy=False))
+            disturb = partial(_twice, kill_and_start)
+        tests = [_spring_test(client, server, client, clients, cleanup) for client in spring.CLIENTS]
+        spring_faults.no_receipt_is_lost_and_an_orderly_queue_has_its_order_and_one_holder(tests, disturb)
+
+
+def _prepare_for_spring(test: SpringTest) -> None:
+    """Also sends once: in a cold JVM that can take longer than the client's timeout."""
+    keys = {"key": servers.KEY, "secret": servers.SECRET} if test.server.settings else {}
+    if test.server.admin and test.application.language == spring.CLIENTS[0]:
+        test.geminga("namespace", "create", "public/shop")
+        if keys:
+            test.geminga("user", "set", servers.KEY, "--secret-key-file", "-", given=servers.SECRET)
+            for role in ("publish", "consume"):
+                test.geminga("grant", "add", f"user:{servers.KEY}", role, "public/default")
+    retried(partial(test.sender(**keys).send, "first"))
+
+
+def with_spring(healthy: Sequence[str], disturbed: Sequence[str], work: Path, part: str) -> list[Outcome]:
+    titled = {f"{server}/{client}/{body.__name__}": (server, client, body) for server, client, body in spring.CASES if server in healthy}
+    cases = {title: case for title, case in titled.items() if part in title}
+    names = {title: f"{client}-{number}-{body.__name__[:30]}" for number, (title, (_, client, body)) in enumerate(cases.items())}
+    groups = {namespace + name: Group() for name in (*names.values(), *spring.CLIENTS) for namespace in ("", "shop%")}
+    install("etcd")
+    servers.issue_certificates(work / "certs")
+    with ExitStack() as processes:
+        clients, started = _clients(work, processes, languages=("python", *spring.CLIENTS)), {}
+        for name in {server for server, _, _ in cases.values()}:
+            if name.endswith("reference"):
+                rocketmq = servers.apache_rocketmq(work / name, groups, has_proxy=name == "reference", is_guarded=name != "reference")
+                started[name], _ = processes.enter_context(rocketmq)
+            else:
+                started[name] = _start_geminga(name, work, processes, "rocketmq")
+            for client in spring.CLIENTS:
+                _run_spring(client, started[name], client, clients, _prepare_for_spring)
+        jobs: list[Job] = [
+            (title, partial(_spring_through_faults, title, work / title.replace("/", "-"), clients)) for title in disturbed if part in title
+        ]
+        for title, (server, client, body) in cases.items():
+            jobs.append((title, partial(_run_spring, names[title], started[server], client, clients, body)))
+        return _run(jobs, clients)
+
+
+SUITES: dict[str, Suite] = {
+    "geminga": in_geminga,
+    "spring": partial(with_spring, (*GEMINGA, *GUARDED), ("cluster/faults", "cluster/restarts", "standalone/faults")),
+    "reference": in_apache_rocketmq,
+    "spring-reference": partial(with_spring, ("reference", "guarded-reference"), ("reference/faults",)),
+}
+SETS = {"quick": ["geminga", "spring"], "all": list(SUITES)}
 
 if __name__ == "__main__":
+    runner.AT_ONCE = 1  # the Spring application keeps its timeouts of 3 s
     sys.exit(main(SUITES, SETS, sys.argv[1:]))

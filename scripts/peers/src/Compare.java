@@ -97,6 +97,7 @@ final class Compare {
                 else if (row.equals("pulsar")) new PulsarRow(options, geminga, rounds, Machine.install("pulsar")).run();
                 else if (row.equals("rabbitmq")) new RabbitMqRow(options, geminga, rounds, Machine.install("perf-test")).run();
                 else if (row.equals("rocketmq")) new RocketMqRow(options, geminga, rounds).run();
+                else if (row.equals("remoting")) new RemotingRow(options, geminga, rounds).run();
                 else clients(row);
                 yield List.of();
             }

@@ -50,14 +50,14 @@ record Geminga(Path executable, int bookies) {
         return new Pulsar.Urls("pulsar://" + pulsar, "http://" + start(server, Machine.freePort(), Map.of("pulsar", pulsar)));
     }
 
-    /** Returns the address for AMQP clients. */
-    String listenForAmqp(Server server) throws Exception {
-        String amqp = "127.0.0.1:" + Machine.freePort();
-        start(server, Machine.freePort(), Map.of("amqp", amqp));
-        return amqp;
+    /** Returns the address of this protocol's listener. */
+    String listenFor(String protocol, Server server) throws Exception {
+        String address = "127.0.0.1:" + Machine.freePort();
+        start(server, Machine.freePort(), Map.of(protocol, address));
+        return address;
     }
 
-    /** Returns the address for RocketMQ's clients, which is that of gRPC. */
+    /** Returns the address for RocketMQ's gRPC clients. */
     String listenForRocketMq(Server server) throws Exception {
         return start(server, Machine.freePort(), Map.of());
     }
@@ -67,7 +67,9 @@ record Geminga(Path executable, int bookies) {
         String address = "127.0.0.1:" + Machine.freePort();
         String listeners = "--listen %s --health-listen 127.0.0.1:%d".formatted(address, health);
         for (String name : List.of("kafka", "pulsar", "amqp")) listeners += " --" + name + "-listen " + protocols.getOrDefault(name, "off");
-        server.start(command("standalone --data-dir data --bookies " + bookies + " " + listeners), () -> Server.answers(health, "/readyz"));
+        ProcessBuilder standalone = command("standalone --data-dir data --bookies " + bookies + " " + listeners);
+        standalone.environment().put("GEMINGA_ROCKETMQ_LISTEN", protocols.getOrDefault("rocketmq", "off")); // earlier releases lack the flag
+        server.start(standalone, () -> Server.answers(health, "/readyz"));
         return address;
     }
 

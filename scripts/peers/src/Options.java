@@ -16,13 +16,14 @@ record Options(Path executable, List<String> rows, Path output, int rounds, int 
     /** The rows of the table of ratios, in its order. */
     static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(),
         Stream.of("catch-up", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "cpu", "transactions")).toList();
-    private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "mirror", "pulsar", "rabbitmq", "rocketmq");
+    private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "mirror", "pulsar", "rabbitmq", "rocketmq", "remoting");
     static final String USAGE = """
         usage: scripts/peers/compare EXECUTABLE [ROW]... [OPTION VALUE]...
           EXECUTABLE          a release build of geminga
           ROW                 catch-up, publish, publish-tmpfs, latency, latency-tmpfs, topics, cpu, transactions: the default;
                               keyed, fanout, commits, backlog, sparse, cluster-pulsar, large-batches, small-syncs, instructions, or cluster
-                              for these nine; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, which are not in the table of ratios
+                              for these nine; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, remoting,
+                              which are not in the table of ratios
           --output target/peers  the directory for ratios.md and ratios.svg
           --rounds 5          runs of each system
           --seconds 4         the counted time of a run; half of it in the row transactions

@@ -17,7 +17,7 @@ record RabbitMqRow(Options options, Geminga geminga, Rounds rounds, Path home) {
         String peer = Machine.install("rabbitmq").getFileName() + ", a quorum queue on one node";
         try (Server theirs = new Server(); Server ours = new Server()) {
             String rabbitmq = start(theirs);
-            String amqp = geminga.listenForAmqp(ours);
+            String amqp = geminga.listenFor("amqp", ours);
             long begun = System.nanoTime();
             do flow(theirs, rabbitmq, 0); while (Machine.secondsSince(begun) < options.warmup());
             for (int backlog : List.of(0, BACKLOG)) {
