@@ -11,7 +11,7 @@ use crate::{Failure, args, user::read_secret};
 const PEM_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
-pub struct SourceArgs {
+pub(super) struct SourceArgs {
     /// Kafka's brokers, separated by commas. Geminga's brokers connect to them.
     #[arg(long, alias = "bootstrap-servers", value_name = "HOST:PORT", value_delimiter = ',')]
     bootstrap_server: Vec<String>,

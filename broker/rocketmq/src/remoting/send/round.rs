@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{
-    StreamExt,
+    FutureExt, StreamExt,
     future::{join, join_all},
     stream,
 };
@@ -112,7 +112,8 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
         }
     }
     let prepares = stream::iter(halves)
-        .for_each_concurrent(PREPARES_AT_ONCE, |one: Ready| half::prepare(&target, one));
+        .for_each_concurrent(PREPARES_AT_ONCE, |one: Ready| half::prepare(&target, one))
+        .boxed();
     let mut stores = Vec::with_capacity(lots.len());
     for ((segment, _), all) in lots {
         let target = Target { topic: Arc::clone(&target.topic), segment };
