@@ -8,7 +8,7 @@ use geminga_proto::{
     internal::v1::FoundKeys, storage::v1::kafka_topic::KeyPlacement, v1::Partitioner,
 };
 
-use crate::catalog::Topic;
+use crate::catalog::{Topic, cleanup_has};
 
 /// The kind of a producer, by the way in which it places keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,6 +73,18 @@ impl KeyRule {
             (Kafka, Partitioner::Pulsar, _) => Self::EndsSampling,
             (Pulsar, Partitioner::Pulsar, _) => Self::Sampled,
             _ => Self::Undecided,
+        }
+    }
+}
+
+impl Topic {
+    /// Whether this segment refuses a native message with this key, but takes it without one.
+    #[must_use]
+    pub fn takes_only_without(&self, key: &[u8], segment: u32) -> bool {
+        match KeyRule::of(self, Writer::Native) {
+            KeyRule::Any => false,
+            _ if cleanup_has(&self.kafka, "compact") => false,
+            rule => rule == KeyRule::Taken || self.segment_of_key(key) != segment,
         }
     }
 }

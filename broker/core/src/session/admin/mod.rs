@@ -295,7 +295,14 @@ impl Session {
         self.call(request, |s, r| async move {
             let name = TopicName::parse(&r.name)?;
             let dead_letter_topics = s.catalog.dead_letter_topics(&name).await?;
+            let cache = &s.metadata_cache;
+            let left = cache.topic_named(&name).map(|it| (cache.subscription_names(it.id), it));
             lifecycle::delete_topic(&s, &name).await?;
+            if let Some((groups, topic)) = left {
+                for group in groups {
+                    super::offsets::delete_retries(&s, &topic, &group).await?;
+                }
+            }
             if !dead_letter_topics.is_empty() {
                 tracing::info!(topic = %name, ?dead_letter_topics, "keeping the dead-letter topics of a deleted topic");
             }
