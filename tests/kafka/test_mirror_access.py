@@ -12,7 +12,7 @@ from access import PASSWORD_MECHANISMS
 from apache import Apache, apache_kafka
 from logins import ROOT_PASSWORD, WithUsers, admin_client, sasl, with_users
 from machine import Words, reserve_address, run
-from mirrors import Mirror, rows
+from mirrors import NOT_READY, Mirror, rows
 from records import Client
 from standalone import geminga
 
@@ -143,3 +143,25 @@ def test_acls_follow_and_a_denied_user_gains_nothing(mirror: Mirror, old: Secure
     deleted.result()
     mirror.until(lambda: not has_acl(new.kafka, reads), "the ACL is removed")
     assert not has_acl(new.kafka, acl("banned", "READ", "TOPIC", topic))
+
+
+def test_a_group_that_kafka_hides_holds_up_no_other_group(mirror: Mirror, old: Secured, topic: str) -> None:
+    hides = acl("copier", "DESCRIBE", "GROUP", "hidden", "DENY")
+    for group in ("hidden", "shown"):
+        mirror.source.commit(group, topic, {0: 2})
+    add_acls(old.apache, hides)
+    try:
+        mirror("create", *old.flags("PLAIN"), "--topics", topic, "--skip-acls")
+        mirror.compare(topic)
+        mirror.until(lambda: "group hidden:" in str(mirror.status()["error"]), "a round names the group")
+        mirror.target.commit("new", topic, {0: 1})
+        for group in ("hidden", "shown"):
+            assert run(mirror.command("sub", "describe", topic, group)).status == 0
+        assert "GROUP_AUTHORIZATION_FAILED" in mirror.run("release", "hidden").err
+        mirror("promote", "--quiet-for", 0, status=NOT_READY)
+    finally:
+        admin = admin_client(old.apache.kafka, sasl())
+        [deleted] = admin.delete_acls([AclBindingFilter(*hides)]).values()
+        deleted.result()
+    mirror.until(lambda: mirror.status()["state"] == "copying", "the group is copied")
+    assert mirror("release", "hidden")[0]["offset"] == 2

@@ -163,7 +163,9 @@ async fn of_groups(
     layout: &Layout,
     report: &mut CheckMirrorResponse,
 ) -> Result<(), Refusal> {
-    for group in mirror.source.groups(layout).await? {
+    let found = mirror.source.groups(layout).await?;
+    report.problems.extend(groups::refused(&found));
+    for group in found {
         let name = &group.name;
         if group.is_share_group {
             report.problems.push(warning(

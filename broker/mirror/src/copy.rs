@@ -545,14 +545,19 @@ impl Fetcher {
         };
         self.memory = memory;
         let (mut polled, now) = (None, Instant::now());
+        let mut is_empty_so_far = response.throttle_time_ms == 0;
         for topic in response.responses {
             let mut key = (topic.topic, 0);
             for fetched in topic.partitions {
+                is_empty_so_far &= fetched.records.bytes() == 0;
                 key.1 = fetched.partition_index.cast_unsigned();
                 let Some(partition) = self.partitions.get_mut(&key) else { continue };
                 let id = partition.assigned.id;
                 if failures.contains_key(&id) {
                     continue;
+                }
+                if let Some(open) = &mut partition.open {
+                    open.planner.is_served_first = is_empty_so_far;
                 }
                 let asked = partition.open.as_ref().map(|open| open.planner.position);
                 match partition.append(&mirror, &fetched, &mut polled).await {

@@ -40,6 +40,14 @@ pub(crate) fn subscription_of(group: &str) -> Result<SubscriptionName, Refusal> 
     Ok(SubscriptionName::parse(&escape(group))?)
 }
 
+/// The groups whose offsets the source hides.
+pub(crate) fn refused(groups: &[SourceGroup]) -> Vec<MirrorProblem> {
+    groups
+        .iter()
+        .filter_map(|group| Some(blocking("group", &group.name, &group.refusal.as_ref()?.message)))
+        .collect()
+}
+
 fn copied(topic: &Topic, commits: &Commits) -> Vec<CopiedCommit> {
     let known = commits.range(..topic.segments.len() as u32);
     known
@@ -71,7 +79,7 @@ async fn copy_one(
 }
 
 /// Stores the commits that differ from `last`; the core cuts each to its copy's end. Without `last` it stores all for the last time.
-/// A topic whose groups are all held then admits others.
+/// A topic whose groups are all held then admits others. A group whose offsets are hidden is held in every topic.
 #[boxed]
 pub(crate) async fn copy(
     mirror: &Mirror,
@@ -80,9 +88,11 @@ pub(crate) async fn copy(
     groups: &[SourceGroup],
     last: Option<&mut LastCommits>,
 ) -> Vec<MirrorProblem> {
+    let unknown: BTreeMap<_, _> =
+        copies.keys().map(|name| (name.clone(), Commits::new())).collect();
     let (mut now, mut changed, mut calls) = (LastCommits::new(), Vec::new(), Vec::new());
     for group in groups {
-        for (name, commits) in &group.commits {
+        for (name, commits) in if group.refusal.is_some() { &unknown } else { &group.commits } {
             let Some(topic) = copies.get(name) else { continue };
             let key = (topic.id, group.name.clone());
             if last.as_ref().is_some_and(|last| last.get(&key) == Some(commits)) {

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use geminga_core::{Refusal, Topic};
 use geminga_proto::{
-    admin::v1::{MirrorProblem, PromoteMirrorRequest, PromoteMirrorResponse, PromotedTopic},
+    admin::v1::{
+        DescribeTopicRequest, MirrorProblem, PromoteMirrorRequest, PromoteMirrorResponse,
+        PromotedTopic,
+    },
     reason::Reason,
     storage::v1::MirroredTopic,
 };
@@ -80,6 +83,7 @@ impl Survey {
 
         self.layout = source.layout(None).await?;
         self.groups = source.groups(&self.layout).await?;
+        self.add(&groups::refused(&self.groups));
         let stable = source.offsets(&self.layout, &names, At::Stable).await;
         let ends = source.offsets(&self.layout, &names, At::End).await;
         let before = std::mem::replace(&mut self.ends, ends);
@@ -123,17 +127,36 @@ impl Survey {
         let ends = mirror.access.log_ends(topic).await?;
         let configs = &topic.kafka.configs;
         let deletes = configs.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
-        let retention_ms = configs.get(topics::RETENTION_MS).and_then(|ms| ms.parse::<u64>().ok());
-        let mut expiring_offsets = 0;
+        let limit = |key: &str| configs.get(key).filter(|_| deletes)?.parse::<u64>().ok();
+        let mut kept_from = vec![0; ends.len()];
         if let Some(ms) =
-            retention_ms.filter(|_| deletes && asks_source && self.copies.contains_key(name))
+            limit(topics::RETENTION_MS).filter(|_| asks_source && self.copies.contains_key(name))
         {
             let oldest = At::Time(mirror.now_ms().saturating_sub(ms).cast_signed());
             let kept = mirror.source.offsets(&self.layout, &[name.to_owned()], oldest).await;
-            for (end, partition) in ends.iter().zip(0..) {
-                let below = kept.get(name, partition).unwrap_or(*end).min(*end);
-                expiring_offsets += below.saturating_sub(topic.deleted_below(partition).0);
+            for (from, partition) in kept_from.iter_mut().zip(0..) {
+                *from = kept.get(name, partition).unwrap_or(u64::MAX);
             }
+        }
+        if let Some(bytes) = limit(topics::RETENTION_BYTES) {
+            let request = DescribeTopicRequest { name: topic.name.to_string() };
+            let segments = mirror.session.describe_topic(request).await?.segments;
+            // An estimate, by the average size of an offset.
+            for (from, one) in kept_from.iter_mut().zip(segments) {
+                let first = one.first_offset.max(topic.deleted_below(one.segment).0);
+                let excess = one.stored_bytes.saturating_sub(bytes);
+                let offsets =
+                    u128::from(one.next_offset.saturating_sub(first)) * u128::from(excess);
+                if excess > 0 {
+                    *from =
+                        u64::max(*from, first + (offsets / u128::from(one.stored_bytes)) as u64);
+                }
+            }
+        }
+        let mut expiring_offsets = 0;
+        for ((end, from), partition) in ends.iter().zip(kept_from).zip(0..) {
+            expiring_offsets +=
+                u64::min(*end, from).saturating_sub(topic.deleted_below(partition).0);
         }
         Ok(PromotedTopic {
             name: name.to_owned(),

@@ -139,6 +139,7 @@ impl Leader {
         let source_ends = source.offsets(&layout, &names, At::Stable).await;
         let of_groups = match source.groups(&layout).await {
             Ok(found) => {
+                round.problems.extend(groups::refused(&found));
                 groups::copy(mirror, stored, &copies, &found, Some(&mut self.commits)).await
             }
             Err(error) => vec![blocking("group", "*", &error.message)],

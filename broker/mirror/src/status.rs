@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use geminga_core::Refusal;
+use geminga_core::{Refusal, unescape};
 use geminga_proto::{
     admin::v1::{self as pb, MirrorGroup, MirrorState, MirrorTopic},
     storage::v1::MirroredTopic,
@@ -163,9 +163,13 @@ pub(crate) async fn describe(
     shown.lag_offsets = total.unwrap_or(shown.lag_offsets);
     let mut active: BTreeMap<String, bool> =
         stored.released.keys().map(|name| (name.clone(), false)).collect();
-    let reading = groups
-        .into_iter()
-        .filter(|group| group.commits.keys().any(|topic| copies.contains_key(topic)));
+    for topic in copies.values() {
+        let held = mirror.session.cached_subscriptions(topic).filter(|it| it.flags.is_held);
+        active.extend(held.map(|it| (unescape(it.name.as_str()), false)));
+    }
+    let reading = groups.into_iter().filter(|group| {
+        group.refusal.is_some() || group.commits.keys().any(|topic| copies.contains_key(topic))
+    });
     active.extend(reading.map(|group| (group.name, group.has_members)));
     for (name, active) in active {
         let released_at_ms = stored.released.get(&name).copied().unwrap_or(0);

@@ -23,8 +23,9 @@ use crate::{
 pub(crate) const NAME_TAKEN: &str =
     "the namespace has another topic of this name: delete it, or exclude it from the mirror";
 pub(crate) const RETENTION_MS: &str = "retention.ms";
+pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 /// These are set even if they have that value anyway, so that no policy of the namespace shortens them.
-const PINNED: [&str; 2] = [RETENTION_MS, "retention.bytes"];
+const PINNED: [&str; 2] = [RETENTION_MS, RETENTION_BYTES];
 /// Prefixes of the names about Kafka's own replicas and storage tiers.
 const NOT_COPIED: [&str; 4] =
     ["follower.replication.", "leader.replication.", "local.retention.", "remote."];

@@ -35,9 +35,11 @@ pub(super) fn mirrors(all: &[pb::Mirror], format: Format) -> Result<(), Failure>
 
 pub(super) fn mirror(mirror: &pb::Mirror, format: Format) -> Result<(), Failure> {
     let topics = Vec::from_iter(mirror.topics.iter().map(topic_row));
+    let is_known = topics.iter().all(|topic| !topic["lag_offsets"].is_null());
     let groups = Vec::from_iter(mirror.groups.iter().map(|group| {
         let released_at = output::time_or_none(group.released_at_ms);
-        json!({"group": group.name, "active_at_source": group.active, "released_at": released_at})
+        let active = (group.active || is_known).then_some(group.active);
+        json!({"group": group.name, "active_at_source": active, "released_at": released_at})
     }));
     let mut row = mirror_row(mirror);
     if format != Format::Table {
@@ -93,7 +95,7 @@ pub(super) fn promoted(
     let topics = Vec::from_iter(report.topics.iter().map(|topic| {
         json!({
             "topic": topic.name,
-            "uncopied_offsets": uncopied(topic),
+            "uncopied_offsets": uncopied(&topic.partitions),
             "expiring_offsets": topic.expiring_offsets,
             "partitions": partition_rows(&topic.partitions),
         })
@@ -114,10 +116,10 @@ pub(super) fn warnings(preview: &pb::PromoteMirrorResponse) -> Vec<String> {
         let (name, expiring) = (&topic.name, topic.expiring_offsets);
         if expiring > 0 {
             lines.push(format!(
-                "warning: retention would delete {expiring} offsets of {name}. To keep those that the source still has, first raise its retention.ms"
+                "warning: retention would delete {expiring} offsets of {name}. To keep those that the source still has, first raise its retention.ms or retention.bytes"
             ));
         }
-        match uncopied(topic) {
+        match uncopied(&topic.partitions) {
             Some(0) => {}
             Some(count) => lines.push(format!("warning: {count} offsets of {name} are not copied")),
             None => lines.push(format!("warning: it is unknown whether all of {name} is copied")),
@@ -127,13 +129,14 @@ pub(super) fn warnings(preview: &pb::PromoteMirrorResponse) -> Vec<String> {
 }
 
 /// None if a side did not answer.
-fn uncopied(topic: &pb::PromotedTopic) -> Option<u64> {
-    topic.partitions.iter().map(|at| Some(at.source_end?.saturating_sub(at.end?))).sum()
+fn uncopied(partitions: &[pb::MirrorPartition]) -> Option<u64> {
+    partitions.iter().map(|at| Some(at.source_end?.saturating_sub(at.end?))).sum()
 }
 
 fn mirror_row(mirror: &pb::Mirror) -> Value {
     let spec = mirror.spec.clone().unwrap_or_default();
     let kafka = kafka_of(&spec);
+    let is_known = mirror.topics.iter().all(|topic| uncopied(&topic.partitions).is_some());
     json!({
         "name": mirror.name,
         "state": state(mirror.state()),
@@ -151,7 +154,7 @@ fn mirror_row(mirror: &pb::Mirror) -> Value {
         "standby_topics": mirror.standby_topics,
         "promoted_topics": mirror.promoted_topics,
         "lag_ms": mirror.lag_ms,
-        "lag_offsets": mirror.lag_offsets,
+        "lag_offsets": is_known.then_some(mirror.lag_offsets),
         "problems": problem_rows(&mirror.problems),
         "created_at": output::time(mirror.created_at_ms),
     })
@@ -162,7 +165,7 @@ fn topic_row(topic: &pb::MirrorTopic) -> Value {
         "topic": topic.name,
         "state": state(topic.state()),
         "error": given(&topic.error),
-        "lag_offsets": topic.lag_offsets,
+        "lag_offsets": uncopied(&topic.partitions),
         "promoted_at": output::time_or_none(topic.promoted_at_ms),
         "partitions": partition_rows(&topic.partitions),
     })
@@ -197,6 +200,19 @@ fn given(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lag_is_unknown_while_the_source_does_not_answer() {
+        for (source_end, lag) in [(Some(7), json!(0)), (None, Value::Null)] {
+            let partitions = vec![pb::MirrorPartition { partition: 0, end: Some(7), source_end }];
+            let topics = vec![pb::MirrorTopic { partitions, ..Default::default() }];
+            assert_eq!(topic_row(&topics[0])["lag_offsets"], lag);
+            assert_eq!(
+                mirror_row(&pb::Mirror { topics, ..Default::default() })["lag_offsets"],
+                lag
+            );
+        }
+    }
 
     #[test]
     fn a_promotion_first_names_what_it_would_delete_or_leave_behind() {

@@ -115,7 +115,7 @@ async fn of_group(
         distinct(asked, |asked| asked.name.clone())
     {
         let found = match &name {
-            Ok(name) => Box::pin(find(client, &topic, name)).await,
+            Ok(name) => Box::pin(find(client, &topic, name, lists_all)).await,
             Err(failure) => Err(failure.clone()),
         };
         topics.push(Asked { topic, indexes: distinct(partition_indexes, |index| *index), found });
@@ -178,6 +178,7 @@ async fn find(
     client: &Client,
     topic: &str,
     name: &SubscriptionName,
+    lists_all: bool,
 ) -> Result<Option<(Topic, Subscription)>, Failure> {
     let session = &client.session;
     let Ok(topic) = client.name_of(topic) else { return Ok(None) };
@@ -196,6 +197,10 @@ async fn find(
     let subscription = session.stored_subscription(&topic, name).await?;
     if subscription.as_ref().is_none_or(|found| found.flags.is_held) {
         topic.check_admits_groups()?;
+    }
+    // A consumer names its partitions, so only tools see the copied offsets (MR4).
+    if !lists_all && let Some(found) = &subscription {
+        found.check_released(topic.standby.is_some())?;
     }
     Ok(subscription.map(|subscription| (topic, subscription)))
 }

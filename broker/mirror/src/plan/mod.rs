@@ -11,6 +11,9 @@ use std::collections::BTreeSet;
 use geminga_kafka_protocol::messages::FetchedPartition;
 use geminga_records::kafka::{FetchedBatch, Fingerprint, Unfit};
 
+/// One empty answer would do for Kafka, but another broker may give it under load.
+const EMPTY_ANSWERS: u64 = 10;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// The source has other contents than the copy at this offset.
@@ -28,13 +31,25 @@ pub(crate) struct Planner {
     pub is_compacted: bool,
     /// Counts the offsets whose records the source had removed, except in the first answer for an empty copy.
     pub removed: u64,
+    /// Nothing before this partition has used up the response, so the source must give a batch if it has one.
+    pub is_served_first: bool,
+    /// Such answers without a batch, although the position is below the stable end.
+    empty_answers: u64,
     last: Option<Fingerprint>,
 }
 
 impl Planner {
     pub(crate) fn new(end: i64, last: Option<Fingerprint>, source_start: i64) -> Self {
         let position = last.as_ref().map_or(end, |last| last.offsets.start).max(source_start);
-        Self { position, end, is_compacted: false, removed: 0, last }
+        Self {
+            position,
+            end,
+            is_compacted: false,
+            removed: 0,
+            is_served_first: false,
+            empty_answers: 0,
+            last,
+        }
     }
 
     /// The batches to append.
@@ -81,6 +96,19 @@ impl Planner {
         if self.position == fetched.high_watermark {
             self.end = self.end.max(self.position);
         }
+        // An older Kafka compacts a log's last batch away. Only a read that finds no segment has no list of aborted transactions.
+        // The position stays, so that a batch in this gap would be noticed.
+        if fetched.records.bytes() > 0 || fetched.aborted_transactions.is_some() {
+            self.empty_answers = 0;
+        } else if self.is_compacted && self.is_served_first && self.end < fetched.last_stable_offset
+        {
+            self.empty_answers += 1;
+            if self.empty_answers >= EMPTY_ANSWERS {
+                self.removed +=
+                    if has_begun { fetched.last_stable_offset.abs_diff(self.end) } else { 0 };
+                self.end = fetched.last_stable_offset;
+            }
+        }
         Ok(batches)
     }
 
@@ -90,6 +118,7 @@ impl Planner {
             Some(last) if batch.offsets().start < last.offsets.end => {
                 last.matches(batch) && (has_messages || batch.messages() == 0)
             }
+            _ if self.empty_answers >= EMPTY_ANSWERS => !has_messages,
             // Each replica compacts by itself, so a new leader may have messages where the last one had none left.
             Some(last) if self.is_compacted && last.has_leader_of(batch) => true,
             _ => !has_messages,

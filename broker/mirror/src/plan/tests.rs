@@ -197,3 +197,31 @@ fn holes_after_the_first_answer_count_as_removed_and_markers_do_not() {
     planner.plan(&answer(&[batch([6], 1, COMMIT), batch([9, 11], 0, b"k")])).expect("planned");
     assert_eq!(planner.removed, 3);
 }
+
+#[test]
+fn a_tail_that_was_compacted_away_is_a_gap_unless_the_source_may_have_held_it_back() {
+    let after = |is_compacted: bool, is_served_first: bool, has_read: bool| {
+        let last = Some(fingerprint(&batch(3..6, 0, b"k")));
+        let mut planner = Planner { is_compacted, is_served_first, ..Planner::new(6, last, 0) };
+        let aborted_transactions = has_read.then(Vec::new);
+        let empty = FetchedPartition {
+            high_watermark: 12,
+            last_stable_offset: 9,
+            aborted_transactions,
+            ..Default::default()
+        };
+        for _ in 0..EMPTY_ANSWERS {
+            assert_eq!(planner.end, 6);
+            assert_eq!(planner.plan(&empty), Ok(Vec::new()));
+        }
+        planner
+    };
+    for planner in [after(false, true, false), after(true, false, false), after(true, true, true)] {
+        assert_eq!(planner.end, 6);
+    }
+    for (next, outcome) in [(9, Ok(1)), (8, Err(Stop::Diverged(8)))] {
+        let mut planner = after(true, true, false);
+        assert_eq!((planner.end, planner.removed), (9, 3));
+        assert_eq!(planner.plan(&answer(&[batch([next], 0, b"k")])).map(|all| all.len()), outcome);
+    }
+}

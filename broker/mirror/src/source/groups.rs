@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use geminga_core::Refusal;
-use geminga_kafka_protocol::messages::{
-    CommittedTopic, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    OffsetFetchGroup, OffsetFetchRequest,
+use geminga_kafka_protocol::{
+    Code,
+    messages::{
+        CommittedTopic, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
+        OffsetFetchGroup, OffsetFetchRequest,
+    },
 };
 use geminga_runtime::boxed;
 
@@ -24,6 +27,8 @@ pub(crate) struct SourceGroup {
     pub is_share_group: bool,
     /// By topic.
     pub commits: BTreeMap<String, Commits>,
+    /// The source hides its offsets, so it may read any topic.
+    pub refusal: Option<Refusal>,
 }
 
 impl SourceGroup {
@@ -84,7 +89,7 @@ impl Source {
         if !group.is_share_group {
             self.add_commits(&coordinator, std::slice::from_mut(&mut group), true).await?;
         }
-        Ok(group)
+        group.refusal.take().map_or(Ok(group), Err)
     }
 
     /// Only the listing has the state of every type of group. Before Kafka 2.6 it has none.
@@ -112,7 +117,7 @@ impl Source {
                 .any(|state| state.eq_ignore_ascii_case(&group.group_state)),
             is_share_group: group.protocol_type == "share",
             name: group.group_id,
-            commits: BTreeMap::new(),
+            ..Default::default()
         });
         Ok(groups.collect())
     }
@@ -159,8 +164,11 @@ impl Source {
             let (code, topics) = answered
                 .remove(&name)
                 .ok_or_else(|| unavailable(format!("the source did not answer {what}")))?;
-            check(code, &what)?;
-            left[0].add(topics, &what)?;
+            let added = check(code, &what).and_then(|()| left[0].add(topics, &what));
+            match code {
+                Code::GROUP_AUTHORIZATION_FAILED => left[0].refusal = added.err(),
+                _ => added?,
+            }
             left = &mut left[1..];
         }
         Ok(())

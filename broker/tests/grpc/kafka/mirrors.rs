@@ -249,6 +249,42 @@ async fn each_broker_copies_its_share_of_new_topics_and_partitions() {
 }
 
 #[tokio::test]
+async fn a_held_group_is_shown_while_the_source_does_not_answer() {
+    let (mut source, mut there, target) = two_clusters().await;
+    assert_eq!(there.commit("g", "t", 0, 1).await, Code::NONE);
+    let calls = Calls::mirroring(&source, &target).await;
+    calls.reach(&[2]).await;
+    let commits =
+        async || Wire::to(target.broker()).await.commit("new", "t", 0, 1).await == Code::NONE;
+    eventually("the groups are held", commits).await;
+    source.kill().await;
+    let is_lost = |it: pb::Mirror| it.topics[0].partitions[0].source_end.is_none();
+    eventually("it is lost", async || calls.describe().await.is_ok_and(is_lost)).await;
+    let held = pb::MirrorGroup { name: "g".into(), ..Default::default() };
+    assert_eq!(calls.describe().await.expect("described").groups, [held]);
+}
+
+/// Kafka deletes only whole segments, so it may have much more than its limit.
+#[tokio::test]
+async fn a_promotion_reports_what_exceeds_the_retention_by_size() {
+    let (mut source, mut there, target) = two_clusters().await;
+    let value = "v".repeat(10_000);
+    for offset in 2..20 {
+        assert_eq!(there.produce("t", 0, plain(&[value.as_str()])).await, (Code::NONE, offset));
+    }
+    let calls = Calls::mirroring(&source, &target).await;
+    calls.reach(&[20]).await;
+    source.kill().await;
+    let is_failing = |it: pb::Mirror| it.state() == MirrorState::Failing;
+    eventually("it is lost", async || calls.describe().await.is_ok_and(is_failing)).await;
+    let set = [("retention.bytes".to_owned(), "45000".to_owned())].into();
+    let request = pb::ConfigureKafkaTopicRequest { name: TOPIC.into(), set, ..Default::default() };
+    let session = target.broker().access().mirror_session();
+    session.configure_kafka_topic(request).await.expect("configured");
+    assert_eq!(calls.promote(true).await.expect("promoted").topics[0].expiring_offsets, 15);
+}
+
+#[tokio::test]
 async fn the_first_round_lets_new_groups_start() {
     let (source, _, target) = two_clusters().await;
     Calls::mirroring(&source, &target).await.reach(&[2]).await;

@@ -78,6 +78,14 @@ fn commit(segment: u32, offset: u64) -> [CopiedCommit; 1] {
     [CopiedCommit { segment, offset, metadata: String::new() }]
 }
 
+/// The offset of the group `g`, as a tool asks for it.
+async fn listed(wire: &mut Wire) -> (Code, i64) {
+    let groups = vec![OffsetFetchGroup { group_id: "g".into(), ..Default::default() }];
+    let group =
+        wire.ask(OffsetFetchRequest { groups, ..Default::default() }).await.groups.remove(0);
+    (group.error_code, group.topics[0].partitions[0].committed_offset)
+}
+
 fn producer() -> OpenPublish {
     OpenPublish { topic: TOPIC.into(), stream_number: 1, ..OpenPublish::default() }
 }
@@ -144,7 +152,7 @@ async fn no_group_starts_before_those_of_the_source_are_held() {
     let group = SubscriptionName::parse("g").expect("a name");
     assert_eq!(access.copy_commits(&topic, &group, &commit(0, 1)).await, Ok(GroupCopy::Stored));
     access.admit_groups(&topic).await.expect("stored");
-    assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, 1));
+    assert_eq!(listed(&mut wire).await, (Code::NONE, 1));
     assert_eq!(wire.commit("other", "t", 0, 2).await, Code::NONE);
 }
 
@@ -189,10 +197,11 @@ async fn a_group_waits_for_its_release_and_its_commit_is_never_ahead_of_the_log(
     copy(&access, &topic, &[&[0, 1]], 2).await;
     assert_eq!(access.copy_commits(&topic, &group, &commit(0, 3)).await, Ok(GroupCopy::Behind));
     assert_eq!(access.release_group(&topic, &group, &commit(0, 3)).await, Ok(GroupCopy::Behind));
-    assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, 2));
+    assert_eq!(listed(&mut wire).await, (Code::NONE, 2));
 
     assert_eq!(wire.commit("other", "t", 0, 1).await, Code::NONE);
     let waits = Code::COORDINATOR_LOAD_IN_PROGRESS;
+    assert_eq!(wire.committed("g", "t", 0).await, (waits, -1));
     assert_eq!(wire.commit("g", "t", 0, 1).await, waits);
     assert_eq!(wire.ask(joining("a", "", &[])).await.error_code, waits);
     assert_eq!(refused(client.open_consumer(open_consume(TOPIC, "g")).await), Reason::Standby);
