@@ -18,38 +18,49 @@ const NOT_STORED: &str = "BORN_TIMESTAMP CHECK_IMMUNITY_TIME_IN_SECONDS CLUSTER 
     TIMER_DELAY_LEVEL TIMER_DELAY_MS TIMER_DELAY_SEC TIMER_DEQUEUE_MS TIMER_ENQUEUE_MS TIMER_OUT_MS TIMER_ROLL_TIMES TRACE_ON \
     TRANSACTION_CHECK_TIMES TRAN_MSG TRAN_PREPARED_QUEUE_OFFSET WAIT __LITE_TOPIC __transactionId__";
 
-/// The filter of one consumer; none matches every message.
-#[derive(Debug)]
-pub(crate) struct Wanted(Option<Filter>);
+/// The filter of one consumer.
+#[derive(Debug, Default)]
+pub(crate) struct Wanted {
+    /// None matches every message.
+    filter: Option<Filter>,
+    /// Of a tag expression.
+    pub(crate) first_tag: Option<String>,
+}
 
 impl Wanted {
     pub(crate) fn of(expression: Option<&Expression>) -> Result<Self, Failure> {
-        let Some(expression) = expression else { return Ok(Self(None)) };
+        let Some(expression) = expression else { return Ok(Self::default()) };
         let illegal = |cause: String| Failure::new(Code::IllegalFilterExpression, cause);
         let condition = match (expression.language(), expression.text.trim()) {
-            (_, "" | "*") => return Ok(Self(None)),
+            (_, "" | "*") => return Ok(Self::default()),
             (Syntax::Sql, text) => rocketmq::translate(text, system_property).map_err(illegal)?,
             (Syntax::Tag | Syntax::Unspecified, text) => of_tags(text),
         };
         if condition == rocketmq::ALWAYS {
-            return Ok(Self(None));
+            return Ok(Self::default());
         }
+        let first_tag = tags(&expression.text)
+            .next()
+            .filter(|_| expression.language() != Syntax::Sql)
+            .map(str::to_owned);
         Filter::parse(&condition)
-            .map(|filter| Self(Some(filter)))
+            .map(|filter| Self { filter: Some(filter), first_tag })
             .map_err(|error| illegal(error.to_string()))
     }
 
     pub(crate) fn filter(&self) -> Option<&Filter> {
-        self.0.as_ref()
+        self.filter.as_ref()
     }
 
     /// Empty for every message.
     pub(crate) fn condition(&self) -> &str {
-        self.0.as_ref().map_or("", Filter::text)
+        self.filter.as_ref().map_or("", Filter::text)
     }
 
     pub(crate) fn matches(&self, message: &v1::Message) -> bool {
-        self.0.as_ref().is_none_or(|filter| filter.matches_headers(|name| header(message, name)))
+        self.filter
+            .as_ref()
+            .is_none_or(|filter| filter.matches_headers(|name| header(message, name)))
     }
 }
 
@@ -62,10 +73,13 @@ fn header<'a>(message: &'a v1::Message, name: &str) -> Option<&'a [u8]> {
     text.or_else(|| other().map(|header| &header.value[..]))
 }
 
+fn tags(text: &str) -> impl Iterator<Item = &str> {
+    text.split("||").map(str::trim).filter(|tag| !tag.is_empty())
+}
+
 /// Sorted, so that members with the same tags agree.
 fn of_tags(text: &str) -> String {
-    let tags: BTreeSet<&str> =
-        text.split("||").map(str::trim).filter(|tag| !tag.is_empty()).collect();
+    let tags: BTreeSet<&str> = tags(text).collect();
     let quoted: Vec<_> = tags.iter().map(|tag| format!("'{}'", tag.replace('\'', "''"))).collect();
     format!("subject IN ({})", quoted.join(", "))
 }

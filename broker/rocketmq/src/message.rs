@@ -18,6 +18,8 @@ pub(crate) const ID: &str = "rocketmq-id";
 /// Joined by spaces, as RocketMQ stores them.
 pub(crate) const KEYS: &str = "rocketmq-keys";
 pub(crate) const BORN_HOST: &str = "rocketmq-born-host";
+/// The key of a remoting producer's message, if its topic does not take that key in the producer's queue.
+pub(crate) const SHARDING_KEY: &str = "rocketmq-sharding-key";
 /// Headers repeat the delivery time and the priority as they were sent, for filters and dead letters.
 pub(crate) const DELIVERY_MS: &str = "rocketmq-delivery-ms";
 pub(crate) const PRIORITY: &str = "rocketmq-priority";
@@ -102,7 +104,8 @@ pub(crate) fn delivered(
     for v1::Header { name, value } in message.other_headers {
         properties.entry(name).or_insert_with(|| as_text(&value));
     }
-    let message_group = message.key.as_deref().map(as_text);
+    let message_group =
+        message.key.as_deref().map(as_text).or_else(|| properties.remove(SHARDING_KEY));
     let sent_for = properties.remove(DELIVERY_MS).and_then(|ms| ms.parse().ok());
     let deliver_at = message.deliver_at_ms.or(sent_for).map(time_for_clients);
     let sent_with = properties.remove(PRIORITY).and_then(|text| text.parse().ok());

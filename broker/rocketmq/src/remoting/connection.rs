@@ -256,8 +256,8 @@ impl Connection {
 
     fn finish_login(&mut self, done: LoggedIn, arrived: Instant) -> io::Result<()> {
         match done {
-            (command, held, Ok(session)) => {
-                self.incoming.requests = session.request_budget(ROCKETMQ);
+            (command, mut held, Ok(session)) => {
+                self.incoming.logged_in(session.request_budget(ROCKETMQ), &mut held);
                 let session = self.logins.add(&command, session)?;
                 self.route(command, session, arrived, held);
             }

@@ -15,7 +15,7 @@ use geminga_core::{
     Charge, CoreHandle, RequestBudget, RequestKind, RequestMemory, Socket, config::ROCKETMQ,
 };
 use geminga_runtime::budget::{ByteBudget, Permit};
-use tokio::io::AsyncReadExt;
+use tokio::{io::AsyncReadExt, task::coop};
 use tonic::Extensions;
 
 use super::{
@@ -62,7 +62,9 @@ pub(super) struct Incoming {
     bytes_max: usize,
     budget: ByteBudget,
     /// That of the latest login. A signature covers the body, so the first frame is read within the share of all unknown clients.
-    pub requests: RequestBudget,
+    requests: RequestBudget,
+    /// What the latest frame has asked of it.
+    asked: (RequestKind, u64),
     /// The share of the frame that the buffer begins with, or the wait for it.
     held: Option<Held>,
     reserving: Option<BoxFuture<'static, Held>>,
@@ -76,6 +78,7 @@ impl Incoming {
             bytes_max: core.config().limits.frame_bytes_max(),
             budget: ByteBudget::new(CONNECTION_BYTES),
             requests: core.session_of(&Extensions::new()).request_budget(ROCKETMQ),
+            asked: (RequestKind::Control, 0),
             held: None,
             reserving: None,
             progress: 0,
@@ -85,6 +88,18 @@ impl Incoming {
     /// Whether the client has sent a frame, or much of one, since the last call. True also while a frame waits for memory.
     pub(super) fn take_sign_of_life(&mut self) -> bool {
         std::mem::take(&mut self.progress) >= PROGRESS_BYTES || self.reserving.is_some()
+    }
+
+    /// The latest frame has logged in. It moves to its tenant's share if that has space: a wait could be for its own memory.
+    pub(super) fn logged_in(&mut self, requests: RequestBudget, held: &mut Held) {
+        let (kind, bytes) = self.asked;
+        if held.of_tenant.is_some()
+            && let Some(own) =
+                coop::unconstrained(requests.reserve(kind, bytes, false)).now_or_never()
+        {
+            held.of_tenant = Some(own);
+        }
+        self.requests = requests;
     }
 
     pub(super) fn is_reserving(&self) -> bool {
@@ -132,6 +147,7 @@ impl Incoming {
         let kind = if has_body { RequestKind::Publish } else { RequestKind::Control };
         let requests = (has_body || lengths.frame > SMALL_BYTES).then_some(&self.requests);
         let bytes = lengths.frame as u64 + REQUEST_BYTES;
+        self.asked = (kind, bytes);
         let own_bytes = bytes.min(CONNECTION_BYTES / 2);
         if self.reserving.is_none()
             && let Some(of_connection) = self.budget.try_acquire(own_bytes)

@@ -10,7 +10,7 @@ use geminga_proto::{SUBJECT_HEADER, index::PRIORITY_MAX, reason::Reason, v1};
 use geminga_records::{Record, kafka::inflate_within};
 use geminga_runtime::telemetry::TraceContext;
 
-use crate::message::{BORN_HOST, DELIVERY_MS, ID, KEYS, PRIORITY};
+use crate::message::{BORN_HOST, DELIVERY_MS, ID, KEYS, PRIORITY, SHARDING_KEY};
 
 /// The number that an application has set with `setFlag`.
 pub(crate) const FLAG: &str = "rocketmq-flag";
@@ -110,7 +110,7 @@ fn number(name: &str, text: &str) -> Result<u64, Refusal> {
 
 fn is_system_header(name: &[u8]) -> bool {
     let all = RENAMED.iter().map(|pair| pair.1);
-    all.chain([FLAG, RECONSUME_TIMES]).any(|header| header.as_bytes() == name)
+    all.chain([FLAG, RECONSUME_TIMES, SHARDING_KEY]).any(|header| header.as_bytes() == name)
 }
 
 fn is_system_property(name: &[u8]) -> bool {
@@ -264,6 +264,10 @@ impl Content<'_> {
         self.headers.iter().find(|header| header.0 == name.as_bytes()).map(|header| header.1)
     }
 
+    pub(crate) fn sharding_key(&self) -> Option<&[u8]> {
+        self.key.or_else(|| self.header(SHARDING_KEY))
+    }
+
     pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Option<T> {
         str::from_utf8(self.header(name)?).ok()?.parse().ok()
     }
@@ -332,7 +336,7 @@ impl Content<'_> {
                 put(name.as_bytes(), value);
             }
         }
-        if let Some(key) = self.key {
+        if let Some(key) = self.sharding_key() {
             put(KEY.as_bytes(), key);
         }
         // A client keeps the last value of a name.

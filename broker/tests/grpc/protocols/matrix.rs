@@ -103,6 +103,8 @@ impl Scenario {
             Self::Plain | Self::Schema | Self::RecordName | Self::Replay => {
                 vec![(says("first"), Fate::Read), (says("second"), Fate::Read)]
             }
+            // Its producer chooses the queue whatever the key, which `rules` tests.
+            Self::Keys if writer == Protocol::Remoting => Vec::new(),
             Self::Keys => Vec::from_iter(
                 ["a", "b", "c", "d"].map(|key| (keyed(key.into(), says(key)), Fate::ReadOrRefused)),
             ),

@@ -342,7 +342,8 @@ async fn pulsar_producers_keep_their_own_hash_while_alone_and_then_keep_other_ke
         };
         let stored = TopicValue::decode(stored.expect("there").value).expect("a topic");
         assert_eq!(stored.kafka.unwrap_or_default().key_placement(), KeyPlacement::Pulsar);
-        for via in [Via::Send, Via::Amqp, Via::Remoting] {
+        assert_stored(&cluster, Via::Remoting, 0, &sent).await; // with its key as a header
+        for via in [Via::Send, Via::Amqp] {
             assert_refused(&cluster, via, 0, &sent, "Pulsar producer").await;
             assert_stored(&cluster, via, 0, &record(None, "x")).await;
         }
@@ -399,14 +400,16 @@ async fn an_amqp_publishers_key_chooses_the_partition_and_follows_a_split() {
 }
 
 #[tokio::test]
-async fn a_sharding_key_chooses_the_queue_in_place_of_its_remoting_producer() {
+async fn a_remoting_producer_chooses_the_queue_and_its_consumers_get_the_sharding_key() {
     for partitioner in [Partitioner::Unspecified, Partitioner::Kafka, Partitioner::Pulsar] {
         let (cluster, sent) = (with_topic(partitioner).await, record(Some("k"), "x"));
         assert_stored(&cluster, Via::Send, 0, &sent).await;
         for queue in 0..4 {
+            let before = counts(&cluster).await[queue as usize] as usize;
             assert_stored(&cluster, Via::Remoting, queue, &sent).await;
+            let got = remoting::pull::count_with_key(cluster.broker(), queue, "k").await;
+            assert_eq!(got, before + 1, "{partitioner:?}");
         }
-        assert!(counts(&cluster).await.contains(&5), "{partitioner:?}");
     }
 }
 

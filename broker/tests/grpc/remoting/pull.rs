@@ -7,7 +7,7 @@ use geminga_broker::Broker;
 use geminga_proto::{
     SUBJECT_HEADER,
     admin::v1::{
-        DeleteSubscriptionRequest, GetPoliciesRequest, ListDeadLettersRequest,
+        DeleteSubscriptionRequest, DeleteTopicRequest, GetPoliciesRequest, ListDeadLettersRequest,
         ReplayDeadLettersRequest, UpdateTopicRequest,
     },
     reason::Reason,
@@ -201,6 +201,15 @@ impl Member {
         let request = request.with("originMsgId", &got.properties["UNIQ_KEY"]);
         self.remote.call(request.with("delayLevel", 1).with("maxReconsumeTimes", 1)).await.code
     }
+}
+
+/// The number of messages on a queue of `t` that a filter for this sharding key finds, and that show it.
+pub(crate) async fn count_with_key(broker: &Broker, queue: u32, key: &str) -> usize {
+    let mut member = Member { queue, ..Member::of(broker, "reader").await };
+    let pull = member.pulling("t", 0, 4).with("expressionType", "SQL92");
+    let pulled =
+        member.remote.ok(pull.with("subscription", format!("__SHARDINGKEY = '{key}'"))).await;
+    decode(&pulled).iter().filter(|got| got.properties["__SHARDINGKEY"] == key).count()
 }
 
 /// The bodies on a queue of `t`, for the tests of other protocols' formats.
@@ -660,4 +669,55 @@ async fn a_message_that_is_too_large_for_a_pull_or_for_a_retry_is_a_dead_letter(
     let got = member.next("t", 0).await;
     assert_eq!((got.offset, member.send_back(&got).await), (1, 0));
     assert_eq!(cluster.subscription(TOPIC, "g").await.cursors[0].dead_letters, 2);
+}
+
+#[tokio::test]
+async fn an_undecodable_message_gets_a_tag_that_its_client_accepts() {
+    let (cluster, _) = started().await;
+    let headers = [(geminga_proto::dead_letter::UNDECODABLE.to_owned(), "true".to_owned())].into();
+    send_all(&cluster, vec![Message { value: Some("x".into()), headers, ..Message::default() }])
+        .await;
+    let mut member = Member::join(&cluster, "g", PUSH, "b || a").await;
+    assert_eq!(member.offset("t").await, Some(0));
+    assert_eq!(member.next("t", 0).await.properties["TAGS"], "b");
+}
+
+#[tokio::test]
+async fn the_retry_topic_ends_with_the_last_topic_of_its_group() {
+    let (cluster, _) = started().await;
+    let client = cluster.client().await;
+    client.topic("public/default/u", 1).await;
+    send(&cluster, "a").await;
+    let mut member = Member::join(&cluster, "g", PUSH, "*").await;
+    assert_eq!((member.offset("t").await, member.offset("u").await), (Some(0), Some(0)));
+    let got = member.next("t", 0).await;
+    assert_eq!(member.send_back(&got).await, 0);
+    let delete = async |topic: &str| {
+        client.admin().delete_topic(DeleteTopicRequest { name: topic.into() }).await
+    };
+    delete("public/default/u").await.expect("deleted");
+    assert_eq!(member.next(RETRY, 0).await.body, "a");
+    delete(TOPIC).await.expect("deleted");
+    assert_eq!(refused(delete("public/default/g~retry").await), Reason::TopicNotFound);
+}
+
+/// Each share has space for one of these requests.
+#[tokio::test]
+async fn a_first_request_that_waits_leaves_the_share_of_unknown_clients() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        on(config);
+        config.limits.reading_bytes_max = 100_000;
+    })
+    .await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    let mut member = Member::of(cluster.broker(), "g").await;
+    member.remote.token = Some(cluster.user("consumer", &["consume public"]).await);
+    let large = member.pulling("t", 0, 6).with_body(vec![0_u8; 200_000]);
+    let waiting = member.remote.start(large.clone()).await;
+    member.remote.ok(member.asking(code::GET_MAX_OFFSET, "t")).await;
+    let mut unknown = Remote::to(cluster.broker()).await;
+    assert_eq!(unknown.call(large).await.code, Code::NoPermission as i32);
+    send(&cluster, "a").await;
+    assert_eq!(outcome(&member.remote.answer(waiting).await), found("a", 1));
 }

@@ -138,7 +138,7 @@ async fn a_batch_is_stored_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_batch_cannot_put_a_key_into_a_second_queue() {
+async fn a_batch_with_several_keys_goes_to_the_queue_of_its_producer() {
     let cluster = Cluster::start_with(listening).await;
     let mut remote = Remote::to(cluster.broker()).await;
     let batch = |keys: &str| {
@@ -147,9 +147,9 @@ async fn a_batch_cannot_put_a_key_into_a_second_queue() {
         };
         request(code::SEND_BATCH_MESSAGE, 0, "", keys.bytes().flat_map(one).collect::<Vec<u8>>())
     };
-    let single = remote.ok(send("__SHARDINGKEY=a", "x")).await;
-    assert_eq!(remote.ok(batch("aa")).await.get("queueId"), single.get("queueId"));
-    assert_eq!(remote.call(batch("abcdefghijklmnop")).await.code, Code::MessageIllegal as i32);
+    for keys in ["a", "b", "abcdefghijklmnop"] {
+        assert_eq!(field(&remote.ok(batch(keys)).await, "queueId"), "0");
+    }
 }
 
 #[tokio::test]
@@ -265,8 +265,29 @@ async fn a_commit_publishes_to_the_queue_of_its_receipt() {
         let receipt = remote.ok(request(code::SEND_MESSAGE_V2, queue, &properties, "x")).await;
         remote.ok(end(&receipt, COMMIT)).await;
         let got = receive_all(&client, 1).await.remove(0);
-        assert_eq!(receipt.parse::<u32>("queueId"), Ok(got.segment));
+        assert_eq!((receipt.parse::<u32>("queueId"), got.segment), (Ok(queue), queue));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commits_of_a_connection_keep_their_order_in_a_queue() {
+    let (_cluster, client, mut remote) = with_subscription().await;
+    let (texts, mut receipts) = (Vec::from_iter((0..40).map(|n: u32| n.to_string())), Vec::new());
+    for text in texts.iter().rev() {
+        receipts.push(remote.ok(send("TRAN_MSG=true,PGROUP=a", text.clone())).await);
+    }
+    for receipt in receipts.iter().rev() {
+        remote.one_way(end(receipt, COMMIT)).await;
+    }
+    assert_eq!(bodies(&client, texts.len()).await, texts);
+}
+
+/// RocketMQ does not support it either, and its newest clients refuse it themselves.
+#[tokio::test]
+async fn a_transactional_message_with_a_timer_is_refused() {
+    let (_cluster, mut remote) = started().await;
+    let answer = remote.call(half("a,TIMER_DELAY_SEC=60", "x")).await;
+    assert_eq!(answer.code, Code::MessageIllegal as i32);
 }
 
 /// Go's client reads the id from the message, which may still have that of an earlier send.

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use geminga_core::{GroupLog, LogEnds, ReadFor, Subscription, config::ROCKETMQ};
-use geminga_proto::internal::v1::LogRead;
+use geminga_proto::{SUBJECT_HEADER, internal::v1::LogRead};
 use geminga_records::filter::{self, Filter};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -45,7 +45,9 @@ const DEFER_MS: (u64, u64) = (5_000, 600_000);
 const GIVE_UP_MS: u64 = 30 * 60_000;
 
 fn passes(filter: Option<&Filter>, content: &Content<'_>) -> bool {
-    let header = |name: &str| if name == filter::KEY { content.key } else { content.header(name) };
+    let header = |name: &str| {
+        if name == filter::KEY { content.sharding_key() } else { content.header(name) }
+    };
     // A message that cannot be decoded may be a match.
     filter.is_none_or(|filter| {
         filter.matches_headers(header)
@@ -189,10 +191,12 @@ fn own_filter<'a>(
     target: &Target,
     sent: Option<&'a Wanted>,
     subscribed: Option<&'a Subscribed>,
-) -> Result<Option<&'a Filter>, Failure> {
+) -> Result<Option<&'a Wanted>, Failure> {
     match (sent, subscribed.map(|found| &found.wanted)) {
         _ if target.is_retry() => Ok(None),
-        (Some(wanted), _) | (None, Some(Ok(wanted))) => Ok(wanted.filter()),
+        (Some(wanted), _) | (None, Some(Ok(wanted))) => {
+            Ok(wanted.filter().is_some().then_some(wanted))
+        }
         (None, Some(Err(cause))) => Err(cause.clone()),
         (None, None) => {
             let message = "the consumer's filter is unknown until its next heartbeat";
@@ -220,7 +224,7 @@ struct Pulling<'a> {
     request: &'a Request,
     target: &'a Target,
     log: &'a GroupLog,
-    own: Option<&'a Filter>,
+    own: Option<&'a Wanted>,
     is_pushed: bool,
     /// The pull has not waited yet.
     is_first: bool,
@@ -273,8 +277,18 @@ impl Pulling<'_> {
                 Verdict::Deliver => {
                     let position = Position { is_retry, queue, offset }.packed();
                     retries::show_attempts(&mut found.content, is_retry);
-                    let place =
-                        Place { topic, queue, offset, position, stored_ms, properties: &[] };
+                    // Only an undecodable message passes a tag filter without a tag. The client would discard it.
+                    let tag = self.own.and_then(|own| own.first_tag.as_deref());
+                    let tag = tag.filter(|_| found.content.header(SUBJECT_HEADER).is_none());
+                    let tag = tag.map(|tag| ("TAGS", tag));
+                    let place = Place {
+                        topic,
+                        queue,
+                        offset,
+                        position,
+                        stored_ms,
+                        properties: tag.as_slice(),
+                    };
                     found.content.write(&place, &mut body);
                     messages += 1;
                     continue;
@@ -333,7 +347,7 @@ impl Pulling<'_> {
     }
 
     fn judge(&self, found: &Found<'_>, others: &[Arc<Subscribed>]) -> Verdict {
-        if passes(self.own, &found.content) {
+        if passes(self.own.and_then(Wanted::filter), &found.content) {
             return found.due_ms.map_or(Verdict::Deliver, Verdict::NotBefore);
         }
         match others.iter().any(|member| wants(member, &found.content)) {

@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeMap,
-    slice,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -19,11 +18,12 @@ use geminga_proto::{
 };
 use parking_lot::Mutex;
 use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep},
+    task::coop,
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
+    OFFSET_BITS,
     convert::{illegal, is_batch, property},
     receipt,
     round::{Ready, Target, repeated},
@@ -42,6 +42,8 @@ const ROLLBACK: i32 = 12;
 /// A decision is one-way. One that is not stored within this time is asked for again by a check.
 const DECIDE_FOR: Duration = Duration::from_secs(5);
 const DECISIONS_AT_ONCE: usize = 32;
+/// A send waits at most this long for its queue's earlier decisions, which would otherwise fall ever further behind.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Every client has this group for its own sends, which are never transactional.
 const INNER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 /// The most groups of a connection, and of one question to a topic.
@@ -55,16 +57,19 @@ const ACTIVE_FOR: Duration = Duration::from_secs(60);
 const TOPICS_AT_ONCE: usize = 16;
 const CHECKS_AT_ONCE: u32 = 256;
 
+#[derive(Default)]
 pub(crate) struct OfClient {
     /// By its full name: each producer group's credentials, and when it was last heard of.
     groups: Mutex<BTreeMap<String, (Arc<Session>, Instant)>>,
-    decisions: Semaphore,
+    lanes: [Lane; DECISIONS_AT_ONCE],
 }
 
-impl Default for OfClient {
-    fn default() -> Self {
-        Self { groups: Mutex::default(), decisions: Semaphore::new(DECISIONS_AT_ONCE) }
-    }
+/// Its decisions are stored one at a time, in the order of their arrival.
+type Lane = tokio::sync::Mutex<()>;
+
+fn lane<'a>(request: &'a Request, topic: &str, queue: u32) -> &'a Lane {
+    let number = key_hash(topic.as_bytes()).wrapping_add(queue);
+    &request.client.send.lanes[number as usize % DECISIONS_AT_ONCE]
 }
 
 /// A broker asks the topics of its own recent transactions and checks at each look, and the others only in a sweep.
@@ -134,15 +139,14 @@ async fn store(target: &Target, request: &Request, message: Outgoing) -> Result<
     heard_of(request, request.get("producerGroup").into_iter());
     let immune_s = property(request, "CHECK_IMMUNITY_TIME_IN_SECONDS");
     let immune_s = immune_s.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-    let segment = target.segment_for(slice::from_ref(&message))?;
-    // A key follows a split that comes before the commit.
-    let chosen = message.record.key.is_none().then_some(segment);
+    let (topic, segment) = (target.topic.name.to_string(), target.segment);
+    drop(timeout(CATCH_UP_MAX, lane(request, &topic, segment).lock()).await);
     let prepare = PrepareHalfRequest {
-        topic: target.topic.name.to_string(),
+        topic,
         message: Some(message.into()),
         check_after_ms: immune_s.saturating_mul(1_000),
     };
-    let call = || request.session.prepare_half_for(group.clone(), chosen, prepare.clone());
+    let call = || request.session.prepare_half_for(group.clone(), Some(segment), prepare.clone());
     let id = repeated(request, call).await?.id;
     note_active(request.remoting(), &target.topic.name);
     Ok(receipt(segment, 0).with("transactionId", transaction_id(&target.topic.name, &id)))
@@ -166,7 +170,16 @@ pub(crate) async fn end_transaction(request: &Request) -> Result<Response, Failu
             _ => Ok(()),
         }
     };
-    let _turn = request.client.send.decisions.acquire().await;
+    let queue = match request.get("fromTransactionCheck") {
+        // Clients answer checks in any order.
+        Some("true") => key_hash(id.as_bytes()),
+        _ => {
+            (request.optional::<i64>("commitLogOffset")?.unwrap_or(0).cast_unsigned()
+                >> OFFSET_BITS) as u32
+        }
+    };
+    // It must take its place at the first poll, also when the task has used up its budget.
+    let _turn = coop::unconstrained(lane(request, topic, queue).lock()).await;
     let pause = |_: &Refusal| (!request.core().is_draining()).then_some(REPEAT_EVERY);
     let decided = retrying(Some(request.arrived + DECIDE_FOR), pause, decide).await;
     if let Err(refusal) = &decided

@@ -33,6 +33,9 @@ pub(crate) use self::{
 };
 use super::{Client, Failure, Request, Response, message::offset_id};
 
+/// The position in a receipt's id has the queue above these bits. The decision of a transaction repeats that position.
+const OFFSET_BITS: u32 = 48;
+
 /// The state of a broker.
 #[derive(Default)]
 pub(crate) struct State {
@@ -113,7 +116,7 @@ pub(crate) fn receipt(queue: u32, offset: u64) -> Response {
 
 /// A client that batches by itself expects an id for each message.
 fn receipt_of_batch(queue: u32, offset: u64, count: u64) -> Response {
-    let id = |offset: u64| offset_id((u64::from(queue) << 48) | offset);
+    let id = |offset: u64| offset_id((u64::from(queue) << OFFSET_BITS) | offset);
     let mut ids = id(offset);
     for next in offset + 1..offset + count {
         ids.push(',');

@@ -1,17 +1,8 @@
 //! Stores and answers the oldest sends that wait for one queue.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    slice,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, slice, sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt, StreamExt,
-    future::{join, join_all},
-    stream,
-};
+use futures::{FutureExt, StreamExt, future::join3, stream};
 use geminga_core::{
     NewTopic, Refusal, Topic,
     messages::{MESSAGES_MAX, Outgoing, batch_of},
@@ -21,7 +12,7 @@ use geminga_proto::{
     ids::SegmentId,
     names::TopicName,
     reason::Reason,
-    v1::PublishRequest,
+    v1::{PublishRequest, Record},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,6 +22,7 @@ use super::{
     delayed, half, receipt_of_batch, replies,
 };
 use crate::{
+    message::SHARDING_KEY,
     remoting::{Failure, Request, routes::TEMPLATE_QUEUES},
     send::{REPEAT_EVERY, REPEAT_FOR},
 };
@@ -53,13 +45,15 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// A key stays in one segment for all protocols, so it goes before the client's choice.
-    pub(super) fn segment_for(&self, messages: &[Outgoing]) -> Result<u32, Failure> {
-        let keys = messages.iter().filter_map(|one| one.record.key.as_deref());
-        let mut segments = keys.map(|key| self.topic.segment_of_key(key));
-        let first = segments.next().unwrap_or(self.segment);
-        let why = "the batch has sharding keys of different queues: send one batch for each key";
-        if segments.all(|other| other == first) { Ok(first) } else { Err(convert::illegal(why)) }
+    /// The client's queue always wins. A key that the topic does not take there becomes a header.
+    fn fit_key(&self, record: &mut Record) {
+        if let Some(key) =
+            record.key.take_if(|key| self.topic.takes_only_without(key, self.segment))
+        {
+            record
+                .headers
+                .insert(SHARDING_KEY.to_owned(), String::from_utf8_lossy(&key).into_owned());
+        }
     }
 }
 
@@ -79,9 +73,7 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
             return requests.drain(..count).for_each(|one| one.answer(Err(failure.clone())));
         }
     };
-    // By segment, and by whether they are delayed.
-    let mut lots: BTreeMap<(u32, bool), Vec<Ready>> = BTreeMap::new();
-    let (mut halves, mut bytes) = (Vec::new(), 0);
+    let (mut plain, mut later, mut halves, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for _ in 0..count {
         let Some(request) = requests.pop_front() else { break };
         let attempt = match bytes {
@@ -96,13 +88,15 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
             }
             Err(failure) => Err(failure),
         };
-        match converted.and_then(|it| target.segment_for(&it.messages).map(|to| (to, it))) {
+        match converted {
             Err(failure) => request.answer(Err(failure)),
-            Ok((segment, converted)) => {
+            Ok(mut converted) => {
+                converted.messages.iter_mut().for_each(|one| target.fit_key(&mut one.record));
                 bytes += converted.bytes;
                 let list = match &converted.messages[0] {
                     message if half::is_half(&request, message) => &mut halves,
-                    message => lots.entry((segment, message.deliver_at_ms > 0)).or_default(),
+                    message if message.deliver_at_ms > 0 => &mut later,
+                    _ => &mut plain,
                 };
                 list.push(Ready { request, converted });
             }
@@ -114,12 +108,7 @@ pub(super) async fn run((topic, queue): &Queue, requests: &mut VecDeque<Request>
     let prepares = stream::iter(halves)
         .for_each_concurrent(PREPARES_AT_ONCE, |one: Ready| half::prepare(&target, one))
         .boxed();
-    let mut stores = Vec::with_capacity(lots.len());
-    for ((segment, _), all) in lots {
-        let target = Target { topic: Arc::clone(&target.topic), segment };
-        stores.push(async move { store(&target, &all).await });
-    }
-    join(join_all(stores), prepares).await;
+    join3(store(&target, &plain), store(&target, &later), prepares).await;
 }
 
 fn are_alike(first: &Request, other: &Request) -> bool {
