@@ -347,3 +347,19 @@ async fn a_worker_is_refused_until_every_node_is_upgraded() {
     let status = Worker::open(&cluster.client().await, shared(1)).await.err().expect("refused");
     assert_eq!(fact(&status, "feature_level"), "16");
 }
+
+#[tokio::test]
+async fn a_worker_counts_for_its_tenant_as_one_stream_for_each_segment() {
+    const STREAM_BYTES: u64 = 27 << 10;
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 3).await;
+    let worker = Worker::open(&client, shared(1)).await.expect("opened");
+    let feeds = || cluster.metric(r#"geminga_broker_streams{kind="consume"}"#);
+    eventually("all feeds are open", async || feeds() == 3).await;
+    let charged =
+        || cluster.metric(r#"geminga_broker_tenant_memory_bytes{tenant="public",kind="streams"}"#);
+    eventually("three streams are charged", async || charged() == 3 * STREAM_BYTES).await;
+    drop(worker);
+    eventually("they are released", async || charged() == 0).await;
+}

@@ -7,6 +7,7 @@ use geminga_proto::{
     internal::v1::OnBehalf,
 };
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 /// A caller whose credentials were valid when presented.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,8 +65,9 @@ pub(crate) struct Pass {
     pub is_mirror: bool,
     /// A missing topic is not created for the request.
     pub creates_no_topic: bool,
-    /// The broker opens the stream for a worker, so it uses no stream slot of the connection.
-    pub is_feed: bool,
+    /// Set if the broker opens the stream for a worker: it uses no stream slot of the connection, and with one of these permits
+    /// no share of the tenant.
+    pub of_worker: Option<Arc<Semaphore>>,
     /// The permissions that the request was admitted with. It needs them for as long as it lasts.
     pub(super) needs: Mutex<Vec<(Action, Scope)>>,
     /// The missing permissions that the mode `observe` has counted for a request of several operations.
@@ -82,7 +84,7 @@ impl Pass {
             is_internal: false,
             is_mirror: false,
             creates_no_topic: false,
-            is_feed: false,
+            of_worker: None,
             needs: Mutex::default(),
             observed: None,
         }
@@ -91,7 +93,8 @@ impl Pass {
     /// The same caller, for another request.
     pub(crate) fn fork(&self) -> Self {
         let (caller, problem) = (self.caller.clone(), self.problem.clone());
-        Self { caller, problem, needs: Mutex::default(), observed: self.observed.clone(), ..*self }
+        let (observed, of_worker) = (self.observed.clone(), self.of_worker.clone());
+        Self { caller, problem, needs: Mutex::default(), observed, of_worker, ..*self }
     }
 
     /// Whether the request was admitted to publish or to consume.

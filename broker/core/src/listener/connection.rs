@@ -12,6 +12,7 @@ use std::{
 use geminga_proto::{access::Principal, names::TenantName, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     Lifetime, UnsentBytes, absences::poll_unless, clients::ClientRecord, unsent::UnsentAccount,
@@ -142,10 +143,11 @@ impl Connection {
         self.with(self.pass().fork(), self.tenant())
     }
 
-    /// The same caller, for the streams that the broker opens for its worker.
+    /// The same caller, for the streams that the broker opens for its worker. Like any consumer, a worker counts as one stream for each
+    /// segment: its own stream includes the watch of the layout and one feed.
     pub(crate) fn for_feeds(&self) -> Self {
         let mut pass = self.pass().fork();
-        pass.is_feed = true;
+        pass.of_worker = Some(Arc::new(Semaphore::new(2)));
         self.logged_in(pass, self.tenant())
     }
 
@@ -391,9 +393,11 @@ impl Connection {
     /// # Errors
     /// TOO_MANY_STREAMS.
     pub(crate) fn stream_slot(&self) -> Result<StreamSlot, Refusal> {
-        let slots = usize::from(!self.pass().is_feed);
+        let of_worker = self.pass().of_worker.clone();
+        let slots = usize::from(of_worker.is_none());
+        let included = of_worker.and_then(|permits| permits.try_acquire_owned().ok());
         let taken = self.inner.streams.fetch_add(slots, Ordering::Relaxed);
-        let slot = StreamSlot(self.clone()); // releases the slot on refusal too
+        let slot = StreamSlot { connection: self.clone(), included }; // releases the slot on refusal too
         let streams_max = self.inner.streams_max.load(Ordering::Relaxed);
         if slots > 0 && taken >= streams_max {
             let message = format!(
@@ -403,8 +407,10 @@ impl Connection {
                 Refusal::new(Reason::TooManyStreams, message).with("streams_max", streams_max)
             );
         }
-        let share = stream_of(&self.tenant())?;
-        *self.request.stream.lock() = Some(share);
+        if slot.included.is_none() {
+            let share = stream_of(&self.tenant())?;
+            *self.request.stream.lock() = Some(share);
+        }
         Ok(slot)
     }
 }
@@ -420,10 +426,14 @@ pub(crate) fn stale() -> Refusal {
 
 /// A stream counted against its connection until dropped.
 #[derive(Debug)]
-pub(crate) struct StreamSlot(Connection);
+pub(crate) struct StreamSlot {
+    connection: Connection,
+    included: Option<OwnedSemaphorePermit>,
+}
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {
-        self.0.inner.streams.fetch_sub(usize::from(!self.0.pass().is_feed), Ordering::Relaxed);
+        let slots = usize::from(self.connection.pass().of_worker.is_none());
+        self.connection.inner.streams.fetch_sub(slots, Ordering::Relaxed);
     }
 }
