@@ -72,25 +72,25 @@ impl Prices {
     /// A broker that writes three copies, without TLS.
     pub const BROKER: Self = Self {
         wakeups_max: 500.0,
-        wakeup_in_us: 600.0,
-        wakeup_out_us: 180.0,
-        batch_in_us: 27.0,
-        batch_out_us: 18.0,
-        message_us: 0.22,
-        kib_in_us: 1.2,
-        kib_out_us: 0.8,
+        wakeup_in_us: 535.12,
+        wakeup_out_us: 110.2,
+        batch_in_us: 32.42,
+        batch_out_us: 43.2,
+        message_us: 0.16,
+        kib_in_us: 1.91,
+        kib_out_us: 0.49,
     };
 
     /// A bookie without TLS.
     pub const BOOKIE: Self = Self {
         wakeups_max: 500.0,
-        wakeup_in_us: 420.0,
-        wakeup_out_us: 0.0,
-        batch_in_us: 5.0,
-        batch_out_us: 0.0,
-        message_us: 0.11,
-        kib_in_us: 0.57,
-        kib_out_us: 0.18,
+        wakeup_in_us: 332.39,
+        wakeup_out_us: 7.6,
+        batch_in_us: 0.64,
+        batch_out_us: 5.92,
+        message_us: 0.02,
+        kib_in_us: 1.12,
+        kib_out_us: 0.09,
     };
 
     /// The cores that one node keeps busy with this work.
