@@ -6,7 +6,10 @@ use std::time::Duration;
 use futures::{StreamExt, future::join_all, stream};
 use geminga_client::{Client, Message, Producer, Start, topic_name};
 use geminga_runtime::random::Random;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::{
+    runtime::Builder,
+    time::{Instant, sleep, sleep_until},
+};
 
 use crate::{
     harness::{self, Cgroup, Cluster, ClusterSpec},
@@ -17,7 +20,7 @@ use crate::{
 #[tokio::test(flavor = "multi_thread")]
 async fn publishers_beside_a_backlog() {
     let (topics, count, size) =
-        (number("TOPICS", 100), number("COUNT", 200), number("SIZE", 16_384));
+        (number("TOPICS", 100), number("COUNT", 600), number("SIZE", 16_384));
     let (iops, bps) = (number("IOPS", 3_000), number("BYTES_PER_SECOND", 125_000_000));
     let mut cgroups: Vec<Cgroup> = Vec::new(); // dropped after the processes
     let mut cluster =
@@ -31,7 +34,9 @@ async fn publishers_beside_a_backlog() {
         cgroups.push(cgroup);
     }
     let client = harness::client(&cluster).await;
-    let live = create(&client, "live").await;
+    // On a connection of its own, or its receipts would queue behind the backlog's deliveries.
+    let live = create(&harness::client(&cluster).await, "live").await;
+    publish_during("the warm-up", &live, sleep(Duration::from_secs(5))).await;
     publish_during("nothing else", &live, sleep(Duration::from_secs(10))).await;
 
     let names: Vec<String> = (0..topics).map(|topic| format!("backlog-{topic}")).collect();
@@ -53,10 +58,15 @@ async fn publishers_beside_a_backlog() {
     }
     publish(&live, 1).await; // reconnects before the drain is timed
     let begun = Instant::now();
-    // In tasks of their own, so that the publisher's receipts do not wait for them.
-    let drains = stream::iter(names).map(|name| tokio::spawn(drain(client.clone(), name, count)));
-    let drained = drains.buffer_unordered(8).map(|ended| ended.expect("drained"));
-    publish_during("the drain", &live, drained.collect::<()>()).await;
+    // The consumers stand for another application, so they share no thread with the publisher.
+    let other = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("built");
+    let servers = cluster.servers();
+    let drained = other.spawn(async move {
+        let client = Client::builder().server(&servers).build().await.expect("connected");
+        stream::iter(names).for_each_concurrent(8, |name| drain(client.clone(), name, count)).await;
+    });
+    publish_during("the drain", &live, async { drained.await.expect("drained") }).await;
+    other.shutdown_background();
     let megabytes = (topics * count * size) as f64 / 1e6;
     println!("{megabytes:.0} MB drained at {:.0} MB/s", megabytes / begun.elapsed().as_secs_f64());
 }
