@@ -118,9 +118,18 @@ pub(super) fn exact_leases(leases: Vec<Lease>, kind: Kind) -> Option<Settlement>
 }
 
 /// Clears leases and keys in the cursor log: a later dispatcher would wait for the consumers that are named there.
-pub(crate) async fn forget_consumers(ledger: &ManagedLedger, id: SubscriptionId) {
+/// If a shared or key-shared dispatcher is `next`, lasting leases stay, since their callers still work on the messages.
+pub(crate) async fn forget_consumers(
+    ledger: &ManagedLedger,
+    id: SubscriptionId,
+    next: Option<Kind>,
+) {
     let Some(known) = ledger.redelivery(id) else { return };
-    let leases = (!known.leases.is_empty()).then(|| Settlement::Leases(Vec::new()));
+    let count = known.leases.len();
+    let stays = |one: &Lease| next.is_some_and(Kind::is_shared) && one.is_lasting();
+    let kept: Vec<_> =
+        known.leases.into_iter().map(lease).filter(stays).map(lease_record).collect();
+    let leases = (kept.len() < count).then_some(Settlement::Leases(kept));
     let keys = (!known.keys.is_empty()).then(|| Settlement::Keys(Vec::new()));
     futures::future::join_all(leases.into_iter().chain(keys).map(|none| ledger.settle(id, none)))
         .await;

@@ -162,7 +162,7 @@ async fn close(
     remember(Some(provisional));
     segment.end(loading(id));
     for cursor in summary.cursors.iter().filter(|cursor| cursor.waiting_messages.is_some()) {
-        forget_consumers(ledger, SubscriptionId(cursor.subscription)).await;
+        forget_consumers(ledger, SubscriptionId(cursor.subscription), None).await;
     }
     let closed = ledger.unload().await.filter(|_| ledger.next_offset().0 == summary.next_offset);
     let Some(closed) = closed else { return remember(None) };

@@ -14,6 +14,14 @@ const COUNTING: &str = "pull#counting";
 /// A lease is merged into one of this many latest leases, if it has the same consumer, attempt and length.
 const LEASES_COMPARED: usize = 64;
 
+impl Lease {
+    /// Whether it goes on at the next dispatcher without a claim.
+    #[must_use]
+    pub fn is_lasting(&self) -> bool {
+        (self.name == LASTING || self.name == COUNTING) && self.left_ms > 0
+    }
+}
+
 impl<B: Batch> Core<B> {
     /// Notes that a caller will not claim its messages from the next owner, so its leases must last there (L4).
     pub fn on_lasting_leases(&mut self, consumer: u64) {
@@ -26,8 +34,9 @@ impl<B: Batch> Core<B> {
 
     /// Restores a lease of the previous owner. A lasting one goes on; any other is kept until the grace ends.
     pub(super) fn restore_lease(&mut self, lease: Lease) {
+        let is_lasting = lease.is_lasting();
         let Lease { consumer, name, runs, attempt, left_ms } = lease;
-        if (name == LASTING || name == COUNTING) && left_ms > 0 {
+        if is_lasting {
             self.hold_for_caller(consumer, &runs, attempt, left_ms);
             return self.on_expiry_counts(consumer, name == COUNTING);
         }

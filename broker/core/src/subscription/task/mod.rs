@@ -76,7 +76,7 @@ use crate::{
     storage_errors,
     traffic::TrafficMeter,
 };
-use geminga_dispatcher::{Affinity, Core, CoreLimits, Owner, RecordFailed};
+use geminga_dispatcher::{Affinity, Core, CoreLimits, Kind, Owner, RecordFailed};
 
 use bound::BoundWriter;
 use carry_out::AnswerTo;
@@ -346,7 +346,7 @@ impl Dispatcher {
             self.step();
             if self.has_been_idle() {
                 if !self.is_resting {
-                    Box::pin(self.forget_consumers()).await;
+                    Box::pin(self.forget_consumers(None)).await;
                 }
                 self.is_resting = is_always_on(&self.queue);
                 if !self.is_resting && leave(sources.commands) {
@@ -370,7 +370,10 @@ impl Dispatcher {
             // The next dispatcher starts from the cursor, so everything must be durable before it.
             Over::OtherType => {
                 self.write_leases().await;
-                self.forget_consumers().await;
+                let next = policy(&self.settings_updates.borrow().1).ok().map(|next| next.kind);
+                // The next dispatcher counts seeks from 0, so it would refuse the handles of later ones.
+                let next = next.filter(|_| self.core.seeks() == 0);
+                self.forget_consumers(next).await;
                 modes::other_type()
             }
             // As in a move, consumers get no time to finish: they come back with their claims, and all other clients would wait.
@@ -602,8 +605,8 @@ impl Dispatcher {
             && self.stopping.is_none()
     }
 
-    async fn forget_consumers(&mut self) {
-        let written = durable::forget_consumers(self.segment.ledger(), self.id);
+    async fn forget_consumers(&mut self, next: Option<Kind>) {
+        let written = durable::forget_consumers(self.segment.ledger(), self.id, next);
         let _at_worst_they_are_waited_for = timeout(STOP_MAX, written).await;
     }
 
