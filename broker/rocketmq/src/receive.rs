@@ -8,7 +8,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use geminga_core::{Refusal, Subscription, Topic, messages::MESSAGES_MAX};
-use geminga_proto::v1::{self, ReceiveRequest, Received};
+use geminga_proto::{
+    reason::Reason,
+    v1::{self, ReceiveRequest, Received},
+};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -157,6 +160,10 @@ async fn take(
         let wait_ms = if passed == 0 { left_ms.min(PULL_MS_MAX) } else { 0 };
         let all = match caller.session.receive(ReceiveRequest { wait_ms, ..asked.clone() }).await {
             Err(refusal) if refusal.is_transient() && caller.shared.core.is_draining() => {
+                Vec::new()
+            }
+            // The whole wait is for the segment's next owner too, as it would be in one pull.
+            Err(refusal) if refusal.reason == Reason::SegmentLoading && wait_ms < left_ms => {
                 Vec::new()
             }
             received => received?.messages,
