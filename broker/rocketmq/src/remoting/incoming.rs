@@ -63,7 +63,7 @@ pub(super) struct Incoming {
     budget: ByteBudget,
     /// That of the latest login. A signature covers the body, so the first frame is read within the share of all unknown clients.
     requests: RequestBudget,
-    /// What the latest frame has asked of it.
+    /// The latest frame's request to that budget.
     asked: (RequestKind, u64),
     /// The share of the frame that the buffer begins with, or the wait for it.
     held: Option<Held>,
