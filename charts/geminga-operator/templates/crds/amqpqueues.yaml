@@ -160,6 +160,7 @@ spec:
                       - VolumesNeverShrink
                       - SegmentsNeverShrink
                       - OrderAtRisk
+                      - MirrorFailing
                       - Deleting
                       type: string
                     status:

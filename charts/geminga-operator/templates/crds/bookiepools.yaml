@@ -204,6 +204,7 @@ spec:
                       - VolumesNeverShrink
                       - SegmentsNeverShrink
                       - OrderAtRisk
+                      - MirrorFailing
                       - Deleting
                       type: string
                     status:

@@ -418,7 +418,7 @@ spec:
                     pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
                     type: string
                   port:
-                    description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar and 5672 for AMQP."
+                    description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar, 5672 for AMQP and 9876 for RocketMQ."
                     format: int32
                     maximum: 65535.0
                     minimum: 1024.0
@@ -554,7 +554,7 @@ spec:
                         pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
                         type: string
                       port:
-                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar and 5672 for AMQP."
+                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar, 5672 for AMQP and 9876 for RocketMQ."
                         format: int32
                         maximum: 65535.0
                         minimum: 1024.0
@@ -715,7 +715,7 @@ spec:
                         pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
                         type: string
                       port:
-                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar and 5672 for AMQP."
+                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar, 5672 for AMQP and 9876 for RocketMQ."
                         format: int32
                         maximum: 65535.0
                         minimum: 1024.0
@@ -816,7 +816,108 @@ spec:
                         pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
                         type: string
                       port:
-                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar and 5672 for AMQP."
+                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar, 5672 for AMQP and 9876 for RocketMQ."
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1024.0
+                        nullable: true
+                        type: integer
+                      service:
+                        default:
+                          type: ClusterIP
+                        description: The Service NAME-PROTOCOL, which is the clients' bootstrap address.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Annotations of the Service, for load balancers.
+                            type: object
+                          externalTrafficPolicy:
+                            description: The nodes that accept a Service's traffic from outside.
+                            enum:
+                            - Cluster
+                            - Local
+                            nullable: true
+                            type: string
+                          loadBalancerClass:
+                            description: "The implementation of the load balancer; absent: the cloud's default. Kubernetes cannot change it on a load balancer."
+                            maxLength: 317
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: "The client addresses that the load balancer accepts, such as 192.0.2.0/24; absent: all."
+                            items:
+                              pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 256
+                            type: array
+                          nodePort:
+                            description: "The port on every node; absent: Kubernetes chooses one."
+                            format: int32
+                            maximum: 65535.0
+                            minimum: 1.0
+                            nullable: true
+                            type: integer
+                          type:
+                            default: ClusterIP
+                            description: ClusterIP, NodePort or LoadBalancer.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: loadBalancerClass and loadBalancerSourceRanges need the type LoadBalancer
+                          rule: >-
+                            self.type == 'LoadBalancer' || !(has(self.loadBalancerClass) ||
+                            has(self.loadBalancerSourceRanges))
+                        - message: externalTrafficPolicy and nodePort need the type NodePort or LoadBalancer
+                          rule: >-
+                            self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) ||
+                            has(self.nodePort))
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "advertise is one address for all brokers: set addressing to front, or leave advertise out"
+                      rule: "!has(self.advertise) || (has(self.addressing) && self.addressing == 'front')"
+                    - message: "brokers use 8650 for gRPC and 8651 for metrics: choose another port"
+                      rule: "!has(self.port) || !(self.port in [8650, 8651])"
+                  rocketmq:
+                    description: "The name server and broker for RocketMQ's remoting clients; absent: none. Its addressing is always front."
+                    nullable: true
+                    properties:
+                      addressing:
+                        description: The addresses that brokers advertise to clients.
+                        enum:
+                        - owners
+                        - front
+                        nullable: true
+                        type: string
+                      advertise:
+                        description: "With front: the advertised HOST:PORT; absent: that of the Service NAME-PROTOCOL. The brokers' certificate must have the host."
+                        maxLength: 259
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: write it as HOST:PORT, such as kafka.example:9092
+                          rule: >-
+                            self.matches(r'^([A-Za-z0-9][-.A-Za-z0-9]*|\[[0-9A-Fa-f:.]+\]):[1-9][0-9]{0,4}$') && int(self.substring(self.lastIndexOf(':') + 1)) <= 65535
+                      management:
+                        description: "Only for AMQP. true: the pods and the Service have port 15672, with RabbitMQ's management API. false: that API is off."
+                        nullable: true
+                        type: boolean
+                      namespace:
+                        default: public/default
+                        description: >-
+                          The Geminga namespace, tenant/namespace, of the topics that Kafka clients name,
+                          or of AMQP's virtual host `/`. Pulsar clients name their own.
+                        maxLength: 401
+                        minLength: 3
+                        pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
+                        type: string
+                      port:
+                        description: "The port of the pods and of the Service; absent: the protocol's usual port, 9092 for Kafka, 6650 for Pulsar, 5672 for AMQP and 9876 for RocketMQ."
                         format: int32
                         maximum: 65535.0
                         minimum: 1024.0
@@ -1379,6 +1480,7 @@ spec:
                       - VolumesNeverShrink
                       - SegmentsNeverShrink
                       - OrderAtRisk
+                      - MirrorFailing
                       - Deleting
                       type: string
                     status:

@@ -227,6 +227,7 @@ spec:
                       - VolumesNeverShrink
                       - SegmentsNeverShrink
                       - OrderAtRisk
+                      - MirrorFailing
                       - Deleting
                       type: string
                     status:

@@ -411,6 +411,7 @@ spec:
                       - VolumesNeverShrink
                       - SegmentsNeverShrink
                       - OrderAtRisk
+                      - MirrorFailing
                       - Deleting
                       type: string
                     status:
