@@ -59,10 +59,24 @@ async fn late_requests_of_a_transaction_leave_the_next_one_whole_also_after_a_re
 }
 
 #[tokio::test]
+async fn an_end_that_overtakes_all_its_batches_is_repeated_and_then_covers_them() {
+    let (cluster, _) = started(&[]).await;
+    let mut producer = kafka_4(cluster.broker()).await;
+    for (value, committed) in [("first", true), ("no", false), ("last", true)] {
+        assert_eq!(producer.end(committed).await, Code::CONCURRENT_TRANSACTIONS);
+        assert_eq!(producer.produce(&[0], &[value]).await, [Code::NONE]);
+        assert_eq!(producer.end(committed).await, Code::NONE);
+    }
+    let expected = records(&[(0, "first"), (1, MARKER), (2, "last")]);
+    assert_eq!(stable_at(cluster.broker(), 0, 3).await, expected);
+}
+
+#[tokio::test]
 async fn a_batch_that_arrives_after_the_abort_of_its_empty_transaction_begins_none() {
     let (cluster, _) = started(&[]).await;
     let mut producer = kafka_4(cluster.broker()).await;
     let mut late = producer.copy(cluster.broker()).await;
+    assert_eq!(producer.end(true).await, Code::CONCURRENT_TRANSACTIONS);
     assert_eq!(producer.end(true).await, Code::INVALID_TXN_STATE);
     assert_eq!((producer.end(false).await, producer.epoch), (Code::NONE, 1));
     assert_eq!(late.produce(&[0], &["late"]).await, [Code::INVALID_PRODUCER_EPOCH]);

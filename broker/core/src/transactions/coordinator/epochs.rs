@@ -23,6 +23,9 @@ use super::{
 };
 use crate::errors::Refusal;
 
+/// The most producers whose early end is remembered. A forgotten one repeats its call once more.
+const EARLY_ENDS_MAX: usize = 1 << 14;
+
 fn has_committed(id: &TransactionalId) -> bool {
     Decision::of_stored(id.decision) == Some(Decision::Commit)
 }
@@ -93,6 +96,16 @@ impl Machine {
             // An End that kept the epoch has committed. With a `previous`, that commit may be of an earlier epoch.
             _ if commit && has_committed(&id) && id.previous.is_none() => {
                 self.log(Record::Id(next));
+            }
+            // Java's producer can send this call ahead of its batches. It sends or drops them before it repeats the call.
+            _ if self.early_ends.get(&holder.producer_id) != Some(&holder.epoch) => {
+                if self.early_ends.len() >= EARLY_ENDS_MAX {
+                    self.early_ends.clear();
+                }
+                self.early_ends.insert(holder.producer_id, holder.epoch);
+                let message =
+                    format!("the transactional id {:?} has no transaction yet; try again", id.name);
+                return Err(Refusal::new(Reason::Busy, message));
             }
             _ if commit => return Err(nothing_to_commit(&id)),
             Some(last) => return Ok(Some(Step::Wait(last))),

@@ -84,6 +84,8 @@ pub(super) struct Machine {
     pub unconfirmed: BTreeMap<TxnId, BTreeSet<SegmentId>>,
     /// The milliseconds that are left to each open transaction that its client holds (TX19).
     pub leases: BTreeMap<TxnId, u64>,
+    /// For each producer id, the last epoch whose end found no transaction and had to be repeated (TX17).
+    pub early_ends: BTreeMap<i64, u64>,
     end: u64,
     replay_from: u64,
     /// The snapshot that is being written: the offset of its first batch, and the number of its last record.
@@ -109,6 +111,7 @@ impl Machine {
             decisions: VecDeque::new(),
             unconfirmed: BTreeMap::new(),
             leases: BTreeMap::new(),
+            early_ends: BTreeMap::new(),
             end: log.end,
             replay_from: log.replay_from,
             snapshot: None,

@@ -459,6 +459,7 @@ fn an_empty_transaction_ends_its_epoch_by_an_abort_and_cannot_commit() {
     let first = world.take(None, 7);
     world.call(extend(first, 0..1)).expect("begun");
     let second = world.end_epoch(first, true);
+    assert_eq!(world.refused(end_epoch(second, true, 0)), Some(Reason::Busy));
     assert_eq!(world.refused(end_epoch(second, true, 0)), Some(Reason::TxnNotOpen));
     assert_eq!([world.end_epoch(second, false), world.end_epoch(second, false)], [(7, 2); 2]);
     assert_eq!(world.refused(extend(second, 0..1)), Some(Reason::TxnFenced));
@@ -727,6 +728,10 @@ proptest! {
                             world.settle();
                         }
                         world.take_over();
+                    }
+                    if txn.is_none() {
+                        let first = world.refused(call.clone());
+                        prop_assert!(first.is_none_or(|reason| reason == Reason::Busy));
                     }
                     let next = world.found(call.clone());
                     sent.extend([call, take(Some(producer), unused + 1_000)]);
