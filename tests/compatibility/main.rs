@@ -84,10 +84,22 @@ async fn data_of_a_standalone_with_exchanges_and_queue_settings_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_whole() {
-    for sample in [samples::SPLITS, samples::HALF, samples::DELAYED] {
+    for sample in [samples::SPLITS, samples::HALF, samples::DELAYED, samples::SCHEDULED] {
         let directory = sample.unpacked();
         compare(&sample, &Server::standalone(directory.path()).await.expect("it opens"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_a_mirror_opens_whole() {
+    // The mirror calls its stored source, so the test takes that address and hangs up.
+    let listed = samples::MIRROR.answers.lines().next().expect("a question");
+    let listed: serde_json::Value = serde_json::from_str(listed).expect("JSON");
+    let address = listed["answer"][0][0]["bootstrap_servers"][0].as_str().expect("an address");
+    let source = tokio::net::TcpListener::bind(address).await.expect("the port is free");
+    tokio::spawn(async move { while source.accept().await.is_ok() {} });
+    let directory = samples::MIRROR.unpacked();
+    compare(&samples::MIRROR, &Server::standalone(directory.path()).await.expect("it opens"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -100,6 +100,10 @@ pub(crate) const TIMERS: Sample = sample!("78efb3b", "timers");
 pub(crate) const DELIVERED: Sample = sample!("d47ba01", "delivered");
 /// Credentials, grants with patterns, AMQP policies, Pulsar's annotations and a queue's delivery bound.
 pub(crate) const USERS: Sample = sample!("0facd1b", "users");
+/// Scheduled messages, and a RocketMQ group that may become key-shared.
+pub(crate) const SCHEDULED: Sample = sample!("c84616d", "scheduled");
+/// A mirror, its topic on standby with a gap, a held and a released group.
+pub(crate) const MIRROR: Sample = sample!("c84616d", "mirror");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
