@@ -193,6 +193,16 @@ def test_a_tombstone_that_was_removed_before_it_was_copied_holds_up_the_promotio
     assert refused.status == NOT_READY and "missed tombstones" in refused.text, refused.text
 
 
+def test_records_that_are_deleted_just_before_the_promotion_stay_deleted(mirror: Mirror, topic: str) -> None:
+    mirror.add_topic(topic)
+    mirror.source.write(topic, rows(0, 9))
+    mirror.create()
+    mirror.compare(topic)
+    mirror.source.delete_below(topic, 4)
+    mirror("promote", "--quiet-for", 0)
+    mirror.compare(topic)
+
+
 def test_an_emptied_topic_goes_on_at_its_offset(mirror: Mirror, topic: str) -> None:
     mirror.add_topic(topic)
     mirror.source.write(topic, rows(0, 9))

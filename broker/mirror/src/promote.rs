@@ -113,7 +113,7 @@ impl Survey {
                 self.obstacles.push(format!("group {}: it reads {topic} at the source, and would miss new messages: stop it", group.name));
             }
         }
-        Ok(())
+        topics::follow_starts(mirror, &self.layout, &self.copies).await
     }
 
     #[boxed]

@@ -82,6 +82,8 @@ impl Planner {
                     offsets.end.saturating_sub(self.end + records).max(0).cast_unsigned();
             }
             if !batch.lies_below(self.position) {
+                // The source sends a whole batch even if it has deleted its first records.
+                let batch = batch.without_below(self.position);
                 let has_messages = batch.messages() > 0 && aborted_by.is_none();
                 if offsets.start >= self.end {
                     batches.extend(has_messages.then_some(batch));

@@ -168,6 +168,18 @@ fn a_batch_whose_records_lie_below_the_position_is_a_gap() {
 }
 
 #[test]
+fn deleted_records_of_the_first_batch_are_not_copied_and_that_is_no_divergence() {
+    let whole = answer(&[batch(0..5, 0, b"k")]);
+    let copied = Planner::new(0, None, 3).plan(&whole).expect("planned").remove(0).into_bytes();
+    let records = Batch::of(&copied).expect("a batch").inflate().expect("records");
+    let places: Vec<u32> = records.iter().map(|record| record.expect("a record").place).collect();
+    assert_eq!(places, [3, 4]);
+    for source in [whole, answer(&[batch([0, 4], 0, b"k")])] {
+        assert_eq!(Planner::new(5, Some(fingerprint(&copied)), 3).plan(&source), Ok(Vec::new()));
+    }
+}
+
+#[test]
 fn a_damaged_batch_is_never_skipped() {
     let mut damaged = batch([1], 0, b"k").to_vec();
     damaged[22] ^= 0x20; // it would pass for a marker

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 
 use super::{
-    Batch, CONTROL, CRC_AT, LENGTH_AT, MAGIC, MAGIC_AT, PRODUCER_AT, RECORDS_AT, UNCOUNTED_BYTES,
-    Unfit, checksum,
+    Batch, CONTROL, CRC_AT, LENGTH_AT, MAGIC, MAGIC_AT, PRODUCER_AT, RECORDS_AT, RECORDS_MAX,
+    UNCOUNTED_BYTES, Unfit, checksum,
 };
 
 /// The attribute of a batch whose records compaction has rewritten, with other timestamp deltas.
@@ -98,6 +98,18 @@ impl FetchedBatch {
                 records.iter().all(|record| record.is_ok_and(|it| i64::from(it.place) < places))
             })
     }
+
+    /// The batch without its records below this offset. One that cannot be read stays as it is.
+    #[must_use]
+    pub fn without_below(self, offset: i64) -> Self {
+        let (batch, offsets) = (Batch(&self.0), self.offsets());
+        if offset <= offsets.start || batch.span() > u64::from(RECORDS_MAX) {
+            return self;
+        }
+        let kept: Vec<bool> = offsets.map(|one| one >= offset).collect();
+        let thinned = batch.retain(&kept);
+        thinned.map_or(self, Self)
+    }
 }
 
 fn offsets(batch: Batch<'_>) -> Range<i64> {
@@ -109,12 +121,14 @@ impl Fingerprint {
     #[must_use]
     pub fn of(batch: Batch<'_>) -> Self {
         let crc = || crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &batch.0[RECORDS_AT..]);
+        let is_rewritten = batch.attributes() & HAS_DELETE_HORIZON != 0
+            || (batch.is_thinned() && batch.codec() != 0);
         Self {
             offsets: offsets(batch),
             leader_epoch: batch.field(LEADER_EPOCH_AT),
             count: batch.count(),
             max_time_ms: batch.max_time_ms(),
-            records_crc: (batch.attributes() & HAS_DELETE_HORIZON == 0).then(crc),
+            records_crc: (!is_rewritten).then(crc),
         }
     }
 
