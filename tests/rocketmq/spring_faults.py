@@ -112,8 +112,9 @@ class Flow:
         """Ends when sends succeed, and both groups have got a message that was sent after the fault."""
         began, receipts = time.time(), len(self.receipts)
         self.resuming[-1].stop()
-        self.resuming.append(self._resume())
-        self.orderly.append(self.test.instance(Member, "Orderly"))
+        # An application fails to start if its name server is silent, as a frozen broker behind the load balancer is.
+        self.resuming.append(retried(self._resume))
+        self.orderly.append(retried(lambda: self.test.instance(Member, "Orderly")))
         eventually("sends succeed", lambda: self.sending.done() or len(self.receipts) >= receipts + 16, LATER)
         assert not self.sending.done(), self.sending.exception()
 

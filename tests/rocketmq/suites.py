@@ -29,6 +29,8 @@ from spring import SpringTest
 LANGUAGES = ("java", "python")
 # Most of their time is spent waiting.
 AT_ONCE = 32
+# Fewer, because the application waits only 1 to 3 s for an answer.
+SPRING_AT_ONCE = 10
 Clients = Mapping[str, tuple[Library, Driver]]
 Job = tuple[str, Callable[[], None]]
 
@@ -81,8 +83,8 @@ def _dials_only_its_endpoints(library: Library) -> None:
     assert library.dialed() == library.given, (library.dialed(), library.given)
 
 
-def _run(jobs: Sequence[Job], clients: Clients) -> list[Outcome]:
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+def _run(jobs: Sequence[Job], clients: Clients, at_once: int = AT_ONCE) -> list[Outcome]:
+    with ThreadPoolExecutor(at_once) as pool:
         outcomes = list(pool.map(_outcome, jobs))
     used = [library for library, _ in clients.values() if library.given]
     return outcomes + [_outcome((f"{one.language}/dials_only_its_endpoints", partial(_dials_only_its_endpoints, one))) for one in used]
@@ -200,7 +202,7 @@ def with_spring(healthy: Sequence[str], disturbed: Sequence[str], work: Path, pa
         ]
         for title, (server, client, body) in cases.items():
             jobs.append((title, partial(_run_spring, names[title], started[server], client, clients, body)))
-        return _run(jobs, clients)
+        return _run(jobs, clients, SPRING_AT_ONCE)
 
 
 SUITES: dict[str, Suite] = {
