@@ -71,7 +71,8 @@ async fn measure(latency: Option<Duration>) {
     eventually("bookies hold none of it", async || {
         let tier = cluster.cli(&["tier", "status", "cold"]).await;
         let only = tier[0]["object_only"].as_u64()?;
-        (only > 0 && Some(only) == tier[0]["ledgers"].as_u64()).then_some(())
+        // The restart has closed every ledger with messages. An empty open one is never offloaded.
+        (only > 0 && tier[0]["bytes_bookies"].as_u64()? == 0).then_some(())
     })
     .await;
     restart_broker(&mut cluster).await;
