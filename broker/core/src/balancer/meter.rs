@@ -50,11 +50,11 @@ fn measure(context: &Context, time: Duration) -> Load {
     Load { bundles: bundles.into_values().collect() }
 }
 
-/// The cores that a segment's traffic adds to a busy broker, over a time that is not zero. Segments count neither messages nor
-/// delivered batches.
+/// The cores that a segment's traffic adds to a busy broker, over a time that is not zero. Segments do not count messages.
 fn cores_of(traffic: Traffic, time: Duration) -> f64 {
     let work = Work {
         batches_in: traffic.batches_in as f64,
+        batches_out: traffic.batches_out as f64,
         bytes_in: traffic.bytes_in as f64,
         bytes_out: traffic.bytes_out as f64,
         ..Work::default()
@@ -68,10 +68,14 @@ mod tests {
 
     #[test]
     fn traffic_is_priced_by_the_second_as_in_the_sizing_model() {
-        let traffic =
-            Traffic { batches_in: 2_000_000, bytes_in: 4_096_000_000, bytes_out: 6_144_000_000 };
-        let Prices { batch_in_us, kib_in_us, kib_out_us, .. } = Prices::BROKER;
-        let expected = batch_in_us + 2.0 * kib_in_us + 3.0 * kib_out_us;
+        let traffic = Traffic {
+            batches_in: 2_000_000,
+            batches_out: 8_000_000,
+            bytes_in: 4_096_000_000,
+            bytes_out: 6_144_000_000,
+        };
+        let Prices { batch_in_us, batch_out_us, kib_in_us, kib_out_us, .. } = Prices::BROKER;
+        let expected = batch_in_us + 4.0 * batch_out_us + 2.0 * kib_in_us + 3.0 * kib_out_us;
         assert!((cores_of(traffic, Duration::from_secs(2)) - expected).abs() < 1e-9);
     }
 }

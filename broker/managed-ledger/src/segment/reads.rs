@@ -302,7 +302,7 @@ impl ManagedLedger {
     fn note_read(&self, batches: &[StoredBatch]) {
         let bytes: u64 = batches.iter().map(|batch| batch.payload.len() as u64).sum();
         self.shared.resources.note_traffic(bytes);
-        self.shared.traffic.note_read(bytes);
+        self.shared.traffic.note_read(batches.len() as u64, bytes);
     }
 
     /// The first message published at or after `time_ms` (wall clock, ms), which is the target of a seek by time. Returns the first

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::ManagedLedger;
 
-/// The batches that were published to a segment, and the payload bytes that were published and read.
+/// The batches and payload bytes that were published to a segment and read from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub batches_in: u64,
+    pub batches_out: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
 }
@@ -15,6 +16,7 @@ pub struct Traffic {
 #[derive(Debug, Default)]
 pub(super) struct TrafficCounters {
     batches_in: AtomicU64,
+    batches_out: AtomicU64,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
 }
@@ -25,7 +27,8 @@ impl TrafficCounters {
         self.bytes_in.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn note_read(&self, bytes: u64) {
+    pub(super) fn note_read(&self, batches: u64, bytes: u64) {
+        self.batches_out.fetch_add(batches, Ordering::Relaxed);
         self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
     }
 }
@@ -37,6 +40,7 @@ impl ManagedLedger {
         let counters = &self.shared.traffic;
         Traffic {
             batches_in: counters.batches_in.swap(0, Ordering::Relaxed),
+            batches_out: counters.batches_out.swap(0, Ordering::Relaxed),
             bytes_in: counters.bytes_in.swap(0, Ordering::Relaxed),
             bytes_out: counters.bytes_out.swap(0, Ordering::Relaxed),
         }

@@ -222,9 +222,11 @@ async fn stored_and_read_batches_count_as_traffic_once() {
     log.create_cursor(SUB, Start::Latest).await.expect("made");
     Producer::named(&log, "p", 1).await.store(&log, 3).await;
     let bytes = 3 * text(1).len() as u64;
-    assert_eq!(log.take_traffic(), Traffic { batches_in: 3, bytes_in: bytes, bytes_out: 0 });
+    let stored = Traffic { batches_in: 3, bytes_in: bytes, ..Traffic::default() };
+    let read = Traffic { batches_out: 3, bytes_out: bytes, ..Traffic::default() };
+    assert_eq!(log.take_traffic(), stored);
     assert_eq!(log.read_tail(offset(0), 1 << 20, 100).count(), 3);
-    assert_eq!(log.take_traffic(), Traffic { bytes_out: bytes, ..Traffic::default() });
+    assert_eq!(log.take_traffic(), read);
     assert_eq!(sequences(&log).await, [1, 3, 6]);
-    assert_eq!(log.take_traffic(), Traffic { bytes_out: bytes, ..Traffic::default() });
+    assert_eq!(log.take_traffic(), read);
 }
