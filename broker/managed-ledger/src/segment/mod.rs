@@ -52,7 +52,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     task::Waker,
 };
@@ -119,9 +119,8 @@ pub(crate) struct Shared {
     errors: Mutex<offload::StepErrors>,
     is_compacting: AtomicBool,
     is_standby: AtomicBool,
-    /// See [`ManagedLedger::holds_publishes`].
-    holds_publishes: AtomicBool,
-    is_over_quota: AtomicBool,
+    /// The [`quota::State`] at the last check.
+    quota_state: AtomicU8,
     end: watch::Sender<Offset>,
     /// The last stable offset. It changes under the lock of `end`.
     stable: AtomicU64,
@@ -283,8 +282,7 @@ pub(crate) fn start(
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
         is_standby: AtomicBool::new(false),
-        holds_publishes: AtomicBool::new(false),
-        is_over_quota: AtomicBool::new(false),
+        quota_state: AtomicU8::new(quota::State::Admits as u8),
         end: watch::Sender::new(end),
         stable: AtomicU64::new(stable.0),
         stable_watch: watch::Sender::new(stable),

@@ -39,6 +39,14 @@ pub(super) struct Quota {
     evicting: bool,
 }
 
+/// The quota's effect on a new batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Admits,
+    Holds,
+    Rejects,
+}
+
 struct Held {
     batch: Box<PublishBatch>,
     answer: Answer<Stored, PublishError>,
@@ -61,7 +69,7 @@ impl Quota {
 
     /// Whether new batches are refused at once.
     pub(super) fn rejects(&self) -> bool {
-        self.over.is_some() && !self.holds()
+        self.state() == State::Rejects
     }
 
     /// The name of the exceeded quota.
@@ -71,11 +79,18 @@ impl Quota {
         if most.is_some_and(|most| bytes > most) { "backlog_bytes" } else { "backlog_age" }
     }
 
+    fn state(&self) -> State {
+        if self.over.is_none() {
+            return State::Admits;
+        }
+        let policy = self.shared.policy.borrow();
+        let holds = policy.as_ref().is_some_and(|one| one.backlog_action == BacklogAction::Hold);
+        if holds { State::Holds } else { State::Rejects }
+    }
+
     /// Whether batches wait instead of being refused.
     fn holds(&self) -> bool {
-        let policy = self.shared.policy.borrow();
-        self.over.is_some()
-            && policy.as_ref().is_some_and(|one| one.backlog_action == BacklogAction::Hold)
+        self.state() == State::Holds
     }
 
     /// Whether a batch that comes now is to be held.
@@ -111,13 +126,13 @@ impl ManagedLedger {
     /// Whether the backlog quota would make a new batch wait.
     #[must_use]
     pub fn holds_publishes(&self) -> bool {
-        self.shared.holds_publishes.load(Ordering::Relaxed)
+        self.shared.quota_state.load(Ordering::Relaxed) == State::Holds as u8
     }
 
     /// Whether the backlog quota would make a new batch wait, or refuse it.
     #[must_use]
     pub fn is_over_quota(&self) -> bool {
-        self.shared.is_over_quota.load(Ordering::Relaxed)
+        self.shared.quota_state.load(Ordering::Relaxed) != State::Admits as u8
     }
 }
 
@@ -138,8 +153,7 @@ impl Owner {
             }
             None => (self.quota.over, self.quota.evicting) = (slowest, false),
         }
-        self.shared.holds_publishes.store(self.quota.holds(), Ordering::Relaxed);
-        self.shared.is_over_quota.store(self.quota.over.is_some(), Ordering::Relaxed);
+        self.shared.quota_state.store(self.quota.state() as u8, Ordering::Relaxed);
         self.release_held();
     }
 
