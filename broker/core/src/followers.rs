@@ -9,8 +9,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The followers of keys of one kind. Clones share them.
-#[derive(Debug)]
-pub(crate) struct Followers<K>(Arc<Mutex<State<K>>>);
+#[derive(Clone, Debug)]
+pub(crate) struct Followers<K> {
+    shards: Arc<[Shard<K>]>,
+    number_of: fn(&K) -> u32,
+}
+
+type Shard<K> = Arc<Mutex<State<K>>>;
 
 #[derive(Debug)]
 struct State<K> {
@@ -20,63 +25,75 @@ struct State<K> {
 
 /// Some keys, followed until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Following<K: Ord> {
-    followers: Followers<K>,
-    keys: Vec<(K, u64)>,
-}
+pub(crate) struct Following<K: Ord>(Vec<(Shard<K>, (K, u64))>);
 
-impl<K> Clone for Followers<K> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-impl<K> Default for Followers<K> {
+impl<K: Clone + Ord> Default for Followers<K> {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(State { number: 0, updates: BTreeMap::new() })))
+        Self::sharded(1, |_| 0)
     }
 }
 
 impl<K: Clone + Ord> Followers<K> {
+    /// Spreads the keys by their numbers over `count` locks. `count` must not be zero.
+    pub(crate) fn sharded(count: u32, number_of: fn(&K) -> u32) -> Self {
+        let shard = |_| Arc::new(Mutex::new(State { number: 0, updates: BTreeMap::new() }));
+        Self { shards: (0..count).map(shard).collect(), number_of }
+    }
+
+    fn shard(&self, key: &K) -> &Shard<K> {
+        &self.shards[(self.number_of)(key) as usize % self.shards.len()]
+    }
+
     /// From here on `updates` is notified of changes of these keys. Read the present state after this call, or a change is missed.
     pub(crate) fn follow(
         &self,
         keys: impl IntoIterator<Item = K>,
         updates: &Arc<Notify>,
     ) -> Following<K> {
-        let mut state = self.0.lock();
-        state.number += 1;
-        let number = state.number;
-        let keys: Vec<(K, u64)> = keys.into_iter().map(|key| (key, number)).collect();
-        for key in &keys {
+        let follow = |key: K| {
+            let shard = self.shard(&key);
+            let mut state = shard.lock();
+            state.number += 1;
+            let key = (key, state.number);
             state.updates.insert(key.clone(), Arc::clone(updates));
-        }
-        Following { followers: self.clone(), keys }
+            (Arc::clone(shard), key)
+        };
+        Following(keys.into_iter().map(follow).collect())
     }
 
     /// The keys that have followers.
     pub(crate) fn keys(&self) -> BTreeSet<K> {
-        self.0.lock().updates.keys().map(|(key, _)| key.clone()).collect()
+        let mut keys = BTreeSet::new();
+        for shard in &*self.shards {
+            keys.extend(shard.lock().updates.keys().map(|(key, _)| key.clone()));
+        }
+        keys
     }
 
     /// Wakes the followers of this key.
     pub(crate) fn tell(&self, key: &K) {
-        let state = self.0.lock();
+        let state = self.shard(key).lock();
         let followers = state.updates.range((key.clone(), 0)..=(key.clone(), u64::MAX));
         followers.for_each(|(_, updates)| updates.notify_one());
     }
 
     /// Wakes all followers.
     pub(crate) fn tell_all(&self) {
-        self.0.lock().updates.values().for_each(|updates| updates.notify_one());
+        for shard in &*self.shards {
+            shard.lock().updates.values().for_each(|updates| updates.notify_one());
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn share_a_lock(&self, one: &K, other: &K) -> bool {
+        Arc::ptr_eq(self.shard(one), self.shard(other))
     }
 }
 
 impl<K: Ord> Drop for Following<K> {
     fn drop(&mut self) {
-        let mut state = self.followers.0.lock();
-        for key in &self.keys {
-            state.updates.remove(key);
+        for (shard, key) in &self.0 {
+            shard.lock().updates.remove(key);
         }
     }
 }
@@ -89,7 +106,7 @@ mod tests {
 
     #[test]
     fn news_of_a_key_wakes_those_who_follow_it_and_nobody_else() {
-        let followers = Followers::default();
+        let followers = Followers::<u32>::sharded(2, |key| *key);
         let updates: [Arc<Notify>; 3] = Default::default();
         let _first = followers.follow([1, 2], &updates[0]);
         let second = followers.follow([2], &updates[1]);
@@ -105,6 +122,7 @@ mod tests {
         followers.tell_all();
         assert_eq!(woken(), [true, false, true]);
         drop(_third);
-        assert_eq!(followers.0.lock().updates.len(), 2, "who left is forgotten");
+        let kept: usize = followers.shards.iter().map(|shard| shard.lock().updates.len()).sum();
+        assert_eq!(kept, 2, "who left is forgotten");
     }
 }

@@ -143,7 +143,7 @@ impl Ownership {
         &self,
         segments: impl Iterator<Item = SegmentId>,
         updates: &Arc<Notify>,
-    ) -> Vec<Following<Bundle>> {
+    ) -> Following<Bundle> {
         self.inner.members.follow(segments.map(|id| self.bundle(id)), updates)
     }
 

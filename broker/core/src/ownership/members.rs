@@ -53,7 +53,7 @@ pub(crate) struct Members {
     store_watch: Arc<GlobalRwLock<Cached>>,
     version: watch::Sender<u64>,
     /// Followers of a bundle's owner. Every relayed call is one, so each bundle has its own lock.
-    of_bundle: Arc<[Followers<Bundle>]>,
+    of_bundle: Followers<Bundle>,
     /// Ranges of the store that were read at least once.
     seen: watch::Sender<BTreeSet<Key>>,
 }
@@ -89,7 +89,7 @@ impl Members {
             me: Arc::new(me),
             store_watch: Arc::new(GlobalRwLock::new(store_watch)),
             version: watch::Sender::new(0),
-            of_bundle: (0..BUNDLES).map(|_| Followers::default()).collect(),
+            of_bundle: Followers::sharded(BUNDLES, |bundle: &Bundle| bundle.0),
             seen: watch::Sender::new(BTreeSet::new()),
         };
         let watched = [
@@ -122,12 +122,8 @@ impl Members {
         &self,
         bundles: impl IntoIterator<Item = Bundle>,
         updates: &Arc<Notify>,
-    ) -> Vec<Following<Bundle>> {
-        bundles.into_iter().map(|bundle| self.followers(bundle).follow([bundle], updates)).collect()
-    }
-
-    fn followers(&self, bundle: Bundle) -> &Followers<Bundle> {
-        &self.of_bundle[(bundle.0 % BUNDLES) as usize]
+    ) -> Following<Bundle> {
+        self.of_bundle.follow(bundles, updates)
     }
 
     /// The registered brokers, and the operator's drain requests.
@@ -167,7 +163,7 @@ impl Members {
     /// Resolves when the broker at this address, the bundle's owner, has lost its registration and has not come back in time (O3).
     pub(crate) async fn gone(&self, bundle: Bundle, address: &str) {
         let news = Arc::new(Notify::new());
-        let _following = self.followers(bundle).follow([bundle], &news);
+        let _following = self.follow([bundle], &news);
         let name = || {
             let brokers = &self.store_watch.read().view.brokers;
             brokers.iter().find(|(_, one)| one.address == address).map(|(id, _)| id.clone())
@@ -299,9 +295,9 @@ impl Members {
         drop(store_watch);
         self.version.send_modify(|version| *version += 1);
         if moved || anew {
-            self.of_bundle.iter().for_each(Followers::tell_all);
+            self.of_bundle.tell_all();
         } else {
-            claimed.iter().for_each(|bundle| self.followers(*bundle).tell(bundle));
+            claimed.iter().for_each(|bundle| self.of_bundle.tell(bundle));
         }
     }
 }
@@ -426,8 +422,8 @@ mod tests {
         let _following = followed.each_ref().map(|(bundle, news)| members.follow([*bundle], news));
         let value = Broker { format: 1, ..Broker::default() }.encode_value();
         store.txn(Txn::new().then(Op::put(keys::broker("b"), value))).await.expect("stored");
-        for (bundle, news) in &followed {
-            assert_eq!(members.followers(*bundle).keys(), BTreeSet::from([*bundle]));
+        assert!(!members.of_bundle.share_a_lock(&followed[0].0, &followed[1].0));
+        for (_, news) in &followed {
             tokio::time::timeout(Duration::from_secs(60), news.notified()).await.expect("woken");
         }
         tasks.abort();
