@@ -124,7 +124,7 @@ pub use self::{
     metrics::Metrics,
     ownership::ExternalRead,
     relay::Steps,
-    retry::retrying,
+    retry::{retrying, retrying_any},
     schemas::{ConfluentSchema, PulsarReader, SchemaReader, value_subject},
     session::*,
     spans::trace_call,

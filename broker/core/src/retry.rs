@@ -10,14 +10,27 @@ use crate::errors::Refusal;
 ///
 /// # Errors
 /// The last refusal.
-pub async fn retrying<T, F: Future<Output = Result<T, Refusal>>>(
+pub fn retrying<T, F: Future<Output = Result<T, Refusal>>>(
+    deadline: Option<Instant>,
+    mut pause_after: impl FnMut(&Refusal) -> Option<Duration>,
+    call: impl FnMut() -> F,
+) -> impl Future<Output = Result<T, Refusal>> {
+    let pause = move |why: &Refusal| if why.is_transient() { pause_after(why) } else { None };
+    retrying_any(deadline, pause, call)
+}
+
+/// As [`retrying`], but `pause_after` also decides on refusals that are not transient, such as that of a quota.
+///
+/// # Errors
+/// The last refusal.
+pub async fn retrying_any<T, F: Future<Output = Result<T, Refusal>>>(
     deadline: Option<Instant>,
     mut pause_after: impl FnMut(&Refusal) -> Option<Duration>,
     mut call: impl FnMut() -> F,
 ) -> Result<T, Refusal> {
     loop {
         let refusal = match call().await {
-            Err(refusal) if refusal.is_transient() => refusal,
+            Err(refusal) => refusal,
             result => return result,
         };
         match pause_after(&refusal) {

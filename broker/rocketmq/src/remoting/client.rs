@@ -256,6 +256,11 @@ impl Request {
         names::topic(name, self.get("ns").unwrap_or_default(), home.as_ref())
     }
 
+    /// The topic in the field `topic`.
+    pub(crate) fn named_topic(&self) -> Result<TopicName, Failure> {
+        self.topic(self.text("topic")?)
+    }
+
     /// The group that this caller means by the name.
     pub(crate) fn group(&self, name: &str) -> Result<GroupName, Failure> {
         let home = self.session.home_namespace();

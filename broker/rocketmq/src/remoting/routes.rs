@@ -8,7 +8,7 @@ use super::{
 };
 
 /// A producer uses this topic's route for a topic that is missing, and its first send creates that one.
-const TEMPLATE: &str = "TBW102";
+pub(super) const TEMPLATE: &str = "TBW102";
 pub(super) const TEMPLATE_QUEUES: u32 = 8;
 const READ_AND_WRITE: u32 = 6;
 

@@ -44,7 +44,7 @@ impl Target {
         Ok(Self {
             queue: request.parse("queueId")?,
             group: request.group(request.text("consumerGroup")?)?,
-            topic: request.topic(request.text("topic")?)?,
+            topic: request.named_topic()?,
         })
     }
 

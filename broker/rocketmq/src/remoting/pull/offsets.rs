@@ -102,6 +102,6 @@ async fn find(
     place: Place,
     with_time: bool,
 ) -> Result<(u64, Option<u64>), Failure> {
-    let (topic, queue) = (request.topic(request.text("topic")?)?, request.parse("queueId")?);
+    let (topic, queue) = (request.named_topic()?, request.parse("queueId")?);
     Ok(request.session.find_offset(&topic, queue, place, with_time).await?)
 }

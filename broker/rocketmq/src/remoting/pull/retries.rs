@@ -24,9 +24,9 @@ use crate::{
     message::{DELIVERY_MS, ID},
     remoting::{
         Code, Failure, Request, Response, members,
-        message::{Content, ORIGIN_ID, RECONSUME_TIMES, RETRY_TOPIC, level_ms, property},
+        message::{Content, ORIGIN_ID, RECONSUME_TIMES, RETRY_TOPIC, level_ms},
         names::{GroupName, RETRY_PREFIX},
-        send,
+        send::{self, illegal, property},
     },
 };
 
@@ -235,10 +235,9 @@ pub(crate) async fn send_back(request: &Request) -> Result<Response, Failure> {
 pub(crate) async fn send_to_retry(request: &Request) -> Result<Response, Failure> {
     let name = request.text("topic")?;
     let group = request.group(name.strip_prefix(RETRY_PREFIX).unwrap_or(name))?;
-    let properties = request.get("properties").unwrap_or_default();
-    let Some(named) = property(properties, "RETRY_TOPIC") else {
+    let Some(named) = property(request, "RETRY_TOPIC") else {
         let message = "a message for a retry topic needs the property RETRY_TOPIC: send new messages to an ordinary topic";
-        return Err(Failure::new(Code::MessageIllegal, message));
+        return Err(illegal(message));
     };
     let origin = Target { queue: 0, topic: topic_of(request, &group, named)?, group };
     let log = origin.subscribe(request, false).await?;
@@ -249,7 +248,7 @@ pub(crate) async fn send_to_retry(request: &Request) -> Result<Response, Failure
     let attempts = request.optional::<i32>("reconsumeTimes")?.unwrap_or(0).max(1);
     let level = match members::holds_locks(&request.client, &origin.group) {
         true => -1,
-        false => property(properties, "DELAY").and_then(|level| level.parse().ok()).unwrap_or(0),
+        false => property(request, "DELAY").and_then(|level| level.parse().ok()).unwrap_or(0),
     };
     store(request, &log, record, attempts.into(), level).await?;
     Ok(send::receipt(0, 0))

@@ -25,7 +25,7 @@ pub(super) struct Converted {
     pub memory: Option<RequestMemory>,
 }
 
-pub(super) fn illegal(why: impl Into<String>) -> Failure {
+pub(crate) fn illegal(why: impl Into<String>) -> Failure {
     Failure::new(Code::MessageIllegal, why)
 }
 
@@ -38,7 +38,7 @@ fn too_large(request: &Request) -> Failure {
     illegal(format!("MESSAGE_TOO_LARGE: a message has at most {most} bytes without compression"))
 }
 
-pub(super) fn property<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
+pub(crate) fn property<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
     message::property(request.get("properties")?, name)
 }
 

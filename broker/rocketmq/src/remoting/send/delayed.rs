@@ -39,7 +39,7 @@ fn copies(all: &[Ready]) -> Vec<Outgoing> {
 }
 
 pub(crate) async fn recall(request: &Request) -> Result<Response, Failure> {
-    let topic = request.topic(request.text("topic")?)?;
+    let topic = request.named_topic()?;
     let text = BASE64_URL_SAFE.decode(request.text("recallHandle")?).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let signed = text.rsplit(' ').next().unwrap_or_default();

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::{
-    convert::message_of,
+    convert::{illegal, message_of, property},
     delayed::recall,
     half::{OfClient, check_transactions, end_transaction, heard_of, left},
     replies::{REPLY_TOPIC, reply},

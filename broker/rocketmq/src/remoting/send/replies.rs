@@ -19,6 +19,7 @@ use super::{
 use crate::remoting::{
     Code, Command, Failure, Request, Response, code,
     message::{Content, FLAG, Place, REPLY_TO},
+    routes::TEMPLATE,
 };
 
 const CORRELATION_ID: &str = "CORRELATION_ID";
@@ -70,7 +71,7 @@ fn pushed(message: Message, now_ms: u64) -> Command {
     Command::new(code::PUSH_REPLY_MESSAGE_TO_CLIENT)
         .with("producerGroup", "DEFAULT_PRODUCER")
         .with("topic", REPLY_TOPIC)
-        .with("defaultTopic", "TBW102")
+        .with("defaultTopic", TEMPLATE)
         .with("defaultTopicQueueNums", 1)
         .with("queueId", 0)
         .with("sysFlag", 0)

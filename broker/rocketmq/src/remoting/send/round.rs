@@ -6,6 +6,7 @@ use futures::{FutureExt, StreamExt, future::join3, stream};
 use geminga_core::{
     NewTopic, Refusal, Topic,
     messages::{MESSAGES_MAX, Outgoing, batch_of},
+    retrying_any,
 };
 use geminga_proto::{
     access::{Action, Scope},
@@ -14,7 +15,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{PublishRequest, Record},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{
     Queue,
@@ -203,14 +204,11 @@ pub(super) async fn repeated<T, F: Future<Output = Result<T, Refusal>>>(
     request: &Request,
     call: impl Fn() -> F,
 ) -> Result<T, Refusal> {
-    loop {
-        let refusal = match call().await {
-            Err(refusal) if !request.core().is_draining() => refusal,
-            result => return result,
-        };
-        let pause = pause_after(&refusal, request.is_one_way(), request.arrived.elapsed());
-        sleep(pause.ok_or(refusal)?).await;
-    }
+    let pause = |refusal: &Refusal| {
+        pause_after(refusal, request.is_one_way(), request.arrived.elapsed())
+            .filter(|_| !request.core().is_draining())
+    };
+    retrying_any(None, pause, call).await
 }
 
 /// A client that waits for its answer repeats a send itself, but without a pause. Nobody else repeats a one-way send, so that is
