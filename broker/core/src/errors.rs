@@ -106,6 +106,15 @@ impl Refusal {
             && self.fact("draining").is_none()
     }
 
+    /// The fact by which [`Self::is_type_change`] knows a refusal, also a relayed one.
+    pub(crate) const TYPE_CHANGED: &str = "type_changed";
+
+    /// Whether the subscription has just taken another type.
+    #[must_use]
+    pub fn is_type_change(&self) -> bool {
+        self.fact(Self::TYPE_CHANGED).is_some()
+    }
+
     /// The fact of this name.
     #[must_use]
     pub fn fact(&self, name: &str) -> Option<&str> {

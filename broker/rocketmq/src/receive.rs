@@ -91,7 +91,7 @@ pub(crate) async fn receive(
         ..ReceiveRequest::default()
     };
     let of = (&group, found.0.as_ref(), found.1);
-    let received = Box::pin(take_in_order(caller, of, is_push, &wanted, asked, deadline)).await?;
+    let received = Box::pin(take_in_order(caller, of, is_push, &wanted, &asked, deadline)).await?;
     if is_push && lost.is_some() && !received.is_empty() {
         let delivery =
             Delivery { attempt_id, at_ms: caller.now_ms(), lease_ms, ..Delivery::default() };
@@ -116,7 +116,7 @@ async fn take_in_order(
     (group, topic, mut subscription): (&Group, &Topic, Subscription),
     is_push: bool,
     wanted: &Wanted,
-    asked: ReceiveRequest,
+    asked: &ReceiveRequest,
     deadline: Instant,
 ) -> Result<Vec<Received>, Refusal> {
     loop {
@@ -125,14 +125,14 @@ async fn take_in_order(
             (true, false) => Order::ByKey,
             (true, true) => Order::OneOfKey,
         };
-        match take(caller, (group, order), wanted, asked.clone(), deadline).await {
+        match take(caller, (group, order), wanted, asked, deadline).await {
             Ok(all) if subscription.awaits_order() && all.iter().any(is_fifo_message) => {
                 let ids: Vec<String> = all.into_iter().map(|one| one.id).collect();
                 let unsent = caller.session.release_if_dropped(|| giving_back(group, &ids, None));
                 Box::pin(give_back(caller, group, &ids, None)).await;
                 unsent.keep();
             }
-            Err(why) if subscription.awaits_order() && why.fact("type_changed").is_some() => {}
+            Err(why) if subscription.awaits_order() && why.is_type_change() => {}
             taken => return taken,
         }
         subscription = caller.session.order_by_key(topic, &group.name).await?;
@@ -150,7 +150,7 @@ async fn take(
     caller: &Caller,
     (group, order): (&Group, Order),
     wanted: &Wanted,
-    asked: ReceiveRequest,
+    asked: &ReceiveRequest,
     deadline: Instant,
 ) -> Result<Vec<Received>, Refusal> {
     let mut passed = 0;

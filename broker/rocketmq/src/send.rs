@@ -81,7 +81,7 @@ pub(crate) async fn send(
     Ok(pb::SendResponse { status, receipts })
 }
 
-/// Schedules the messages that are not due. On a topic without `strict_publish` they wait in its log instead.
+/// Schedules the messages that are not due. On a topic that schedules no delays they wait in its log instead.
 async fn store_delayed(
     caller: &Caller,
     name: &TopicName,
@@ -92,7 +92,7 @@ async fn store_delayed(
     session.authorize(Action::Publish, Scope::Topic(name.clone()))?;
     let topic = session.topic_on_first_use(name).await?;
     let waits: Vec<bool> = messages.iter().map(|one| one.deliver_at_ms > Some(now_ms)).collect();
-    if !topic.kafka.strict_publish
+    if !topic.schedules_delays()
         || caller.shared.core.feature_level() < SCHEDULED_SINCE
         || !waits.contains(&true)
     {

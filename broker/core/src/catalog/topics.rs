@@ -102,6 +102,12 @@ fn equal_segments(count: u32) -> Vec<SegmentRange> {
 pub(crate) type SegmentRange = topic_value::Segment;
 
 impl Topic {
+    /// Whether a protocol that can do both schedules its delayed messages, instead of letting them wait in the log.
+    #[must_use]
+    pub fn schedules_delays(&self) -> bool {
+        self.kafka.strict_publish
+    }
+
     /// The policies that are set at the topic itself.
     #[must_use]
     pub fn own_policies(&self) -> Policies {

@@ -189,7 +189,7 @@ pub(crate) async fn settle_admitted(
         let current = changed.as_deref().unwrap_or(subscription);
         match ask(shared, &segment, current, command, deadline).await {
             // Leases outlast the dispatcher of the earlier type.
-            Err(why) if changed.is_none() && why.fact("type_changed").is_some() => {}
+            Err(why) if changed.is_none() && why.is_type_change() => {}
             settled => break settled?,
         }
         changed = Some(Box::new(shared.catalog.subscription(topic, &subscription.name).await?));

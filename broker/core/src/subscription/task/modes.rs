@@ -109,5 +109,5 @@ pub(super) fn other_type() -> Refusal {
         Reason::Busy,
         "the subscription has just taken another type: open the stream again",
     )
-    .with("type_changed", true)
+    .with(Refusal::TYPE_CHANGED, true)
 }
