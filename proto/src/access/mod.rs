@@ -89,6 +89,8 @@ words! {
         /// Creates and deletes, without access to messages.
         Declare "declare",
         Manage "manage",
+        /// Views, and lets another cluster copy a namespace with its users, and take it over.
+        Mirror "mirror",
         Admin "admin",
     }
 }
@@ -97,6 +99,7 @@ impl Role {
     #[must_use]
     pub fn has(self, action: Action) -> bool {
         match action {
+            _ if self == Self::Mirror => Self::View.has(action),
             Action::Lookup => true,
             Action::Describe => self != Self::Publish,
             Action::List => self == Self::View || self >= Self::Declare,
