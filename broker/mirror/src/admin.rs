@@ -19,12 +19,15 @@ use geminga_runtime::{boxed, watch};
 use prost::Message;
 
 use crate::{
-    check, groups,
+    context::{Context, credentials_of},
+    kafka::{
+        check, groups,
+        mirror::{Mirror, is_copy, topic_name},
+        promote, status,
+    },
     metrics::MirrorMetrics,
-    mirror::{Context, Mirror, credentials_of, is_copy, topic_name},
-    promote,
     run::Runner,
-    spec, status,
+    spec,
     store::{self, StoredMirror},
 };
 

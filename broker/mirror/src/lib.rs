@@ -1,41 +1,26 @@
-//! Mirrors copy topics from Kafka at the same offsets, with their configuration, group offsets, ACLs and schemas.
+//! Mirrors copy messages at the same offsets: topics from Kafka (`kafka`), or whole namespaces from another Geminga cluster (`cluster`).
 //!
-//! ```text
-//! every broker   copy: one Fetch for each leader ─► plan: batches and gaps ─► the segments that it owns
-//! one broker     rounds: topics, groups, schemas, acls ─► the core
-//! any broker     admin ─► check, status, release, promote
-//! ```
-//! A copy's end is its position, so there is no checkpoint. Every step can be repeated, also by two brokers at once. The mirror only
-//! reads from its source, and knows no ledgers or cursors.
+//! A copy's end is its position, so there is no checkpoint. Every step can be repeated, also by two brokers at once. A mirror knows no
+//! ledgers or cursors.
 //!
 //! The modules are listed from the lowest layer up.
 
 mod metrics;
-mod plan;
+mod pace;
 mod spec;
 mod store;
 
-mod source;
+mod context;
 
-mod mirror;
-
-mod acls;
-mod groups;
-mod schemas;
-mod topics;
-
-mod check;
-mod copy;
-mod promote;
-mod rounds;
-mod status;
+mod kafka;
 
 mod run;
 
 mod admin;
 
 use futures::{StreamExt, stream};
-use geminga_proto::admin::v1::MirrorProblem;
+use geminga_core::Refusal;
+use geminga_proto::{admin::v1::MirrorProblem, reason::Reason};
 
 pub use self::{
     admin::{Mirrors, MirrorsAdmin},
@@ -44,10 +29,16 @@ pub use self::{
 
 /// Topics, partitions or brokers that are worked on at the same time.
 const AT_ONCE: usize = 16;
+/// A fact of a refusal: the copy must stop for good.
+const DIVERGED: &str = "diverged";
 
 /// Runs the futures a few at a time, and returns their outcomes in order.
 async fn in_turns<F: Future>(work: Vec<F>) -> Vec<F::Output> {
     stream::iter(work).buffered(AT_ONCE).collect().await
+}
+
+fn unavailable(message: String) -> Refusal {
+    Refusal::new(Reason::SourceUnavailable, message)
 }
 
 fn warning(kind: &str, name: &str, message: &str) -> MirrorProblem {

@@ -11,9 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::{
-    copy,
-    mirror::{Context, Mirror},
-    rounds, status,
+    context::Context,
+    kafka::{assign, mirror::Mirror, rounds, status},
     store::{self, StoredMirror},
 };
 
@@ -112,7 +111,7 @@ impl Runner {
             sleep(START_AGAIN_AFTER).await;
         };
         self.running.lock().insert(name.to_owned(), Arc::clone(&mirror));
-        join(copy::run(Arc::clone(&mirror)), rounds::run(&mirror)).await;
+        join(assign::run(Arc::clone(&mirror)), rounds::run(&mirror)).await;
     }
 
     /// Apart from the rounds, so that the lag grows while one is stuck.

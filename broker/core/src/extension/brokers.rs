@@ -9,7 +9,7 @@ use geminga_proto::{
     internal::v1::AwaitTopologyRequest,
     storage::v1::Broker,
 };
-use geminga_runtime::boxed;
+use geminga_runtime::{boxed, watch};
 use tokio::time::Instant;
 
 use super::CoreAccess;
@@ -52,6 +52,12 @@ impl CoreAccess {
     pub fn own_address(&self) -> Option<String> {
         let members = self.0.shared.ownership.members();
         members.with(|view| view.brokers.get(&self.config().id).map(|own| own.address.clone()))
+    }
+
+    /// They change with the cached topics, and with the brokers and their claims.
+    #[must_use]
+    pub fn placement_changes(&self) -> [watch::Receiver<u64>; 2] {
+        [self.0.shared.metadata_cache.version(), self.0.shared.ownership.members().version()]
     }
 
     /// Their addresses by their instances, from the cache.

@@ -19,9 +19,8 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
+use super::{mirror::Mirror, source::check};
 use crate::{
-    mirror::Mirror,
-    source::check,
     store::{self, StoredMirror},
     warning,
 };

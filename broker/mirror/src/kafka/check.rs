@@ -11,14 +11,14 @@ use geminga_proto::admin::v1::{CheckMirrorResponse, ListPrincipalsRequest, Mirro
 use geminga_records::kafka::BYTES_MAX;
 use geminga_runtime::boxed;
 
-use crate::{
-    acls, blocking, groups,
+use super::{
+    acls, groups,
     mirror::{Mirror, is_copy},
     schemas,
     source::{At, Layout, check},
-    store::StoredMirror,
-    topics, warning,
+    topics,
 };
+use crate::{blocking, store::StoredMirror, warning};
 
 #[boxed]
 pub(crate) async fn run(

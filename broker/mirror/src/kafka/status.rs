@@ -10,13 +10,16 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::timeout;
 
+use super::{
+    mirror::Mirror,
+    source::{At, Offsets, SourceGroup},
+    topics,
+};
 use crate::{
     in_turns,
     metrics::Gauges,
-    mirror::Mirror,
-    source::{At, Offsets, SourceGroup},
     store::{self, StoredMirror},
-    topics, warning,
+    warning,
 };
 
 /// The time for each side to give its ends.
@@ -114,6 +117,7 @@ pub(crate) fn summary(name: &str, stored: &StoredMirror, now_ms: u64) -> pb::Mir
             .collect(),
         topics: Vec::new(),
         groups: Vec::new(),
+        waiting_for: String::new(),
     }
 }
 

@@ -1,8 +1,16 @@
-//! Copies the partitions whose segments this broker owns, with one task and one Fetch for each leader at the source.
+//! Copies partitions from one leader at the source, with one task and one Fetch.
 //!
 //! A task fetches the next response while the last one is being stored. After any error a partition starts again from its copy's end.
 
-use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    mem::take,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::future::join;
 use geminga_core::{Call, Refusal, Share, Topic, extension::Copier};
@@ -13,137 +21,38 @@ use geminga_kafka_protocol::{
 use geminga_proto::{ids::SegmentId, storage::v1::MirroredTopic};
 use geminga_records::kafka::{Batch, Fingerprint};
 use geminga_runtime::{boxed, watch};
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    in_turns,
+use super::{
     mirror::{Mirror, is_copied},
     plan::{Planner, Stop},
     schemas,
-    source::{
-        At, Connection, DIVERGED, Offsets, READ_COMMITTED, UNFIT, check, code_of, unavailable,
-    },
+    source::{At, Connection, Offsets, READ_COMMITTED, UNFIT, check, code_of},
     topics,
 };
+use crate::{DIVERGED, in_turns, pace::Pace, unavailable};
 
-const ASSIGN_EVERY: Duration = Duration::from_millis(500);
-const LAYOUT_EVERY: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// For an error that needs an operator.
 const LASTING_RETRY_AFTER: Duration = Duration::from_secs(10);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const WAIT_MS: i32 = 500;
 const THROTTLE_MS_MAX: i32 = 60_000;
-const FETCH_BYTES_MAX: u64 = 8 << 20;
 
 /// A partition, and the epoch of its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Assigned {
-    topic: String,
-    id: SegmentId,
-    epoch: i32,
+pub(super) struct Assigned {
+    pub topic: String,
+    pub id: SegmentId,
+    pub epoch: i32,
 }
 
 /// The state that a mirror's tasks at this broker share.
-struct Link {
-    /// This broker's part of the limit, by its number of partitions. 0: none.
-    bytes_per_second: u64,
-    /// The bytes so far are within the limit at this time.
-    free_at: Instant,
-    layout_due_at: Instant,
-}
-
-impl Link {
-    fn charge(&mut self, bytes: u64, since: Instant) {
-        let micros = (bytes * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
-        self.free_at = self.free_at.max(since) + Duration::from_micros(micros);
-    }
-}
-
-/// The segments to copy here by topic, and the number of those at all brokers.
-fn placed_here(mirror: &Mirror) -> (BTreeMap<String, Vec<SegmentId>>, u64) {
-    let names: Vec<String> = {
-        let cache = mirror.cache.borrow();
-        let records = cache.get(&mirror.name).into_iter().flat_map(|stored| stored.topics.values());
-        records.filter(|record| is_copied(record)).map(|record| record.name.clone()).collect()
-    };
-    let (mut here, mut all) = (BTreeMap::new(), 0);
-    for name in names {
-        let Some(topic) = mirror.cached_copy(&name) else { continue };
-        all += topic.segments.len() as u64;
-        let ids =
-            (0..topic.segments.len() as u32).map(|segment| SegmentId { topic: topic.id, segment });
-        let ids: Vec<_> = ids.filter(|id| mirror.access.is_placed_here(*id)).collect();
-        if !ids.is_empty() {
-            here.insert(name, ids);
-        }
-    }
-    (here, all)
-}
-
-#[boxed]
-async fn by_leader(
-    mirror: &Mirror,
-    here: &BTreeMap<String, Vec<SegmentId>>,
-) -> Result<BTreeMap<String, Vec<Assigned>>, Refusal> {
-    let mut assigned = BTreeMap::<String, Vec<Assigned>>::new();
-    if here.is_empty() {
-        return Ok(assigned);
-    }
-    let names = here.keys().cloned().collect();
-    let layout = mirror.source.layout(Some(names)).await?;
-    for (name, ids) in here {
-        let Some((source, copy)) = layout.topics.get(name).zip(mirror.cached_copy(name)) else {
-            continue;
-        };
-        if copy.standby.as_ref().is_none_or(|standby| source.replaces(&standby.source_id)) {
-            continue;
-        }
-        for id in ids {
-            let Some((address, epoch)) = source.leaders.get(&id.segment) else { continue };
-            assigned.entry(address.clone()).or_default().push(Assigned {
-                topic: name.clone(),
-                id: *id,
-                epoch: *epoch,
-            });
-        }
-    }
-    Ok(assigned)
-}
-
-/// Runs until it is dropped, which ends its tasks.
-#[boxed]
-pub(crate) async fn run(mirror: Arc<Mirror>) {
-    let now = Instant::now();
-    let link = Arc::new(Mutex::new(Link { bytes_per_second: 0, free_at: now, layout_due_at: now }));
-    let (mut fetchers, mut before) =
-        (BTreeMap::<String, watch::Sender<Vec<Assigned>>>::new(), BTreeMap::new());
-    loop {
-        let (here, all) = placed_here(&mirror);
-        let count: u64 = here.values().map(|ids| ids.len() as u64).sum();
-        link.lock().bytes_per_second =
-            mirror.bytes_per_second.saturating_mul(count).div_ceil(all.max(1));
-        let is_due = link.lock().layout_due_at <= Instant::now();
-        if is_due || here != before {
-            link.lock().layout_due_at = Instant::now() + LAYOUT_EVERY;
-            let assigned = by_leader(&mirror, &here).await.unwrap_or_else(|error| {
-                tracing::debug!(mirror = mirror.name, %error, "failed to find the source's leaders; will retry");
-                BTreeMap::new()
-            });
-            fetchers.retain(|leader, fetcher| {
-                assigned.contains_key(leader) && fetcher.receiver_count() > 0
-            });
-            for (leader, partitions) in assigned {
-                let fetcher = fetchers
-                    .entry(leader.clone())
-                    .or_insert_with(|| Fetcher::start(&mirror, &link, leader));
-                fetcher.send_replace(partitions);
-            }
-            before = here;
-        }
-        sleep(ASSIGN_EVERY).await;
-    }
+#[derive(Default)]
+pub(super) struct Link {
+    pub pace: Pace,
+    /// A leader may have changed.
+    pub has_failed: AtomicBool,
 }
 
 struct Partition {
@@ -345,9 +254,9 @@ async fn set_error(mirror: &Mirror, assigned: &Assigned, error: &str) -> Result<
 }
 
 /// The task for one leader.
-struct Fetcher {
+pub(super) struct Fetcher {
     mirror: Arc<Mirror>,
-    link: Arc<Mutex<Link>>,
+    link: Arc<Link>,
     leader: String,
     connection: Option<Connection>,
     partitions: BTreeMap<(String, u32), Partition>,
@@ -360,9 +269,9 @@ struct Fetcher {
 
 impl Fetcher {
     /// It ends when the sender is dropped.
-    fn start(
+    pub(super) fn start(
         mirror: &Arc<Mirror>,
-        link: &Arc<Mutex<Link>>,
+        link: &Arc<Link>,
         leader: String,
     ) -> watch::Sender<Vec<Assigned>> {
         let (sender, assignments) = watch::channel(Vec::new());
@@ -399,7 +308,7 @@ impl Fetcher {
             let Some((_, error)) = failures.first_key_value() else { continue };
             let mirror = &self.mirror;
             mirror.metrics.count_error(&mirror.name);
-            self.link.lock().layout_due_at = Instant::now();
+            self.link.has_failed.store(true, Ordering::Relaxed);
             if self.logged != error.message {
                 tracing::warn!(mirror = mirror.name, leader = self.leader, %error, "copying was interrupted");
                 self.logged.clone_from(&error.message);
@@ -462,9 +371,7 @@ impl Fetcher {
     }
 
     fn request(&self) -> FetchRequest {
-        let rate = self.link.lock().bytes_per_second;
-        let max_bytes =
-            if rate == 0 { FETCH_BYTES_MAX } else { rate.div_ceil(4).min(FETCH_BYTES_MAX) } as i32;
+        let max_bytes = self.link.pace.fetch_bytes() as i32;
         let (mut partitions, mut topics) =
             (Vec::from_iter(self.partitions.values()), Vec::<FetchTopic>::new());
         let suspect = self.suspect();
@@ -502,10 +409,7 @@ impl Fetcher {
             sleep(RETRY_AFTER).await;
             return Ok((FetchResponse::default(), None));
         }
-        let free_at = self.link.lock().free_at;
-        if free_at > Instant::now() {
-            sleep_until(free_at).await;
-        }
+        self.link.pace.wait().await;
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.mirror.source.connect(&self.leader).await?,
@@ -519,7 +423,7 @@ impl Fetcher {
             sleep(Duration::from_millis(ms.unsigned_abs().into())).await;
         }
         let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
-        self.link.lock().charge(parts.map(|part| part.records.bytes() as u64).sum(), began);
+        self.link.pace.charge(parts.map(|part| part.records.bytes() as u64).sum(), began);
         Ok((response, memory))
     }
 
@@ -589,20 +493,4 @@ async fn stored(
     }
     drop(memory);
     failures
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_leaders_share_one_limit_and_idle_time_is_not_saved_up() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let mut link = Link { bytes_per_second: 1_000, free_at: start, layout_due_at: start };
-        link.charge(1_000, start);
-        link.charge(2_000, start);
-        assert_eq!(link.free_at, start + second * 3);
-        link.charge(1_000, start + second * 60);
-        assert_eq!(link.free_at, start + second * 61);
-    }
 }

@@ -15,14 +15,8 @@ use geminga_kafka_protocol::{
         ListOffsetsRequest, ListOffsetsTopic, MetadataRequest, MetadataTopic,
     },
 };
-use geminga_proto::{
-    admin::v1::{KafkaSource, MirrorCredentials},
-    reason::Reason,
-};
-use geminga_runtime::{
-    boxed,
-    tls::{ClientFiles, ClientTls, Trust},
-};
+use geminga_proto::admin::v1::{KafkaSource, MirrorCredentials};
+use geminga_runtime::{boxed, tls::ClientTls};
 use parking_lot::Mutex;
 
 use self::sasl::Login;
@@ -31,19 +25,15 @@ pub(crate) use self::{
     groups::{Commits, SourceGroup},
     registry::{Registry, VersionKey},
 };
-use crate::in_turns;
+use crate::{DIVERGED, context::tls_of, in_turns, unavailable};
 
-/// Facts of a refusal: the copy must stop for good; no retry will help soon; Kafka's error code.
-pub(crate) const DIVERGED: &str = "diverged";
+/// Facts of a refusal: no retry will help soon; another cluster has answered; Kafka's error code.
 pub(crate) const UNFIT: &str = "unfit";
+pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
 const CODE: &str = "kafka_code";
 
 pub(crate) const READ_COMMITTED: i8 = 1;
 const CONFIGS_AT_ONCE: usize = 200;
-
-pub(crate) fn unavailable(message: String) -> Refusal {
-    Refusal::new(Reason::SourceUnavailable, message)
-}
 
 pub(crate) fn check(code: Code, what: &str) -> Result<(), Refusal> {
     if code == Code::NONE {
@@ -143,18 +133,7 @@ impl Source {
         credentials: &MirrorCredentials,
         cluster_id: String,
     ) -> Result<Self, Refusal> {
-        let tls = || {
-            let trust = if spec.ca_pem.is_empty() {
-                Trust::System
-            } else {
-                Trust::Pem(spec.ca_pem.clone())
-            };
-            let made = match (credentials.certificate_pem.as_str(), credentials.key_pem.as_str()) {
-                ("", "") => ClientTls::new(ClientFiles { trust, identity: None }),
-                (certificate, key) => ClientTls::with_identity(trust, certificate, key),
-            };
-            made.map_err(|why| Refusal::request(why.to_string()))
-        };
+        let tls = || tls_of(&spec.ca_pem, credentials);
         let has_pem = !spec.ca_pem.is_empty() || !credentials.certificate_pem.is_empty();
         if has_pem && !spec.tls && !spec.schema_registry_url.starts_with("https:") {
             return Err(Refusal::request(
@@ -251,7 +230,7 @@ impl Source {
             );
             // The address of a former broker may have gone to another cluster, so only a bootstrap server decides.
             self.known.lock().clear();
-            let error = unavailable(message);
+            let error = unavailable(message).with(OTHER_CLUSTER, true);
             return Err(if self.bootstrap.contains(&sender) {
                 error.with(DIVERGED, true)
             } else {

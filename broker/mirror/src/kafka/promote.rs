@@ -16,14 +16,17 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::{
-    acls, groups, in_turns, in_words,
+use super::{
+    acls, groups,
     mirror::{Copies, Mirror},
     schemas,
-    source::{At, Layout, Offsets, SourceGroup, unavailable},
-    spec,
-    store::{self, StoredMirror},
+    source::{At, Layout, Offsets, SourceGroup},
     topics,
+};
+use crate::{
+    in_turns, in_words, spec,
+    store::{self, StoredMirror},
+    unavailable,
 };
 
 const QUIET_MS: u32 = 10_000;
@@ -233,7 +236,11 @@ pub(crate) async fn run(
     survey.obstacles.sort();
     survey.obstacles.dedup();
     if request.validate_only {
-        return Ok(PromoteMirrorResponse { topics, obstacles: survey.obstacles });
+        return Ok(PromoteMirrorResponse {
+            topics,
+            obstacles: survey.obstacles,
+            ..Default::default()
+        });
     }
     if request.force || survey.obstacles.is_empty() {
         let problems = groups::copy(mirror, &stored, &survey.copies, &survey.groups, None).await;
@@ -251,7 +258,7 @@ pub(crate) async fn run(
     );
     let calls: Vec<_> = topics.iter().map(|topic| commit(mirror, topic)).collect();
     in_turns(calls).await.into_iter().collect::<Result<(), _>>()?;
-    Ok(PromoteMirrorResponse { topics, obstacles })
+    Ok(PromoteMirrorResponse { topics, obstacles, ..Default::default() })
 }
 
 #[boxed]

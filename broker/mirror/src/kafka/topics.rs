@@ -11,14 +11,11 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use crate::{
-    blocking, in_turns,
+use super::{
     mirror::{Copies, Mirror, is_copy, topic_name},
-    source::{At, Layout, Offsets, SourceTopic, check, unavailable},
-    spec,
-    store::StoredMirror,
-    warning,
+    source::{At, Layout, Offsets, SourceTopic, check},
 };
+use crate::{blocking, in_turns, spec, store::StoredMirror, unavailable, warning};
 
 pub(crate) const NAME_TAKEN: &str =
     "the namespace has another topic of this name: delete it, or exclude it from the mirror";

@@ -16,12 +16,11 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{
-    blocking, in_turns,
+use super::{
     mirror::{Imported, Mirror},
     source::{Registry, VersionKey},
-    warning,
 };
+use crate::{blocking, in_turns, warning};
 
 /// After a poll a broker rests four times as long as it took, within these bounds.
 const REST_MIN: Duration = Duration::from_millis(100);

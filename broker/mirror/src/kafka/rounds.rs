@@ -18,15 +18,17 @@ use geminga_runtime::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    acls, blocking,
+use super::{
+    acls,
     groups::{self, LastCommits},
-    in_turns, in_words,
     mirror::{Copies, Mirror, is_copied},
     schemas,
-    source::{At, DIVERGED, Layout, Offsets},
-    store::{self, StoredMirror},
+    source::{At, Layout, Offsets},
     topics,
+};
+use crate::{
+    DIVERGED, blocking, in_turns, in_words,
+    store::{self, StoredMirror},
 };
 
 const ROUND_EVERY: Duration = Duration::from_secs(5);

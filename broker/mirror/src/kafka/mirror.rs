@@ -8,17 +8,17 @@ use std::{
 use geminga_core::{Refusal, Session, Topic, extension::CoreAccess};
 use geminga_metadata::{Compare, Revision, Txn, keys};
 use geminga_proto::{
-    admin::v1::{KafkaSource, MirrorCredentials, MirrorProblem},
+    admin::v1::{KafkaSource, MirrorProblem},
     names::{NamespaceName, TopicName},
     storage::v1::{MirrorDefinition, MirroredTopic, mirror_value::Part},
 };
 use geminga_runtime::{boxed, watch};
-use prost::Message;
 use tokio::time::Instant;
 
+use super::source::{Source, VersionKey};
 use crate::{
+    context::{Context, credentials_of},
     metrics::MirrorMetrics,
-    source::{Source, VersionKey, unavailable},
     spec,
     store::{self, StoredMirror, StoredMirrors},
 };
@@ -27,15 +27,6 @@ const EDIT_ATTEMPTS: usize = 8;
 
 /// Standby topics by their names at the source.
 pub(crate) type Copies = BTreeMap<String, Topic>;
-
-/// The parts that all mirrors of a broker share. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Context {
-    pub access: Arc<CoreAccess>,
-    pub metrics: MirrorMetrics,
-    /// Only a hint (MD2).
-    pub cache: watch::Sender<StoredMirrors>,
-}
 
 /// This broker's progress in importing the source's schemas.
 #[derive(Debug, Default)]
@@ -61,20 +52,6 @@ pub(crate) struct Mirror {
     pub bytes_per_second: u64,
     pub source: Source,
     pub imported: tokio::sync::Mutex<Imported>,
-}
-
-pub(crate) fn credentials_of(
-    access: &CoreAccess,
-    definition: &MirrorDefinition,
-) -> Result<MirrorCredentials, Refusal> {
-    if definition.encrypted_credentials.is_empty() {
-        return Ok(definition.credentials.clone().unwrap_or_default());
-    }
-    let lost = "the mirror's credentials cannot be decrypted: add their key to auth.encryption_key_file, or update the mirror with them";
-    let plain = access.decrypt(&definition.encrypted_credentials);
-    plain
-        .and_then(|plain| MirrorCredentials::decode(&plain[..]).ok())
-        .ok_or_else(|| unavailable(lost.to_owned()))
 }
 
 pub(crate) fn topic_name(namespace: &NamespaceName, name: &str) -> Result<TopicName, Refusal> {

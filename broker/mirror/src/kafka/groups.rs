@@ -20,11 +20,12 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    blocking, in_turns,
+use super::{
     mirror::{Copies, Mirror},
     source::{At, Commits, SourceGroup, code_of},
-    spec,
+};
+use crate::{
+    blocking, in_turns, spec,
     store::{self, StoredMirror},
     warning,
 };
