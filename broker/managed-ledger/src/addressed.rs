@@ -39,6 +39,11 @@ impl Addressed {
         !self.1.is_empty()
     }
 
+    /// Adds a cut, before any batch. Unlike other gaps it is kept until it is trimmed.
+    pub(crate) fn note_cut(&mut self, first: u64, end: u64) {
+        self.0.insert(first, Run { first, end, addressee: GAP, bytes: 0 });
+    }
+
     /// Adds one batch, unless it is known.
     pub(crate) fn note(&mut self, run: Run) {
         let is_full = self.0.len() >= RUNS_MAX;

@@ -31,10 +31,10 @@ pub(crate) fn share(of: u64, part: u64, whole: u64) -> u64 {
 
 /// The backlog from `from` to the end; `open` counts what is confirmed in the open ledger.
 pub(crate) fn estimate(list: &List, open: &Counts, from: Offset) -> Backlog {
-    estimate_without(list, open, from, |_, _| (0, 0))
+    estimate_without(list, open, from, |first, end| (list.cut_offsets(first, end), 0))
 }
 
-/// Like [`estimate`]. `left_out` returns the messages and bytes to exclude from a half-open run of offsets.
+/// Like [`estimate`]. `left_out` returns the messages and bytes to exclude from a half-open run of offsets, cuts included.
 pub(crate) fn estimate_without(
     list: &List,
     open: &Counts,
@@ -49,11 +49,14 @@ pub(crate) fn estimate_without(
             continue;
         }
         let left = end.0 - from.0.max(listed.base_offset.0);
+        if list.cut_offsets(end.0 - left, end.0) == left {
+            continue;
+        }
         let (messages, bytes) = left_out(listed.base_offset.0, end.0);
         let counted = left - left_out(end.0 - left, end.0).0;
         backlog.messages += counted;
-        backlog.bytes +=
-            share(counts.bytes.saturating_sub(bytes), counted, counts.records - messages);
+        let bytes = list.uncut_bytes(listed, counts).saturating_sub(bytes);
+        backlog.bytes += share(bytes, counted, counts.records - messages);
         let spread = counts.last_publish_ms.saturating_sub(counts.first_publish_ms);
         let began = counts.first_publish_ms + share(spread, counts.records - left, counts.records);
         backlog.oldest_publish_ms.get_or_insert(began);

@@ -12,14 +12,17 @@ use std::sync::{Arc, atomic::Ordering};
 
 use geminga_ledger::{EnsembleError, LedgerMetadata, LedgerOwner, LedgerWriter, NewLedger, Sealed};
 use geminga_metadata::{Compare, Key, Op, Revision, Txn, keys};
-use geminga_proto::ids::{LedgerId, Offset, SegmentId};
+use geminga_proto::{
+    ids::{LedgerId, Offset, SegmentId},
+    storage::v1::SegmentRole,
+};
 use geminga_runtime::{boxed, clock::Timestamp};
 
 pub(crate) use self::chapters::Bound;
 use crate::{
     config::LOG_START_SINCE,
     error::LoadError,
-    list::{Counts, LEDGERS_PER_CHANGE, List, ListError, Log, Object, Tombstones},
+    list::{Counts, LEDGERS_PER_CHANGE, List, ListError, Listed, Log, Object, Tombstones, cut_at},
     removal,
     resources::Resources,
 };
@@ -248,6 +251,23 @@ impl Changer {
         let revision =
             self.commit_list(current.revision, &list, confirmed, |stored| *stored == list).await?;
         Ok(Current { list, revision })
+    }
+
+    /// Stores the role of a segment without open ledgers. An end inside a cut moves past it (SB2, SB8).
+    pub(crate) async fn set_role(
+        &self,
+        current: Current,
+        role: SegmentRole,
+    ) -> Result<List, ChangeError> {
+        let mut list = current.list;
+        list.role = role;
+        while let Some(next) = cut_at(&list.role, list.closed_end()).map(|cut| cut.next_offset) {
+            let id = LedgerId(self.resources.ledger_ids.next().await.map_err(not_now)?);
+            let end = list.closed_end();
+            list.data.push(Listed::lost(id, end, next - end.0));
+        }
+        self.commit_list(current.revision, &list, Txn::new(), |stored| *stored == list).await?;
+        Ok(list)
     }
 
     /// Commits the topic's new layout, in one transaction with the list that records its epoch (SP1).

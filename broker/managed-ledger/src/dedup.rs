@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use geminga_proto::{
     ids::Offset,
-    storage::v1::{DedupSnapshot, dedup_snapshot::ProducerState},
+    storage::v1::{DedupSnapshot, EntryHeader, dedup_snapshot::ProducerState},
 };
 
 pub use access::{Access, Open, OpenRefused, Opened};
@@ -190,7 +190,26 @@ impl Window {
         }
     }
 
-    /// Replays an entry's header while a segment is loaded (DD2).
+    /// Replays a stored batch, while a segment is loaded (DD2) or when it is a copy (SB3).
+    pub fn replay_batch(&mut self, header: &EntryHeader) {
+        let Some(sender) = &header.producer else { return };
+        let (id, at_ms) = (ProducerId::from(sender.name.clone()), header.publish_time_ms);
+        if sender.prev_sequence == 0 && wraps(&id) {
+            self.replay_beginning(&id, sender.lo_sequence, at_ms);
+        }
+        let new = || Producer::new(sender.session, 0, 0, at_ms);
+        let producer = self.producers.entry(id.clone()).or_insert_with(new);
+        // The source had forgotten the name, or never got the later sequences.
+        if sender.prev_sequence < producer.persisted {
+            (producer.persisted, producer.checkpoint) = (sender.prev_sequence, Bytes::new());
+            producer.recent.clear();
+        }
+        producer.epoch = producer.epoch.max(sender.epoch);
+        self.replay(&id, sender.session, sender.hi_sequence, Offset(header.base_offset), at_ms);
+        self.keep_checkpoint(&id, &header.checkpoint);
+    }
+
+    /// Replays the sequence of a stored batch.
     pub fn replay(&mut self, id: &ProducerId, session: bool, hi: u64, offset: Offset, at_ms: u64) {
         let producer =
             self.producers.entry(id.clone()).or_insert_with(|| Producer::new(session, 0, 0, at_ms));

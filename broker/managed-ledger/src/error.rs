@@ -77,6 +77,17 @@ pub enum DeleteError {
     Stopped,
 }
 
+/// Why a segment's role was not changed, or may not have been.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AlignError {
+    /// Load the segment again, and repeat the call.
+    #[error("the segment cannot change its role now: {0}")]
+    NotNow(String),
+    /// Nothing happened. Delete the segment, and copy it anew (SB9).
+    #[error("the segment must be copied anew: {0}")]
+    CannotContinue(&'static str),
+}
+
 /// Why a producer was not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerError {

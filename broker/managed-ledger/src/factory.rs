@@ -8,7 +8,7 @@ use std::{
 use geminga_metadata::{Compare, KeyValue, Op, StoreError, keys};
 use geminga_proto::{
     ids::{LedgerId, SegmentId, TopicId},
-    storage::v1::SegmentSummary,
+    storage::v1::{Pairing, SegmentSummary},
 };
 use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
@@ -69,7 +69,24 @@ impl ManagedLedgers {
     /// The ledger list of a new segment, for the transaction that creates its topic.
     #[must_use]
     pub fn initial_list(segment: SegmentId) -> Op {
-        let value = List::empty().encode().expect("an empty list is small");
+        Self::initial_list_in(segment, None, true)
+    }
+
+    /// As [`Self::initial_list`], in a namespace with this pairing (SB2). The other cluster may have added the same segment to an
+    /// existing topic, so its first load then skips the offsets of each term (SB8).
+    #[must_use]
+    pub fn initial_list_in(
+        segment: SegmentId,
+        pairing: Option<&Pairing>,
+        is_new_topic: bool,
+    ) -> Op {
+        let mut list = List::empty();
+        if let Some(pairing) = pairing
+            && (is_new_topic || pairing.is_standby || pairing.terms.is_empty())
+        {
+            list.role = list.role_in(pairing, false);
+        }
+        let value = list.encode().expect("an empty list is small");
         Op::put(keys::segment_list(segment), value)
     }
 

@@ -94,7 +94,7 @@ pub use config::ManagedLedgerConfig;
 pub use cursor::{CONSUMER_BYTES_MAX, REASON_BYTES_MAX};
 pub use dedup::Access;
 pub use error::{
-    CompactedReadError, DeleteError, LoadError, ProducerError, PublishError, ReadError,
+    AlignError, CompactedReadError, DeleteError, LoadError, ProducerError, PublishError, ReadError,
     SettleError, SplitError, TierError,
 };
 pub use factory::{ManagedLedgers, StoredSummary};
@@ -108,6 +108,7 @@ pub use recalls::Recalls;
 pub use resources::ManagedLedgersParts;
 pub use segment::{
     ClosedSegment, DeliveryRules, Joining, KeptBy, ManagedLedger, Overdue, Retained, Traffic,
+    copied_batch, last_batch_id,
 };
 pub use transactions::{JoinError, Joiner, OpenTxn};
 pub use types::{

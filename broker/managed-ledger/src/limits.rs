@@ -98,7 +98,8 @@ pub(crate) fn evict_below(
         below = listed.base_offset;
         let end = below.0 + counts.records;
         let out = left_out(below.0, end);
-        let (messages, bytes) = (counts.records - out.0, counts.bytes.saturating_sub(out.1));
+        let (messages, bytes) =
+            (counts.records - out.0, list.uncut_bytes(listed, counts).saturating_sub(out.1));
         if bytes > left {
             // The lowest offset above which the number of counted messages fits the limit, rounded down.
             let kept = share(messages, left, bytes);

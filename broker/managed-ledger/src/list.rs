@@ -5,6 +5,7 @@
 
 mod chapters;
 mod offload;
+mod role;
 mod stored;
 mod view;
 
@@ -20,6 +21,7 @@ use prost::Message;
 pub use chapters::Chapter;
 pub(crate) use chapters::{decode_rows, encode_rows};
 pub use offload::{Object, Offload, Stage};
+pub use role::{TERM_OFFSETS, cut_at, cuts, lacks_term};
 pub use view::Tombstones;
 
 use crate::newer::Newer;
@@ -100,7 +102,7 @@ impl Listed {
         self.state == ListedState::Open
     }
 
-    /// A placeholder row for lost messages, of which a restore found no copy.
+    /// A placeholder row for lost messages, of which a restore found no copy, or for the offsets of a cut.
     pub(crate) fn lost(id: LedgerId, base_offset: Offset, records: u64) -> Self {
         let offload =
             Offload { stage: Stage::LedgerDeleted, uuid: [0; 16], at_ms: 0, objects: [].into() };
@@ -177,6 +179,8 @@ pub struct List {
     pub tombstones: Tombstones,
     /// The layout epoch that the segment's last split began; 0 if it was never split (SP1).
     pub split_epoch: u64,
+    /// Its part in a mirror between clusters (SB2); the default if it never had one.
+    pub role: wire::SegmentRole,
     /// Ledgers that a later version may write for delayed messages; preserved as they were read.
     timers: Vec<wire::LedgerEntry>,
 }
@@ -213,6 +217,7 @@ impl List {
             compacting: Vec::new(),
             tombstones: Tombstones::default(),
             split_epoch: 0,
+            role: wire::SegmentRole::default(),
             timers: Vec::new(),
         }
     }

@@ -5,6 +5,7 @@ mod overrun;
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use geminga_proto::{
     due_index::DueIndex,
     ids::{EntryId, LedgerId, Offset, SegmentId},
@@ -17,11 +18,11 @@ use crate::{
     birth::Lineage,
     change::Current,
     cursor_log::{Fold, LogState},
-    dedup::{ProducerId, Window, wraps},
+    dedup::{ProducerId, Window},
     due_blocks,
     dues::{self, Dues},
     error::LoadError,
-    list::{List, Listed},
+    list::{List, Listed, cuts},
     newer,
     read::View,
     resources::Resources,
@@ -83,6 +84,12 @@ pub(crate) async fn load(
         summary: taken.summary,
     };
     let ledger = segment::start(Arc::clone(resources), segment, view, state, loaded, lineage);
+    if !ledger.role().cuts.is_empty() {
+        for ids in ledger.subscriptions().chunks(resources.config.commands_max) {
+            let settled = Vec::from_iter(ids.iter().map(|id| ledger.settle_cuts(*id)));
+            try_join_all(settled).await.map_err(LoadError::unavailable)?;
+        }
+    }
     resources.metrics.load_duration.observe(begun.elapsed().as_secs_f64());
     Ok(ledger)
 }
@@ -153,6 +160,7 @@ async fn replay(
     let from = Offset(state.dedup.next_offset.max(list.first_offset.0));
     let mut window = Window::restore(&state.dedup, from);
     let mut dues = Dues::unseen_below(from, &state.dedup.delayed);
+    cuts(&list.role).for_each(|cut| dues.addressed.note_cut(cut.offset, cut.next_offset));
     dues.forget_below(list.first_offset);
     let now_ms = view.moment().now_ms;
     dues.index = DueIndex::new(Arc::clone(&resources.due_indexes), &state.due_blocks, now_ms);
@@ -183,17 +191,9 @@ async fn replay(
                 let outcome = TxnOutcome::from_flag(marker.committed);
                 view.note_outcome(open.id, outcome, open.first_offset, open.last_offset);
             }
-            if let Some(producer) = &batch.header.producer {
-                let id = ProducerId::from(producer.name.clone());
-                let at = batch.header.publish_time_ms;
-                if producer.prev_sequence == 0 && wraps(&id) {
-                    window.replay_beginning(&id, producer.lo_sequence, at);
-                }
-                window.replay(&id, producer.session, producer.hi_sequence, batch.base_offset, at);
-                window.keep_checkpoint(&id, &batch.header.checkpoint);
-                if let Some(txn) = batch.txn() {
-                    transactions.stored(txn, &batch.header, &id);
-                }
+            window.replay_batch(&batch.header);
+            if let (Some(txn), Some(producer)) = (batch.txn(), &batch.header.producer) {
+                transactions.stored(txn, &batch.header, &ProducerId::from(producer.name.clone()));
             }
         })
         .await?;

@@ -47,6 +47,8 @@ pub struct TierPolicy {
     pub compaction: CompactionPolicy,
     /// The messages below this offset were deleted: they count as settled, and no retention keeps them.
     pub deleted_below: Offset,
+    /// A ledger that the standby cluster has not copied is trimmed only at this age (SB3).
+    pub mirror_hold_ms: Option<u64>,
     /// Nothing is trimmed and the log start does not move once one of these has changed (M3).
     pub read_from: PolicyKeys,
 }
@@ -137,6 +139,7 @@ impl Default for TierPolicy {
             compact_after_bytes: None,
             compaction: CompactionPolicy::default(),
             deleted_below: Offset(0),
+            mirror_hold_ms: None,
             read_from: PolicyKeys::default(),
         }
     }

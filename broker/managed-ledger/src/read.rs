@@ -27,7 +27,7 @@ use bytes::Bytes;
 use geminga_ledger::{LedgerMetadata, LedgerWriter};
 use geminga_proto::{
     ids::{EntryId, LedgerId, Offset, SegmentId},
-    storage::v1::EntryHeader,
+    storage::v1::{EntryHeader, SegmentRole},
 };
 use parking_lot::Mutex;
 
@@ -44,10 +44,10 @@ use crate::{
     cache::Tail,
     dues::{self, Due},
     error::ReadError,
-    list::{List, Stage},
+    list::{List, Stage, cut_at, cuts},
     moment::Moment,
     resources::Resources,
-    types::StoredBatch,
+    types::{CompactedRead, StoredBatch},
 };
 
 /// Bytes asked for at a time while scanning.
@@ -70,6 +70,8 @@ pub(crate) struct View {
     number: u64,
     tail: Tail,
     list: Mutex<Arc<List>>,
+    /// That of the list, without its lock.
+    role: SegmentRole,
     /// Everything below this offset counts as gone, because a trim of it is under way (M3). 0: none is.
     floor: AtomicU64,
     /// Everything below this offset has expired or was deleted (M7).
@@ -95,6 +97,7 @@ impl View {
             log_start: AtomicU64::new(list.log_start.min(list.closed_end()).0),
             fetched_batch_bytes: AtomicU64::new(0),
             bounds: Mutex::default(),
+            role: list.role.clone(),
             list: Mutex::new(Arc::new(list)),
             floor: AtomicU64::new(0),
             open: Mutex::default(),
@@ -129,6 +132,22 @@ impl View {
 
     pub(crate) fn segment(&self) -> SegmentId {
         self.segment
+    }
+
+    pub(crate) fn role(&self) -> &SegmentRole {
+        &self.role
+    }
+
+    /// The end of a read that begins outside cuts: no read continues into one.
+    pub(crate) fn before_cut(&self, from: Offset, end: Offset) -> Offset {
+        let next = cuts(&self.role).find(|cut| cut.offset > from.0);
+        next.map_or(end, |cut| end.min(Offset(cut.offset)))
+    }
+
+    /// The result of a read that begins in a cut, whatever is stored there (SB8).
+    fn gaps_of_cut(&self, from: Offset, end: Offset) -> Option<Vec<StoredBatch>> {
+        let next = Offset(cut_at(&self.role, from)?.next_offset).min(end);
+        Some(CompactedRead { batches: Vec::new(), next }.with_gaps(from))
     }
 
     pub(crate) fn moment(&self) -> Moment {

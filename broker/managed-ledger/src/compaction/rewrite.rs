@@ -99,7 +99,8 @@ pub(crate) fn rewrite(
         let batch = fitting(StoredBatch { header, ..batch });
         return Some(Rewritten { batch, messages: u64::from(count) });
     };
-    let before = match of_view {
+    // The log of a copy has the batches of its source's view.
+    let before = match of_view || !batch.header.kept_runs.is_empty() {
         true => kept_runs::flags(&batch.header.kept_runs, count),
         false => vec![true; count as usize],
     };

@@ -1,7 +1,7 @@
 //! The deduplication of producers under [`SequenceRule::Wrapping`]. Their sequence numbers are converted to a chain (DD5), which is
 //! checked like any other. They are sessions, but are remembered for longer after their last batch (DD4).
 
-use geminga_proto::storage::v1::dedup_snapshot::producer_state::Stored;
+use geminga_proto::{ids::Offset, storage::v1::dedup_snapshot::producer_state::Stored};
 use geminga_records::{SequenceRule, WrappingSequence};
 
 use super::{Chain, Producer, ProducerId, Verdict, Window};
@@ -95,6 +95,19 @@ impl Window {
         self.check(id, 0, *chain, now_ms)
     }
 
+    /// Lets a producer begin anew with this batch, if that skips sequences and nothing of the producer lies after the `cut`: its last
+    /// batches were never copied (SB8). Other producers learn their last stored sequence when they open a stream.
+    pub(crate) fn allow_jump(&mut self, id: &ProducerId, chain: Chain, cut: Offset) {
+        let Some(known) = self.producers.get(id) else { return };
+        let ahead = chain.lo.wrapping_sub(known.pushed + 1) % NUMBERS;
+        let (epoch, before) = (epoch_of(chain.lo), epoch_of(known.pushed));
+        let skips = epoch > before || (epoch == before && (1..NUMBERS / 2).contains(&ahead));
+        let is_before_cut = known.recent.back().is_some_and(|(_, at)| *at < cut);
+        if skips && is_before_cut && chain.prev == 0 && known.may_leave() {
+            self.producers.remove(id);
+        }
+    }
+
     /// Removes producers under this rule that were not seen since `expired_ms`. Of those not seen since `idle_ms`, it keeps only
     /// the [`IDLE_MAX`] most recent: programs that create a producer for each message must not fill the window for a day.
     pub fn expire_wrapping(&mut self, expired_ms: u64, idle_ms: u64) {
@@ -131,8 +144,6 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::ids::Offset;
-
     use super::*;
 
     /// Judges a batch of ten of producer 7, and stores it at `offset` if it follows.

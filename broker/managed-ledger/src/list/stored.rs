@@ -75,6 +75,7 @@ impl List {
             tombstones_next_at_ms: self.tombstones.next_at_ms,
             split_epoch: self.split_epoch,
             summary: None,
+            role: (self.role != wire::SegmentRole::default()).then(|| self.role.clone()),
         }
     }
 
@@ -126,6 +127,7 @@ impl List {
                 next_at_ms: value.tombstones_next_at_ms,
             },
             split_epoch: value.split_epoch,
+            role: value.role.unwrap_or_default(),
             timers: value.timers,
         };
         list.validate()?;

@@ -41,6 +41,10 @@ impl View {
         if from < first {
             return Err(ReadError::Trimmed { first });
         }
+        if let Some(gaps) = self.gaps_of_cut(from, end) {
+            return Ok(gaps);
+        }
+        let end = self.before_cut(from, end);
         let mut read = Collected::new(Quota::new(from, end, bytes_max, messages_max));
         self.collect_tail(&mut read);
         if read.batches.is_empty() {

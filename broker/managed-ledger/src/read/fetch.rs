@@ -60,6 +60,10 @@ impl View {
         end: Offset,
         bytes: usize,
     ) -> Result<Vec<StoredBatch>, ReadError> {
+        if let Some(gaps) = self.gaps_of_cut(from, end) {
+            return Ok(gaps);
+        }
+        let end = self.before_cut(from, end);
         let mut batches = self.fetch_batches(None, Plan { from, until: end, bytes, end }).await?;
         batches.retain(|batch| batch.base_offset < end);
         Ok(batches.into_iter().map(Arc::unwrap_or_clone).collect())

@@ -13,6 +13,9 @@ impl View {
         if from < list.compacted_to || (!listed.is_open() && listed.end() < until) {
             return None;
         }
+        if list.cut_offsets(from.0, until.0) > 0 {
+            return None;
+        }
         let place = self.place_of(&listed).await.ok()?;
         let whole = Around::ledger(listed.base_offset..until, place.last()?);
         let low = self.around(listed.id, whole, from).low;

@@ -15,7 +15,7 @@ use geminga_proto::ids::{EntryId, LedgerId, Offset};
 use super::{Place, SCAN_BYTES, View};
 use crate::{
     error::ReadError,
-    list::{Counts, List, Listed},
+    list::{Counts, List, Listed, cut_at},
     time_index::{self, LOWEST, UNKNOWN},
     types::TimestampSought,
 };
@@ -188,7 +188,9 @@ impl View {
             (next, bytes) = (after, SCAN_BYTES);
             for batch in batches {
                 tokio::task::coop::consume_budget().await;
-                if time_index::of_batch(&batch) <= least.cast_unsigned() {
+                if time_index::of_batch(&batch) <= least.cast_unsigned()
+                    || cut_at(&self.role, batch.base_offset).is_some()
+                {
                     continue;
                 }
                 for (offset, time_ms) in batch.timestamps() {

@@ -86,8 +86,11 @@ impl Change<'_> {
             }
             rows.push(Listed::lost(row.id, row.base_offset, row.counts.records));
         }
-        self.done.lost_messages +=
-            rows.iter().filter(|row| row.is_lost()).map(|row| row.counts.records).sum::<u64>();
+        self.done.lost_messages += rows
+            .iter()
+            .filter(|row| self.list.has_lost(row))
+            .map(|row| row.counts.records)
+            .sum::<u64>();
         let rows = if row.chapter.is_some() { self.bound(rows).await? } else { rows };
         let count = rows.len();
         self.list.data.splice(at..=at, rows);

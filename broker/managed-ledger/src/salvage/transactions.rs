@@ -48,7 +48,7 @@ impl Salvage {
             }
         }
         for row in ledgers_from(self, &list, reached).await? {
-            if row.base_offset <= reached && !row.is_lost() {
+            if row.base_offset <= reached && !list.has_lost(&row) {
                 reached = reached.max(row.end());
             }
         }

@@ -54,7 +54,7 @@ impl Change<'_> {
         }
         let is_gone = self.list.compacted.iter().any(|row| self.absence(row.id).is_some());
         let horizon = if is_gone { Offset(0) } else { self.list.compacted_to };
-        let has_gap = |row: &Listed| row.is_lost() && row.end() > horizon;
+        let has_gap = |row: &Listed| self.list.has_lost(row) && row.end() > horizon;
         let is_log_whole = self.list.first_offset <= horizon && !self.list.data.iter().any(has_gap);
         // Objects outlast their trim, and nobody has repaired them since: a view on bookies is safer.
         let is_cold =

@@ -178,7 +178,8 @@ impl ManagedLedger {
         let cursor = cursors.get(&id)?;
         let (from, messages) = self.shared.backlog_of(id, cursor, end);
         let addressed = &dues.addressed;
-        let skips_some = addressed.has_gaps() || (!addressed.is_empty() && cursor.is_at_commit());
+        let has_gaps = addressed.has_gaps() || !self.role().cuts.is_empty();
+        let skips_some = has_gaps || (!addressed.is_empty() && cursor.is_at_commit());
         Some(if messages == 0 || !skips_some {
             (from, messages)
         } else if from <= cursor.mark_delete_next() {

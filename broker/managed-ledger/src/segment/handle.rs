@@ -271,7 +271,8 @@ impl ManagedLedger {
         subscription: SubscriptionId,
         start: Start,
     ) -> Result<(), SettleError> {
-        self.change_cursor(CursorChange::Create(subscription, start)).await.map(drop)
+        self.change_cursor(CursorChange::Create(subscription, start)).await?;
+        self.settle_cuts(subscription).await
     }
 
     /// Removes a cursor, durably; a missing one is fine.

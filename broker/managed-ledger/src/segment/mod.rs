@@ -13,6 +13,7 @@ mod done;
 mod due;
 mod end;
 mod expiry;
+mod export;
 mod external;
 mod handle;
 mod idle;
@@ -35,6 +36,7 @@ mod quota;
 mod reads;
 mod replay;
 mod retained;
+mod roles;
 mod settle;
 mod settling;
 mod sleep;
@@ -69,6 +71,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use self::{
     due::DeliveryRules,
+    export::{copied_batch, last_batch_id},
     overdue::Overdue,
     retained::{KeptBy, Retained},
     traffic::Traffic,
@@ -119,6 +122,10 @@ pub(crate) struct Shared {
     errors: Mutex<offload::StepErrors>,
     is_compacting: AtomicBool,
     is_standby: AtomicBool,
+    /// See [`ManagedLedger::note_copied`].
+    copied_to: AtomicU64,
+    /// The id of a batch of this log, so that a copy which ends with it is checked without a read.
+    known_batch: Mutex<bytes::Bytes>,
     /// The [`quota::State`] at the last check.
     quota_state: AtomicU8,
     end: watch::Sender<Offset>,
@@ -217,6 +224,9 @@ enum Command {
     /// Find out which of the oldest messages of this subscription are delayed.
     LookForDelays(SubscriptionId),
     FreeSpace,
+    /// Resume the ticks, because a trim may have become due.
+    Wake,
+    ChangeRole(roles::RoleRequest),
     /// Close this ledger and go on in the next, if it is open.
     Roll(LedgerId),
     /// Roll the open ledgers that would span more zones on these bookies.
@@ -282,6 +292,8 @@ pub(crate) fn start(
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
         is_standby: AtomicBool::new(false),
+        copied_to: AtomicU64::new(0),
+        known_batch: Mutex::default(),
         quota_state: AtomicU8::new(quota::State::Admits as u8),
         end: watch::Sender::new(end),
         stable: AtomicU64::new(stable.0),

@@ -202,6 +202,7 @@ impl Owner {
             slowest: self.slowest_with_chunks(),
             dedup_next: self.replay.next(),
             stable: self.shared.stable_offset(),
+            copied_to: Offset(self.shared.copied_to.load(Ordering::Relaxed)),
             compacting: self.compaction.is_running(),
             open_bytes: self.shared.view.open_bytes(),
             forced: self.old_ledgers.forced(),

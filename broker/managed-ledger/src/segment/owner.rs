@@ -138,6 +138,9 @@ impl Owner {
             has_changed: true,
         };
         poll_fn(|context| self.poll(&mut waits, context)).await;
+        if self.unloading.role.is_some() {
+            self.store_role().await;
+        }
         self.end(waits.commands);
     }
 
@@ -318,6 +321,11 @@ impl Owner {
             Command::State(answer) => drop(answer.send(self.log_state())),
             Command::LookForDelays(id) => self.look_for_delays(Some(id)),
             Command::FreeSpace => self.roll_if_drained(),
+            Command::Wake => {}
+            Command::ChangeRole(request) => {
+                self.unloading.role.get_or_insert(request);
+                self.begin_close(None);
+            }
             Command::Roll(ledger) => {
                 roll(&mut self.publishing.lane, ledger);
                 roll(&mut self.settling.lane, ledger);
@@ -485,6 +493,8 @@ impl Owner {
                 | Command::Unload(_)
                 | Command::LookForDelays(_)
                 | Command::FreeSpace
+                | Command::Wake
+                | Command::ChangeRole(_)
                 | Command::EndTransaction(_)
                 | Command::ProducerStored(..) => {}
                 Command::Close(answer) => drop(answer.send(())),

@@ -33,7 +33,7 @@ use crate::{
     dedup::{Chain, ProducerId, SESSION_PREFIX, Verdict, Window, wraps},
     entry_header::{self, TooLarge},
     error::PublishError,
-    list::{Counts, List},
+    list::{Counts, List, cuts},
     time_index,
     types::{PublishBatch, Stored},
 };
@@ -284,6 +284,9 @@ impl Publishing {
         let mut chain = chain(batch);
         let verdict = if wraps(&batch.producer) {
             let most = self.shared.config().producers_max;
+            if let Some(cut) = cuts(self.shared.role()).last() {
+                self.window.allow_jump(&batch.producer, chain, Offset(cut.offset));
+            }
             self.window.check_wrapping(&batch.producer, &mut chain, most, now_ms)
         } else {
             self.window.check(&batch.producer, batch.stream_number, chain, now_ms)

@@ -10,7 +10,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::sync::oneshot;
 
-use super::{Command, ManagedLedger, owner::Owner};
+use super::{Command, ManagedLedger, owner::Owner, roles::RoleRequest};
 use crate::{
     change::Current,
     limits,
@@ -31,6 +31,7 @@ pub struct ClosedSegment {
 pub(super) struct Unloading {
     pub(super) prepared: Option<oneshot::Sender<()>>,
     pub(super) closed: Option<oneshot::Sender<ClosedSegment>>,
+    pub(super) role: Option<RoleRequest>,
 }
 
 impl ManagedLedger {

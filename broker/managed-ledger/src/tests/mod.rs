@@ -29,6 +29,7 @@ mod read_ahead;
 mod read_counts;
 mod redelivery;
 mod retention;
+mod roles;
 mod salvage;
 mod split;
 mod standby;

@@ -1,4 +1,4 @@
-//! Entries from another log. They have no producer: their offsets alone keep them from being stored twice (MR2).
+//! Entries from another log. Their offsets alone keep them from being stored twice (MR2, SB3).
 
 use std::sync::atomic::Ordering;
 
@@ -28,10 +28,16 @@ impl Publishing {
             0 => now_ms,
             time_ms => time_ms.min(now_ms),
         };
-        header.publish_time_ms = own_ms.max(self.last_publish_ms);
+        // Another cluster's entry stays as it is, and `copied_batch` has checked its size.
+        let is_exported = self.shared.role().is_standby;
+        if !is_exported || header.publish_time_ms == 0 {
+            header.publish_time_ms = own_ms.max(self.last_publish_ms);
+        }
         header.time_bound_ms = u64::MAX; // the longest, for the check of the size
         let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
-        if let Err(TooLarge { bytes }) = entry_header::check(&header, payload.len(), level) {
+        if !is_exported
+            && let Err(TooLarge { bytes }) = entry_header::check(&header, payload.len(), level)
+        {
             return drop(answer.send(Err(PublishError::TooLarge { bytes })));
         }
         // Sizes are estimated from a ledger's offsets, so the gap before a log's first message keeps its ledger to itself.

@@ -116,6 +116,9 @@ impl Publishing {
         let Some(ledger) = self.lane.writer().map(LedgerWriter::id) else { return };
         let (base, count) = (Offset(batch.header.base_offset), batch.header.count);
         let end = base.advance(u64::from(count));
+        if batch.producer.is_empty() {
+            self.window.replay_batch(&batch.header); // a copy
+        }
         self.window.on_stored(&batch.producer, batch.hi, base);
         self.window.keep_checkpoint(&batch.producer, &batch.header.checkpoint);
         if let Some(id) = batch.txn() {
