@@ -312,72 +312,72 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn nothing_needed_is_ever_planned_away(
-                ledgers in prop::collection::vec(ledger(), 0..80),
-                open: bool,
-                policy in policy(),
-                slowest in prop::option::of(0u64..150),
-                (dedup_next, stable) in (0u64..150, 0u64..300),
-                now_ms in 0u64..2_000,
-                certain_ms in prop_oneof![0u64..2_000, Just(u64::MAX)],
-                open_bytes in 0u64..50,
-                compacting: bool,
-                compacted_to in 0u64..150,
-            ) {
-                let mut list = list(&ledgers, open);
-                list.compacted_to = Offset(compacted_to);
-                let forced = BTreeSet::from([LedgerId(3)]);
-                let situation = Situation {
-                    list: &list,
-                    now: Moment { now_ms, certain_ms },
-                    policy: policy.as_ref(),
-                    slowest: slowest.map(Offset),
-                    dedup_next: Offset(dedup_next),
-                    stable: Offset(stable),
-    copied_to: Offset(0),
-                    compacting,
-                    open_bytes,
-                    forced: &forced,
-                    cold: true,
-                    chapter_rows: Some(4),
-                };
-                let plan = plan(&situation);
-                prop_assert!(!plan.snapshot || dedup_next < list.closed_end().0, "it would help");
-                prop_assert!(plan.trim <= 50 && plan.trim <= list.data.len().saturating_sub(1));
-                let retention = policy.as_ref().is_some_and(|p| p.retention_ms.is_some() || p.retention_bytes.is_some());
-                for (n, gone) in list.data[..plan.trim].iter().enumerate() {
-                    prop_assert_eq!(gone.state, ListedState::Closed);
-                    prop_assert!(gone.end() <= Offset(dedup_next), "past the deduplication snapshot");
-                    prop_assert!(gone.end() <= Offset(stable), "past an open transaction");
-                    prop_assert!(slowest.is_none_or(|slowest| gone.end() <= Offset(slowest)), "past a cursor");
-                    prop_assert!(slowest.is_some() || retention, "nobody asked for it");
-                    let held = compacting || policy.as_ref().is_some_and(|p| p.compact_after_bytes.is_some());
-                    prop_assert!(!held || gone.end() <= Offset(compacted_to), "before it was compacted");
-                    let policy = policy.as_ref().expect("without a policy nothing goes");
-                    let bytes: u64 = list.data[n + 1..].iter().map(|l| l.counts.bytes).sum::<u64>() + open_bytes;
-                    let youngest = list.data[..=n].iter().map(|l| l.counts.last_publish_ms).max().unwrap_or(0);
-                    let old = policy.retention_ms.is_some_and(|ms| ms <= certain_ms && now_ms >= youngest + ms);
-                    let much = policy.retention_bytes.is_some_and(|most| bytes >= most);
-                    prop_assert!(!retention || old || much, "retention keeps it");
-                }
-                for id in &plan.delete {
-                    let listed = list.data[plan.trim..].iter().find(|l| l.id == *id).expect("listed and kept");
-                    let offload = listed.offload.as_ref().expect("uploaded");
-                    prop_assert_eq!(offload.stage, Stage::Uploaded);
-                    let lag = policy.as_ref().expect("a policy").delete_lag.as_millis() as u64;
-                    prop_assert!(offload.at_ms + lag <= now_ms && lag <= certain_ms, "X3");
-                }
-                if let Some(id) = plan.upload {
-                    let listed = list.data[plan.trim..].iter().find(|l| l.id == id).expect("listed and kept");
-                    prop_assert!(listed.state == ListedState::Closed && listed.stage() <= Some(Stage::Uploading), "X1");
-                    prop_assert!(policy.is_some() || forced.contains(&id));
-                }
-                // A forced upload that still waits is not forgotten.
-                let waits = list.data[plan.trim..].iter().any(|l| forced.contains(&l.id) && l.counts.entries > 0 && l.stage() <= Some(Stage::Uploading));
-                prop_assert!(!waits || plan.upload.is_some());
+        #[test]
+        fn nothing_needed_is_ever_planned_away(
+            ledgers in prop::collection::vec(ledger(), 0..80),
+            open: bool,
+            policy in policy(),
+            slowest in prop::option::of(0u64..150),
+            (dedup_next, stable) in (0u64..150, 0u64..300),
+            now_ms in 0u64..2_000,
+            certain_ms in prop_oneof![0u64..2_000, Just(u64::MAX)],
+            open_bytes in 0u64..50,
+            compacting: bool,
+            compacted_to in 0u64..150,
+        ) {
+            let mut list = list(&ledgers, open);
+            list.compacted_to = Offset(compacted_to);
+            let forced = BTreeSet::from([LedgerId(3)]);
+            let situation = Situation {
+                list: &list,
+                now: Moment { now_ms, certain_ms },
+                policy: policy.as_ref(),
+                slowest: slowest.map(Offset),
+                dedup_next: Offset(dedup_next),
+                stable: Offset(stable),
+                copied_to: Offset(0),
+                compacting,
+                open_bytes,
+                forced: &forced,
+                cold: true,
+                chapter_rows: Some(4),
+            };
+            let plan = plan(&situation);
+            prop_assert!(!plan.snapshot || dedup_next < list.closed_end().0, "it would help");
+            prop_assert!(plan.trim <= 50 && plan.trim <= list.data.len().saturating_sub(1));
+            let retention = policy.as_ref().is_some_and(|p| p.retention_ms.is_some() || p.retention_bytes.is_some());
+            for (n, gone) in list.data[..plan.trim].iter().enumerate() {
+                prop_assert_eq!(gone.state, ListedState::Closed);
+                prop_assert!(gone.end() <= Offset(dedup_next), "past the deduplication snapshot");
+                prop_assert!(gone.end() <= Offset(stable), "past an open transaction");
+                prop_assert!(slowest.is_none_or(|slowest| gone.end() <= Offset(slowest)), "past a cursor");
+                prop_assert!(slowest.is_some() || retention, "nobody asked for it");
+                let held = compacting || policy.as_ref().is_some_and(|p| p.compact_after_bytes.is_some());
+                prop_assert!(!held || gone.end() <= Offset(compacted_to), "before it was compacted");
+                let policy = policy.as_ref().expect("without a policy nothing goes");
+                let bytes: u64 = list.data[n + 1..].iter().map(|l| l.counts.bytes).sum::<u64>() + open_bytes;
+                let youngest = list.data[..=n].iter().map(|l| l.counts.last_publish_ms).max().unwrap_or(0);
+                let old = policy.retention_ms.is_some_and(|ms| ms <= certain_ms && now_ms >= youngest + ms);
+                let much = policy.retention_bytes.is_some_and(|most| bytes >= most);
+                prop_assert!(!retention || old || much, "retention keeps it");
             }
+            for id in &plan.delete {
+                let listed = list.data[plan.trim..].iter().find(|l| l.id == *id).expect("listed and kept");
+                let offload = listed.offload.as_ref().expect("uploaded");
+                prop_assert_eq!(offload.stage, Stage::Uploaded);
+                let lag = policy.as_ref().expect("a policy").delete_lag.as_millis() as u64;
+                prop_assert!(offload.at_ms + lag <= now_ms && lag <= certain_ms, "X3");
+            }
+            if let Some(id) = plan.upload {
+                let listed = list.data[plan.trim..].iter().find(|l| l.id == id).expect("listed and kept");
+                prop_assert!(listed.state == ListedState::Closed && listed.stage() <= Some(Stage::Uploading), "X1");
+                prop_assert!(policy.is_some() || forced.contains(&id));
+            }
+            // A forced upload that still waits is not forgotten.
+            let waits = list.data[plan.trim..].iter().any(|l| forced.contains(&l.id) && l.counts.entries > 0 && l.stage() <= Some(Stage::Uploading));
+            prop_assert!(!waits || plan.upload.is_some());
         }
+    }
 
     #[test]
     fn settled_ledgers_go_and_those_within_retention_stay() {
