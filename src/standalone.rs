@@ -280,6 +280,7 @@ impl Standalone {
         let broker = Broker::start(parts, protocols).await.map_err(StartError::Broker)?;
 
         access.guard.get_or_init(|| broker.metrics_guard());
+        access.writable.get_or_init(|| broker.writable_probe());
         let (ready, is_ready) = watch::channel(false);
         let health = match settings.health_listen {
             Some(address) => Some(

@@ -14,7 +14,12 @@ use geminga_kafka::{Kafka, KafkaMetrics};
 use geminga_mirror::{MirrorMetrics, Mirrors};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
 use geminga_rocketmq::{Remoting, RocketMqMetrics};
-use geminga_runtime::{boxed, tasks::Failure, telemetry::MetricsGuard, watch};
+use geminga_runtime::{
+    boxed,
+    tasks::Failure,
+    telemetry::{MetricsGuard, WritableProbe},
+    watch,
+};
 use tokio::io::DuplexStream;
 use tonic::{
     Status,
@@ -238,6 +243,13 @@ impl Broker {
             let checked = handle.authorize_metrics(visitor, headers);
             Box::pin(async move { checked.await.err().map(geminga_gateway::refused) })
         })
+    }
+
+    /// Answers `/writable/TENANT/NS`.
+    #[must_use]
+    pub fn writable_probe(&self) -> WritableProbe {
+        let handle = self.core.handle().clone();
+        Box::new(move |namespace| handle.is_writable(namespace))
     }
 
     /// See [`Core::held`].

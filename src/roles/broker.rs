@@ -101,6 +101,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         .await?;
     let Some(broker) = started else { return Ok(()) };
     process.access.guard.get_or_init(|| broker.metrics_guard());
+    process.access.writable.get_or_init(|| broker.writable_probe());
     let others = protocol_addresses(&broker);
     process.say_ready("broker", &parts.config.id, broker.address(), &others, global.output)?;
 

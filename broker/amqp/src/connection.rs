@@ -207,15 +207,22 @@ struct Connection {
 impl Connection {
     async fn serve(&mut self, acks_until: &mut watch::Receiver<Option<Instant>>) -> End {
         let client = Arc::clone(&self.client);
+        let session = client.host.session();
         let interruption = async {
             tokio::select! {
                 biased;
                 until = stopping(acks_until) => Ok(until),
                 refusal = client.host.lost() => Err(refusal),
+                refusal = session.until_standby(client.host.namespace()) => Err(refusal),
             }
         };
         match self.during(interruption).await {
             Ok(Ok(until)) => self.drain(until).await.err().unwrap_or_else(broker_stops),
+            // Messages that were stored before the switch still get their confirms.
+            Ok(Err(refusal)) if refusal.is_of_standby_namespace() => {
+                let drained = timeout(CLOSE_MAX, self.drain(Instant::now())).await;
+                drained.ok().and_then(Result::err).unwrap_or_else(|| End::Failed(refusal.into()))
+            }
             Ok(Err(refusal)) => End::Failed(refusal.into()),
             Err(end) => end,
         }

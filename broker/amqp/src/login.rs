@@ -89,6 +89,7 @@ impl Handshake<'_> {
         // Only now is the tenant known that the connection counts for.
         let session = self.accepted.log_in(Credentials::Of(&session), host.namespace()).await;
         let session = session.map_err(not_allowed)?;
+        session.check_writable(host.namespace()).map_err(not_allowed)?;
         let user_names = user_names(&session, user.clone());
         host.set_session(session);
         self.accepted.allow_streams(STREAMS_MAX);

@@ -49,6 +49,9 @@ use crate::{
 /// A stream is asked to reconnect this much earlier than necessary for it to finish before its token expires.
 const TOKEN_MARGIN: Duration = Duration::from_secs(1);
 
+/// On a new standby, the time for a stream to send the answers to its accepted writes.
+const STANDBY_GRACE: Duration = Duration::from_millis(500);
+
 /// A shared handle to the [`Context`].
 pub(crate) type SharedContext = Arc<Context>;
 
@@ -131,7 +134,91 @@ impl Context {
         connection.count_sparing(self.tenant(pass, Some(&about)), || {
             pass.is_relayed
                 || self.authorizer.scopes(&pass.caller, Action::Operate).contains(&Scope::Cluster)
-        })
+        })?;
+        self.check_admitted_writable(connection, request.is_change())
+    }
+
+    /// Checks a part of a client's request: its permissions, and that no standby refuses it.
+    pub(crate) fn check(
+        &self,
+        connection: &Connection,
+        request: &dyn Authorized,
+    ) -> Result<(), Refusal> {
+        let needs = self.authorizer.checked(connection.pass(), request)?;
+        self.check_standby(connection, &needs, request.is_change())
+    }
+
+    fn check_admitted_writable(
+        &self,
+        connection: &Connection,
+        is_change: bool,
+    ) -> Result<(), Refusal> {
+        if self.catalog.pairings().is_empty() {
+            return Ok(());
+        }
+        self.check_standby(connection, &connection.pass().needs.lock(), is_change)
+    }
+
+    /// A standby serves only requests that change nothing, and none of a protocol with a login (SB12). The catalog and the segments
+    /// enforce SB1 themselves, so the cache is enough here.
+    fn check_standby(
+        &self,
+        connection: &Connection,
+        needs: &[(Action, Scope)],
+        is_change: bool,
+    ) -> Result<(), Refusal> {
+        let (pairings, pass) = (self.catalog.pairings(), connection.pass());
+        if pairings.is_empty() || pass.is_mirror || pass.is_internal {
+            return Ok(());
+        }
+        for (action, scope) in needs {
+            let writes = match action {
+                Action::Publish
+                | Action::Subscribe
+                | Action::Create
+                | Action::Delete
+                | Action::Configure => true,
+                Action::Consume => is_change || matches!(scope, Scope::Subscription(..)),
+                Action::Lookup
+                | Action::List
+                | Action::Describe
+                | Action::Operate
+                | Action::Grant
+                | Action::Serve => false,
+            };
+            if let Some(namespace) = scope.namespace().filter(|_| writes || connection.has_login())
+            {
+                pairings.check_writable(namespace).inspect_err(|_| connection.send_away())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Repeats a check whenever a pairing has changed, until it fails. Cancel-safe.
+    pub(crate) async fn until_standby(
+        &self,
+        check: impl Fn() -> Result<(), Refusal> + Send,
+    ) -> Refusal {
+        let mut changes = self.catalog.pairings().changes();
+        loop {
+            if let Err(refusal) = check() {
+                return refusal;
+            }
+            if changes.changed().await.is_err() {
+                return shutting_down();
+            }
+        }
+    }
+
+    /// Resolves when a stream would no longer be admitted.
+    async fn lapsed(&self, connection: &Connection) -> Refusal {
+        let standby = tokio::select! {
+            biased;
+            why = self.authorizer.lapsed(connection.pass()) => return why,
+            why = self.until_standby(|| self.check_admitted_writable(connection, false)) => why,
+        };
+        sleep(STANDBY_GRACE).await;
+        standby
     }
 
     /// Counts a connection in a tenant's total, until it is closed.
@@ -282,7 +369,7 @@ impl Context {
         Ok(stream)
     }
 
-    /// Runs a stream, and ends it when its caller loses permission.
+    /// Runs a stream, and ends it when its caller loses permission, or a standby refuses it.
     pub(crate) async fn while_allowed<R>(
         &self,
         connection: &Connection,
@@ -291,7 +378,7 @@ impl Context {
     ) -> Result<(), Refusal> {
         tokio::select! {
             biased;
-            why = PollOnWake::new(self.authorizer.lapsed(connection.pass())) => {
+            why = PollOnWake::new(self.lapsed(connection)) => {
                 cutter.cut(why.clone());
                 Err(why)
             }

@@ -99,6 +99,12 @@ impl Refusal {
         )
     }
 
+    /// Whether a whole namespace is on standby, so that its clients belong at the other cluster.
+    #[must_use]
+    pub fn is_of_standby_namespace(&self) -> bool {
+        self.reason == Reason::Standby && self.fact("namespace").is_some()
+    }
+
     /// Whether a queue is full, and no consumer is about to change that.
     #[must_use]
     pub fn stays_full(&self) -> bool {

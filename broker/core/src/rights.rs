@@ -3,18 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use geminga_metadata::{Key, NextId, Op, Txn, keys, next_id};
+use geminga_metadata::{Compare, Key, NextId, Op, Txn, keys, next_id};
 use geminga_proto::{
-    PATTERN_GRANTS_SINCE,
+    MIRRORS_SINCE, PATTERN_GRANTS_SINCE,
     access::{Grant, Principal, ResourceKind, Role, Scope},
     names::{NamespaceName, TenantName},
     reason::Reason,
-    storage::v1::{AmqpPermissionsValue, GrantValue, PrincipalValue},
+    storage::v1::{AmqpPermissionsValue, GrantValue, NamespaceValue, PrincipalValue},
 };
 use prost::Message;
 
 use crate::{
-    auth::{BROKER_SIGNATURES_SINCE, FORMAT, Pass, Rights},
+    auth::{
+        BROKER_SIGNATURES_SINCE, FORMAT, Pass, Rights,
+        copies::{Import, Plan},
+    },
+    catalog::Record,
     context::Context,
     errors::Refusal,
 };
@@ -25,6 +29,8 @@ const PERMISSION_BYTES_PER_TENANT_MAX: usize = 8 << 20;
 const USERS_PER_TENANT_MAX: usize = 1_000;
 const TOKENS_MAX: usize = 32;
 const DELETES_AT_ONCE: usize = 100;
+/// Each may have 16 KiB.
+const COPIES_AT_ONCE: usize = 64;
 /// The feature level from which every node knows `user:TENANT/NAME`.
 const TENANT_USERS_SINCE: u32 = 10;
 
@@ -85,6 +91,10 @@ pub(crate) async fn add_grant(
 ) -> Result<bool, Refusal> {
     check_role(grant)?;
     check_level(context, &grant.principal).await?;
+    if grant.role == Role::Mirror {
+        let words = "the role mirror cannot be stored until every node is upgraded";
+        context.feature_level.check(MIRRORS_SINCE, words, context.catalog.store()).await?;
+    }
     if grant.role == Role::Declare || matches!(grant.scope, Scope::Matching(..)) {
         check_pattern_level(context).await?;
     }
@@ -92,6 +102,7 @@ pub(crate) async fn add_grant(
         if rights.grants.contains(grant) {
             return Ok(Vec::new());
         }
+        check_not_copied(context, grant)?;
         check_issuer(context, &grant.principal)?;
         check_count(rights, grant.scope.tenant(), 1)?;
         Ok(vec![put_grant(grant)])
@@ -99,8 +110,16 @@ pub(crate) async fn add_grant(
     change(context, Some(by), plan).await
 }
 
+/// On standby, the next copy would undo the change.
+fn check_not_copied(context: &Context, grant: &Grant) -> Result<(), Refusal> {
+    let namespace = grant.scope.namespace().filter(|_| grant.role != Role::Mirror);
+    namespace.map_or(Ok(()), |name| context.catalog.pairings().check_writable(name))
+}
+
 fn check_role(grant: &Grant) -> Result<(), Refusal> {
     Err(Refusal::request(match (&grant.scope, grant.role) {
+        (Scope::Cluster | Scope::Tenant(_) | Scope::Namespace(_), _) => return Ok(()),
+        (_, Role::Mirror) => "a mirror copies whole namespaces: name a namespace or a tenant",
         (Scope::Subscription(..), Role::Publish) => {
             "a publish grant cannot apply to a subscription: name its topic"
         }
@@ -143,6 +162,7 @@ pub(crate) async fn set_amqp_permissions(
     grants: &BTreeSet<Grant>,
 ) -> Result<bool, Refusal> {
     let (name, namespace) = key;
+    context.catalog.pairings().check_writable(namespace)?;
     if source.is_some() {
         check_pattern_level(context).await?;
         check_issuer(context, name)?;
@@ -199,6 +219,7 @@ fn permission_keys(
 }
 
 pub(crate) async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
+    check_not_copied(context, grant)?;
     change(context, None, |rights| {
         Ok(rights.grants.get(grant).map(keys::grant).map(Op::Delete).into_iter().collect())
     })
@@ -288,26 +309,49 @@ pub(crate) async fn edit_principal(
         {
             return Err(Refusal::new(Reason::AlreadyExists, format!("{other} has the same token")));
         }
-        check_login_names(rights, name, &value.login_name)?;
-        Ok(vec![Op::put(keys::principal(name), value.encode_to_vec())])
-    };
-    change(context, Some(by), plan).await
-}
-
-/// No two users log in under one name. A user that has only grants counts too, since a JWT can name it.
-fn check_login_names(rights: &Rights, name: &Principal, given: &str) -> Result<(), Refusal> {
-    for login in name.as_str().strip_prefix("user:").into_iter().chain([given]) {
-        if let Ok(other) = rights.user_named(login)
-            && other != *name
-            && (rights.principals.contains_key(&other) || rights.grants_of(&other).next().is_some())
-        {
+        if let Some((other, login)) = rights.login_rival(name, &value.login_name) {
             let why = format!(
                 "{other} already logs in as {login}: choose another name, or change that user"
             );
             return Err(Refusal::new(Reason::AlreadyExists, why));
         }
+        if !context.catalog.pairings().is_empty() {
+            value.changed_at_ms =
+                context.catalog.now_ms().max(value.changed_at_ms.saturating_add(1));
+        }
+        Ok(vec![Op::put(keys::principal(name), value.encode_to_vec())])
+    };
+    change(context, Some(by), plan).await
+}
+
+/// Copies a source's users and grants. Nothing commits once a namespace is writable (SB11). Returns the problems.
+pub(crate) async fn import(
+    context: &Context,
+    import: &Import<'_>,
+) -> Result<Vec<(String, String)>, Refusal> {
+    let catalog = &context.catalog;
+    loop {
+        let _turn = context.changing_rights.lock().await;
+        let next = current(context).await?;
+        let Plan { mut changes, problems } = import.plan(&context.authorizer.rights());
+        if changes.is_empty() {
+            return Ok(problems);
+        }
+        changes.truncate(COPIES_AT_ONCE);
+        let mut compares = Vec::new();
+        for key in import.namespaces.iter().map(keys::namespace) {
+            let (_, found) = catalog.read(catalog.store().get(&key)).await?;
+            let Some(found) = found else { return Ok(problems) };
+            if !NamespaceValue::decode_value(&found)?.pairing.unwrap_or_default().is_standby {
+                return Ok(problems);
+            }
+            compares.push(Compare::ModRevision(key, found.mod_revision));
+        }
+        let count = changes.len();
+        if catalog.commit(&next.txn.and(Txn { compares, changes })).await? {
+            tracing::info!(changes = count, "copied users and grants from the other cluster");
+        }
     }
-    Ok(())
 }
 
 /// Stores a user with the role admin on the cluster, unless a principal or a grant has ever been stored.

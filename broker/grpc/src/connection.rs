@@ -85,13 +85,17 @@ pub(crate) async fn open(calls: Arc<Calls>, mut socket: Socket, closing: Cancell
     }
 }
 
-/// Serves HTTP. After `closing` it ends once its last response is sent.
+/// Serves HTTP. After `closing`, or a refusal by a standby, it ends once its last response is sent.
 fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group {
     let (mut group, next) = (Group::default(), Arc::<Mutex<Kind>>::default());
     let (handle, tasks) = (group.handle(), Tasks::new("grpc connection"));
     let starter = Starter { next: Arc::clone(&next), group: handle, tasks };
     let builder = builder(starter, &calls.limits);
     let (accepted, socket) = (socket.accepted(), Corked::new(socket));
+    let client = accepted.clone();
+    let closing = async move {
+        closing.run_until_cancelled(client.sent_away()).await;
+    };
     let service = service_fn(move |request| {
         let call = BatchCall::of(&request).filter(|_| calls.foreign.is_some());
         let mut progress = None;
@@ -111,8 +115,7 @@ fn serve(calls: Arc<Calls>, socket: Socket, closing: CancellationToken) -> Group
         response.map(|response| Ok::<_, Infallible>(response.map(charged))).boxed()
     });
     let http = builder.serve_connection(TokioIo::new(socket.clone()), service).into_owned();
-    let (mut http, mut closing) =
-        (Some(Box::pin(http)), PollOnWake::new(closing.cancelled_owned()).fuse());
+    let (mut http, mut closing) = (Some(Box::pin(http)), PollOnWake::new(closing).fuse());
     group.add(Box::pin(poll_fn(move |context| {
         if let Some(open) = &mut http {
             if Pin::new(&mut closing).poll(context).is_ready() {

@@ -63,6 +63,7 @@ pub(super) async fn serve(
         login: Login::new(Arc::clone(&kafka), accepted.clone()),
         producing: Producing::default(),
         awaits_answers: true,
+        knows_of_standby: false,
         kafka: Arc::clone(&kafka),
     };
     let both = async {
@@ -154,6 +155,8 @@ struct Reading {
     producing: Producing,
     /// False after a batch with `acks=0`. Such a client hangs up when it is done, and repeats nothing.
     awaits_answers: bool,
+    /// It has asked for metadata while its namespace was on standby.
+    knows_of_standby: bool,
     accepted: Accepted,
 }
 
@@ -267,6 +270,13 @@ impl Reading {
             // Decoded only when it runs, so that a queued request takes no more memory than its bytes.
             _ => {
                 let (mut client, header) = (self.login.client().await?.clone(), header.clone());
+                // Every client retries after a closed connection, and resolves the name again (SB12).
+                if let Err(refusal) = client.session.check_writable(&client.namespace) {
+                    if self.knows_of_standby || !matches!(kind, Kind::Metadata) {
+                        return Err(io::Error::other(refusal.message));
+                    }
+                    self.knows_of_standby = true;
+                }
                 client.session = client.session.begin_request();
                 let answer = async move {
                     requests::answer(&client, &header, body).await.map(Some).map_err(malformed)

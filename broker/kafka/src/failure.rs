@@ -98,6 +98,7 @@ impl From<ReadFailure> for Failure {
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let code = match refusal.reason {
+            _ if refusal.is_of_standby_namespace() => Code::NOT_LEADER_OR_FOLLOWER,
             Reason::InvalidName => Code::INVALID_TOPIC_EXCEPTION,
             // An upgrade is under way.
             Reason::InvalidRequest if refusal.fact("feature_level").is_some() => {

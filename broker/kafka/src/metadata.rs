@@ -26,6 +26,9 @@ pub(super) async fn metadata(
     request: MetadataRequest,
     version: i16,
 ) -> MetadataResponse {
+    if is_for_standby(client, &request) {
+        return elsewhere(client, request, version);
+    }
     let creates = request.allow_auto_topic_creation;
     let mut found = Vec::new();
     // Version 0 has no null.
@@ -70,6 +73,31 @@ pub(super) async fn metadata(
             .cluster_operations(request.include_cluster_authorized_operations),
         ..MetadataResponse::default()
     }
+}
+
+/// Whether the client's namespace is on standby, or those of all the topics that it names.
+fn is_for_standby(client: &Client, request: &MetadataRequest) -> bool {
+    let is_standby = |asked: &MetadataTopic| {
+        let full = asked.name.as_deref().filter(|name| name.contains('/'));
+        let name = full.and_then(|name| client.name_of(name).ok());
+        name.is_some_and(|name| client.session.check_writable(name.namespace()).is_err())
+    };
+    client.session.check_writable(&client.namespace).is_err()
+        || request.topics.as_ref().is_some_and(|all| !all.is_empty() && all.iter().all(is_standby))
+}
+
+/// Sends the client back to its bootstrap address (KIP-1102). It names no broker, which an older client would keep in place of that address.
+fn elsewhere(client: &Client, request: MetadataRequest, version: i16) -> MetadataResponse {
+    let leaderless = |asked: MetadataTopic| TopicMetadata {
+        error_code: Code::LEADER_NOT_AVAILABLE,
+        name: asked.name.or_else(|| (version < 12).then(String::new)),
+        topic_id: asked.topic_id,
+        ..TopicMetadata::default()
+    };
+    let (error_code, _) =
+        client.tell(Failure::new(Code::REBOOTSTRAP_REQUIRED, "the namespace is on standby"));
+    let topics = request.topics.into_iter().flatten().map(leaderless).collect();
+    MetadataResponse { error_code, topics, ..MetadataResponse::default() }
 }
 
 /// Any broker can create topics, but all name the same controller.

@@ -120,7 +120,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// One pass. Ready without an error when the broker drains and everything is answered.
+    /// One pass. Ready without an error when everything is answered, and the broker drains or a standby has refused the client.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.read(context)?;
         if self.given_up.poll_unpin(context).is_ready() {
@@ -154,7 +154,9 @@ impl Connection {
         if was_blocked && out.takes_replies() {
             context.waker().wake_by_ref();
         }
-        let has_drained = self.drain.is_none() && is_written && self.router.is_idle();
+        let has_drained = is_written
+            && self.router.is_idle()
+            && (self.drain.is_none() || self.client.session.lock().is_sent_away());
         if has_drained { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 

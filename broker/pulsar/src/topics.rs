@@ -87,8 +87,9 @@ fn if_exists(found: Result<Topic, Refusal>) -> Result<Option<Topic>, Refusal> {
 
 /// After a lookup that fails with ServiceNotReady clients close the connection, with all its producers and consumers.
 fn lookup_error(client: &Client, refusal: Refusal) -> (i32, String) {
+    let must_leave = client.pulsar.core.is_draining() || refusal.is_of_standby_namespace();
     let mut failure = Failure::from(refusal);
-    if failure.code == ServerError::ServiceNotReady && !client.pulsar.core.is_draining() {
+    if failure.code == ServerError::ServiceNotReady && !must_leave {
         failure.code = ServerError::MetadataError;
     }
     client.error(failure)
@@ -175,6 +176,7 @@ pub(crate) fn list(client: &Client, request: &pb::Topics) {
 
 fn names(client: &Client, request: &pb::Topics) -> Result<Vec<String>, Refusal> {
     let (session, namespace) = (client.session(), NamespaceName::parse(&request.namespace)?);
+    session.check_writable(&namespace)?;
     let (mut names, mut bytes) = (Vec::new(), 0);
     let is_of_mode = |topic: &Topic| match request.mode() {
         Mode::All => true,

@@ -68,11 +68,12 @@ pub(crate) fn open(
 }
 
 impl Telemetry {
-    /// None when the client has left or the broker stops.
+    /// None when the client has left, a standby has refused it, or the broker stops.
     async fn next(&mut self) -> Option<Commands> {
         let received = tokio::select! {
             biased;
             () = self.caller.shared.core.drain_started() => return None,
+            () = self.caller.session.sent_away() => return None,
             Some(()) = changed(&mut self.stopping) => {
                 Box::pin(heartbeats::renew_last(&self.caller)).await;
                 self.stopping = None;
@@ -178,7 +179,11 @@ async fn subscribe(
             }
             Ok(Some(found))
         }
-        Err(refusal) if refusal.is_transient() || refusal.reason == Reason::Unauthenticated => {
+        Err(refusal)
+            if refusal.is_transient()
+                || refusal.is_of_standby_namespace()
+                || refusal.reason == Reason::Unauthenticated =>
+        {
             Err(refusal)
         }
         Err(_) => Ok(None),

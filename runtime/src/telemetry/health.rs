@@ -1,4 +1,4 @@
-//! The listener for metrics and health: `/metrics`, `/livez`, `/readyz`.
+//! The listener for metrics and health: `/metrics`, `/livez`, `/readyz`, `/writable/TENANT/NS`.
 //!
 //! Bounded: at most [`CONNECTIONS_MAX`] connections at a time, further ones wait in the kernel's queue, and none lives
 //! longer than [`CONNECTION_LIFE`], so that slow or idle clients cannot hold it for ever.
@@ -15,7 +15,7 @@ use std::{
 
 use axum::{
     Router,
-    extract::{ConnectInfo, connect_info::Connected},
+    extract::{ConnectInfo, Path, connect_info::Connected},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
     routing::get,
@@ -60,12 +60,17 @@ pub type MetricsGuard = Box<
         + Sync,
 >;
 
+/// Whether the namespace of this name is writable in this cluster.
+pub type WritableProbe = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
 /// Access control for `/metrics` (S17). Probes are answered for every client, with and without TLS.
 #[derive(Clone, Default)]
 pub struct MetricsAccess {
     pub links: Links,
     /// Set by a role whose metrics name topics, before they do.
     pub guard: Arc<OnceLock<MetricsGuard>>,
+    /// Set by a broker.
+    pub writable: Arc<OnceLock<WritableProbe>>,
 }
 
 /// Binds and serves until the owner ends; returns the bound address. `/livez` answers 200 while the process runs;
@@ -105,6 +110,13 @@ fn routes(
     registry.with(|registry| {
         registry.register("geminga_tls_expiry_timestamp_seconds", help, expiry.clone())
     });
+    let (probe, serving) = (Arc::clone(&access.writable), ready.clone());
+    let writable = move |Path(namespace): Path<String>| async move {
+        match probe.get().is_some_and(|is_writable| is_writable(&namespace)) {
+            true => readiness(&serving).into_response(),
+            false => (StatusCode::SERVICE_UNAVAILABLE, "not writable\n").into_response(),
+        }
+    };
     let metrics = move |ConnectInfo(visitor): ConnectInfo<Visitor>, headers: HeaderMap| async move {
         if access.links.clients_need_tls && *visitor.handshake.peer() == Peer::Plain {
             return (StatusCode::FORBIDDEN, "metrics are served with TLS only: use https\n")
@@ -121,6 +133,7 @@ fn routes(
     };
     Router::new()
         .route("/metrics", get(metrics))
+        .route("/writable/{*namespace}", get(writable))
         .route("/livez", get(async || "alive\n"))
         .route("/readyz", get(async move || readiness(&ready)))
 }
@@ -252,6 +265,20 @@ mod tests {
         assert!(ask(address, "/other").await.starts_with("HTTP/1.1 404"));
         assert!(tasks.shutdown(TIMEOUT).await);
         assert!(TcpStream::connect(address).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_namespace_is_writable_only_at_a_ready_broker_that_says_so() {
+        let (tasks, (set_ready, ready)) = (Tasks::new("test"), watch::channel(true));
+        let (access, any) = (MetricsAccess::default(), SocketAddr::from(([127, 0, 0, 1], 0)));
+        let probe: WritableProbe = Box::new(|name| name == "a/b");
+        access.writable.get_or_init(|| probe);
+        let address =
+            serve_health(any, MetricsRegistry::new(), ready, access, &tasks).await.unwrap();
+        assert!(ask(address, "/writable/a/b").await.starts_with("HTTP/1.1 200"));
+        assert!(ask(address, "/writable/a/c").await.starts_with("HTTP/1.1 503"));
+        set_ready.send(false).unwrap();
+        assert!(ask(address, "/writable/a/b").await.starts_with("HTTP/1.1 503"));
     }
 
     #[tokio::test]

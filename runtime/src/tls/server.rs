@@ -49,6 +49,7 @@ pub(super) struct Loaded {
     said_expired: Once,
     cluster: String,
     cluster_roots: Arc<RootCertStore>,
+    client_ca_keys: Vec<Vec<u8>>,
     members: Option<Arc<dyn ClientCertVerifier>>,
     clients: Option<Arc<dyn ClientCertVerifier>>,
 }
@@ -134,6 +135,11 @@ impl ServerFiles {
             own,
             cluster,
             cluster_roots: Arc::new(members.clone()),
+            client_ca_keys: clients
+                .roots
+                .iter()
+                .map(|ca| ca.subject_public_key_info.to_vec())
+                .collect(),
             members: verifier(members),
             clients: verifier(clients),
         })
@@ -202,6 +208,12 @@ impl ServerTls {
             });
         }
         loaded
+    }
+
+    /// The public keys of the CAs for client certificates.
+    #[must_use]
+    pub fn client_ca_keys(&self) -> Vec<Vec<u8>> {
+        self.0.get().client_ca_keys.clone()
     }
 
     /// When the first of its certificates ends, in seconds since the Unix epoch.

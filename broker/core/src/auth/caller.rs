@@ -69,7 +69,7 @@ pub(crate) struct Pass {
     /// no share of the tenant.
     pub of_worker: Option<Arc<Semaphore>>,
     /// The permissions that the request was admitted with. It needs them for as long as it lasts.
-    pub(super) needs: Mutex<Vec<(Action, Scope)>>,
+    pub needs: Mutex<Vec<(Action, Scope)>>,
     /// The missing permissions that the mode `observe` has counted for a request of several operations.
     pub(super) observed: Option<Observed>,
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use geminga_proto::{
-    access::{Action, Grant, MISSING_GRANT, Scope},
+    access::{Action, Grant, MISSING_GRANT, Role, Scope},
     names::NamespaceName,
     reason::Reason,
 };
@@ -167,10 +167,45 @@ impl Authorizer {
     /// # Errors
     /// As [`Self::admit`].
     pub(crate) fn check(&self, pass: &Pass, request: &dyn Authorized) -> Result<(), Refusal> {
+        self.checked(pass, request).map(drop)
+    }
+
+    /// As [`Self::check`], and returns the permissions.
+    pub(crate) fn checked(
+        &self,
+        pass: &Pass,
+        request: &dyn Authorized,
+    ) -> Result<Vec<(Action, Scope)>, Refusal> {
         let needs = request.needs()?;
         self.check_all(pass, &needs)?;
         self.audit_request(pass, request, &needs);
-        Ok(())
+        Ok(needs)
+    }
+
+    /// Checks for the role `mirror` itself, which `admin` includes only on the cluster (SB11).
+    pub(crate) fn check_mirror(&self, pass: &Pass, scope: &Scope) -> Result<(), Refusal> {
+        let (caller, name) = (&pass.caller, &pass.caller.principal);
+        let has_role = self
+            .rights()
+            .held_by(caller)
+            .any(|grant| grant.role == Role::Mirror && grant.scope.contains(scope));
+        if has_role
+            || self.mode() == Mode::Open
+            || self.decide(caller, Action::Grant, &Scope::Cluster).is_ok()
+        {
+            if self.config.audit_access {
+                self.audit_access(pass, Some((Action::Consume, scope)));
+            }
+            return Ok(());
+        }
+        let missing = Grant { principal: name.clone(), role: Role::Mirror, scope: scope.clone() };
+        let message =
+            format!("{name} may not mirror {}; {MISSING_GRANT}{missing}", scope.in_words());
+        let refusal =
+            Refusal::new(Reason::PermissionDenied, message).with("missing_grant", missing);
+        let is_enforced = self.mode() == Mode::On;
+        let refusal = self.refuse(pass, (Action::Operate, scope), refusal, is_enforced);
+        if is_enforced { Err(refusal) } else { Ok(()) }
     }
 
     fn audit_request(&self, pass: &Pass, request: &dyn Authorized, needs: &[(Action, Scope)]) {

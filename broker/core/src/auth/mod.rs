@@ -12,6 +12,7 @@ mod amqp_permissions;
 mod audit;
 mod basic;
 mod caller;
+pub(crate) mod copies;
 pub(crate) mod credentials;
 #[cfg(test)]
 mod credentials_tests;

@@ -128,6 +128,26 @@ impl Rights {
         }
     }
 
+    /// Another user that logs in under this one's own or given name, with that name. One that has only grants counts too, since a JWT
+    /// can name it.
+    pub(crate) fn login_rival<'a>(
+        &self,
+        name: &'a Principal,
+        given: &'a str,
+    ) -> Option<(Principal, &'a str)> {
+        name.as_str().strip_prefix("user:").into_iter().chain([given]).find_map(|login| {
+            let other = self.user_named(login).ok().filter(|other| other != name)?;
+            let exists =
+                self.principals.contains_key(&other) || self.grants_of(&other).next().is_some();
+            exists.then_some((other, login))
+        })
+    }
+
+    /// Whether another user has one of these tokens or credentials.
+    pub(super) fn shares_credential(&self, name: &Principal, user: &PrincipalValue) -> bool {
+        credential_ids(user).any(|id| self.users.get(id).is_some_and(|other| other != name))
+    }
+
     /// A tenant sets the tags of its own users, so those give nothing in another tenant.
     fn set_view(&mut self, (name, namespace): &(Principal, NamespaceName), exists: bool) {
         let scope = Scope::Namespace(namespace.clone());

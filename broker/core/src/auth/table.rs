@@ -2,7 +2,7 @@
 //! passes it to the authorizer does not compile.
 
 use geminga_proto::{
-    access::{Action, Grant, Principal, Scope, TokenHash},
+    access::{Action, Grant, Principal, Role, Scope, TokenHash},
     admin::v1::{
         AddGrantRequest, CanRequest, CancelDelayedRequest, CheckPoliciesRequest,
         CompactTopicRequest, ConfigureKafkaTopicRequest, CountDueMessagesRequest,
@@ -395,10 +395,11 @@ impl Authorized for AddGrantRequest {
         true
     }
 
-    /// Any grant to `anonymous` lets unauthenticated clients past the auth layer of every broker (S4).
+    /// Any grant to `anonymous` lets unauthenticated clients past the auth layer of every broker (S4). The role `mirror` reads the
+    /// password hashes of every user that is granted anything in its scope (SB11).
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let grant = Grant::parse(&self.principal, &self.role, &self.scope)?;
-        Ok(granting(grant.scope, grant.principal.is_anonymous()))
+        Ok(granting(grant.scope, grant.principal.is_anonymous() || grant.role == Role::Mirror))
     }
 }
 

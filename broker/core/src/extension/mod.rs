@@ -14,6 +14,7 @@
 //! | store and count messages | `queues` | [`CoreAccess::forward`], [`CoreAccess::count_waiting`] |
 //! | copy another cluster's topics, for `geminga-mirror` | `standby`, `copier` | [`CoreAccess::create_standby`], [`CoreAccess::copier`], [`CoreAccess::promote`] |
 
+mod access;
 mod admission;
 mod brokers;
 mod copier;

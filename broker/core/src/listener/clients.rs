@@ -125,6 +125,11 @@ impl ClientRecord {
         }
     }
 
+    /// Empty before [`Self::introduce`].
+    pub(super) fn protocol(&self) -> &'static str {
+        self.0.lock().protocol
+    }
+
     /// Lists an authorized stream for as long as the result exists.
     pub(crate) fn stream(&self, activity: Activity<'_>) -> Option<Meter> {
         let mut state = self.0.lock();

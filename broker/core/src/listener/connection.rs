@@ -12,14 +12,14 @@ use std::{
 use geminga_proto::{access::Principal, names::TenantName, reason::Reason};
 use geminga_runtime::{budget::ByteBudget, tls::Handshake};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{
     Lifetime, UnsentBytes, absences::poll_unless, clients::ClientRecord, unsent::UnsentAccount,
 };
 use crate::{
     auth::{Caller, Pass},
-    config::Limits,
+    config::{GRPC, Limits},
     errors::Refusal,
     limits::{ByteCharge, Charge, Object, Pool, RequestBudget, Share, Tenant, TenantConnection},
 };
@@ -51,6 +51,11 @@ struct Inner {
     has_entered: AtomicBool,
     /// Its protocol deletes acknowledged messages by default.
     expects_no_history: AtomicBool,
+    /// Its protocol logs in once for all requests.
+    has_login: AtomicBool,
+    /// A standby has refused it.
+    is_sent_away: AtomicBool,
+    sent_away: Notify,
     streams: AtomicUsize,
     streams_max: AtomicUsize,
     bytes: ByteBudget,
@@ -101,6 +106,9 @@ impl Connection {
             counted: Mutex::default(),
             has_entered: AtomicBool::new(false),
             expects_no_history: AtomicBool::new(false),
+            has_login: AtomicBool::new(false),
+            is_sent_away: AtomicBool::new(false),
+            sent_away: Notify::new(),
             streams: AtomicUsize::new(0),
             streams_max: AtomicUsize::new(limits.streams_per_connection_max),
             bytes: ByteBudget::new(limits.connection_bytes_max),
@@ -240,6 +248,34 @@ impl Connection {
     /// The caller of the request, or the caller that a relaying broker names (S2).
     pub(crate) fn pass(&self) -> &Pass {
         &self.request.pass
+    }
+
+    pub(crate) fn note_login(&self) {
+        self.inner.has_login.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_login(&self) -> bool {
+        self.inner.has_login.load(Ordering::Relaxed)
+    }
+
+    /// Asks its protocol to end it (SB12). A native client understands STANDBY, and may have readers here.
+    pub(crate) fn send_away(&self) {
+        if !self.is_relayed() && !["", GRPC].contains(&self.client().protocol()) {
+            self.inner.is_sent_away.store(true, Ordering::SeqCst);
+            self.inner.sent_away.notify_waiters();
+        }
+    }
+
+    pub(crate) fn is_sent_away(&self) -> bool {
+        self.inner.is_sent_away.load(Ordering::SeqCst)
+    }
+
+    /// Cancel-safe.
+    pub(crate) async fn sent_away(&self) {
+        let notified = self.inner.sent_away.notified();
+        if !self.is_sent_away() {
+            notified.await;
+        }
     }
 
     pub(crate) fn expect_no_history(&self) {

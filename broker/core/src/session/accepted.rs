@@ -187,6 +187,7 @@ impl Accepted {
             shared.tenant(&pass, belongs.then(|| Scope::Namespace(namespace.clone())).as_ref());
         let connection = self.connection.logged_in(pass, tenant.clone());
         connection.count_for(tenant).inspect_err(count)?;
+        connection.note_login();
         Ok(Session { shared: Arc::clone(shared), connection })
     }
 

@@ -229,7 +229,7 @@ impl Session {
 
     pub(super) fn check_lookup(&self, name: &TopicName) -> Result<(), Refusal> {
         let request = LocateTopicRequest { name: name.to_string() };
-        self.shared.authorizer.check(self.connection.pass(), &request)
+        self.shared.check(&self.connection, &request)
     }
 
     /// Reads the store only if the cache lacks the topic or that segment. The caller has authorized the request.

@@ -36,6 +36,7 @@ mod relay;
 mod rosters;
 mod schemas;
 mod socket;
+mod standby;
 mod transactions;
 mod watch;
 mod write_buffer;

@@ -126,8 +126,16 @@ impl Session {
         timeout_ms: u64,
     ) -> Call<'_, BeginTransactionResponse> {
         self.in_time(async move {
-            let granted = |action: Action| Some((action, self.scopes(action).into_iter().next()?));
-            let need = granted(Action::Publish).or_else(|| granted(Action::Consume));
+            let granted =
+                |action: Action| self.scopes(action).into_iter().map(move |scope| (action, scope));
+            // A grant in a namespace on standby must not stop the caller's work in others.
+            let need = granted(Action::Publish).chain(granted(Action::Consume)).min_by_key(
+                |(_, scope)| {
+                    scope
+                        .namespace()
+                        .is_some_and(|name| self.shared.catalog.pairings().is_standby(name))
+                },
+            );
             self.admit_needs(vec![need.unwrap_or((Action::Publish, Scope::Cluster))])?;
             self.shared.require(Feature::Pulsar).await?;
             self.begin_in(None, Begin { timeout_ms, ..Begin::default() }).await
@@ -243,7 +251,7 @@ impl Session {
                 self.admit_holder(&holder.namespace, &holder.transactional_id).await?;
             let needs =
                 segments.iter().map(|(name, _)| (Action::Publish, Scope::Topic(name.clone())));
-            self.shared.authorizer.check(self.connection.pass(), &Needs(needs.collect()))?;
+            self.shared.check(&self.connection, &Needs(needs.collect()))?;
             let namespace = NamespaceName::parse(&holder.namespace)?;
             if let Some((name, _)) =
                 segments.iter().find(|(name, _)| name.namespace().tenant() != namespace.tenant())

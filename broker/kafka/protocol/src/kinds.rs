@@ -65,7 +65,7 @@ kinds! {
     Produce                  0, 0..=12, 9,     ProduceRequest, ProduceResponse;
     Fetch                    1, 4..=12, 12,    FetchRequest, FetchResponse;
     ListOffsets              2, 1..=7,  6,     ListOffsetsRequest, ListOffsetsResponse;
-    Metadata                 3, 0..=12, 9,     MetadataRequest, MetadataResponse;
+    Metadata                 3, 0..=13, 9,     MetadataRequest, MetadataResponse;
     OffsetCommit             8, 2..=9,  8,     OffsetCommitRequest, OffsetCommitResponse;
     OffsetFetch              9, 1..=9,  6,     OffsetFetchRequest, OffsetFetchResponse;
     FindCoordinator         10, 0..=4,  3,     FindCoordinatorRequest, FindCoordinatorResponse;

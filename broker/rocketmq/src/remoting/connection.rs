@@ -92,7 +92,15 @@ impl Connection {
     fn new(client: Arc<Client>, socket: Socket) -> Self {
         let (core, mut stopping) =
             (client.remoting.core.clone(), client.remoting.stopping.subscribe());
-        let stops = async move { drop(stopping.wait_for(|is_stopping| *is_stopping).await) };
+        let broker_stops = async move { drop(stopping.wait_for(|is_stopping| *is_stopping).await) };
+        let accepted = client.accepted.clone();
+        let stops = async move {
+            tokio::select! {
+                biased;
+                () = broker_stops => {}
+                () = accepted.sent_away() => {}
+            }
+        };
         Self {
             socket,
             incoming: Incoming::new(&core),
@@ -177,7 +185,7 @@ impl Connection {
         Ok(())
     }
 
-    /// One pass. Ready without an error when the broker stops and everything is answered.
+    /// One pass. Ready without an error when everything is answered, and the broker stops or a standby has refused the client.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.client.begin_pass();
         if self.phase == Phase::Serving && self.stops.poll_unpin(context).is_ready() {

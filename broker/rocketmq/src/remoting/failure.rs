@@ -59,7 +59,9 @@ impl Failure {
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let code = match refusal.reason {
-            _ if refusal.is_transient() => Code::ServiceNotAvailable,
+            _ if refusal.is_transient() || refusal.reason == Reason::Standby => {
+                Code::ServiceNotAvailable
+            }
             Reason::Unauthenticated | Reason::AccessEnded | Reason::PermissionDenied => {
                 Code::NoPermission
             }

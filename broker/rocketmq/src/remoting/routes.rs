@@ -15,6 +15,9 @@ const READ_AND_WRITE: u32 = 6;
 pub(super) async fn route(request: &Request) -> Result<Response, Failure> {
     let name = request.text("topic")?;
     let topic = request.topic(name)?;
+    if name != TEMPLATE {
+        request.session.check_writable(topic.namespace())?;
+    }
     let queues = match name {
         TEMPLATE => TEMPLATE_QUEUES,
         // Also before it exists: the client would ask again only after 30 s.

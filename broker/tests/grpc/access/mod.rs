@@ -3,6 +3,7 @@
 mod grants;
 mod issuers;
 mod matrix;
+mod mirrors;
 mod open_streams;
 mod passwords;
 mod relays;

@@ -28,6 +28,19 @@ async fn metadata(wire: &mut Wire) -> MetadataResponse {
 }
 
 #[tokio::test]
+async fn a_standby_names_no_broker_asks_for_a_new_bootstrap_and_then_hangs_up() {
+    let cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.create("t", 1, &[]).await;
+    crate::protocols::standby::set_standby(&cluster, true).await;
+    let answered = metadata(&mut wire).await;
+    assert_eq!((answered.error_code, answered.brokers.len()), (Code::REBOOTSTRAP_REQUIRED, 0));
+    assert_eq!(answered.topics[0].error_code, Code::LEADER_NOT_AVAILABLE);
+    wire.send(&MetadataRequest::default()).await;
+    assert!(wire.receive::<MetadataRequest>().await.is_none());
+}
+
+#[tokio::test]
 async fn a_client_is_sent_to_the_owner_and_to_the_coordinator() {
     let pair = Pair::start(listens).await;
     let (mut here, mut there) =

@@ -22,6 +22,7 @@ mod rest;
 mod retention;
 mod rules;
 mod spans;
+pub(crate) mod standby;
 mod totals;
 
 use std::{panic::AssertUnwindSafe, time::Duration};
@@ -73,6 +74,7 @@ macro_rules! suite {
             clients::a_client_is_listed_once_where_it_is_connected_until_an_admin_ends_it,
             clients::the_holder_of_a_message_is_found_behind_a_relay,
             spans::a_sampled_publish_has_one_span_and_is_counted_once_also_when_relayed,
+            standby::a_standby_refuses_old_and_new_clients_until_it_is_writable_again,
             totals::a_tenant_at_its_totals_is_refused_and_still_reads,
         }
     };

@@ -65,7 +65,7 @@ impl Session {
             subscription: subscription.name.to_string(),
             ..PullRequest::default()
         };
-        self.shared.authorizer.check(self.connection.pass(), &request)?;
+        self.shared.check(&self.connection, &request)?;
         let budget = &self.shared.dispatch_bytes;
         let call = PullForKafka {
             name: subscription.name.to_string(),

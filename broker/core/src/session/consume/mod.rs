@@ -96,7 +96,7 @@ impl Session {
     ) -> Result<SettleResponse, Refusal> {
         let (topic, subscription) = (of.0.name.to_string(), of.1.name.to_string());
         let request = SettleRequest { topic, subscription, ..request };
-        self.counted(self.shared.authorizer.check(self.connection.pass(), &request))?;
+        self.counted(self.shared.check(&self.connection, &request))?;
         let settled = subscription::settle_admitted(&self.shared, &self.connection, of, request);
         self.counted(settled.await)
     }

@@ -143,7 +143,7 @@ impl Session {
 
     fn check_read(&self, name: &TopicName) -> Result<(), Refusal> {
         let request = PeekRequest { topic: name.to_string(), ..PeekRequest::default() };
-        self.shared.authorizer.check(self.connection.pass(), &request)
+        self.shared.check(&self.connection, &request)
     }
 
     /// The offset at which a new consumer of a segment begins, and its [end](Reader::end). The right to look the topic up is enough: a producer learns both from its receipts.

@@ -112,7 +112,7 @@ impl Session {
         let mut pull = PullRequest::default();
         if !(is_retry && self.may_be_member(name.namespace(), group)) {
             (pull.topic, pull.subscription) = (name.to_string(), group.to_string());
-            self.counted(shared.authorizer.check(self.connection.pass(), &pull))?;
+            self.counted(shared.check(&self.connection, &pull))?;
         }
         self.counted(shared.count_connection(&self.connection, name.namespace().tenant()))?;
         let topic = match shared.metadata_cache.topic_named(name) {

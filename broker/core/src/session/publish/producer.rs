@@ -202,7 +202,7 @@ impl Session {
         highest: u32,
     ) -> Result<Publisher<'_>, Refusal> {
         let request = PublishRequest { topic: name.to_string(), ..PublishRequest::default() };
-        self.counted(self.shared.authorizer.check(self.connection.pass(), &request))?;
+        self.counted(self.shared.check(&self.connection, &request))?;
         let topic = match self.shared.metadata_cache.topic_named(name) {
             Some(cached) if (highest as usize) < cached.segments.len() => cached,
             _ => Arc::new(self.counted(Box::pin(self.find_topic(name, highest)).await)?),

@@ -34,6 +34,7 @@ structures! {
         controller_id: i32 [1..] = -1,
         topics: Vec<TopicMetadata>,
         cluster_authorized_operations: i32 [8..=10] = i32::MIN,
+        error_code: Code [13..],
     }
     Node { node_id: i32, host: String, port: i32, rack: Option<String> [1..], }
     TopicMetadata {

@@ -376,7 +376,9 @@ impl Pulling<'_> {
         }
         let read = match origin.log(request).await {
             Ok(Some(log)) => log.read(offset, 1, ReadFor::Copy).await?,
-            Err(refusal) if refusal.is_transient() => return Err(refusal.into()),
+            Err(refusal) if refusal.is_transient() || refusal.is_of_standby_namespace() => {
+                return Err(refusal.into());
+            }
             _ => return Ok(Verdict::Deliver),
         };
         let is_stored = (read.first_offset..read.stable_offset).contains(&offset);

@@ -1,0 +1,51 @@
+//! Lets a protocol send the clients of a namespace on standby to the other cluster (SB12).
+
+use geminga_proto::names::NamespaceName;
+
+use super::{Accepted, CoreHandle, Session};
+use crate::{auth::CachedAcls, errors::Refusal};
+
+impl CoreHandle {
+    /// Whether the namespace exists and is not on standby, as last seen.
+    #[must_use]
+    pub fn is_writable(&self, namespace: &str) -> bool {
+        NamespaceName::parse(namespace).is_ok_and(|name| {
+            self.shared.services.policies.cached_acls(&name).is_some()
+                && !self.shared.catalog.pairings().is_standby(&name)
+        })
+    }
+}
+
+impl Accepted {
+    /// As [`Session::sent_away`].
+    pub async fn sent_away(&self) {
+        self.connection.sent_away().await;
+    }
+}
+
+impl Session {
+    /// For a request that names a namespace, and reaches no topic.
+    ///
+    /// # Errors
+    /// STANDBY, which is counted.
+    pub fn check_writable(&self, namespace: &NamespaceName) -> Result<(), Refusal> {
+        let checked = self.shared.catalog.pairings().check_writable(namespace);
+        self.counted(checked.inspect_err(|_| self.connection.send_away()))
+    }
+
+    /// Resolves when [`Self::check_writable`] fails. Cancel-safe.
+    pub async fn until_standby(&self, namespace: &NamespaceName) -> Refusal {
+        self.shared.until_standby(|| self.check_writable(namespace)).await
+    }
+
+    /// Whether the connection has met a standby. Once its requests are answered it should end, so that the client dials again.
+    #[must_use]
+    pub fn is_sent_away(&self) -> bool {
+        self.connection.is_sent_away()
+    }
+
+    /// Resolves when [`Self::is_sent_away`] holds. Cancel-safe.
+    pub async fn sent_away(&self) {
+        self.connection.sent_away().await;
+    }
+}
